@@ -22,7 +22,7 @@ trap clean EXIT
 trap 'exit 130' INT TERM
 # On a loopback address of its own, where ports are free.
 url=http://127.$((RANDOM % 200 + 1)).$((RANDOM % 200)).1:2479
-"$reference/etcd" --data-dir "$dir/etcd" --log-level error --unsafe-no-fsync \
+"$reference/etcd" --data-dir "$dir/etcd" --log-level panic --unsafe-no-fsync --bcrypt-cost 4 \
     --{listen,advertise}-client-urls="${url}1" --{listen,initial-advertise}-peer-urls="${url}2" \
     --initial-cluster "default=${url}2" --heartbeat-interval 10 --election-timeout 100 &
 etcd=$!

@@ -1,6 +1,8 @@
 //! Keys, values and watches, which all three modes use, and the state that raft mode replicates:
 //! [`command`]s, the [`store`] they change, and the [`session`]s of clients.
 
+#[doc(hidden)] // Only for the migration from etcd.
+pub mod accounts;
 #[doc(hidden)] // Only for the daemon.
 pub mod agents;
 pub(crate) mod bytes_shared;

@@ -180,6 +180,7 @@ impl<'a> Reader<'a> {
             "bool" => "boolean",
             "u32" | "u64" | "usize" | "i32" | "i64" | "f64" | "NonZeroU64" | "Duration" => "number",
             "String" | "Box<str>" | "Key" | "Context" | "TextBytes" | "Base64Bytes" => "string",
+            "Binary" => "string",
             "InvitationId" | "LeaseId" | "NodeId" | "ClusterId" | "NodeName" => "string",
             "Id" => "string or number",
             "Acks" => "number, `majority` or `all`",

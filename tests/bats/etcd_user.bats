@@ -4,15 +4,6 @@
 load common
 load etcd
 
-# Lets the gateway run as a user of its own, as in the package.
-as_packaged() {
-    setpriv --reuid nobody true 2>/dev/null || skip "only root can act as other users"
-    chmod a+x "$BATS_RUN_TMPDIR"
-    # That user may not be allowed to enter the checkout.
-    ln -L "${gateway[0]}" . 2>/dev/null || cp "${gateway[0]}" .
-    gateway=(setpriv --reuid 70001 --regid 70001 --clear-groups ./distdb-etcd)
-}
-
 @test "the gateway's user has more watches than open requests, and its writes go on" {
     as_packaged
     start_single --socket-mode 0666

@@ -106,7 +106,8 @@ await_health() {
     local n
     for n in "${running[@]}"; do
         eventually is_listening "${client_ports[n]}"
-        eventually prints '*' on "$n" --command-timeout 500ms get health
+        # The time may include a login.
+        eventually prints '*' on "$n" --command-timeout 5s get health
     done
 }
 
@@ -167,4 +168,14 @@ save_for_migration() {
         etcd) ETCDCTL_ENDPOINTS=$1 etcdctl snapshot save "$2" ;;
         distdb) "$bin/distdb-etcd" migrate --from "$1" "$2" ;;
     esac >>"$dir/migrate.log" 2>&1
+}
+
+# enable_auth USER PREFIX: with root, and a user for the keys with a prefix. A password is NAME-password.
+enable_auth() {
+    expect '*created' etcdctl user add root:root-password
+    expect '*created' etcdctl user add "$1:$1-password"
+    expect '*created' etcdctl role add "$1"
+    expect '*updated' etcdctl role grant-permission "$1" --prefix readwrite "$2"
+    expect '*granted*' etcdctl user grant-role "$1" "$1"
+    expect 'Authentication Enabled' etcdctl auth enable
 }

@@ -21,7 +21,7 @@ configure() {
     cat >"postgres/pg$1.yml" <<YAML
 scope: shop
 name: pg$1
-etcd3: {hosts: "${hosts//http:\/\//}"${3:+, $3}}
+etcd3: {hosts: "${hosts//http:\/\//}", username: patroni, password: patroni-password${3:+, $3}}
 restapi: {listen: "127.0.0.1:${rest_ports[$1]}", connect_address: "127.0.0.1:${rest_ports[$1]}"}
 bootstrap:
   dcs: {ttl: 20, loop_wait: 1, retry_timeout: 9}

@@ -10,8 +10,8 @@ root=$(cd "$here/../.." && pwd)
 # The set of programs that each scenario needs besides etcd's.
 declare -A NEEDS=([etcdctl]=etcd [apiserver]=kubernetes [migrate]=kubernetes [rolled]=kubernetes
     [patroni]=patroni [traefik]=traefik [aetcd]=libraries [etcd3gw]=libraries
-    [backup]=etcd [prometheus]=etcd [seaweedfs]=seaweedfs [perf]=etcd)
-declare -A SELECTIONS=([all]='etcdctl backup prometheus etcd3gw traefik apiserver migrate rolled patroni aetcd seaweedfs perf'
+    [auth]=etcd [backup]=etcd [prometheus]=etcd [seaweedfs]=seaweedfs [perf]=etcd)
+declare -A SELECTIONS=([all]='etcdctl auth backup prometheus etcd3gw traefik apiserver migrate rolled patroni aetcd seaweedfs perf'
     [quick]='etcdctl etcd3gw' [kubernetes]='apiserver migrate rolled' [libraries]='etcd3gw aetcd')
 # A scenario that takes longer hangs; the slowest takes a minute and a half.
 SCENARIO_SECONDS_MAX=480

@@ -4,6 +4,7 @@
 //! The simulator and the storm tests of real clusters both use them. Operations come from the
 //! protocol's own list, so none can be forgotten: an unknown one causes a panic.
 
+mod accounts;
 mod keys;
 mod raft;
 mod ranges;
@@ -74,12 +75,12 @@ impl Bounds<'_> {
         match op {
             "put" | "get" | "delete" | "list" | "incr" | "add" | "remove" | "conflicts"
             | "resolve" => self.of_keys(op),
-            "txn" | "history" | "diff" | "compact" | "lease_grant" | "lease_revoke"
-            | "lease_keep_alive" | "lease_show" | "lease_list" | "lock" | "unlock" | "elect"
-            | "resign" | "leader" => self.of_raft(op),
+            "txn" | "history" | "diff" | "compact" | "lock" | "unlock" | "elect" | "resign"
+            | "leader" => self.of_raft(op),
+            _ if op.starts_with("lease_") => self.of_raft(op),
             "scan" | "delete_range" | "transact" | "transact_fenced" | "watch_range"
             | "progress" | "member_urls" => self.of_ranges(op),
-            "lease_grant_unlogged" | "lease_keep_alive_unlogged" => self.of_raft(op),
+            "etcd_auth" | "etcd_auth_change" => self.of_accounts(op),
             "put_many" => self.put_many(),
             "watch" => Request::Watch(Watch {
                 selection: self.selection(),

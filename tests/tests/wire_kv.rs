@@ -132,6 +132,15 @@ fn the_operations_of_version_2_keep_their_bytes() {
 }
 
 #[test]
+fn the_requests_of_etcd_users_keep_their_bytes() {
+    let line = r#"{"op":"etcd_auth_change","etcd_user":"u","etcd_credential":7,"change":
+        {"grant_permission":{"role":"r","permission":{"access":"write","key":"/w==","range_end":""}}}}"#;
+    let mut request = Call::parse(line.as_bytes()).unwrap().request;
+    let user = request.take_etcd_user().unwrap();
+    assert_command(Command::AskedBy(user, request), "0b 0175 0107 29 09 0172 01 01ff 00");
+}
+
+#[test]
 fn unlogged_leases_keep_their_bytes() {
     let lease = LeaseId(7);
     let grant = Request::LeaseGrantUnlogged(LeaseGrant { ttl_ms: 300, lease: Some(lease) });

@@ -64,6 +64,15 @@ impl Actor {
         Self(format!("{uid} {user}@{node}").into())
     }
 
+    /// The same uid and node, acting for somebody else. The name is made to fit into one word.
+    #[doc(hidden)]
+    pub fn renamed(&self, name: &str) -> Option<Self> {
+        let (uid, _, node) = self.parts()?;
+        let name =
+            name[..name.floor_char_boundary(WHO_BYTES_MAX)].replace(char::is_whitespace, "_");
+        Some(Self(format!("{uid} {name}@{node}").into()))
+    }
+
     /// Uid, user and node.
     pub fn parts(&self) -> Option<(u32, &str, &str)> {
         let (uid, rest) = self.0.split_once(' ').filter(|_| self.bytes() <= Self::BYTES_MAX)?;

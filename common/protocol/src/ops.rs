@@ -38,6 +38,8 @@ pub mod cluster;
 pub mod compare;
 pub mod condition;
 pub mod conflict;
+#[doc(hidden)] // Only for the gateway.
+pub mod etcd_auth;
 mod event;
 pub mod failure;
 pub mod fault;

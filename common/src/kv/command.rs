@@ -13,11 +13,11 @@ use crate::identity::{InvitationId, LeaseId, NodeId, PublicKey};
 use crate::invitation::Verifier;
 use crate::key::Key;
 use crate::kv::agents::Visit;
+use crate::ops::etcd_auth::EtcdUser;
 use crate::ops::request::{OnceId, Request, RequestTag};
 
 /// A change of the state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(clippy::large_enum_variant, reason = "nearly all are requests")]
 pub enum Command {
     /// A client's request.
     Asked(Request),
@@ -57,6 +57,9 @@ pub enum Command {
     /// Enrols an agent, or renews its enrolment. From version 3 on.
     #[doc(hidden)]
     Visit(Visit),
+    /// The request of a gateway's client. From version 3 on.
+    #[doc(hidden)]
+    AskedBy(EtcdUser, Request),
 }
 
 /// A client's number for one of its writes, by which a retry is recognised.
@@ -97,6 +100,19 @@ pub struct Proposal<'a> {
 }
 
 impl Command {
+    /// The request, if it is a client's.
+    pub(crate) fn request(&self) -> Option<&Request> {
+        if let Self::Asked(it) | Self::AskedBy(_, it) = self { Some(it) } else { None }
+    }
+
+    pub(crate) fn into_request(self) -> Option<Request> {
+        if let Self::Asked(it) | Self::AskedBy(_, it) = self { Some(it) } else { None }
+    }
+
+    pub(crate) fn etcd_user(&self) -> Option<&EtcdUser> {
+        if let Self::AskedBy(user, _) = self { Some(user) } else { None }
+    }
+
     /// The bytes for the log.
     pub fn encode(&self, origin: &Origin) -> Bytes {
         // The log keeps these bytes, so they should have no spare capacity.

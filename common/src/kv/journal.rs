@@ -12,6 +12,7 @@ use imbl::Vector;
 use serde::{Deserialize, Serialize};
 
 use crate::access::Rules;
+use crate::kv::accounts::Accounts;
 use crate::kv::history::Event;
 use crate::kv::lock::Locks;
 use crate::kv::once::Once;
@@ -71,6 +72,7 @@ struct Tables {
     once: Once,
     modes: ModeTable,
     rules: Arc<Rules>,
+    accounts: Accounts,
 }
 
 /// All changes of keys after a revision, without the values before them.
@@ -84,12 +86,12 @@ struct Backlog {
 impl Journal {
     /// An empty journal of the state after the entry at `index`.
     pub fn new(index: u64, state: &State) -> Self {
-        let State { locks, once, modes, rules, revision, log_ms, .. } = state.clone();
+        let State { locks, once, modes, rules, accounts, revision, log_ms, .. } = state.clone();
         Self {
             origin: Mark { index, revision, unix_ms: 0, log_ms, items: 0 },
             steps: Vector::new(),
             bytes: 0,
-            tables: Tables { locks, once, modes, rules },
+            tables: Tables { locks, once, modes, rules, accounts },
             revision,
             backlog: None,
         }
@@ -184,6 +186,9 @@ impl Tables {
         self.once.catch_up(&state.once, |id, old, new| {
             let [old, new] = [old, new].map(|it| Some(Part::Once(id.clone(), it?.clone())));
             each(old, new);
+        });
+        self.accounts.catch_up(&state.accounts, |[old, new]| {
+            each(old.map(Part::Account), new.map(Part::Account));
         });
         if self.modes.digest() != state.modes.digest() {
             let rows = |modes: &ModeTable| modes.rows().clone().into_iter().collect();

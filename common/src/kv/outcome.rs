@@ -17,6 +17,7 @@ use crate::modes::Mode;
 use crate::ops::agents::AgentRevoked;
 use crate::ops::backup::BackedUp;
 use crate::ops::bytes;
+use crate::ops::etcd_auth::{AuthChanged, AuthRefusal};
 use crate::ops::forming::SecretList;
 use crate::ops::reply::{self, Compacted, Lease, OpDone, Reply, Revoked, TxnDone, Written};
 use crate::ops::scan::RangeDeleted;
@@ -140,6 +141,9 @@ pub enum Outcome {
     Secrets(Vec<InvitationId>, bool),
     /// Whether there was such an agent, and its invitation if that is still open.
     AgentRevoked(bool, Option<InvitationId>),
+    /// The users and roles of etcd's clients have this revision.
+    #[doc(hidden)]
+    AuthChanged(u64),
 }
 
 /// The outcome of an operation in a transaction.
@@ -203,6 +207,7 @@ impl Outcome {
                 ))
             }
             Self::Secrets(ids, changed) => Reply::Secrets(SecretList::from_fields(ids, changed)),
+            Self::AuthChanged(auth_revision) => Reply::AuthChanged(AuthChanged { auth_revision }),
             Self::UrlsSet(changed) => Reply::UrlsSet(UrlsSet::from_fields(changed)),
             Self::Compacted { floor } => Reply::Compacted(Compacted { floor }),
             Self::Leased { lease, ttl_ms, keys } => Reply::Lease(Lease {
@@ -422,6 +427,8 @@ pub enum Refused {
     },
     /// The transaction would look at too many keys.
     TooMuchWork,
+    #[doc(hidden)]
+    Auth(AuthRefusal),
 }
 
 /// The reasons that concern invitations, access rules and owners.

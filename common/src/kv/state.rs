@@ -9,6 +9,7 @@
 //! there is no leader, and never goes back. `unix_ms` is the wall clock of the leader, and may go
 //! back. It is used for look-ups by time, and for the expiry of invitations.
 
+mod authorize;
 mod cost;
 mod leases;
 mod locks;
@@ -28,9 +29,10 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::access::Rules;
+use crate::access::{Actor, Rules};
 use crate::identity::NodeId;
 use crate::invitation::Invitations;
+use crate::kv::accounts::Accounts;
 use crate::kv::agents::Agents;
 use crate::kv::command::{Command, Proposal, Tag};
 use crate::kv::history::{Author, History};
@@ -69,6 +71,8 @@ pub struct State {
     pub sessions: Sessions,
     pub modes: ModeTable,
     pub rules: Arc<Rules>,
+    #[doc(hidden)]
+    pub accounts: Accounts,
     pub invitations: Invitations,
     /// Like the members, they are not in backups.
     #[doc(hidden)]
@@ -97,6 +101,8 @@ pub struct Applied {
 struct Execution<'a> {
     index: u64,
     author: Author,
+    /// The Unix user, who owns the leases that it grants.
+    owner: Option<&'a Actor>,
     turns: &'a mut Vec<GrantEvent>,
     /// The longest outcome that it may have, in bytes.
     outcome_max: u64,
@@ -114,6 +120,7 @@ impl State {
             sessions: Sessions::default(),
             modes: ModeTable::new(mode),
             agents: Arc::default(),
+            accounts: Accounts::default(),
             invitations: Invitations::default(),
             rules: Arc::default(),
             revision: 1,
@@ -218,14 +225,18 @@ impl State {
         turns: &mut Vec<GrantEvent>,
     ) -> (Outcome, bool) {
         let Proposal { origin, command, bytes } = proposal;
-        if let Command::Asked(request) = command
+        let (owner, etcd_user) = (origin.actor.as_ref(), command.etcd_user());
+        if let Some(Err(why)) = command.request().map(|it| self.authorize(etcd_user, it)) {
+            return (Outcome::Refused(Refused::Auth(why)), false);
+        }
+        if let Some(request) = command.request()
             && origin.is_limited
             && !self.owns_leases(origin.actor.as_ref(), request)
         {
             return (Outcome::Refused(Refused::Trust(Distrust::NotOwner)), false);
         }
-        let author = Author { actor: origin.actor.clone(), ..author };
-        let mut step = Execution { index, author, turns, outcome_max: OUTCOME_BYTES_MAX };
+        let author = Author { actor: self.author_of(owner, etcd_user), ..author };
+        let mut step = Execution { index, author, owner, turns, outcome_max: OUTCOME_BYTES_MAX };
         match &origin.once {
             None => (self.run(command, &mut step), false),
             Some(id) => self.run_once(id, bytes, command, &mut step),
@@ -268,7 +279,7 @@ impl State {
 
     fn run(&mut self, command: &Command, step: &mut Execution<'_>) -> Outcome {
         let outcome = match command {
-            Command::Asked(request) => self.do_asked(request, step),
+            Command::Asked(request) | Command::AskedBy(_, request) => self.do_asked(request, step),
             Command::Tick => {
                 self.modes.tick();
                 self.sessions.forget_clients(FORGOTTEN_AT_ONCE);
@@ -317,6 +328,9 @@ impl State {
             LogOp::Transact(transaction) => self.transact(transaction, step),
             LogOp::TransactFenced(fenced) => self.transact_fenced(fenced, step),
             LogOp::DeleteRange(delete) => self.delete_range(delete, step),
+            LogOp::EtcdAuthChange(it) => {
+                self.accounts.change(it).map(Outcome::AuthChanged).map_err(Refused::Auth)
+            }
             LogOp::MemberUrls(it) => self.set_urls(it),
             LogOp::Compact(Compact::To(floor)) => self.compact(*floor),
             LogOp::Compact(Compact::Older(ms)) => self.compact(self.first_within(self.log_ms, *ms)),
@@ -359,7 +373,10 @@ impl State {
     pub fn bytes(&self) -> u64 {
         let stored = self.store.bytes() + self.store.keys() * ITEM_BYTES;
         let users = [stored, self.history.bytes(), self.leases.bytes(), self.locks.bytes()];
-        users.into_iter().sum::<u64>() + self.trust_bytes() + self.passing_bytes()
+        users.into_iter().sum::<u64>()
+            + self.trust_bytes()
+            + self.accounts.bytes()
+            + self.passing_bytes()
     }
 
     /// The approximate size of a snapshot, in bytes.
@@ -387,7 +404,7 @@ impl State {
             self.store.hash(),
             self.history.digest(),
             self.sessions.digest(),
-            self.modes.digest(),
+            self.modes.digest() ^ self.accounts.digest(),
             self.revision,
             self.leases.len() as u64,
             self.locks.claims(),

@@ -18,7 +18,7 @@ use crate::ops::reply::{Lease, Reply};
 use crate::ops::request::{Call, Request};
 use crate::ops::watching::{Events, WatchEvent, WatchLine};
 use crate::protocol::{Answer, Delegated, Effects, RequestId};
-use crate::raft_mode::refused;
+use crate::raft_mode::{RaftMode, refused};
 
 /// The open reads of users that rules may limit, now or later.
 #[derive(Debug, Default)]
@@ -92,7 +92,8 @@ impl Node {
             let visible = limited.check(&call.request)?;
             call.request.show_only(visible);
             // All keys count, not those of the page: its start would tell what the hidden ones are.
-            if let (Request::LeaseShow(show), Some(raft_mode)) = (&call.request, &self.raft_mode)
+            if let (Request::LeaseShow(show), Some(raft_mode)) =
+                (call.request.unwrapped(), &self.raft_mode)
                 && let Some(lease) = raft_mode.state().leases.get(show.lease)
                 && lease.owner.as_ref().is_some_and(|it| it.user() == user.actor.user())
             {
@@ -107,6 +108,22 @@ impl Node {
             }
         }
         self.check_rules_are_current(&call.request, user)
+    }
+
+    /// Whether this node's state would allow the request of an etcd user. It decides nothing.
+    #[doc(hidden)]
+    pub fn would_authorize(&self, request: &Request) -> bool {
+        let state = self.raft_mode.as_ref().map(RaftMode::state);
+        state.is_none_or(|it| it.authorize(request.etcd_user(), request.unwrapped()).is_ok())
+    }
+
+    /// As in etcd, the watch of an etcd user is checked only when it begins.
+    pub(super) fn authorize_watch(&self, request: &mut Request) -> Result<(), Failure> {
+        let (Some(user), Some(raft_mode)) = (request.take_etcd_user(), &self.raft_mode) else {
+            return Ok(());
+        };
+        self.mode_of("")?;
+        Ok(raft_mode.state().authorize(Some(&user), request)?)
     }
 
     /// A node that can't apply entries may have missed the revocation of a permission. Without a

@@ -65,6 +65,8 @@ impl Node {
             R::LeaseShow(_) | R::LeaseList(_) | R::Leader(_) => by_consensus(self),
             R::Lock(_) | R::Elect(_) | R::Unlock(_) | R::Resign(_) => by_consensus(self),
             R::AgentInvite(_) | R::AgentRevoke(_) | R::Agents(_) => by_consensus(self),
+            R::OfEtcdUser(_) if request.is_watch() => return None,
+            R::OfEtcdUser(_) | R::EtcdAuth(_) | R::EtcdAuthChange(_) => by_consensus(self),
             R::Put(put) => self.mode_to_put(&put.key, put.acks),
             R::Get(get) => self.mode_to_read(get.key.as_str(), get.read),
             R::Delete(delete) => self.mode_to_delete(&delete.selection, delete.acks),
@@ -262,10 +264,11 @@ impl Node {
         &mut self,
         now: Time,
         id: RequestId,
-        call: Call,
+        mut call: Call,
         effects: &mut Effects<Self>,
     ) -> Option<Result<Reply, Failure>> {
-        if let Err(failure) = self.check_version(&call.request) {
+        let authorized = self.authorize_watch(&mut call.request);
+        if let Err(failure) = authorized.and_then(|()| self.check_version(&call.request)) {
             return Some(Err(failure));
         }
         let name = call.request.name();

@@ -34,6 +34,7 @@ use crate::kv::outcome::{Outcome, Refused};
 use crate::kv::session;
 use crate::ops::Id;
 use crate::ops::cluster::Transferred;
+use crate::ops::etcd_auth::EtcdUser;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::reply::{Claimed, Header, Reply, Served, Unlocked};
 use crate::ops::request::{Call, Request};
@@ -106,12 +107,14 @@ impl Clients {
     fn accept(
         &mut self,
         id: RequestId,
-        call: Call,
+        mut call: Call,
         form: Form,
         out: &mut Responder<'_>,
     ) -> Result<bool, Failure> {
         let replica = out.replica();
         replica.check_standing()?;
+        let mut etcd_user = call.request.take_etcd_user();
+        let omits_user = etcd_user.take_if(|_| !replica.has_users(&call.request)).is_some();
         replica.check_version(&call.request)?;
         let timeout = if call.request.is_long() { FOREVER } else { TIMEOUT };
         let timeout = call.timeout.unwrap_or(timeout);
@@ -121,17 +124,17 @@ impl Clients {
         let timeout = if is_remembered { timeout.min(session::REMEMBERED) } else { timeout };
         let (name, feature) = (call.id.clone(), call.request.newest_feature());
         let rules = depends_on_rules(&call).then(|| replica.rules_digest());
-        let (work, freshness) = Work::of(call, &replica.state().rules);
+        let (work, freshness) = Work::of(call, etcd_user.as_ref(), &replica.state().rules);
         work.check_size()?;
         let session = match freshness {
             Freshness::Stale => {
-                self.read_local(id, &work, form, Served::Stale, out);
+                self.read_local(id, &work, etcd_user, form, Served::Stale, out);
                 return Ok(false);
             }
             Freshness::Session(revision) | Freshness::Seen(revision)
                 if replica.has_reached(revision) =>
             {
-                self.read_local(id, &work, form, Served::Session, out);
+                self.read_local(id, &work, etcd_user, form, Served::Session, out);
                 return Ok(false);
             }
             Freshness::Session(revision) | Freshness::Seen(revision) => Some(revision),
@@ -142,7 +145,7 @@ impl Clients {
             return Err(Failure::new(ErrorCode::Overloaded, message).retry_after_ms(RETRY_AFTER_MS));
         }
         let mut pending = Pending::new(name, work, form, feature, session, lock);
-        pending.rules = rules;
+        (pending.rules, pending.etcd_user, pending.omits_user) = (rules, etcd_user, omits_user);
         self.requests.add(id, pending, replica.now() + timeout);
         if let Some(revision) = session {
             self.reads.await_revision(id, revision);
@@ -170,7 +173,8 @@ impl Clients {
             return None;
         };
         let feature = pending.feature.filter(|_| leader != own);
-        if let Some(Err(failure)) = feature.map(|it| replica.check_leader(leader, it)) {
+        let checked = feature.map_or(Ok(()), |it| replica.check_leader(leader, it));
+        if let Err(failure) = checked.and_then(|()| check_omission(pending, replica, leader)) {
             self.fail_try(id, failure, out);
             return None;
         }
@@ -534,7 +538,8 @@ impl Clients {
         let seen = pending.session.unwrap_or(0);
         let served = if pending.session.is_some() { Served::Session } else { Served::Linearizable };
         let header = replica.header(Some(served));
-        match replica.check_standing().and_then(|()| check_reached(replica, seen)) {
+        let checked = replica.check_standing().and_then(|()| check_reached(replica, seen));
+        match checked.and_then(|()| query.authorize(pending.etcd_user.as_ref(), replica.state())) {
             Ok(()) => self.reading.read(id, query, pending.form, header, out),
             Err(failure) => out.answer(id, header, Err(failure)),
         }
@@ -545,13 +550,16 @@ impl Clients {
         &mut self,
         id: RequestId,
         work: &Work,
+        etcd_user: Option<EtcdUser>,
         form: Form,
         served: Served,
         out: &mut Responder<'_>,
     ) {
         let (replica, Work::Read(query)) = (out.replica(), work) else { return };
         let header = replica.header(Some(served));
-        if replica.knows_modes() {
+        if let Err(failure) = query.authorize(etcd_user.as_ref(), replica.state()) {
+            out.answer(id, header, Err(failure));
+        } else if replica.knows_modes() {
             self.reading.read(id, query, form, header, out);
         } else {
             out.answer(id, header, Err(replica.no_state()));
@@ -636,6 +644,22 @@ impl Clients {
         }
         Some(pending)
     }
+}
+
+/// A write that omits its etcd user must not reach a cluster that may have users by now.
+fn check_omission(pending: &Pending, replica: &Replica, leader: NodeId) -> Result<(), Failure> {
+    let raft = replica.raft();
+    let lags = || {
+        !raft.leads()
+            && raft.lacking() > 0
+            && raft.sends_reports(leader)
+            && raft.may_lag(replica.now())
+    };
+    if pending.omits_user && (raft.version() >= 3 || lags()) {
+        let message = "the cluster's version may have changed since the write arrived";
+        return Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(RETRY_AFTER_MS));
+    }
+    Ok(())
 }
 
 /// Whether a change of the access rules must stop a call. An unrelated one must not end the leases

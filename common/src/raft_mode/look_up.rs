@@ -61,6 +61,9 @@ pub(super) fn look_up(state: &State, stamp: Stamp, request: &Request) -> Result<
             let next = leases.next().map(|(id, _)| id);
             Reply::Leases(Leases { leases: page, more: next.is_some(), next })
         }
+        QueryOp::EtcdAuth(it) => {
+            Reply::AuthFacts(Box::new(state.accounts.answer(&it.ask, stamp.unix_ms)?))
+        }
         QueryOp::Leader(Leader { name, .. }) => Reply::Holder(holder(state, name)),
         QueryOp::ModeSet(ModeSet { prefix, rule, .. }) => {
             state.check_mode(prefix, *rule).map_err(refused)?;

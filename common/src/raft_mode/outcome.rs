@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::kv::command::{Command, Proposal};
+use crate::kv::command::Proposal;
 use crate::kv::outcome::{Distrust, Refused};
 use crate::kv::session::{forgotten, too_many_clients};
 use crate::ops::failure::{Applied, ErrorCode, Failure};
@@ -14,7 +14,7 @@ use crate::raft_mode::compacted;
 /// have it.
 pub(super) fn incomparable(command: &[u8]) -> Option<Failure> {
     const NAMED_MAX: usize = 8;
-    let Command::Asked(request) = Proposal::read(command)?.command else { return None };
+    let request = Proposal::read(command)?.command.into_request()?;
     let (mut keys, mut counted) = (BTreeSet::new(), Vec::new());
     request.view().each(|touch| {
         let name = || match touch.keys.cover() {
@@ -95,6 +95,7 @@ pub(crate) fn refused(why: Refused) -> Failure {
                 .with_hint("delete the prefix outside the transaction")
         }
         Refused::Trust(why) => distrusted(why),
+        Refused::Auth(why) => why.into(),
         Refused::NoKey => Failure::new(ErrorCode::NotFound, "the key does not exist"),
         Refused::FutureRevision { latest } => future(latest),
         Refused::Compacted { floor } => compacted(floor),

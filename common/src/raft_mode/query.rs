@@ -6,6 +6,7 @@ use crate::kv::page::PAGE_ITEMS_MAX;
 use crate::kv::state::State;
 use crate::modes::change::Stage;
 use crate::ops::cluster::Modes;
+use crate::ops::etcd_auth::EtcdUser;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::locks::Leader;
 use crate::ops::reply::{Lease, Reply};
@@ -48,6 +49,14 @@ impl Query {
                 let modes = replica.state().modes.to_rows();
                 Ok(Reply::Modes(Modes { modes, changed: Some(true) }))
             }
+        }
+    }
+
+    /// Checks the permissions of an etcd user in the state that will answer.
+    pub(super) fn authorize(&self, user: Option<&EtcdUser>, state: &State) -> Result<(), Failure> {
+        match self {
+            Self::Asked(request) | Self::Timed(request, _) => Ok(state.authorize(user, request)?),
+            Self::ModesSet(_) | Self::ModeSetAt(_) | Self::RulesSet => Ok(()),
         }
     }
 

@@ -12,7 +12,7 @@ use crate::cluster::hello::PROTOCOL;
 use crate::cluster::upgrade::Upgrade;
 use crate::config::Config;
 use crate::identity::{LeaseId, NodeId, NodeName};
-use crate::kv::command::{Command, Proposal};
+use crate::kv::command::Proposal;
 use crate::kv::journal::Journal;
 use crate::kv::outcome::Outcome;
 use crate::kv::state::{Applied, State};
@@ -533,6 +533,15 @@ impl Replica {
         if request.is_write() { Ok(()) } else { request.check_version(self.raft.version().max(1)) }
     }
 
+    /// Whether a request can meet etcd users. Before version 3 there are none, and no entry may name
+    /// one; a request that needs that version is refused by the leader then.
+    pub(super) fn has_users(&self, request: &Request) -> bool {
+        self.raft.version() >= 3
+            || self.state.accounts.is_enabled()
+            || request.version() >= 3
+            || !request.is_write()
+    }
+
     /// Checks that the leader can read a request. It would take any bytes into its log.
     pub(super) fn check_leader(&self, leader: NodeId, feature: &Feature) -> Result<(), Failure> {
         self.version_of(leader).map_or(Ok(()), |version| feature.check(version))
@@ -543,7 +552,9 @@ impl Replica {
     pub(super) fn check_command(&self, command: &Bytes) -> Result<(), Failure> {
         let version = self.raft.configuration().version();
         let proposal = (version < PROTOCOL).then(|| Proposal::read(command)).flatten();
-        let Some(Command::Asked(request)) = proposal.map(|it| it.command) else { return Ok(()) };
+        let Some(request) = proposal.and_then(|it| it.command.into_request()) else {
+            return Ok(());
+        };
         request.check_version(version)
     }
 

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use crate::access::Rules;
 use crate::key::Key;
 use crate::kv::command::{Command, Origin, Tag};
+use crate::ops::etcd_auth::EtcdUser;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::keys::Read;
 use crate::ops::request::{Call, Kind, Request};
@@ -27,7 +28,7 @@ pub(super) enum Work {
 
 impl Work {
     /// The work for a call, and how fresh the state must be.
-    pub(super) fn of(call: Call, rules: &Rules) -> (Self, Freshness) {
+    pub(super) fn of(call: Call, etcd_user: Option<&EtcdUser>, rules: &Rules) -> (Self, Freshness) {
         let Call { tag, once, user, request, .. } = call;
         let read = |request, freshness| (Self::Read(Query::Asked(request)), freshness);
         match request.kind() {
@@ -35,8 +36,11 @@ impl Work {
                 let tag = tag.as_ref().and_then(Tag::of);
                 let is_limited = user.as_ref().is_some_and(|user| rules.limit(user));
                 let actor = user.map(|user| user.actor.clone());
-                let command =
-                    Command::Asked(request).encode(&Origin { tag, actor, is_limited, once });
+                let command = match etcd_user {
+                    Some(user) => Command::AskedBy(user.clone(), request),
+                    None => Command::Asked(request),
+                };
+                let command = command.encode(&Origin { tag, actor, is_limited, once });
                 (Self::Write { command, is_tagged: tag.is_some() }, Freshness::Linearizable)
             }
             Kind::Lead => (Self::Lead(request), Freshness::Linearizable),

@@ -1,5 +1,6 @@
 //! etcd's services, in terms of the daemon's operations. A handler knows neither gRPC nor JSON.
 
+pub(crate) mod auth;
 pub(crate) mod cluster;
 pub(crate) mod election;
 pub(crate) mod hash;

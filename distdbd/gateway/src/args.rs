@@ -26,6 +26,7 @@ pub(crate) const NO_URL: &str = "none";
 
 const AFTER_LONG_HELP: &str = "\
 'distdb-etcd migrate --from URL FILE' writes a distdb backup of a running etcd.
+'distdb-etcd passwd USER' sets the password of an etcd user, without a login.
 
 Clients act as the user who runs the gateway. Restrict that user with 'distdbctl access'.
 
@@ -95,6 +96,11 @@ pub struct Args {
     #[arg(long, env = "DISTDB_ETCD_METRICS", value_name = "[IP:]PORT")]
     #[arg(value_parser = address::local)]
     pub metrics: Option<SocketAddr>,
+
+    /// How long the token of a login stays valid without being used
+    #[arg(long, env = "DISTDB_ETCD_AUTH_TOKEN_TTL", value_name = "DURATION")]
+    #[arg(default_value = "5m", value_parser = token_ttl)]
+    pub auth_token_ttl: Duration,
 
     /// The interval of progress notifications on an idle watch with progress_notify
     #[arg(long, env = "DISTDB_ETCD_PROGRESS_INTERVAL", value_name = "DURATION")]
@@ -226,6 +232,11 @@ fn switch(text: &str) -> Result<bool, String> {
         "0" | "false" | "no" | "off" => Ok(false),
         _ => Err("expected 1 or 0, true or false, yes or no, on or off".to_owned()),
     }
+}
+
+fn token_ttl(text: &str) -> Result<Duration, String> {
+    let read = Some(duration::read(text)?).filter(|it| it.as_secs() > 0);
+    read.ok_or_else(|| duration::refusal(text, "expected at least 1s"))
 }
 
 #[cfg(test)]

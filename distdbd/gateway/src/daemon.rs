@@ -14,7 +14,7 @@ use common::ops::scan::{Page, Scan};
 use common::ops::span::Span;
 use common::ops::status::{Hello, MemberProgress, Status};
 use common::ops::urls::{MemberUrls, UrlsSet};
-use common::ops::{Id, frame};
+use common::ops::{Id, etcd_auth, frame};
 use distdb_client::Config;
 use distdb_client::tokio::Lines;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -57,6 +57,8 @@ pub(crate) struct Daemon {
     /// Whether it accepts frames. One that does not also counts each watch as an open request.
     pub(crate) has_frames: bool,
     pub(crate) has_binary_keys: bool,
+    /// Whether it checks the permissions of etcd users.
+    pub(crate) has_auth: bool,
     /// Since when it has been catching up with a leader that it has met again.
     returned_at: Option<Instant>,
 }
@@ -71,6 +73,7 @@ impl Daemon {
             is_stopping: false,
             has_frames: false,
             has_binary_keys: false,
+            has_auth: false,
             returned_at: None,
         };
         let wait = Call::new(Request::Wait(Condition::Stopping));
@@ -83,6 +86,9 @@ impl Daemon {
         let hello: Hello = daemon.ask(Request::Hello).await?;
         daemon.has_frames = hello.features.iter().any(|feature| feature == frame::FEATURE);
         daemon.has_binary_keys = hello.features.iter().any(|it| it == common::key::FEATURE);
+        // Where there can be users, a daemon that can't check them must refuse the requests.
+        daemon.has_auth = hello.features.iter().any(|feature| feature == etcd_auth::FEATURE)
+            || status.raft.as_ref().is_some_and(|raft| raft.cluster_version >= 3);
         Ok((daemon, status))
     }
 

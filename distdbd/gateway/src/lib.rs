@@ -13,6 +13,7 @@
 //! # Invariants
 //!
 //! - The gateway holds no data. Each write of a client is in one atomic request to the daemon.
+//! - Each request for a client names its etcd user, and the daemon checks that user's permissions.
 //! - A write whose outcome is unknown fails with "request timed out", whatever else went wrong.
 //! - A watch delivers each change once and in order. Progress is never ahead of the events.
 //! - Without a serving daemon the port is closed, so that clients move to another member.
@@ -26,6 +27,9 @@ mod lifecycle;
 mod metrics;
 pub mod migrate;
 mod node;
+#[doc(hidden)] // Only for the program.
+pub mod passwd;
+mod password;
 pub mod proto;
 mod server;
 pub mod status;

@@ -231,6 +231,8 @@ fn settings(
         client_urls,
         may_continue: daemon.has_frames,
         has_binary_keys: daemon.has_binary_keys,
+        has_auth: daemon.has_auth,
+        token_ttl: args.auth_token_ttl,
         watches_max: limit(daemon.is_trusting() || daemon.has_frames),
         waiters_max: limit(daemon.is_trusting()),
         progress_interval: args.progress_interval,
@@ -240,8 +242,8 @@ fn settings(
 fn warn_of_risks(args: &Args) {
     if args.is_exposed() {
         tracing::warn!(
-            "anyone who can reach {} can read and write as this user; use --client-ca to \
-             authenticate clients",
+            "anyone who can reach {} can read and write as this user, unless etcd's \
+             authentication is enabled; use --client-ca to authenticate clients",
             args.listen
         );
     }

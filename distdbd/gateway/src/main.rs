@@ -7,6 +7,7 @@ use anyhow::Context;
 use clap::Parser;
 use distdb_etcd::args::{self, Args, Reading};
 use distdb_etcd::migrate::Migrate;
+use distdb_etcd::passwd::Passwd;
 use distdb_etcd::{Failure, logging};
 use distdb_process::{server, signals};
 
@@ -17,7 +18,10 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
     if words.get(1).is_some_and(|word| word == "migrate") {
-        return migrate(Migrate::parse_from(&words[1..]));
+        return run_command(Migrate::parse_from(&words[1..]).run());
+    }
+    if words.get(1).is_some_and(|word| word == "passwd") {
+        return run_command(Passwd::parse_from(&words[1..]).run());
     }
     server::run(|| serve(&words))
 }
@@ -50,9 +54,9 @@ fn run(args: &Args) -> Result<(), Failure> {
     runtime().map_err(Failure::Unready)?.block_on(distdb_etcd::serve(args))
 }
 
-fn migrate(migrate: Migrate) -> ExitCode {
+fn run_command(command: impl Future<Output = ExitCode>) -> ExitCode {
     signals::exit_as_process_one();
-    runtime().map(|runtime| runtime.block_on(migrate.run())).unwrap_or_else(|error| {
+    runtime().map(|runtime| runtime.block_on(command)).unwrap_or_else(|error| {
         logging::last_words(&format!("distdb-etcd: {error:#}\n"));
         ExitCode::from(71)
     })

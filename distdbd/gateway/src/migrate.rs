@@ -2,6 +2,7 @@
 
 #![expect(clippy::print_stderr, reason = "a command for a terminal")]
 
+mod accounts;
 mod endpoints;
 mod source;
 
@@ -32,7 +33,7 @@ const NOT_PERMITTED: u8 = 77;
 pub struct Migrate {
     #[command(flatten)]
     endpoints: Endpoints,
-    /// A user of etcd who can read all keys
+    /// A user of etcd who can read all keys; to copy the users and roles, one with the role root
     #[arg(long, value_name = "NAME[:PASSWORD]", env = "ETCDCTL_USER", hide_env_values = true)]
     user: Option<String>,
     /// That user's password
@@ -75,14 +76,16 @@ impl Migrate {
             )
         };
         let target = Target::open(&self.file).map_err(unwritable)?;
-        let copy = self.read().await.map_err(|error| (code_of(&error), error))?;
+        let (copy, users) = self.read().await.map_err(|error| (code_of(&error), error))?;
         let Copy { builder, revision, latest, keys, leases, shortened, refused } = copy;
         refused.report().map_err(|error| (BAD_DATA, error))?;
-        let contents = builder.finish().map_err(|error| (BAD_DATA, error.into()))?;
+        let mut contents = builder.finish().map_err(|error| (BAD_DATA, error.into()))?;
+        contents.state.accounts = users.accounts;
         target.write(&contents).map_err(unwritable)?;
         eprintln!("distdb-etcd: wrote {keys} keys and {leases} leases as of revision {revision}");
         eprintln!("distdb-etcd: not copied: history, members, alarms, and keys of the v2 API");
         source::report_shortened(&shortened);
+        users.notices.iter().for_each(|notice| eprintln!("distdb-etcd: {notice}"));
         if latest > revision {
             eprintln!(
                 "distdb-etcd: warning: etcd has changed meanwhile, and the backup lacks revisions \
@@ -93,15 +96,20 @@ impl Migrate {
         Ok(())
     }
 
-    async fn read(&self) -> Result<Copy> {
+    async fn read(&self) -> Result<(Copy, accounts::Copied)> {
         let (url, mut client) = self.endpoints.connect().await?;
         if let Some((name, password)) = self.credentials() {
             let login = client.authenticate(name.to_owned(), password.to_owned()).await;
             login.with_context(|| format!("can't log in at {url}"))?;
         }
-        source::copy(&client, &self.lease_owner).await.map_err(|error| {
+        let both = async {
+            let copy = source::copy(&client, &self.lease_owner).await?;
+            anyhow::Ok((copy, accounts::copy(&client, self.credentials()).await?))
+        };
+        both.await.map_err(|error| {
             let hint = match error.downcast_ref::<Refusal>() {
                 Some(it) if it.message.contains("compacted") => " (stop etcd's clients first)",
+                Some(it) if it.message.ends_with("user name is empty") => " (add --user)",
                 Some(_) | None => "",
             };
             error.context(format!("can't read {url}{hint}"))

@@ -1,6 +1,7 @@
 //! The node behind the gateway, for as long as its daemon is serving.
 
 pub(crate) mod batching;
+pub(crate) mod caller;
 pub(crate) mod feed;
 pub(crate) mod inbox;
 mod text_only;
@@ -27,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::metrics::{self, Held};
 use crate::node::batching::Batches;
+use crate::node::caller::Caller;
 use crate::node::feed::Hub;
 use crate::proto::ResponseHeader;
 use crate::status::{Code, Status};
@@ -35,11 +37,17 @@ use crate::wire::budget::ReadBudget;
 /// How long a request is retried if its client names no deadline. It is etcd's default.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(7);
 
+/// How long a call that needs no majority waits for a follower to catch up.
+pub(crate) const LAG_MAX: Duration = Duration::from_millis(500);
+
 /// What the gateway's flags say about its work.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
     pub(crate) config: Config,
     pub(crate) client_urls: Vec<String>,
+    /// Whether the daemon checks the permissions of etcd users. If not, the cluster has none.
+    pub(crate) has_auth: bool,
+    pub(crate) token_ttl: Duration,
     pub(crate) watches_max: usize,
     /// How many of them may be for locks and elections, which have a connection each.
     pub(crate) waiters_max: usize,
@@ -194,11 +202,22 @@ pub(crate) struct Context {
     pub(crate) node: Arc<Node>,
     /// For each request to the daemon.
     pub(crate) timeout: Duration,
+    pub(crate) caller: Caller,
 }
 
 impl Context {
+    /// For the gateway's own requests.
     pub(crate) fn new(node: &Arc<Node>, timeout: Duration) -> Self {
-        Self { node: Arc::clone(node), timeout }
+        Self { node: Arc::clone(node), timeout, caller: Caller::Gateway }
+    }
+
+    pub(crate) fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout, ..self.clone() }
+    }
+
+    /// For requests that the client's permissions do not limit.
+    pub(crate) fn as_gateway(&self) -> Self {
+        Self::new(&self.node, self.timeout)
     }
 
     /// Sends a request, with retries.
@@ -243,7 +262,7 @@ impl Context {
         let client = self.node.lanes[lane_of(&request)].with_timeout(self.timeout);
         let stores = request.stores();
         let write = request.may_change().then(|| metrics::WRITES.hold(1, usize::MAX));
-        let outcome = client.request(Call::new(request)).await;
+        let outcome = client.request(Call::new(self.caller.wrap(request))).await;
         if write.is_some() && outcome.as_ref().is_err_and(is_unavailable) {
             metrics::WRITES_FAILED.add(1);
         }
@@ -264,6 +283,7 @@ impl Context {
 fn lane_of(request: &Request) -> usize {
     match request {
         _ if request.is_local() => 0,
+        Request::EtcdAuth(query) if query.read.is_some() => 0,
         _ if request.lists() => 1,
         Request::LeaseKeepAlive(_) | Request::LeaseKeepAliveUnlogged(_) => 2,
         _ if !request.may_change() => 3,

@@ -3,6 +3,7 @@
 //! [`methods`] routes a request, and a [`call`] runs its handler. [`probes`] answers plain GETs.
 
 mod call;
+mod identity;
 mod methods;
 mod probes;
 mod repair;
@@ -15,7 +16,7 @@ use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use distdb_client::tokio::Client;
@@ -34,6 +35,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::metrics;
 use crate::node::Node;
+use crate::node::caller::Identity;
+use crate::server::identity::Tokens;
 use crate::server::repair::Repaired;
 use crate::server::transport::Transport;
 use crate::throttle::Warning;
@@ -92,6 +95,7 @@ pub(crate) struct Server {
     http: Builder<TokioExecutor>,
     tls: Option<Arc<Tls>>,
     connections_max: usize,
+    tokens: Tokens,
     streams: Arc<Backlog>,
     answers: Arc<Backlog>,
 }
@@ -100,6 +104,9 @@ pub(crate) struct Server {
 struct Connection {
     server: Arc<Server>,
     node: Arc<Node>,
+    client: SocketAddr,
+    /// The user whom its certificate names.
+    certified: OnceLock<Arc<Identity>>,
     /// Closes it at once.
     evicted: Arc<CancellationToken>,
     /// Notified by each request of HTTP/2.
@@ -124,6 +131,7 @@ impl Server {
         Self {
             http,
             tls,
+            tokens: Tokens::default(),
             connections_max: pairs.map_or(CONNECTIONS_MAX, |pairs| pairs.min(CONNECTIONS_MAX)),
             streams: Backlog::spawn(&metrics::STREAM_BYTES, STREAM_BYTES_MAX, STREAM_PATIENCE),
             answers: Backlog::spawn(&metrics::ANSWER_BYTES, ANSWER_BYTES_MAX, ANSWER_PATIENCE),
@@ -178,24 +186,40 @@ impl Server {
             return REFUSED.log(client, format_args!("the limit of {max} is reached{advice}"));
         };
         let (server, node, evicted) = (Arc::clone(self), Arc::clone(node), Arc::default());
-        let connection = Connection { server, node, evicted, uses_http2: Notify::new() };
+        let connection = Connection {
+            server,
+            node,
+            client,
+            certified: OnceLock::new(),
+            evicted,
+            uses_http2: Notify::new(),
+        };
         connections.spawn(async move {
             Arc::new(connection).serve(stream, client).await;
             drop(counted);
         });
     }
 
-    async fn secure(&self, stream: TcpStream, client: SocketAddr) -> io::Result<Transport> {
+    async fn secure(
+        &self,
+        stream: TcpStream,
+        client: SocketAddr,
+        certified: &OnceLock<Arc<Identity>>,
+    ) -> io::Result<Transport> {
         stream.set_nodelay(true)?;
         SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE)?;
         let Some(tls) = &self.tls else { return Ok(Transport::new(stream)) };
-        Ok(Transport::new(timeout(HANDSHAKE_TIME_MAX, tls.accept(stream, client)).await??))
+        let stream = timeout(HANDSHAKE_TIME_MAX, tls.accept(stream, client)).await??;
+        if let Some(identity) = identity::of_certificate(stream.get_ref().1) {
+            certified.get_or_init(|| identity);
+        }
+        Ok(Transport::new(stream))
     }
 }
 
 impl Connection {
     async fn serve(self: Arc<Self>, stream: TcpStream, client: SocketAddr) {
-        let transport = match self.server.secure(stream, client).await {
+        let transport = match self.server.secure(stream, client, &self.certified).await {
             Ok(transport) => transport,
             Err(error) => return report_handshake(client, &error),
         };

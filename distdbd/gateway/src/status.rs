@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use common::client::{Error, ErrorKind};
+use common::ops::etcd_auth::AuthRefusal;
 use common::ops::failure::{Applied, ErrorCode};
 use hyper::StatusCode;
 
@@ -25,6 +26,7 @@ pub enum Code {
     Internal = 13,
     Unavailable = 14,
     DataLoss = 15,
+    Unauthenticated = 16,
 }
 
 impl Code {
@@ -38,6 +40,7 @@ impl Code {
                 StatusCode::BAD_REQUEST
             }
             Self::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+            Self::Unauthenticated => StatusCode::UNAUTHORIZED,
             Self::NotFound => StatusCode::NOT_FOUND,
             Self::PermissionDenied => StatusCode::FORBIDDEN,
             Self::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
@@ -110,6 +113,9 @@ impl From<Error> for Status {
         if error.applied() != Applied::No {
             return Self::TIMED_OUT;
         }
+        if let Some(refusal) = AuthRefusal::of(error.message()) {
+            return refusal.into();
+        }
         let code = match error.kind() {
             ErrorKind::Node(code) => code,
             ErrorKind::NoDaemon | ErrorKind::Disconnected => return Self::STOPPED,
@@ -149,6 +155,23 @@ impl From<Error> for Status {
             | ErrorCode::Busy
             | ErrorCode::Conflict => Self::own(Code::FailedPrecondition, error),
         }
+    }
+}
+
+impl From<AuthRefusal> for Status {
+    fn from(refusal: AuthRefusal) -> Self {
+        use AuthRefusal as R;
+        let code = match refusal {
+            R::InvalidToken => Code::Unauthenticated,
+            R::Denied => Code::PermissionDenied,
+            R::Anonymous | R::WrongPassword | R::EmptyRole | R::Invalid => Code::InvalidArgument,
+            R::UserExists | R::RoleExists | R::NoUser | R::NoRole => Code::FailedPrecondition,
+            R::RoleNotGranted | R::PermissionNotGranted => Code::FailedPrecondition,
+            R::NotEnabled | R::NoRootUser | R::NoRootRole => Code::FailedPrecondition,
+            R::Passwordless => return Self::new(Code::Unknown, format!("auth: {refusal}")),
+            R::BadName | R::TooMany => return Self::own(Code::InvalidArgument, refusal),
+        };
+        Self::new(code, format!("etcdserver: {refusal}"))
     }
 }
 

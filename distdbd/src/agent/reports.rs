@@ -122,7 +122,15 @@ impl State {
     }
 
     fn hello(&self) -> Hello {
-        let features = ["broadcast", "causal", "raft", frame::FEATURE, common::key::FEATURE, AGENT];
+        let features = [
+            "broadcast",
+            "causal",
+            "raft",
+            frame::FEATURE,
+            common::key::FEATURE,
+            ops::etcd_auth::FEATURE,
+            AGENT,
+        ];
         Hello {
             protocol: ops::PROTOCOL,
             version: env!("CARGO_PKG_VERSION").to_owned(),

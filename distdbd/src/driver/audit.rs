@@ -18,16 +18,19 @@ pub(super) fn log(node: &Node, call: &mut Call) {
     if !(administers || tracing::enabled!(Level::DEBUG) && call.request.is_write()) {
         return;
     }
-    let allowed = node.permit(call).is_ok();
+    // A named user may have got the permission with an entry that this node has yet to apply.
+    let is_named = call.request.etcd_user().is_some_and(|it| !it.name.is_empty());
+    let allowed = node.permit(call).is_ok() && (is_named || node.would_authorize(&call.request));
     let Some((uid, user, node)) = call.user.as_ref().and_then(|it| it.actor.parts()) else {
         return;
     };
-    let (op, what) = (call.request.name(), || details(&call.request));
+    let (op, what) = (call.request.name(), || details(call.request.unwrapped()));
+    let etcd_user = call.request.etcd_user().map(|it| &*it.name).filter(|it| !it.is_empty());
     // Anybody can send refused requests without end.
     if administers && allowed {
-        tracing::info!(node, user, uid, op, what = %what(), "change requested");
+        tracing::info!(node, user, uid, etcd_user, op, what = %what(), "change requested");
     } else {
-        tracing::debug!(node, user, uid, op, what = %what(), allowed, "change requested");
+        tracing::debug!(node, user, uid, etcd_user, op, what = %what(), allowed, "change requested");
     }
 }
 
@@ -53,7 +56,11 @@ fn details(request: &Request) -> String {
     {
         return format!("add {}", added.id());
     }
-    let line = Call::new(request.clone()).to_line();
+    let mut shown = request.clone();
+    if let Request::EtcdAuthChange(change) = &mut shown {
+        *change = change.without_secrets();
+    }
+    let line = Call::new(shown).to_line();
     let line = String::from_utf8_lossy(line.trim_ascii_end());
     if let Request::MemberInvite(Invite { verifier, .. })
     | Request::AgentInvite(AgentInvite { verifier, .. }) = request

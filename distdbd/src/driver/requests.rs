@@ -2,11 +2,11 @@
 
 use common::node::Node;
 use common::ops::failure::Failure;
-use common::ops::frame;
 use common::ops::metrics::Metrics;
 use common::ops::reply::Reply;
 use common::ops::request::{Call, Request};
 use common::ops::served::DaemonOp;
+use common::ops::{etcd_auth, frame};
 use common::protocol::{Answer, Effects, Input, Protocol, RequestId};
 use distdb_process::probes::{self, Probe};
 
@@ -59,7 +59,9 @@ impl Driver {
             DaemonOp::Hello => {
                 let peer = self.clients.credentials(id.connection);
                 let mut hello = self.node.greet(self.faults.are_enabled(), peer);
-                hello.features.extend([frame::FEATURE, common::key::FEATURE].map(str::to_owned));
+                hello.features.extend(
+                    [frame::FEATURE, common::key::FEATURE, etcd_auth::FEATURE].map(str::to_owned),
+                );
                 Reply::Hello(Box::new(hello))
             }
             DaemonOp::Status => {

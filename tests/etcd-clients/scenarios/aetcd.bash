@@ -6,7 +6,7 @@ source "$here/pytest.bash"
 
 # The files beside tests/integration are left out as well: they use no server.
 EXCLUDED=(
-    test_auth.py                                           # The gateway has no Auth service.
+    test_auth.py                                           # It runs last, with our port.
     test_maintenance.py::test_create_alarm_all_members     # Clients can't raise an alarm.
     test_maintenance.py::test_create_alarm_specific_member # It raises an alarm.
     test_maintenance.py::test_list_alarms                  # It raises the alarms that it lists.
@@ -51,3 +51,11 @@ run_tests before "${before[@]}"
 kill_leader
 step 'leases, locks and watches'
 run_tests after tests/integration "${before[@]/#/--ignore=}"
+
+# The test knows only the default port, so it runs from a copy that has ours.
+step 'a password'
+cp -r tests "$dir"
+cd "$dir" || exit
+sed -i "s/aetcd.Client(/&host='127.0.0.1', port=${client_ports[follower]},/" tests/integration/test_auth.py
+EXCLUDED=()
+run_tests auth tests/integration/test_auth.py

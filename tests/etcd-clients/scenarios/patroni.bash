@@ -6,6 +6,8 @@ source "$here/patroni.bash"
 
 start_cluster
 eventually has_leader
+enable_auth patroni /service/
+export ETCDCTL_USER=root:root-password
 
 # They are given only the member that will be killed, and must learn the others from it.
 step 'a primary and a replica'

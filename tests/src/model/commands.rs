@@ -20,7 +20,8 @@ type Done = Result<Outcome, Refused>;
 impl Model {
     pub(super) fn try_run(&mut self, command: &Command) -> Done {
         match command {
-            Command::Asked(request) => self.do_asked(request),
+            // The model has no etcd users.
+            Command::Asked(request) | Command::AskedBy(_, request) => self.do_asked(request),
             Command::Withdraw { name, token } => self.withdraw(name, *token),
             Command::LogLeases => Ok(self.log_leases()),
             Command::Expire(leases) => Ok(self.expire_unlogged(leases)),

@@ -23,8 +23,8 @@ impl Request {
     pub(super) fn check(&self) -> Result<(), Failure> {
         use Request as R;
         self.view().try_each(|touch| check_keys(touch.keys))?;
-        self.check_binary()?;
-        match self {
+        self.unwrapped().check_binary()?;
+        match self.unwrapped() {
             R::Put(put) => put.check(),
             R::Delete(delete) => delete.check(),
             R::Scan(it) if it.revision.and(it.at_ms).is_some() => Err(one_of("revision", "at_ms")),
@@ -50,7 +50,8 @@ impl Request {
             R::Incr(_) | R::Add(_) | R::Remove(_) | R::Resolve(_) | R::DeleteRange(_) | R::Get(_)
             | R::List(_) | R::Scan(_) | R::Diff(_) | R::Conflicts(_) | R::History(_)
             | R::Compact(_) | R::LeaseRevoke(_) | R::LeaseKeepAlive(_) | R::LeaseShow(_)
-            | R::LeaseKeepAliveUnlogged(_) | R::Init(_)
+            | R::LeaseKeepAliveUnlogged(_) | R::EtcdAuth(_) | R::EtcdAuthChange(_)
+            | R::OfEtcdUser(_) | R::Init(_)
             | R::LeaseList(_) | R::Lock(_) | R::Elect(_) | R::Unlock(_) | R::Resign(_)
             | R::Leader(_) | R::ModeSet(_) | R::MemberRemove(_) | R::MemberPromote(_)
             | R::TransferLeader(_) | R::MemberWithdraw(_) | R::MemberSeats(_)

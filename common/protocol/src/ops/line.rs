@@ -71,7 +71,12 @@ impl Call {
         let timeout = members.take("timeout_ms")?;
         let tag: Option<RequestTag> = members.take("request")?;
         let once: Option<OnceId> = members.take("once")?;
-        let request = Request::read_members(&op, members)?;
+        let mut request = Request::read_members(&op, members)?;
+        if request.accepts_etcd_user()
+            && let Some(user) = members.take("etcd_user")?
+        {
+            request = request.of_etcd_user(user);
+        }
         let left_over = match members.left_over() {
             None if tag.is_some() && request.kind() != Kind::Write => Some("request"),
             None if once.is_some() && !request.is_write() => Some("once"),

@@ -174,6 +174,15 @@ impl<'a> Members<'a> {
         read.map(Some).map_err(|error| self.wrong(&format!("{name}{suffix}"), &error.to_string()))
     }
 
+    /// Takes an enum whose variants have fields.
+    pub(crate) fn read_variant<T: Deserialize<'a>>(
+        &mut self,
+        name: &str,
+    ) -> Result<Option<T>, Failure> {
+        let json = self.read_long::<serde_json::Value>(name, "")?;
+        json.map(T::deserialize).transpose().map_err(|error| self.wrong(name, &error.to_string()))
+    }
+
     /// Takes a string of any length. Unlike serde's `Cow`, it is not copied.
     pub(crate) fn read_text(&mut self, name: &str) -> Result<Option<Cow<'a, str>>, Failure> {
         match self.json(name, "")? {

@@ -27,4 +27,6 @@ pub enum Need {
     Admin,
     /// `write` for the name `distdb/client-urls`.
     Urls,
+    /// `admin` for users and roles; any `read` or `write` for logins and tokens.
+    Accounts,
 }

@@ -3,6 +3,7 @@
 
 use crate::access::{Right, Rules, User, Visible};
 use crate::key::Key;
+use crate::ops::etcd_auth::AuthQuestion;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::Selection;
 pub use crate::ops::need::Need;
@@ -47,6 +48,9 @@ impl Limited<'_> {
             Need::Lease => return Err(self.lacks("write or lock, which leases require")),
             Need::Urls if rules.give(user, Right::Write, URLS_RIGHT) => {}
             Need::Urls => return Err(self.lacks(&format!("write for {URLS_RIGHT:?}"))),
+            Need::Accounts => {
+                self.check_question(request, has(Right::Read) || has(Right::Write))?
+            }
             Need::Oneself if self.is_subject_of(request) => {}
             Need::Oneself | Need::Admin => {
                 return Err(self.lacks(&format!("admin, which {} requires", request.name())));
@@ -55,6 +59,20 @@ impl Limited<'_> {
         // Whatever the table says, and whichever branch will be chosen.
         view.try_each(|touch| self.check_touch(touch))?;
         Ok(Visible::default())
+    }
+
+    fn check_question(self, request: &Request, uses_keys: bool) -> Result<(), Failure> {
+        use AuthQuestion as Q;
+        let Request::EtcdAuth(query) = request.unwrapped() else { return Ok(()) };
+        match query.ask {
+            Q::Identity | Q::Status => Ok(()),
+            Q::Salt(_) | Q::Login { .. } | Q::Token(_) => uses_keys
+                .then_some(())
+                .ok_or_else(|| self.lacks("read or write, which logins require")),
+            Q::Users | Q::Roles | Q::User(_) | Q::Role(_) => {
+                Err(self.lacks("admin, which reading etcd's users and roles requires"))
+            }
+        }
     }
 
     fn is_subject_of(self, request: &Request) -> bool {

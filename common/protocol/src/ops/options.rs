@@ -5,6 +5,7 @@ use crate::access::Visible;
 use crate::clock::context::Context;
 use crate::ops::acks::Acks;
 use crate::ops::backup::Backup;
+use crate::ops::etcd_auth::AuthQuery;
 use crate::ops::keys::{
     Conflicts, Delete, Diff, Element, Get, History, Incr, Put, Range, Read, Resolve,
 };
@@ -38,6 +39,7 @@ macro_rules! options {
                     | R::Incr(Incr { acks, context, .. })
                     | R::Add(Element { acks, context, .. })
                     | R::Remove(Element { acks, context, .. }) => some!($name: acks, context),
+                    R::OfEtcdUser(it) => it.request.$method(),
                     R::Resolve(Resolve { context, .. }) => some!($name: context),
                     R::Get(Get { read, min_revision, context, .. }) => {
                         some!($name: read, min_revision, context)
@@ -56,12 +58,13 @@ macro_rules! options {
                     }
                     R::History(History { read, .. })
                     | R::Backup(Backup { read, .. })
+                    | R::EtcdAuth(AuthQuery { read, .. })
                     | R::LeaseList(LeaseList { read, .. })
                     | R::Leader(Leader { read, .. }) => some!($name: read),
                     R::Txn(_) | R::Transact(_) | R::TransactFenced(_) | R::DeleteRange(_)
                     | R::PutMany(_) | R::Compact(_) | R::LeaseGrant(_) | R::LeaseRevoke(_)
                     | R::LeaseGrantUnlogged(_) | R::LeaseKeepAliveUnlogged(_)
-                    | R::Init(_) | R::Secrets(_)
+                    | R::Init(_) | R::Secrets(_) | R::EtcdAuthChange(_)
                     | R::LeaseKeepAlive(_) | R::LeaseShow(_) | R::Lock(_) | R::Elect(_)
                     | R::Unlock(_) | R::Resign(_) | R::ModeSet(_) | R::MemberRemove(_)
                     | R::MemberPromote(_) | R::TransferLeader(_) | R::MemberInvite(_)

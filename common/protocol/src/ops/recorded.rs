@@ -23,6 +23,7 @@ const RECORDINGS: &[&str] = &[
     include_str!("../../tests/golden/answers-put-many.ndjson"),
     include_str!("../../tests/golden/answers-forming.ndjson"),
     include_str!("../../tests/golden/answers-zones.ndjson"),
+    include_str!("../../tests/golden/answers-etcd-auth.ndjson"),
     include_str!("../../tests/golden/answers-unlogged.ndjson"),
     include_str!("../../tests/golden/answers-fenced.ndjson"),
 ];

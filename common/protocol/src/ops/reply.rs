@@ -20,6 +20,7 @@ use crate::ops::backup::{BackedUp, BackupPiece};
 use crate::ops::bytes::{Base64Bytes, TextBytes};
 use crate::ops::cluster::{Explain, MemberChanged, Modes, Report, Settings, Transferred};
 use crate::ops::conflict::{Conflicts, Sibling};
+use crate::ops::etcd_auth::{AuthChanged, AuthFacts};
 use crate::ops::failure::Failure;
 use crate::ops::fault::Faults;
 use crate::ops::forming::{Initialized, SecretList};
@@ -198,6 +199,10 @@ pub enum Reply {
     Pruned(Pruned),
     /// For `leader_zone`.
     PreferredZone(PreferredZone),
+    #[doc(hidden)]
+    AuthChanged(AuthChanged),
+    #[doc(hidden)]
+    AuthFacts(Box<AuthFacts>),
 }
 
 impl Reply {

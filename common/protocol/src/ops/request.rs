@@ -1,5 +1,6 @@
 //! The table of all operations, and the call that carries one.
 
+mod etcd_user;
 pub(super) mod txn;
 
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use crate::ops::admin::{
 use crate::ops::agents::{AgentInvite, AgentList, AgentRevoke};
 use crate::ops::backup::{Backup, BackupMore};
 use crate::ops::condition::Condition;
+use crate::ops::etcd_auth::{self, AuthChange, AuthQuery};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::fault::Fault;
 use crate::ops::fenced::FencedTransaction;
@@ -33,6 +35,8 @@ use crate::ops::put_many::PutMany;
 use crate::ops::range_watch::{Progress, WatchRange};
 #[doc(hidden)]
 pub use crate::ops::released::OPERATIONS;
+#[doc(hidden)]
+pub use crate::ops::request::etcd_user::OfEtcdUser;
 use crate::ops::request::txn::Txn;
 use crate::ops::scan::{DeleteRange, Scan};
 use crate::ops::transaction::Transaction;
@@ -82,6 +86,10 @@ macro_rules! operations {
             /// [`Watch`] themselves, and a new field would break them.
             #[serde(skip)]
             FilteredWatch(FilteredWatch),
+            /// A request with `etcd_user`.
+            #[serde(skip)]
+            #[doc(hidden)]
+            OfEtcdUser(Box<OfEtcdUser>),
         }
 
         /// A type for each operation, which pairs its arguments with its answer: see [`Operation`].
@@ -116,6 +124,7 @@ macro_rules! operations {
                 match self {
                     $(Self::$variant { .. } => $name,)*
                     Self::FilteredWatch(_) => "watch",
+                    Self::OfEtcdUser(it) => it.request.name(),
                 }
             }
 
@@ -124,6 +133,7 @@ macro_rules! operations {
                 match self {
                     $(Self::$variant { .. } => Kind::$kind,)*
                     Self::FilteredWatch(_) => Kind::Own,
+                    Self::OfEtcdUser(it) => it.request.kind(),
                 }
             }
 
@@ -132,6 +142,7 @@ macro_rules! operations {
                 match self {
                     $(Self::$variant { .. } => Need::$need,)*
                     Self::FilteredWatch(_) => Need::ReadSome,
+                    Self::OfEtcdUser(it) => it.request.need(),
                 }
             }
 
@@ -153,6 +164,10 @@ macro_rules! operations {
                     Self::FilteredWatch(FilteredWatch { watch, events }) => {
                         watch.write(to);
                         events.put("events", to);
+                    }
+                    Self::OfEtcdUser(it) => {
+                        it.request.write_members(to);
+                        it.user.put("etcd_user", to);
                     }
                 }
             }
@@ -315,6 +330,9 @@ operations! {
     /// Sets or reads the zone that is preferred for the leader.
     /// `{"op":"leader_zone"}`
     "leader_zone" LeaderZone(LeaderZone) -> placement::PreferredZone: Lead needs Admin,
+    /// Changes the users and roles of etcd's clients.
+    /// `{"op":"etcd_auth_change","change":{"add_role":{"role":"app"}}}`
+    "etcd_auth_change" EtcdAuthChange(AuthChange) -> etcd_auth::AuthChanged: Write needs Admin,
     // The operations below are never in logs or sent to peers.
     /// Begins a backup, and reads its first chunk.
     /// `{"op":"backup","no_history":true}`
@@ -332,6 +350,10 @@ operations! {
     /// `{"op":"access_check","who":"deploy","right":"write","key":"name"}`
     #[serde(skip)]
     "access_check" AccessCheck(Inquiry) -> access::Verdict: Own needs Oneself,
+    /// Reads the users and roles of etcd's clients, or checks a login.
+    /// `{"op":"etcd_auth","ask":"roles"}`
+    #[serde(skip)]
+    "etcd_auth" EtcdAuth(AuthQuery) -> etcd_auth::AuthFacts: Read needs Accounts,
     /// Lists the open invitations.
     /// `{"op":"invitations"}`
     #[serde(skip)]

@@ -12,6 +12,7 @@ use crate::ops::admin::{
 use crate::ops::agents::{AgentInvite, AgentList, AgentRevoke};
 use crate::ops::backup::{Backup, BackupMore};
 use crate::ops::condition::Condition;
+use crate::ops::etcd_auth::{AuthChange, AuthQuery};
 use crate::ops::fault::Fault;
 use crate::ops::fenced::FencedTransaction;
 use crate::ops::forming::{Init, Secrets};
@@ -63,6 +64,7 @@ macro_rules! served {
         #[allow(unreachable_patterns, reason = "several parts may serve an operation")]
         const _: fn(&Request) = |request| match request {
             $($(Request::$variant { .. } => {})*)*
+            Request::OfEtcdUser(_) => {} // It is unwrapped first.
         };
     };
 }
@@ -86,6 +88,7 @@ served! {
         DeleteRange(&'a DeleteRange),
         MemberUrls(&'a MemberUrls),
         PutMany(&'a PutMany),
+        EtcdAuthChange(&'a AuthChange),
         Compact(&'a Compact),
         LeaseGrant(&'a LeaseGrant),
         LeaseRevoke(&'a NamedLease),
@@ -118,6 +121,7 @@ served! {
         Diff(&'a Diff),
         LeaseShow(&'a LeaseShow),
         LeaseList(&'a LeaseList),
+        EtcdAuth(&'a AuthQuery),
         Leader(&'a Leader),
         ModeSet(&'a ModeSet),
         Modes,

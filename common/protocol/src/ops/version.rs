@@ -41,6 +41,11 @@ const FEATURES: &[Feature] = &[
     },
     Feature {
         version: 3,
+        name: "changing etcd's users and roles",
+        is_used_by: |it| matches!(it, Request::EtcdAuthChange(_)),
+    },
+    Feature {
+        version: 3,
         name: "a fenced transaction",
         is_used_by: |it| matches!(it, Request::TransactFenced(_)) && it.is_write(),
     },
@@ -126,7 +131,7 @@ impl Request {
     /// `None` if version 1 has all that it uses.
     #[doc(hidden)]
     pub fn newest_feature(&self) -> Option<&'static Feature> {
-        FEATURES.iter().find(|feature| (feature.is_used_by)(self))
+        FEATURES.iter().find(|feature| (feature.is_used_by)(self.unwrapped()))
     }
 }
 

@@ -93,7 +93,8 @@ impl Request {
         use Answer::{Awaited, Events, List, Long, Short};
         use Keys::Prefix;
         let (asks, changes) = (View::asks, |answer| View::asks(answer).changing(true));
-        match self {
+        match self.unwrapped() {
+            Self::OfEtcdUser(_) => unreachable!("a request is wrapped only once"),
             Self::Put(it) => View::put(it),
             Self::Delete(it) => View::delete(it),
             Self::Incr(it) => View::of(Touch::count(&it.key)),
@@ -133,6 +134,9 @@ impl Request {
             Self::Agents(_) => asks(List).in_raft(),
             Self::Leader(it) => View::leader(it),
             Self::Compact(_) | Self::MemberUrls(_) => changes(Short).in_raft(),
+            Self::EtcdAuthChange(it) if it.grows() => asks(Short).growing().in_raft(),
+            Self::EtcdAuthChange(_) => changes(Short).in_raft(),
+            Self::EtcdAuth(_) => asks(Long).in_raft(),
             Self::ModeSet(it) if it.dry_run => asks(List).on(Name, Prefix(&it.prefix)),
             Self::ModeSet(it) => changes(Long).on(Name, Prefix(&it.prefix)),
             Self::AccessAllow(it) => changes(Long).on(Name, Prefix(&it.prefix)),

@@ -49,7 +49,7 @@ impl State {
         } else if let Some(Command::LogLeases) = command {
             cost += 2 * WRITE * self.leases.len() as u64;
         }
-        let Some(Command::Asked(request)) = command else { return cost };
+        let Some(request) = command.and_then(Command::request) else { return cost };
         cost + if let Request::LeaseRevoke(it) = request {
             self.leases.get(it.lease).map_or(0, |lease| self.cost_of_end(lease))
         } else if let Request::Compact(compact) = request {

@@ -26,7 +26,7 @@ impl State {
             None => self.free_name(step.index),
         };
         self.check_lease_limit()?;
-        self.leases.grant(lease, ttl_ms, self.log_ms, false, step.author.actor.clone());
+        self.leases.grant(lease, ttl_ms, self.log_ms, false, step.owner.cloned());
         if is_unlogged {
             self.leases.keep_unlogged(lease, step.index);
         }
@@ -41,7 +41,7 @@ impl State {
     ) -> Result<LeaseId, Refused> {
         self.check_lease_limit()?;
         let lease = self.free_name(step.index);
-        self.leases.grant(lease, ttl_ms, self.log_ms, true, step.author.actor.clone());
+        self.leases.grant(lease, ttl_ms, self.log_ms, true, step.owner.cloned());
         Ok(lease)
     }
 

@@ -13,7 +13,7 @@ use crate::key::Key;
 use crate::kv::history::{History, Kept};
 use crate::kv::state::State;
 use crate::kv::store::{Item, Store};
-use crate::kv::{agents, lease, lock, once, session};
+use crate::kv::{accounts, agents, lease, lock, once, session};
 use crate::modes::change::ModeChange;
 use crate::modes::{Mode, ModeTable, Rule};
 use crate::ops::request::OnceId;
@@ -53,6 +53,9 @@ pub enum Part {
     /// From cluster version 3 on.
     #[doc(hidden)]
     Agent(agents::Row),
+    /// A user or a role of etcd's clients; from cluster version 3 on.
+    #[doc(hidden)]
+    Account(accounts::Row),
 }
 
 /// A state that is being restored from its items.
@@ -97,6 +100,7 @@ impl State {
             .chain(self.backup_ms.map(Part::BackedUp))
             .chain(self.client_urls.iter().map(|(id, urls)| Part::ClientUrls(*id, urls.clone())))
             .chain(self.agents.rows().map(Part::Agent))
+            .chain(self.accounts.rows().map(Part::Account))
     }
 
     /// The pieces beside keys and history that belong into a backup.
@@ -108,6 +112,7 @@ impl State {
             .chain(self.locks.rows().map(Part::Lock))
             .chain(self.once.rows().map(|(id, done)| Part::Once(id, done)))
             .chain(self.rules.rows().map(Part::Access))
+            .chain(self.accounts.rows().map(Part::Account))
     }
 }
 
@@ -132,6 +137,7 @@ impl Assembly {
             }
             Part::Agent(row) => Arc::make_mut(&mut state.agents).load(row),
             Part::Once(id, done) => state.once.load(id, done),
+            Part::Account(row) => state.accounts.load(row),
             Part::Session(row) => state.sessions.load(row),
             Part::ModeChange(change) => self.mode_change.replace(change).is_none(),
             Part::Invitation(invitation) => state.invitations.merge(invitation),

@@ -65,7 +65,8 @@ impl State {
     /// The outcome of a transaction that only reads.
     pub(crate) fn evaluate(&self, transaction: &Request) -> Result<Outcome, Refused> {
         let (author, turns) = (Author::default(), &mut Vec::new());
-        let mut step = Execution { index: 0, author, turns, outcome_max: OUTCOME_BYTES_MAX };
+        let mut step =
+            Execution { index: 0, author, owner: None, turns, outcome_max: OUTCOME_BYTES_MAX };
         self.clone().do_asked(transaction, &mut step)
     }
 

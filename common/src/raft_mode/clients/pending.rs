@@ -19,6 +19,7 @@ use crate::identity::LeaseId;
 use crate::key::Key;
 use crate::kv::command::{Command, Origin, Proposal};
 use crate::ops::Id;
+use crate::ops::etcd_auth::EtcdUser;
 use crate::ops::version::Feature;
 use crate::protocol::RequestId;
 use crate::protocol::waiting::Waiting;
@@ -55,6 +56,9 @@ pub(super) struct Pending {
     pub(super) feature: Option<&'static Feature>,
     /// If rules can limit its user: the digest of those that have allowed it.
     pub(super) rules: Option<u64>,
+    pub(super) etcd_user: Option<EtcdUser>,
+    /// Whether it is the write of an etcd user, in the form that version 2 has.
+    pub(super) omits_user: bool,
     /// For a session's read: the revision that the state must reach.
     pub(super) session: Option<u64>,
     /// For a read: the entry that the state must have.
@@ -87,6 +91,8 @@ impl Pending {
             form,
             feature,
             rules: None,
+            etcd_user: None,
+            omits_user: false,
             session,
             index: None,
             lock,
@@ -100,8 +106,8 @@ impl Pending {
     /// Whether it is a write that stores copies of values.
     pub(super) fn copies(&self) -> bool {
         let Work::Write { command, .. } = &self.work else { return false };
-        let command = Proposal::read(command).map(|it| it.command);
-        matches!(command, Some(Command::Asked(it)) if it.view().any(|touch| touch.copies()))
+        let request = Proposal::read(command).and_then(|it| it.command.into_request());
+        request.is_some_and(|it| it.view().any(|touch| touch.copies()))
     }
 
     pub(super) fn may_be_applied(&self) -> bool {

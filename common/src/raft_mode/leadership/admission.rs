@@ -165,20 +165,20 @@ pub(super) fn may_copy(proposal: &[u8]) -> Option<Request> {
     const PUT: [u8; 2] = [0, 0];
     let (_, command): (Origin, &[u8]) = postcard::take_from_bytes(proposal).ok()?;
     let command = (!command.starts_with(&PUT)).then(|| postcard::from_bytes(command).ok())??;
-    if let Command::Asked(request) = command { Some(request) } else { None }
+    Command::into_request(command)
 }
 
 /// Whether a proposal stores anything.
 fn grows(proposal: &[u8]) -> bool {
     let command = Proposal::read(proposal).map(|proposal| proposal.command);
-    matches!(command, Some(Command::Asked(request)) if request.stores())
+    command.as_ref().and_then(Command::request).is_some_and(Request::stores)
 }
 
 /// The most bytes to remember for a write with `once`.
 fn once_bytes(proposal: &[u8]) -> Option<u64> {
     let (origin, _): (Origin, &[u8]) = postcard::take_from_bytes(proposal).ok()?;
     origin.once?;
-    let Command::Asked(request) = Proposal::read(proposal)?.command else { return None };
+    let request = Proposal::read(proposal)?.command.into_request()?;
     let view = request.view();
     let answered = match view.any(|touch| touch.returns) {
         true => once::OUTCOME_BYTES_MAX,

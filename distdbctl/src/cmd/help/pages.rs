@@ -14,7 +14,7 @@ macro_rules! files {
 }
 
 /// Each file is a page, with the title `# NAME(SECTION): SUMMARY`.
-const TOPICS: [&str; 21] = files![
+const TOPICS: [&str; 22] = files![
     "distdb",
     "distdbctl",
     "distdbd",
@@ -35,6 +35,7 @@ const TOPICS: [&str; 21] = files![
     "protocol",
     "dns",
     "etcd",
+    "etcd-auth",
     "etcdctl"
 ];
 

@@ -3,6 +3,7 @@
 
 #![expect(clippy::print_stdout, reason = "a program for a terminal")]
 
+mod accounts;
 mod requests;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,8 @@ const WATCHES: usize = 8;
 struct Pair {
     servers: [Client; 2],
     dice: Dice,
+    /// While authentication is enabled.
+    root: Option<accounts::Root>,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -34,7 +37,7 @@ async fn main() -> Result<()> {
     };
     let (files, count) = (TlsFiles::default(), count.parse::<usize>()?);
     let servers = [Client::connect(etcd, &files).await?, Client::connect(gateway, &files).await?];
-    let mut pair = Pair { servers, dice: Dice::new(seed.parse()?) };
+    let mut pair = Pair { servers, root: None, dice: Dice::new(seed.parse()?) };
     for done in (0..count).step_by(ROUND) {
         let round = pair.round(ROUND.min(count - done)).await;
         round.with_context(|| format!("seed {seed}, after at least {done} requests"))?;
@@ -49,8 +52,12 @@ impl Pair {
         let live: Vec<_> = (0..WATCHES).map(|_| self.dice.watch(false)).collect();
         let [etcd, gateway] = &self.servers;
         let streams = tokio::try_join!(Stream::open(etcd, &live), Stream::open(gateway, &live))?;
-        for _ in 0..count {
-            self.step().await?;
+        self.steps_with_users(count / 2).await?;
+        for _ in count / 2..count {
+            match self.dice.below(20) {
+                0 => self.manage().await?,
+                _ => self.step().await?,
+            }
         }
         let (revision, [etcd, gateway]) = (self.dice.revision, &self.servers);
         let (theirs, ours) =
@@ -108,7 +115,9 @@ impl Pair {
             Ok(response) => Ok(comparable(json_of(&response))),
             Err(error) => error.downcast().map(|it: Refusal| json!([it.code, it.message])),
         };
-        let (theirs, ours) = tokio::try_join!(ask(&self.servers[0]), ask(&self.servers[1]))?;
+        let root = self.root.as_ref().filter(|it| it.must_send(method, request));
+        let [etcd, gateway] = root.map_or(&self.servers, |it| &it.servers);
+        let (theirs, ours) = tokio::try_join!(ask(etcd), ask(gateway))?;
         let is_alike = theirs == ours || may_have_two_faults(method, [&theirs, &ours]);
         ensure!(is_alike, "{method} {}\netcd:   {theirs}\ndistdb: {ours}", json_of(request));
         let revision = theirs["header"]["revision"].as_str().and_then(|it| it.parse().ok());
@@ -179,6 +188,10 @@ fn may_have_two_faults(method: &str, errors: [&Value; 2]) -> bool {
     let is_fault = |error: &&Value| {
         error[1].as_str().is_some_and(|text| faults.iter().any(|fault| text.ends_with(fault)))
     };
+    let is_unknown = |error: &Value| error[0] == 16 || error[1] == "etcdserver: user name is empty";
+    if is_unknown(errors[0]) && errors[1][1] == "etcdserver: too large lease TTL" {
+        return true;
+    }
     ["KV/Put", "KV/Txn"].contains(&method) && errors.iter().all(is_fault)
 }
 

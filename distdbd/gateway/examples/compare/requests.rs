@@ -229,7 +229,7 @@ impl Dice {
         self.below(count) == 0
     }
 
-    fn pick<T: Copy>(&mut self, all: &[T]) -> T {
+    pub(crate) fn pick<T: Copy>(&mut self, all: &[T]) -> T {
         all[self.rng.next_u32() as usize % all.len()]
     }
 }

@@ -6,6 +6,7 @@ use common::ops::request::Request;
 use common::ops::status::Status as NodeStatus;
 use common::ops::urls::{ListedMember, MemberList};
 
+use crate::api::auth::{self, Rule};
 use crate::api::kv;
 use crate::api::version::Version;
 use crate::node::Context;
@@ -81,6 +82,9 @@ pub(crate) async fn alarm(
     context: Context,
     request: AlarmRequest,
 ) -> Result<AlarmResponse, Status> {
+    if request.action != AlarmAction::GET {
+        auth::require(&context, Rule::Root).await?;
+    }
     let is_raised = match request.action {
         AlarmAction::GET => {
             matches!(request.alarm, AlarmType::NONE | AlarmType::NOSPACE)

@@ -1,7 +1,5 @@
 //! etcd's KV service, except transactions.
 
-use std::time::Duration;
-
 use common::client::Error;
 use common::ops::failure::ErrorCode;
 use common::ops::keys::{Compact, Read};
@@ -16,7 +14,7 @@ use crate::api::range;
 use crate::api::reader::Reader;
 use crate::api::validation::{Op, check_size};
 use crate::api::{keys, lease};
-use crate::node::{Context, batching};
+use crate::node::{Context, LAG_MAX, batching};
 use crate::proto::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse,
 };
@@ -27,9 +25,6 @@ use crate::status::Status;
 
 /// How often a read of the latest state begins again if a compaction overtakes its pages.
 const RESTARTS_MAX: usize = 3;
-
-/// How long a serializable read waits for a follower to apply the writes that it has answered.
-const LAG_MAX: Duration = Duration::from_millis(500);
 
 pub(crate) async fn range(
     context: Context,
@@ -98,12 +93,12 @@ async fn read_locally(context: &Context, mut scan: Scan) -> Result<(Page, u64), 
         return stale;
     }
     (scan.read, scan.min_revision) = (Some(Read::Session), Some(known));
-    Context::new(&context.node, LAG_MAX).ask_at(Request::Scan(scan)).await.or(stale)
+    context.with_timeout(LAG_MAX).ask_at(Request::Scan(scan)).await.or(stale)
 }
 
 /// Waits until the node has applied all that is committed. That takes a majority.
 pub(crate) async fn catch_up(context: &Context) -> Result<(), Status> {
-    match context.ask::<Page>(Request::Scan(Scan::new(keys::nothing()))).await {
+    match context.as_gateway().ask::<Page>(Request::Scan(Scan::new(keys::nothing()))).await {
         // A user who may read nothing has no way to ask.
         Err(error) if error.code() != Some(ErrorCode::Denied) => Err(error.into()),
         Ok(_) | Err(_) => Ok(()),

@@ -9,6 +9,7 @@ use common::ops::reply::{Lease, Leases, Revoked};
 use common::ops::request::Request;
 use tokio::task::JoinHandle;
 
+use crate::api::auth::{self, Rule};
 use crate::api::keys;
 use crate::node::{Context, TIMEOUT};
 use crate::proto::{
@@ -52,7 +53,9 @@ pub(crate) async fn revoke(
     context: Context,
     request: LeaseRevokeRequest,
 ) -> Result<LeaseRevokeResponse, Status> {
-    let lease = NamedLease::new(keys::lease(request.id).ok_or(Status::LEASE_NOT_FOUND)?);
+    let Some(lease) = keys::lease(request.id).map(NamedLease::new) else {
+        return auth::require(&context, Rule::Login).await.and(Err(Status::LEASE_NOT_FOUND));
+    };
     let revoked = if_alive(context.ask::<Revoked>(Request::LeaseRevoke(lease)).await)?;
     let revision = revoked.ok_or(Status::LEASE_NOT_FOUND)?.revision;
     Ok(LeaseRevokeResponse { header: context.node.header(revision) })
@@ -70,7 +73,7 @@ pub(crate) async fn keep_alive(
         tokio::select! {
             request = requests.next(), if may_read => match request? {
                 Some(request) => {
-                    let context = Context::new(&context.node, TIMEOUT);
+                    let context = context.with_timeout(TIMEOUT);
                     renewals.push_back(tokio::spawn(renew(context, request)));
                 }
                 None => is_open = false,
@@ -98,7 +101,7 @@ async fn renew(
         Some(lease) => {
             if_alive(context.ask(unlogged(&context, Request::LeaseKeepAlive(lease))).await)?
         }
-        None => None,
+        None => Box::pin(auth::require(&context, Rule::Login)).await.map(|()| None)?,
     };
     Ok(LeaseKeepAliveResponse { header, id, ttl: renewed.as_ref().map_or(0, granted) })
 }
@@ -107,6 +110,8 @@ pub(crate) async fn time_to_live(
     context: Context,
     request: LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, Status> {
+    // Any user may see the time.
+    let context = if request.keys { context } else { context.as_gateway() };
     let gone = LeaseTimeToLiveResponse { id: request.id, ttl: -1, ..Default::default() };
     let mut response = gone.clone();
     let start = if request.keys { "" } else { "\u{10ffff}" }.as_bytes();

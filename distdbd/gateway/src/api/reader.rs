@@ -28,8 +28,9 @@ impl Source for Context {
         &self.node.budget
     }
 
+    /// The client's permissions were checked with the first page, which has fixed the revision.
     async fn page(&self, scan: Scan) -> Result<Page, Status> {
-        Ok(self.ask(Request::Scan(scan)).await?)
+        Ok(self.as_gateway().ask(Request::Scan(scan)).await?)
     }
 }
 

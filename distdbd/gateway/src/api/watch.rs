@@ -27,11 +27,13 @@ use std::time::Duration;
 use common::client::{Error, ErrorKind};
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::range_watch::{Progressed, RangeEvent};
+use common::ops::request::Request;
 use tokio::time::{Instant, sleep_until};
 
 use crate::api::watch::feeds::Feeds;
 use crate::api::watch::watcher::Watcher;
 use crate::metrics;
+use crate::node::caller::Caller;
 use crate::node::inbox::{FeedId, News, Ticket};
 use crate::node::{Context, Node};
 use crate::proto::{WatchCreateRequest, WatchRequest, WatchResponse};
@@ -56,7 +58,7 @@ pub(crate) async fn watch(
     mut requests: Requests,
     sink: Sink,
 ) -> Result<(), Status> {
-    let mut stream = Stream::new(context.node, sink);
+    let mut stream = Stream::new(context, sink);
     let (account, inbox) = (Arc::clone(&stream.sink.account), Arc::clone(&stream.feeds.inbox));
     // A stream goes on after the client's last request.
     let mut is_open = true;
@@ -93,6 +95,7 @@ pub(crate) async fn watch(
 
 struct Stream {
     node: Arc<Node>,
+    caller: Caller,
     sink: Sink,
     feeds: Feeds,
     watchers: BTreeMap<i64, Box<Watcher>>,
@@ -126,10 +129,11 @@ struct OwedProgress {
 }
 
 impl Stream {
-    fn new(node: Arc<Node>, sink: Sink) -> Self {
+    fn new(Context { node, caller, .. }: Context, sink: Sink) -> Self {
         Self {
             feeds: Feeds::default(),
             node,
+            caller,
             sink,
             watchers: BTreeMap::new(),
             paused: BTreeSet::new(),
@@ -185,7 +189,11 @@ impl Stream {
 
     fn subscribe(&mut self, id: i64) -> Result<(), Status> {
         let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
-        watcher.subscription = Some(self.feeds.subscribe(&self.node.hub, id, watcher.request())?);
+        // As in etcd, the user's permissions count only when the watch is created.
+        let is_new = self.creating.is_some_and(|it| it.id == id);
+        let request = Request::WatchRange(watcher.request());
+        let request = if is_new { self.caller.wrap(request) } else { request };
+        watcher.subscription = Some(self.feeds.subscribe(&self.node.hub, id, request)?);
         Ok(())
     }
 

@@ -3,13 +3,15 @@
 //! That saves the daemons a log entry, or a line, for each call. No call waits for company: a batch
 //! has the calls that were ready in the same round of the runtime. A call that is alone, or whose
 //! batch is refused because of one of its parts, makes a request of its own.
+//! A batch has the calls of only one etcd user, whose permissions apply to all of it.
 
 use std::collections::BTreeMap;
 use std::mem::take;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use common::client::{Error, ErrorKind};
+use common::ops::etcd_auth::EtcdUser;
 use common::ops::failure::{Applied, ErrorCode};
 use common::ops::put_many::{PlainPut, PutMany};
 use common::ops::reply::Written;
@@ -29,9 +31,12 @@ pub(crate) const VALUE_BYTES_MAX: usize = 4 * 1024;
 /// The timeouts of the calls in a batch differ by less than this. The batch has the longest.
 const TIMEOUT_STEP: Duration = Duration::from_millis(100);
 
-/// The calls that wait for the end of the round, by their timeouts in steps.
+/// What the calls of a batch share: their timeout in steps, and their user.
+type Group = (u128, Option<EtcdUser>);
+
+/// The calls that wait for the end of the round.
 #[derive(Debug)]
-pub(crate) struct Batches<P: Part>(Mutex<BTreeMap<u128, Batch<P>>>);
+pub(crate) struct Batches<P: Part>(Mutex<BTreeMap<Group, Batch<P>>>);
 
 #[derive(Debug)]
 struct Batch<P: Part> {
@@ -69,7 +74,7 @@ impl<P: Part> Default for Batch<P> {
 }
 
 impl<P: Part> Batches<P> {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u128, Batch<P>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Group, Batch<P>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -85,32 +90,32 @@ fn add<P: Part>(context: &Context, part: P) -> oneshot::Receiver<Outcome<P>> {
     let (caller, outcome) = oneshot::channel();
     let step = context.timeout.as_millis() / TIMEOUT_STEP.as_millis();
     let mut batches = P::batches(&context.node).lock();
-    let batch = batches.entry(step).or_insert_with(|| {
+    let batch = batches.entry((step, context.caller.user())).or_insert_with_key(|group| {
         // A new task runs after those that are ready already.
-        tokio::spawn(end_round::<P>(Arc::clone(&context.node), step));
+        tokio::spawn(end_round::<P>(context.clone(), group.clone()));
         Batch::default()
     });
     batch.parts.push(part);
     batch.callers.push(caller);
     batch.timeout = batch.timeout.max(context.timeout);
     if batch.parts.len() == CALLS_MAX {
-        tokio::spawn(take(batch).send(Arc::clone(&context.node)));
+        tokio::spawn(take(batch).send(context.clone()));
     }
     outcome
 }
 
-async fn end_round<P: Part>(node: Arc<Node>, step: u128) {
-    let batch = P::batches(&node).lock().remove(&step).expect("only this task removes it");
+async fn end_round<P: Part>(context: Context, group: Group) {
+    let batch = P::batches(&context.node).lock().remove(&group).expect("only this task removes it");
     if batch.parts.len() > 1 {
-        return Box::pin(batch.send(node)).await;
+        return Box::pin(batch.send(context)).await;
     }
     batch.callers.into_iter().for_each(|caller| drop(caller.send(None)));
 }
 
 impl<P: Part> Batch<P> {
-    async fn send(self, node: Arc<Node>) {
+    async fn send(self, context: Context) {
         let Self { parts, mut callers, timeout } = self;
-        let context = Context { node, timeout };
+        let context = Context { timeout, ..context };
         let all_have_left = async {
             for caller in &mut callers {
                 caller.closed().await;

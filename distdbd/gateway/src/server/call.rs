@@ -7,10 +7,13 @@ use hyper::HeaderMap;
 use hyper::body::Incoming;
 use tokio::sync::mpsc;
 
+use crate::api::auth::{self, Rule};
 use crate::metrics::{self, Held};
+use crate::node::caller::Caller;
 use crate::node::{Context, Leadership, Node, TIMEOUT};
 use crate::proto::pieces::Split;
 use crate::proto::{Json, Message};
+use crate::server::identity::token_of;
 use crate::server::{CALLS_MAX, Connection};
 use crate::status::{Code, Status};
 use crate::wire::backlog::ACCOUNT_BYTES_MAX;
@@ -31,6 +34,8 @@ pub(super) struct Call {
     requests: Requests,
     needs_leader: bool,
     record: Record,
+    /// A token that the daemon has yet to check. Until then, the client is anonymous.
+    new_token: Option<Box<[u8]>>,
 }
 
 /// Counts a call when it is dropped.
@@ -46,6 +51,7 @@ impl Call {
     pub(super) fn admit(
         connection: &Arc<Connection>,
         method: &'static str,
+        rule: Rule,
         format: Format,
         request: hyper::Request<Incoming>,
     ) -> Result<Self, Status> {
@@ -58,14 +64,33 @@ impl Call {
         }
         let counted = metrics::CALLS.hold(1, CALLS_MAX.into()).ok_or(Status::TOO_MANY_REQUESTS)?;
         let timeout = timeout_of(&head.headers).map_or(TIMEOUT, |it| it.min(TIMEOUT_MAX));
+        let (caller, new_token) = identify(connection, rule, format, &head.headers);
         Ok(Self {
+            new_token,
             connection: Arc::clone(connection),
-            context: Context::new(&connection.node, timeout),
+            context: Context { node: Arc::clone(&connection.node), timeout, caller },
             format,
             requests: Requests::new(body, format),
             needs_leader,
             record: Record { method, code: Code::Canceled, began: None, _counted: counted },
         })
+    }
+
+    /// Whether its handler may run without [`Self::authorize`].
+    pub(super) fn is_authorized(&self, rule: Rule) -> bool {
+        self.new_token.is_none() && matches!(rule, Rule::Open | Rule::Checked)
+    }
+
+    /// Checks its token, and the rule of its method.
+    pub(super) async fn authorize(&mut self, rule: Rule) -> Result<(), Status> {
+        let outcome = async {
+            if let Some(token) = self.new_token.take() {
+                let identity = self.connection.server.tokens.verify(&self.context, &token).await?;
+                self.context.caller = Caller::Known(identity);
+            }
+            auth::require(&self.context, rule).await
+        };
+        outcome.await.inspect_err(|status| self.record.code = status.code)
     }
 
     /// Answers one message with one. If the client leaves, the handler's future is dropped.
@@ -102,7 +127,7 @@ impl Call {
     where
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
-        let Self { connection, context, format, requests, needs_leader, mut record } = self;
+        let Self { connection, context, format, requests, needs_leader, mut record, .. } = self;
         let (sender, mut pieces) = mpsc::unbounded_channel();
         let account = connection.server.streams.open(Arc::clone(&connection.evicted));
         let handling = handler(context, requests, Sink::new(format, sender.clone(), account));
@@ -144,6 +169,24 @@ impl Drop for Record {
     fn drop(&mut self) {
         metrics::count_call(self.method, self.code, self.began.map(|began| began.elapsed()));
     }
+}
+
+/// The caller as far as it is known, and its token if that is new.
+fn identify(
+    connection: &Connection,
+    rule: Rule,
+    format: Format,
+    headers: &HeaderMap,
+) -> (Caller, Option<Box<[u8]>>) {
+    let (settings, anonymous) =
+        (&connection.node.settings, Caller::Anonymous(connection.client.ip()));
+    let (identity, token) = match token_of(headers, format) {
+        _ if !settings.has_auth => return (Caller::Gateway, None),
+        _ if rule == Rule::Open => (None, None),
+        Some(token) => (connection.server.tokens.known(token, settings.token_ttl), Some(token)),
+        None => (connection.certified.get().filter(|_| format == Format::Grpc).cloned(), None),
+    };
+    identity.map_or_else(|| (anonymous, token.map(Box::from)), |it| (Caller::Known(it), None))
 }
 
 /// Waits until a stream must end.

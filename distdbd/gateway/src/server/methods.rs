@@ -7,6 +7,7 @@ use std::sync::Arc;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, ORIGIN};
 
+use crate::api::auth::{self, Rule};
 use crate::api::{cluster, election, hash, health, kv, lease, lock, snapshot, txn, watch};
 use crate::metrics;
 use crate::server::call::Call;
@@ -21,59 +22,76 @@ struct Method {
     path: &'static str,
     /// The paths of the JSON gateway, after `/v3/`.
     json: &'static [&'static str],
+    rule: Rule,
     handler: fn(Call) -> Responding,
 }
 
+/// A method without a rule is only for root.
 macro_rules! methods {
-    ($($path:literal $json:tt $kind:ident $handler:path,)*) => {
+    ($($path:literal $json:tt $kind:ident $handler:path $(=> $rule:ident)?,)*) => {
         static METHODS: &[Method] = &[$(Method {
             path: $path,
             json: &$json,
+            rule: [$(Rule::$rule,)? Rule::Root][0],
             handler: |call| Box::pin(async { Ok(call.$kind($handler).await) }),
         }),*];
     };
 }
 
 methods! {
-    "/etcdserverpb.KV/Range" ["kv/range"] unary kv::range,
-    "/etcdserverpb.KV/Put" ["kv/put"] unary kv::put,
-    "/etcdserverpb.KV/Txn" ["kv/txn"] unary txn::txn,
-    "/etcdserverpb.KV/DeleteRange" ["kv/deleterange"] unary kv::delete_range,
+    "/etcdserverpb.KV/Range" ["kv/range"] unary kv::range => Checked,
+    "/etcdserverpb.KV/Put" ["kv/put"] unary kv::put => Checked,
+    "/etcdserverpb.KV/Txn" ["kv/txn"] unary txn::txn => Checked,
+    "/etcdserverpb.KV/DeleteRange" ["kv/deleterange"] unary kv::delete_range => Checked,
     "/etcdserverpb.KV/Compact" ["kv/compaction"] unary kv::compact,
-    "/etcdserverpb.Watch/Watch" ["watch"] stream watch::watch,
-    "/etcdserverpb.Lease/LeaseGrant" ["lease/grant"] unary lease::grant,
-    "/etcdserverpb.Lease/LeaseRevoke" ["lease/revoke", "kv/lease/revoke"] unary lease::revoke,
-    "/etcdserverpb.Lease/LeaseKeepAlive" ["lease/keepalive"] stream lease::keep_alive,
+    "/etcdserverpb.Watch/Watch" ["watch"] stream watch::watch => Checked,
+    "/etcdserverpb.Lease/LeaseGrant" ["lease/grant"] unary lease::grant => Checked,
+    "/etcdserverpb.Lease/LeaseRevoke" ["lease/revoke", "kv/lease/revoke"]
+        unary lease::revoke => Checked,
+    "/etcdserverpb.Lease/LeaseKeepAlive" ["lease/keepalive"] stream lease::keep_alive => Checked,
     "/etcdserverpb.Lease/LeaseTimeToLive" ["lease/timetolive", "kv/lease/timetolive"]
-        unary lease::time_to_live,
-    "/etcdserverpb.Lease/LeaseLeases" ["lease/leases", "kv/lease/leases"] unary lease::leases,
-    "/etcdserverpb.Cluster/MemberList" ["cluster/member/list"] unary cluster::member_list,
-    "/etcdserverpb.Maintenance/Status" ["maintenance/status"] unary cluster::status,
-    "/etcdserverpb.Maintenance/Alarm" ["maintenance/alarm"] unary cluster::alarm,
+        unary lease::time_to_live => Login,
+    "/etcdserverpb.Lease/LeaseLeases" ["lease/leases", "kv/lease/leases"]
+        unary lease::leases => Checked,
+    "/etcdserverpb.Cluster/MemberList" ["cluster/member/list"] unary cluster::member_list => Login,
+    "/etcdserverpb.Maintenance/Status" ["maintenance/status"] unary cluster::status => Login,
+    "/etcdserverpb.Maintenance/Alarm" ["maintenance/alarm"] unary cluster::alarm => Login,
     "/etcdserverpb.Maintenance/Defragment" ["maintenance/defragment"] unary cluster::defragment,
     "/etcdserverpb.Maintenance/MoveLeader" ["maintenance/transfer-leadership"]
         unary cluster::move_leader,
     "/etcdserverpb.Maintenance/Snapshot" ["maintenance/snapshot"] stream snapshot::snapshot,
     "/etcdserverpb.Maintenance/Hash" ["maintenance/hash"] unary hash::hash,
     "/etcdserverpb.Maintenance/HashKV" ["maintenance/hashkv"] unary hash::hash_kv,
-    "/grpc.health.v1.Health/Check" [] unary health::check,
-    "/grpc.health.v1.Health/Watch" [] stream health::watch,
-    "/v3lockpb.Lock/Lock" ["lock/lock"] unary lock::lock,
-    "/v3lockpb.Lock/Unlock" ["lock/unlock"] unary lock::unlock,
-    "/v3electionpb.Election/Campaign" ["election/campaign"] unary election::campaign,
-    "/v3electionpb.Election/Proclaim" ["election/proclaim"] unary election::proclaim,
-    "/v3electionpb.Election/Leader" ["election/leader"] unary election::leader,
-    "/v3electionpb.Election/Observe" ["election/observe"] stream election::observe,
-    "/v3electionpb.Election/Resign" ["election/resign"] unary election::resign,
+    "/grpc.health.v1.Health/Check" [] unary health::check => Open,
+    "/grpc.health.v1.Health/Watch" [] stream health::watch => Open,
+    "/etcdserverpb.Auth/Authenticate" ["auth/authenticate"] unary auth::authenticate => Open,
+    "/etcdserverpb.Auth/AuthEnable" ["auth/enable"] unary auth::enable,
+    "/etcdserverpb.Auth/AuthDisable" ["auth/disable"] unary auth::disable,
+    "/etcdserverpb.Auth/AuthStatus" ["auth/status"] unary auth::status,
+    "/etcdserverpb.Auth/UserAdd" ["auth/user/add"] unary auth::add_user,
+    "/etcdserverpb.Auth/UserGet" ["auth/user/get"] unary auth::user => Checked,
+    "/etcdserverpb.Auth/UserList" ["auth/user/list"] unary auth::users,
+    "/etcdserverpb.Auth/UserDelete" ["auth/user/delete"] unary auth::delete_user,
+    "/etcdserverpb.Auth/UserChangePassword" ["auth/user/changepw"] unary auth::set_password,
+    "/etcdserverpb.Auth/UserGrantRole" ["auth/user/grant"] unary auth::grant_role,
+    "/etcdserverpb.Auth/UserRevokeRole" ["auth/user/revoke"] unary auth::revoke_role,
+    "/etcdserverpb.Auth/RoleAdd" ["auth/role/add"] unary auth::add_role,
+    "/etcdserverpb.Auth/RoleGet" ["auth/role/get"] unary auth::role => Checked,
+    "/etcdserverpb.Auth/RoleList" ["auth/role/list"] unary auth::roles,
+    "/etcdserverpb.Auth/RoleDelete" ["auth/role/delete"] unary auth::delete_role,
+    "/etcdserverpb.Auth/RoleGrantPermission" ["auth/role/grant"] unary auth::grant_permission,
+    "/etcdserverpb.Auth/RoleRevokePermission" ["auth/role/revoke"] unary auth::revoke_permission,
+    "/v3lockpb.Lock/Lock" ["lock/lock"] unary lock::lock => Checked,
+    "/v3lockpb.Lock/Unlock" ["lock/unlock"] unary lock::unlock => Checked,
+    "/v3electionpb.Election/Campaign" ["election/campaign"] unary election::campaign => Checked,
+    "/v3electionpb.Election/Proclaim" ["election/proclaim"] unary election::proclaim => Checked,
+    "/v3electionpb.Election/Leader" ["election/leader"] unary election::leader => Checked,
+    "/v3electionpb.Election/Observe" ["election/observe"] stream election::observe => Checked,
+    "/v3electionpb.Election/Resign" ["election/resign"] unary election::resign => Checked,
 }
 
 /// What distdb does in another way: how its paths begin in gRPC and in JSON, and what to do.
-const ELSEWHERE: [(&str, &str, &str); 6] = [
-    (
-        "Auth/",
-        "auth/",
-        "there are no users and roles; use client certificates and distdbctl access",
-    ),
+const ELSEWHERE: [(&str, &str, &str); 5] = [
     ("Cluster/MemberAdd", "cluster/member/add", "add a member with distdbctl member invite"),
     ("Cluster/MemberRemove", "cluster/member/remove", "use distdbctl member remove"),
     ("Cluster/MemberPromote", "cluster/member/promote", "use distdbctl member promote"),
@@ -100,13 +118,26 @@ pub(super) fn route(connection: &Arc<Connection>, request: hyper::Request<Incomi
     let (name, begun) = match find(format, &request) {
         Ok(method) => {
             let name = metrics::begin_call(method.path);
-            (name, Call::admit(connection, name, format, request).map(method.handler))
+            let call = Call::admit(connection, name, method.rule, format, request);
+            (name, call.map(|call| begin(method, format, call)))
         }
         Err(status) => (metrics::begin_call("other"), Err(status)),
     };
     begun.unwrap_or_else(|status| {
         metrics::count_call(name, status.code, None);
         Box::pin(std::future::ready(Ok(format.refusal(&status))))
+    })
+}
+
+fn begin(method: &'static Method, format: Format, mut call: Call) -> Responding {
+    if call.is_authorized(method.rule) {
+        return (method.handler)(call);
+    }
+    Box::pin(async move {
+        match call.authorize(method.rule).await {
+            Ok(()) => (method.handler)(call).await,
+            Err(status) => Ok(format.refusal(&status)),
+        }
     })
 }
 
@@ -129,10 +160,6 @@ fn find(format: Format, request: &hyper::Request<Incoming>) -> Result<&'static M
 }
 
 fn elsewhere(format: Format, path: &str) -> Option<Status> {
-    // After this answer, a client with a password goes on without it.
-    if matches!(path, "Auth/Authenticate" | "auth/authenticate") {
-        return Some(Status::AUTH_NOT_ENABLED);
-    }
     let is_meant = |(grpc, json, _): &&(&str, &str, &str)| {
         path.starts_with(if format == Format::Grpc { grpc } else { json })
     };

@@ -4,9 +4,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::identity::{LeaseId, NodeId};
-use crate::kv::command::{Command, Origin, Proposal};
+use crate::kv::command::{Origin, Proposal};
 use crate::kv::outcome::{Outcome, Refused};
+use crate::ops::etcd_auth::EtcdUser;
 use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::locks::NamedLease;
 use crate::ops::request::Request;
 use crate::raft::Raft;
 use crate::raft_mode::answer::RETRY_AFTER_MS;
@@ -40,6 +42,7 @@ pub(super) struct Renewing {
 struct Renewal {
     requester: Requester,
     origin: Origin,
+    etcd_user: Option<EtcdUser>,
     lease: LeaseId,
     /// The last entry of the log at its arrival.
     after: Index,
@@ -62,15 +65,15 @@ impl Renewing {
             return None;
         }
         let Proposal { origin, command, .. } = Proposal::read(command)?;
-        let Command::Asked(Request::LeaseKeepAlive(it) | Request::LeaseKeepAliveUnlogged(it)) =
-            command
-        else {
+        let (request, etcd_user) = (command.request()?, command.etcd_user().cloned());
+        let (Request::LeaseKeepAlive(it) | Request::LeaseKeepAliveUnlogged(it)) = request else {
             return None;
         };
+        state.authorize(etcd_user.as_ref(), request).ok()?;
         // A request id needs no entry, since a repeated renewal is harmless. A `once` id does.
         let ttl_ms = state.renewable(&origin, it.lease).filter(|_| origin.once.is_none())?.ttl_ms;
         let after = replica.raft().log().last().index;
-        self.unjudged.push_back(Renewal { requester, origin, lease: it.lease, after });
+        self.unjudged.push_back(Renewal { requester, origin, etcd_user, lease: it.lease, after });
         self.unpolled.push(it.lease);
         self.judge(replica);
         Some((it.lease, Duration::from_millis(ttl_ms)))
@@ -85,7 +88,7 @@ impl Renewing {
     pub(super) fn judge(&mut self, replica: &Replica) {
         let (state, applied) = (replica.state(), Index(replica.raft().applied_index()));
         let count = self.unjudged.partition_point(|it| it.after <= applied);
-        for Renewal { requester, origin, lease, .. } in self.unjudged.drain(..count) {
+        for Renewal { requester, origin, etcd_user, lease, .. } in self.unjudged.drain(..count) {
             let outcome = match state.renewable(&origin, lease) {
                 Some(it) => {
                     Outcome::Leased { lease, ttl_ms: it.ttl_ms, keys: it.keys.len() as u64 }
@@ -98,6 +101,9 @@ impl Renewing {
                 }
                 None => Outcome::Refused(Refused::NoLease),
             };
+            let renewal = Request::LeaseKeepAlive(NamedLease { lease });
+            let refusal = state.authorize(etcd_user.as_ref(), &renewal).err();
+            let outcome = refusal.map_or(outcome, |why| Outcome::Refused(Refused::Auth(why)));
             let answer = Answered::Applied { outcome, duplicate: false, revision: state.revision };
             self.judged.push_back((requester, answer));
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use common::ops::Id;
-use common::ops::range_watch::{Progress, WatchRange};
+use common::ops::range_watch::Progress;
 use common::ops::request::Request;
 
 use crate::node::feed::{Feed, Hub};
@@ -51,7 +51,7 @@ impl Feeds {
         &mut self,
         hub: &Hub,
         watch: i64,
-        request: WatchRange,
+        request: Request,
     ) -> Result<Ticket, Status> {
         let count = || self.all.values().map(|it| it.watches.len()).sum::<usize>();
         let feed = match self.all.values().rev().find(|it| it.feed.has_space()) {
@@ -59,7 +59,7 @@ impl Feeds {
             None if count() < SHARING_MAX => hub.join()?,
             None => hub.open()?,
         };
-        let ticket = feed.ask(Request::WatchRange(request), &self.inbox);
+        let ticket = feed.ask(request, &self.inbox);
         let used = Used { feed, watches: BTreeMap::new(), inquiry: None };
         self.all.entry(ticket.feed).or_insert(used).watches.insert(ticket.id, watch);
         Ok(ticket)

@@ -1,0 +1,153 @@
+//! The changes of etcd's users and roles. The log stores variants by position: add them at the end.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::ops::failure::Failure;
+use crate::ops::members::{Group, Members, Object};
+
+/// The longest name of a user or a role.
+pub const NAME_BYTES_MAX: usize = 255;
+
+/// The length of a bcrypt hash.
+pub const HASH_BYTES: usize = 60;
+
+/// The part of it that has version, cost and salt.
+pub const SALT_BYTES: usize = 29;
+
+/// The length of the key that signs tokens.
+pub const SECRET_BYTES: usize = 32;
+
+/// One call of etcd's Auth service that changes something.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum AuthChange {
+    Enable {
+        secret: Binary,
+    },
+    Disable,
+    /// Without a hash, the user is one who never gets a password.
+    AddUser {
+        user: String,
+        hash: Option<String>,
+    },
+    DeleteUser {
+        user: String,
+    },
+    /// Without a hash, no password is accepted. With `force`, any user gets one.
+    SetPassword {
+        user: String,
+        hash: Option<String>,
+        force: bool,
+    },
+    GrantRole {
+        user: String,
+        role: String,
+    },
+    RevokeRole {
+        user: String,
+        role: String,
+    },
+    AddRole {
+        role: String,
+    },
+    DeleteRole {
+        role: String,
+    },
+    GrantPermission {
+        role: String,
+        permission: EtcdPermission,
+    },
+    RevokePermission {
+        role: String,
+        key: Binary,
+        range_end: Binary,
+    },
+}
+
+impl AuthChange {
+    /// Whether it needs space. A full cluster can still be locked down.
+    pub(crate) fn grows(&self) -> bool {
+        use AuthChange::{AddRole, AddUser, GrantPermission, GrantRole};
+        matches!(self, AddUser { .. } | AddRole { .. } | GrantRole { .. } | GrantPermission { .. })
+    }
+
+    /// A copy for the audit log.
+    #[must_use]
+    pub fn without_secrets(&self) -> Self {
+        let mut shown = self.clone();
+        if let Self::Enable { secret } = &mut shown {
+            secret.0.clear();
+        } else if let Self::AddUser { hash, .. } | Self::SetPassword { hash, .. } = &mut shown {
+            hash.iter_mut().for_each(String::clear);
+        }
+        shown
+    }
+}
+
+/// - `change` (string or object): Required. `disable`, or an object with one of: `enable` (`secret`,
+///   32 random bytes in base64), `add_user` (`user`, a bcrypt `hash`), `set_password` (the same, and
+///   `force`), `delete_user` (`user`), `grant_role` and `revoke_role` (`user`, `role`), `add_role`
+///   and `delete_role` (`role`), `grant_permission` (`role`, `permission`), `revoke_permission`
+///   (`role`, `key`, `range_end`).
+impl Group for AuthChange {
+    fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
+        from.read_variant("change")?.ok_or_else(|| from.missing("change"))
+    }
+
+    fn write(&self, to: &mut Object) {
+        to.json("change", "", self);
+    }
+}
+
+/// Users or roles were changed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuthChanged {
+    /// Counts the changes of users and roles.
+    pub auth_revision: u64,
+}
+
+/// What a role may do with a range of keys.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EtcdPermission {
+    pub access: EtcdAccess,
+    /// In base64.
+    pub key: Binary,
+    /// In base64: empty for one key, or a zero byte for no end.
+    pub range_end: Binary,
+}
+
+/// The kinds of permissions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EtcdAccess {
+    Read,
+    Write,
+    ReadWrite,
+}
+
+/// Any bytes. In JSON, they are base64.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Binary(pub Bytes);
+
+impl Serialize for Binary {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        match to.is_human_readable() {
+            true => to.serialize_str(&STANDARD.encode(&self.0)),
+            false => to.serialize_bytes(&self.0),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Binary {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        if !from.is_human_readable() {
+            return Bytes::deserialize(from).map(Self);
+        }
+        let bytes = STANDARD.decode(String::deserialize(from)?);
+        bytes.map(|it| Self(it.into())).map_err(|_| D::Error::custom("expected base64"))
+    }
+}

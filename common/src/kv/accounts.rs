@@ -1,0 +1,326 @@
+//! The users and roles of etcd's clients, with etcd's rules for changing them.
+//!
+//! `State::authorize` checks requests against them. They use no revision of the keys.
+
+mod login;
+mod role;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use crate::kv::accounts::role::Reach;
+use crate::kv::accounts::role::Role;
+use crate::kv::difference::difference;
+use crate::ops::etcd_auth::{AuthChange, AuthFacts, AuthQuestion, AuthRefusal, Binary};
+use crate::ops::etcd_auth::{EtcdAccess, EtcdPermission, EtcdUser};
+use crate::ops::etcd_auth::{HASH_BYTES, NAME_BYTES_MAX, ROOT, SECRET_BYTES};
+use crate::sizes::CONTENTS_BYTES_MAX;
+
+/// The most users, and the most roles. All their names fit into one answer, escaped.
+const NAMES_MAX: usize = 8_000;
+const _: () = assert!(NAMES_MAX * (2 * NAME_BYTES_MAX + 3) < CONTENTS_BYTES_MAX);
+
+/// The approximate size of a user, a role or a grant of a role, in bytes.
+const ROW_BYTES: usize = 128;
+
+/// A clone takes no time.
+///
+/// Invariants: while it is enabled, the user root has the role root; every change alters `switch`;
+/// `bytes` is the size of users and roles.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Accounts {
+    switch: Switch,
+    users: OrdMap<String, Arc<Account>>,
+    roles: OrdMap<String, Arc<Role>>,
+    bytes: usize,
+}
+
+/// Whether authentication is enabled.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Switch {
+    /// As in etcd, enabling does not count.
+    changes: u64,
+    /// The number of changes before it was enabled, and the key that signs tokens.
+    enabled: Option<(u64, Binary)>,
+}
+
+/// A user.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Account {
+    /// Of the password, with bcrypt.
+    hash: Option<String>,
+    /// The number of changes up to that of the password.
+    since: u64,
+    /// etcd's option `no_password`.
+    is_passwordless: bool,
+    roles: BTreeSet<String>,
+}
+
+/// An item of a snapshot or a backup. They may come in any order.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Row {
+    Switch(Switch),
+    User(String, Arc<Account>),
+    Role(String, Vec<EtcdPermission>),
+}
+
+impl Accounts {
+    /// Whether clients must log in.
+    #[inline]
+    pub fn is_enabled(&self) -> bool {
+        self.switch.enabled.is_some()
+    }
+
+    /// Makes a change, and returns etcd's revision of users and roles.
+    ///
+    /// # Errors
+    ///
+    /// Nothing was changed.
+    pub fn change(&mut self, change: &AuthChange) -> Result<u64, AuthRefusal> {
+        use AuthChange as C;
+        match change {
+            C::Enable { secret } => return self.enable(secret).map(|()| self.revision()),
+            C::Disable if !self.is_enabled() => return Ok(self.revision()),
+            C::Disable => self.switch.enabled = None,
+            C::AddUser { user, hash } => self.add_user(user, hash.as_deref())?,
+            C::DeleteUser { user } => {
+                self.protect_root(user == ROOT).and(self.user(user))?;
+                self.set_user(user, None);
+            }
+            C::SetPassword { user, hash, force } => {
+                self.set_password(user, hash.as_deref(), *force)?;
+            }
+            C::GrantRole { user, role } if self.user(user)?.has(role) => return Ok(self.revision()),
+            C::GrantRole { user, role } => self.grant_role(user, role)?,
+            C::RevokeRole { user, role } => self.revoke_role(user, role)?,
+            C::AddRole { role } => {
+                check_new(role, &self.roles, AuthRefusal::EmptyRole, AuthRefusal::RoleExists)?;
+                self.set_role(role, Some(Role::new(Vec::new())));
+            }
+            C::DeleteRole { role } => self.delete_role(role)?,
+            C::GrantPermission { role, permission } => {
+                role::check(permission)?;
+                self.set_role(role, Some(self.role(role)?.with(permission)?));
+            }
+            C::RevokePermission { role, key, range_end } => {
+                self.set_role(role, Some(self.role(role)?.without(key, range_end)?));
+            }
+        }
+        self.switch.changes += 1;
+        Ok(self.revision())
+    }
+
+    pub(crate) fn answer(
+        &self,
+        ask: &AuthQuestion,
+        unix_ms: u64,
+    ) -> Result<AuthFacts, AuthRefusal> {
+        let (enabled, auth_revision) = (self.is_enabled(), self.revision());
+        let mut facts = AuthFacts { enabled, auth_revision, ..AuthFacts::default() };
+        match ask {
+            AuthQuestion::Identity | AuthQuestion::Status => {}
+            AuthQuestion::Users => facts.names.extend(self.users.keys().cloned()),
+            AuthQuestion::Roles => facts.names.extend(self.roles.keys().cloned()),
+            AuthQuestion::User(name) => facts.names.extend(self.user(name)?.roles.iter().cloned()),
+            AuthQuestion::Role(name) => facts.permissions = self.role(name)?.permissions(),
+            AuthQuestion::Salt(name) => facts.salt = self.salt(name)?,
+            AuthQuestion::Login { user, hash } => {
+                facts.login = Some(self.log_in(user, hash, unix_ms)?)
+            }
+            AuthQuestion::Token(token) => facts.login = self.verify(token, unix_ms),
+        }
+        Ok(facts)
+    }
+
+    /// The account of a client; `None` for a certificate whose name is no user.
+    pub(crate) fn identify(&self, user: &EtcdUser) -> Result<Option<&Account>, AuthRefusal> {
+        let account = self.user(&user.name).ok();
+        match user.credential {
+            None if user.name.is_empty() => Err(AuthRefusal::Anonymous),
+            given @ Some(_) if given != account.and_then(|it| self.credential(it)) => {
+                Err(AuthRefusal::InvalidToken)
+            }
+            Some(_) | None => Ok(account),
+        }
+    }
+
+    /// How far from `key` on one of a user's roles gives this access; `None` if none has the key.
+    pub(crate) fn reach(&self, user: &Account, access: EtcdAccess, key: &[u8]) -> Option<&Reach> {
+        user.roles.iter().filter_map(|name| self.roles.get(name)?.reach(access, key)).max()
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes as u64
+    }
+
+    /// Differs after each change. It is 0 in a cluster that has never had a user or a role.
+    #[inline]
+    pub(crate) fn digest(&self) -> u64 {
+        self.switch.changes << 1 | u64::from(self.is_enabled())
+    }
+
+    /// There are none until the first change, so earlier versions can read the snapshots.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = Row> {
+        let users = self.users.iter().map(|(name, it)| Row::User(name.clone(), Arc::clone(it)));
+        let roles = self.roles.iter().map(|(name, it)| Row::Role(name.clone(), it.permissions()));
+        self.switch_row().into_iter().chain(users).chain(roles)
+    }
+
+    /// Returns whether the row is new.
+    pub(crate) fn load(&mut self, row: Row) -> bool {
+        match row {
+            Row::Switch(switch) => std::mem::replace(&mut self.switch, switch).changes == 0,
+            Row::User(name, account) => self.set_user(&name, Some(Arc::unwrap_or_clone(account))),
+            Row::Role(name, permissions) => self.set_role(&name, Some(Role::new(permissions))),
+        }
+    }
+
+    /// Becomes equal to `later`, and reports each row that differs, before and after.
+    pub(crate) fn catch_up(&mut self, later: &Self, mut each: impl FnMut([Option<Row>; 2])) {
+        if self.digest() == later.digest() {
+            return;
+        }
+        each([self.switch_row(), later.switch_row()]);
+        for (name, old, new) in difference(&self.users, &later.users) {
+            each([old, new].map(|it| Some(Row::User(name.clone(), Arc::clone(it?)))));
+        }
+        for (name, old, new) in difference(&self.roles, &later.roles) {
+            each([old, new].map(|it| Some(Row::Role(name.clone(), it?.permissions()))));
+        }
+        *self = later.clone();
+    }
+
+    fn switch_row(&self) -> Option<Row> {
+        (self.digest() != 0).then(|| Row::Switch(self.switch.clone()))
+    }
+
+    fn revision(&self) -> u64 {
+        self.switch.changes + 1
+    }
+
+    fn enable(&mut self, secret: &Binary) -> Result<(), AuthRefusal> {
+        if !self.user(ROOT).map_err(|_| AuthRefusal::NoRootUser)?.has(ROOT) {
+            return Err(AuthRefusal::NoRootRole);
+        }
+        if secret.0.len() != SECRET_BYTES {
+            return Err(AuthRefusal::Invalid);
+        }
+        self.switch.enabled.get_or_insert((self.switch.changes, secret.clone()));
+        Ok(())
+    }
+
+    fn add_user(&mut self, name: &str, hash: Option<&str>) -> Result<(), AuthRefusal> {
+        check_new(name, &self.users, AuthRefusal::Anonymous, AuthRefusal::UserExists)?;
+        let (hash, since, roles) = (checked(hash)?, self.revision(), BTreeSet::new());
+        self.set_user(name, Some(Account { is_passwordless: hash.is_none(), hash, since, roles }));
+        Ok(())
+    }
+
+    fn set_password(
+        &mut self,
+        name: &str,
+        hash: Option<&str>,
+        force: bool,
+    ) -> Result<(), AuthRefusal> {
+        let mut user = self.user(name)?.clone();
+        user.is_passwordless &= !force;
+        (user.hash, user.since) =
+            (checked(hash)?.filter(|_| !user.is_passwordless), self.revision());
+        self.set_user(name, Some(user));
+        Ok(())
+    }
+
+    fn grant_role(&mut self, name: &str, role: &str) -> Result<(), AuthRefusal> {
+        let mut user = self.user(name)?.clone();
+        if role != ROOT {
+            self.role(role)?;
+        }
+        user.roles.insert(role.to_owned());
+        self.set_user(name, Some(user));
+        Ok(())
+    }
+
+    fn revoke_role(&mut self, name: &str, role: &str) -> Result<(), AuthRefusal> {
+        self.protect_root(name == ROOT && role == ROOT)?;
+        let mut user = self.user(name)?.clone();
+        user.roles.take(role).ok_or(AuthRefusal::RoleNotGranted)?;
+        self.set_user(name, Some(user));
+        Ok(())
+    }
+
+    fn delete_role(&mut self, role: &str) -> Result<(), AuthRefusal> {
+        self.protect_root(role == ROOT).and(self.role(role))?;
+        self.set_role(role, None);
+        let users = self.users.clone();
+        let mut holders = users.iter().filter(|(_, user)| user.has(role));
+        holders.try_for_each(|(name, _)| self.revoke_role(name, role))
+    }
+
+    fn protect_root(&self, harms_root: bool) -> Result<(), AuthRefusal> {
+        if harms_root && self.is_enabled() { Err(AuthRefusal::Invalid) } else { Ok(()) }
+    }
+
+    fn user(&self, name: &str) -> Result<&Account, AuthRefusal> {
+        self.users.get(name).map(Arc::as_ref).ok_or(AuthRefusal::NoUser)
+    }
+
+    fn role(&self, name: &str) -> Result<&Role, AuthRefusal> {
+        self.roles.get(name).map(Arc::as_ref).ok_or(AuthRefusal::NoRole)
+    }
+
+    fn set_user(&mut self, name: &str, user: Option<Account>) -> bool {
+        let size = |it: &Account| it.roles.iter().map(|role| ROW_BYTES + role.len()).sum();
+        set(&mut self.users, name, user, &mut self.bytes, size)
+    }
+
+    fn set_role(&mut self, name: &str, role: Option<Role>) -> bool {
+        set(&mut self.roles, name, role, &mut self.bytes, Role::bytes)
+    }
+}
+
+impl Account {
+    pub(crate) fn has(&self, role: &str) -> bool {
+        self.roles.contains(role)
+    }
+}
+
+/// Replaces or removes a row, and counts its size in `bytes`. Returns whether there was none.
+fn set<T>(
+    rows: &mut OrdMap<String, Arc<T>>,
+    name: &str,
+    row: Option<T>,
+    bytes: &mut usize,
+    size: fn(&T) -> usize,
+) -> bool {
+    let size = |row: Option<&T>| row.map_or(0, |it| ROW_BYTES + name.len() + size(it));
+    *bytes += size(row.as_ref());
+    let before = match row {
+        Some(row) => rows.insert(name.to_owned(), Arc::new(row)),
+        None => rows.remove(name),
+    };
+    *bytes -= size(before.as_deref());
+    before.is_none()
+}
+
+fn check_new<T>(
+    name: &str,
+    rows: &OrdMap<String, T>,
+    empty: AuthRefusal,
+    taken: AuthRefusal,
+) -> Result<(), AuthRefusal> {
+    Err(match name {
+        "" => empty,
+        _ if rows.contains_key(name) => taken,
+        _ if name.len() > NAME_BYTES_MAX || name.contains(char::is_control) => AuthRefusal::BadName,
+        _ if rows.len() >= NAMES_MAX => AuthRefusal::TooMany,
+        _ => return Ok(()),
+    })
+}
+
+fn checked(hash: Option<&str>) -> Result<Option<String>, AuthRefusal> {
+    let is_bcrypt = |it: &str| it.len() == HASH_BYTES && it.is_ascii() && it.starts_with("$2");
+    if hash.is_none_or(is_bcrypt) { Ok(hash.map(str::to_owned)) } else { Err(AuthRefusal::Invalid) }
+}

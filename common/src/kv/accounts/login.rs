@@ -1,0 +1,66 @@
+//! Logins and tokens. A token is signed, not stored, so every member accepts it at once, and neither
+//! getting nor using one writes to the log.
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use hmac_sha256::{HMAC, Hash};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::kv::accounts::{Account, Accounts};
+use crate::ops::etcd_auth::{AuthRefusal, EtcdLogin, SALT_BYTES};
+
+impl Accounts {
+    /// `None` if no password will be accepted.
+    pub(super) fn salt(&self, name: &str) -> Result<Option<String>, AuthRefusal> {
+        self.secret()?;
+        match self.user(name) {
+            Ok(user) if user.is_passwordless => Err(AuthRefusal::Passwordless),
+            user => Ok(user.ok().and_then(salt_of).map(str::to_owned)),
+        }
+    }
+
+    pub(super) fn log_in(
+        &self,
+        name: &str,
+        hash: &str,
+        unix_ms: u64,
+    ) -> Result<EtcdLogin, AuthRefusal> {
+        let secret = self.secret()?;
+        // This comparison takes constant time.
+        let is_right = |stored: &String| Hash::verify(stored, &Hash::hash(hash.as_bytes()));
+        let user = self.user(name).ok().filter(|it| it.hash.as_ref().is_some_and(is_right));
+        let credential =
+            user.and_then(|it| self.credential(it)).ok_or(AuthRefusal::WrongPassword)?;
+        let mut signed = postcard::to_stdvec(&(name, credential, unix_ms)).expect("all is sized");
+        signed.extend(HMAC::mac(&signed, secret));
+        let token = URL_SAFE_NO_PAD.encode(signed);
+        Ok(EtcdLogin { token, user: name.to_owned(), credential, age_ms: 0 })
+    }
+
+    /// `None` if the token is false, or has ended with its password.
+    pub(super) fn verify(&self, token: &str, unix_ms: u64) -> Option<EtcdLogin> {
+        let bytes = URL_SAFE_NO_PAD.decode(token).ok()?;
+        let (claims, signature) = bytes.split_last_chunk()?;
+        HMAC::verify(claims, self.secret().ok()?, signature).then_some(())?;
+        let (user, credential, issued_ms): (String, u64, u64) =
+            postcard::from_bytes(claims).ok()?;
+        self.credential(self.user(&user).ok()?).filter(|current| *current == credential)?;
+        let age_ms = unix_ms.saturating_sub(issued_ms);
+        Some(EtcdLogin { token: token.to_owned(), user, credential, age_ms })
+    }
+
+    /// A number that changes with a user's password, and when authentication is enabled again. The
+    /// salt tells apart two histories after a restore. It is no secret.
+    pub(super) fn credential(&self, user: &Account) -> Option<u64> {
+        let (enabled_since, _) = self.switch.enabled.as_ref()?;
+        Some(xxh3_64_with_seed(salt_of(user)?.as_bytes(), user.since.max(*enabled_since)))
+    }
+
+    fn secret(&self) -> Result<&[u8], AuthRefusal> {
+        self.switch.enabled.as_ref().map(|(_, it)| &it.0[..]).ok_or(AuthRefusal::NotEnabled)
+    }
+}
+
+fn salt_of(user: &Account) -> Option<&str> {
+    user.hash.as_ref()?.get(..SALT_BYTES)
+}

@@ -1,0 +1,112 @@
+//! A role: its permissions as they were granted, and the ranges of keys that they add up to.
+
+use bytes::Bytes;
+
+use crate::ops::etcd_auth::{AuthRefusal, Binary, EtcdAccess, EtcdPermission};
+
+/// The largest role. It is one item of a snapshot, and one answer.
+const BYTES_MAX: usize = 1024 * 1024;
+
+/// The size of a permission beyond its bounds.
+const PERMISSION_BYTES: usize = 128;
+
+/// Invariant: all three are sorted by their first keys, and there are gaps between the ranges.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Role {
+    permissions: Vec<EtcdPermission>,
+    readable: Vec<(Bytes, Reach)>,
+    writable: Vec<(Bytes, Reach)>,
+}
+
+/// The end of a range.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Reach {
+    Before(Bytes),
+    Endless,
+}
+
+impl Role {
+    pub(super) fn new(mut permissions: Vec<EtcdPermission>) -> Self {
+        permissions.sort_by(|one, other| one.key.cmp(&other.key));
+        let all_but = |access| merged(permissions.iter().filter(|it| it.access != access));
+        let (readable, writable) = (all_but(EtcdAccess::Write), all_but(EtcdAccess::Read));
+        Self { permissions, readable, writable }
+    }
+
+    pub(super) fn permissions(&self) -> Vec<EtcdPermission> {
+        self.permissions.clone()
+    }
+
+    /// The permission replaces one for the same range.
+    pub(super) fn with(&self, permission: &EtcdPermission) -> Result<Self, AuthRefusal> {
+        let mut all = self.permissions();
+        match self.position(&permission.key, &permission.range_end) {
+            Some(at) => all[at].access = permission.access,
+            None => all.push(permission.clone()),
+        }
+        Some(Self::new(all)).filter(|role| role.bytes() <= BYTES_MAX).ok_or(AuthRefusal::TooMany)
+    }
+
+    pub(super) fn without(&self, key: &Binary, range_end: &Binary) -> Result<Self, AuthRefusal> {
+        let mut all = self.permissions();
+        all.remove(self.position(key, range_end).ok_or(AuthRefusal::PermissionNotGranted)?);
+        Ok(Self::new(all))
+    }
+
+    /// The end of the range that has `key`.
+    pub(super) fn reach(&self, access: EtcdAccess, key: &[u8]) -> Option<&Reach> {
+        let within = |ranges| end_of_range_with(ranges, key);
+        match access {
+            EtcdAccess::Read => within(&self.readable),
+            EtcdAccess::Write => within(&self.writable),
+            EtcdAccess::ReadWrite => within(&self.readable).min(within(&self.writable)),
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        let size = |it: &EtcdPermission| PERMISSION_BYTES + it.key.0.len() + it.range_end.0.len();
+        self.permissions.iter().map(size).sum()
+    }
+
+    fn position(&self, key: &Binary, range_end: &Binary) -> Option<usize> {
+        self.permissions.iter().position(|it| it.key == *key && it.range_end == *range_end)
+    }
+}
+
+impl Reach {
+    fn of(EtcdPermission { key, range_end, .. }: &EtcdPermission) -> Self {
+        match range_end.0[..] {
+            [] => Self::Before([&key.0[..], b"\0"].concat().into()),
+            [0] => Self::Endless,
+            _ => Self::Before(range_end.0.clone()),
+        }
+    }
+
+    fn is_beyond(&self, key: &[u8]) -> bool {
+        !matches!(self, Self::Before(end) if end[..] <= *key)
+    }
+}
+
+/// Checks that a permission has at least one key.
+pub(super) fn check(permission: &EtcdPermission) -> Result<(), AuthRefusal> {
+    let key = &permission.key.0;
+    let is_valid = !key.is_empty() && Reach::of(permission).is_beyond(key);
+    if is_valid { Ok(()) } else { Err(AuthRefusal::Invalid) }
+}
+
+fn end_of_range_with<'a>(ranges: &'a [(Bytes, Reach)], key: &[u8]) -> Option<&'a Reach> {
+    let (_, end) = ranges[..ranges.partition_point(|(start, _)| start[..] <= *key)].last()?;
+    end.is_beyond(key).then_some(end)
+}
+
+fn merged<'a>(sorted: impl Iterator<Item = &'a EtcdPermission>) -> Vec<(Bytes, Reach)> {
+    let mut ranges: Vec<(Bytes, Reach)> = Vec::new();
+    for permission in sorted {
+        let (start, end) = (permission.key.0.clone(), Reach::of(permission));
+        match ranges.pop_if(|(_, last)| *last >= Reach::Before(start.clone())) {
+            Some((first, last)) => ranges.push((first, last.max(end))),
+            None => ranges.push((start, end)),
+        }
+    }
+    ranges
+}

@@ -1,0 +1,97 @@
+//! `distdb-etcd passwd`: sets the password of an etcd user through the daemon's socket.
+
+#![expect(clippy::print_stderr, reason = "a command for a terminal")]
+
+use std::io::{BufRead, IsTerminal, Read, stdin};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context, Result, ensure};
+use clap::Parser;
+use common::client::Error;
+use common::identity::NodeName;
+use common::ops::etcd_auth::{AuthChange, AuthChanged};
+use common::ops::failure::{Applied, ErrorCode};
+use common::ops::request::{Call, Request};
+use distdb_client::tokio::Client;
+use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
+
+use crate::args::Args;
+use crate::password;
+
+/// Far more than a password may have.
+const LINE_BYTES_MAX: u64 = 4_096;
+
+/// Set the password of an etcd user, from the terminal or the first line of stdin. It needs no
+/// login, but the permission admin
+#[derive(Debug, Parser)]
+#[command(name = "distdb-etcd passwd", bin_name = "distdb-etcd passwd")]
+pub struct Passwd {
+    /// The daemon's control socket; by default the only one in the runtime directory
+    #[arg(long, env = "DISTDB_SOCKET", value_name = "PATH")]
+    socket: Option<PathBuf>,
+
+    /// The node's name, instead of --socket
+    #[arg(long, env = "DISTDB_NODE", value_name = "NAME")]
+    node: Option<NodeName>,
+
+    /// The directory with the nodes' sockets
+    #[arg(long, env = "DISTDB_RUNTIME_DIR", value_name = "DIR")]
+    runtime_dir: Option<PathBuf>,
+
+    /// The etcd user
+    user: String,
+}
+
+impl Passwd {
+    /// Runs it, and reports on stderr.
+    pub async fn run(self) -> ExitCode {
+        let Err(error) = self.set().await else { return ExitCode::SUCCESS };
+        eprintln!("distdb-etcd: {}", format!("{error:#}").replace(char::is_control, " "));
+        exit_code(error.downcast_ref()).into()
+    }
+
+    async fn set(self) -> Result<()> {
+        let Self { socket, node, runtime_dir, user } = self;
+        let args = Args { socket, node, runtime_dir, ..Args::try_parse_from(["distdb-etcd"])? };
+        let client = Client::new(args.config()?);
+        let password = if stdin().is_terminal() { ask_twice()? } else { read_line()? };
+        ensure!(!password.is_empty(), "the password is empty");
+        let (hash, failed) =
+            (password::hash(&password)?, format!("can't set the password of {user}"));
+        let change = AuthChange::SetPassword { user, hash: Some(hash), force: true };
+        let call = Call::new(Request::EtcdAuthChange(change));
+        client.request::<AuthChanged>(call).await.map(drop).context(failed)
+    }
+}
+
+/// From the table in the manual. Without an error of the daemon, the input was wrong.
+fn exit_code(error: Option<&Error>) -> u8 {
+    match error.map(|it| (it.applied(), it.code())) {
+        None => 2,
+        Some((Applied::Yes | Applied::Unknown, _)) => 74,
+        Some((_, Some(ErrorCode::NotFound))) => 1,
+        Some((_, Some(ErrorCode::Denied))) => 77,
+        Some(_) => 69,
+    }
+}
+
+fn ask_twice() -> Result<String> {
+    let before = tcgetattr(stdin())?;
+    let mut silent = before.clone();
+    silent.local_flags = silent.local_flags.difference(LocalFlags::ECHO) | LocalFlags::ECHONL;
+    tcsetattr(stdin(), SetArg::TCSANOW, &silent)?;
+    let [first, second] = ["New password", "Repeat it"].map(|prompt| {
+        eprint!("{prompt}: ");
+        read_line()
+    });
+    tcsetattr(stdin(), SetArg::TCSANOW, &before)?;
+    let password = first?;
+    ensure!(password == second?, "the passwords differ");
+    Ok(password)
+}
+
+fn read_line() -> Result<String> {
+    let line = stdin().lock().take(LINE_BYTES_MAX).lines().next().transpose();
+    Ok(line.context("can't read the password")?.unwrap_or_default())
+}

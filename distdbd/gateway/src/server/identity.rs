@@ -1,0 +1,85 @@
+//! Finds out who a client is, from its token or its certificate.
+
+use std::collections::HashMap;
+use std::ops::RangeInclusive;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use common::ops::etcd_auth::{EtcdUser, NAME_BYTES_MAX};
+use hyper::HeaderMap;
+use hyper::header::{AUTHORIZATION, HeaderName};
+use rustls::ServerConnection;
+use x509_cert::Certificate;
+use x509_cert::der::Decode;
+use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
+use x509_cert::ext::pkix::name::DirectoryString;
+
+use crate::api::auth;
+use crate::node::Context;
+use crate::node::caller::Identity;
+use crate::status::Status;
+use crate::wire::response::Format;
+
+/// Above this, the half that was used least recently is forgotten.
+const TOKENS_MAX: usize = 65_536;
+
+/// A token has a signature and a name, in base64.
+const TOKEN_BYTES: RangeInclusive<usize> = 44..=2 * NAME_BYTES_MAX;
+
+/// The tokens whose signatures the daemon has checked. It still checks with each request that their
+/// passwords are current. As in etcd, each member measures by itself how long a token is idle.
+#[derive(Default)]
+pub(super) struct Tokens(Mutex<HashMap<Box<[u8]>, Arc<Identity>>>);
+
+impl Tokens {
+    pub(super) fn known(&self, token: &[u8], ttl: Duration) -> Option<Arc<Identity>> {
+        self.lock().get(token).filter(|it| it.used_at().elapsed() < ttl).cloned()
+    }
+
+    /// An invalid token is no error yet: it is ignored while authentication is disabled.
+    pub(super) async fn verify(
+        &self,
+        context: &Context,
+        token: &[u8],
+    ) -> Result<Arc<Identity>, Status> {
+        let is_base64 = token.iter().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(it));
+        let login = match is_base64 && TOKEN_BYTES.contains(&token.len()) {
+            true => auth::login_of(context, String::from_utf8_lossy(token).into()).await?,
+            false => None,
+        };
+        let ttl = context.node.settings.token_ttl;
+        let Some(login) = login.filter(|it| Duration::from_millis(it.age_ms) < ttl) else {
+            return Ok(Identity::new(EtcdUser::INVALID));
+        };
+        let mut all = self.lock();
+        if all.len() >= TOKENS_MAX {
+            let mut times: Vec<_> = all.values().map(|it| it.used_at()).collect();
+            let median = *times.select_nth_unstable(TOKENS_MAX / 2).1;
+            all.retain(|_, it| it.used_at() > median);
+        }
+        let user = EtcdUser { name: login.user.into(), credential: Some(login.credential) };
+        Ok(Arc::clone(all.entry(token.into()).or_insert_with(|| Identity::new(user))))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<Box<[u8]>, Arc<Identity>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(super) fn token_of(headers: &HeaderMap, format: Format) -> Option<&[u8]> {
+    static NAMES: [HeaderName; 2] =
+        [HeaderName::from_static("token"), HeaderName::from_static("grpc-metadata-token")];
+    let given = headers.get(&NAMES[usize::from(format == Format::Json)]);
+    let given = given.or_else(|| headers.get(AUTHORIZATION))?.as_bytes();
+    Some(given.strip_prefix(b"Bearer ").unwrap_or(given))
+}
+
+/// The common name in the certificate that the handshake has verified. Of several, Go takes the last.
+pub(super) fn of_certificate(tls: &ServerConnection) -> Option<Arc<Identity>> {
+    let certificate = Certificate::from_der(tls.peer_certificates()?.first()?).ok()?;
+    let subject = certificate.tbs_certificate().subject().iter();
+    let last = subject.filter(|it| it.oid == COMMON_NAME).last()?;
+    let name = String::from(DirectoryString::try_from(&last.value).ok()?);
+    let fits = name.len() <= NAME_BYTES_MAX;
+    fits.then(|| Identity::new(EtcdUser { name: name.into(), credential: None }))
+}
