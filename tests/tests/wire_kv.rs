@@ -135,8 +135,8 @@ fn the_operations_of_version_2_keep_their_bytes() {
 fn the_requests_of_etcd_users_keep_their_bytes() {
     let line = r#"{"op":"etcd_auth_change","etcd_user":"u","etcd_credential":7,"change":
         {"grant_permission":{"role":"r","permission":{"access":"write","key":"/w==","range_end":""}}}}"#;
-    let mut request = Call::parse(line.as_bytes()).unwrap().request;
-    let user = request.take_etcd_user().unwrap();
+    let mut request = Call::parse(line.as_bytes()).expect("it is valid").request;
+    let user = request.take_etcd_user().expect("it is valid");
     assert_command(Command::AskedBy(user, request), "0b 0175 0107 29 09 0172 01 01ff 00");
 }
 

@@ -128,7 +128,7 @@ impl Accounts {
             AuthQuestion::Role(name) => facts.permissions = self.role(name)?.permissions(),
             AuthQuestion::Salt(name) => facts.salt = self.salt(name)?,
             AuthQuestion::Login { user, hash } => {
-                facts.login = Some(self.log_in(user, hash, unix_ms)?)
+                facts.login = Some(self.log_in(user, hash, unix_ms)?);
             }
             AuthQuestion::Token(token) => facts.login = self.verify(token, unix_ms),
         }

@@ -82,7 +82,7 @@ pub(super) fn manage(action: &Action) -> Result<Ask, Problem> {
     match action {
         Action::List => {}
         Action::Add { file } => {
-            request.add = Some(read(file)?.0.map(|it| format!("{it:02x}")).concat())
+            request.add = Some(read(file)?.0.map(|it| format!("{it:02x}")).concat());
         }
         Action::Remove { file } => {
             let id = file.to_str().filter(|it| it.len() == 16 && !file.exists());

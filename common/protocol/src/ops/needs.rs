@@ -49,7 +49,7 @@ impl Limited<'_> {
             Need::Urls if rules.give(user, Right::Write, URLS_RIGHT) => {}
             Need::Urls => return Err(self.lacks(&format!("write for {URLS_RIGHT:?}"))),
             Need::Accounts => {
-                self.check_question(request, has(Right::Read) || has(Right::Write))?
+                self.check_question(request, has(Right::Read) || has(Right::Write))?;
             }
             Need::Oneself if self.is_subject_of(request) => {}
             Need::Oneself | Need::Admin => {
