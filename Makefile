@@ -74,7 +74,7 @@ STATIC := -C target-feature=+crt-static -C strip=symbols --cfg getrandom_backend
     -C link-arg=$(CURDIR)/distdbd/src/static_nss.c -C link-arg=-l:libc.a
 
 .PHONY: bench-limits build build-quick test cluster cluster-stop verify fix public-items spec spec-quick spec-full sim sim-fleet trace-check trace-quick fuzz fuzz-quick \
-    check-all compat soak upgrade nginx haproxy bench-dns client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-queue bench-agents bench-members measure install deb deb-check rehearsal static manual clean help
+    check-all compat soak upgrade nginx haproxy bench-dns client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-queue bench-agents bench-members measure install deb deb-check rehearsal static image manual clean help
 
 ##@ Everyday
 
@@ -115,6 +115,11 @@ verify: ## check format, lints, docs, public items, licences, shell scripts and 
 	else \
 	    echo 'warning: shellcheck is missing; shell scripts were not checked' >&2; \
 	fi
+	@if command -v ansible-lint >/dev/null; then \
+	    ansible-lint --offline --strict --profile production -q distdbd/ansible/playbook.yml </dev/null; \
+	else \
+	    echo 'warning: ansible-lint is missing; the playbook was not checked' >&2; \
+	fi
 	tests/tidy.sh
 
 # With sudo, cargo is often out of reach: then what `make build` has built before is installed.
@@ -140,6 +145,8 @@ install: ## install below DESTDIR and PREFIX=/usr/local, systemd units included
 	install -m 0644 distdbd/systemd/distdb.sysusers $(DESTDIR)$(PREFIX)/lib/sysusers.d/distdb.conf
 	install -m 0644 distdbd/systemd/distdb.tmpfiles $(DESTDIR)$(PREFIX)/lib/tmpfiles.d/distdb.conf
 	install -m 0644 distdbd/systemd/node.env.example distdbd/alerts.yml $(DESTDIR)$(PREFIX)/share/distdb
+	install -Dm 0644 -t $(DESTDIR)$(PREFIX)/share/distdb/ansible distdbd/ansible/*.*
+	install -Dm 0644 -t $(DESTDIR)$(PREFIX)/share/distdb/ansible/tasks distdbd/ansible/tasks/*
 	install -m 0644 distdbd/CHANGELOG.md distdbd/LICENSE-* distdbd/NOTICE $(DESTDIR)$(PREFIX)/share/doc/distdb
 	install -m 0644 $(RELEASE)/{crates,licenses}.txt $(DESTDIR)$(PREFIX)/share/doc/distdb
 	$(RELEASE)/distdbctl completion bash \
@@ -337,7 +344,7 @@ deb-check: $(if $(DEB),,deb) ## as root: install, upgrade and purge it, or DEB=F
 	mkdir -p $(BUILT)
 	DISTDB_DEB=$(PACKAGE) DISTDB_BIN=$(BUILT) bats tests/package.bats
 
-rehearsal: $(if $(DEB),,deb) ## as root: upgrade, restart and break a packaged cluster under Kubernetes and Patroni; 15 minutes; ONLY=STEP,... DEB=FILE OLD_DEB=FILE
+rehearsal: $(if $(DEB),,deb) ## as root: upgrade, restart and break a packaged cluster under Kubernetes and Patroni; 15 minutes; ONLY=STEP,... DEB=FILE OLD_DEB=FILE IMAGE=FILE
 	@tests/rehearsal/run.sh "$(PACKAGE)" "$(ONLY)"
 
 # Only with --target do the flags spare build scripts and macros, which can't be static.
@@ -351,3 +358,6 @@ static: ## build the programs in target/static, where they need no library
 	printf '\nThese binaries contain %s.\n' "$$(ldd --version | sed -n '1s/^ldd/glibc/p')" >>$(BUILT)/static/NOTICE
 	[ ! -e $(LGPL) ] || install -m 0644 $(LGPL) $(BUILT)/static/LICENSE-glibc
 	! readelf --dynamic $(BUILT)/static/$(BINARIES) | grep NEEDED
+
+image: $(if $(STATIC_BIN),,static) ## pack them, or those in STATIC_BIN=DIR, as a container image, target/distdb_VERSION_ARCH.tar
+	@distdbd/image.sh "$(or $(STATIC_BIN),$(BUILT)/static)" "$(BUILT)"

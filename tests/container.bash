@@ -3,12 +3,12 @@
 
 DEBIAN_SUITE=bookworm
 
-# Creates the system that containers boot in a directory, unless it is there.
+# bootstrap_debian DIRECTORY [PACKAGE,...]: creates the system that containers boot, unless it is there.
 bootstrap_debian() {
     [ ! -d "$1" ] || return 0
     rm -rf "$1.new"
     mkdir -p "$1.new"
-    debootstrap --variant=minbase --include=systemd,dbus $DEBIAN_SUITE "$1.new" >/dev/null
+    debootstrap --variant=minbase --include="systemd,dbus${2:+,$2}" $DEBIAN_SUITE "$1.new" >/dev/null
     mv "$1.new" "$1"
 }
 

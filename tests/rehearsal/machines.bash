@@ -33,8 +33,13 @@ boot_machine() {
     nsenter --net --target "$init" sh -ec "ip address add $NET.$n/24 dev eth0; ip link set eth0 up"
 }
 
-# Each systemd needs a cgroup of its own, or it would stop the units of the others.
 exec_machine() {
+    enter_cgroup "$1"
+    exec_container "$debian" "machine$1" "${@:2}"
+}
+
+# Each systemd needs a cgroup of its own, or it would stop the units of the others.
+enter_cgroup() {
     local controller path mount cgroup
     while IFS=: read -r _ controller path; do
         case $controller in
@@ -47,7 +52,6 @@ exec_machine() {
         mkdir -p "$cgroup"
         echo $BASHPID >"$cgroup/cgroup.procs"
     done </proc/$$/cgroup
-    exec_container "$debian" "machine$1" "${@:2}"
 }
 
 # at N [SCRIPT]: runs it, or else stdin, as root of a machine.

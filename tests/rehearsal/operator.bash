@@ -11,6 +11,11 @@ operate() {
     at "$1" "$script" >>operator.log 2>&1 || fail "on machine $1: $script" "$(tail -n 5 operator.log)"
 }
 
+# The example of distdb-deploy(7) from the line that begins with $1, with our addresses.
+recipe() {
+    sed -n "/^$1/,/^\`/p" "$here/../../distdbctl/manual/deploy.md" | sed "\$d; s/192\.0\.2/$NET/g"
+}
+
 deploy() {
     local n
     step "three machines install distdb $(dpkg-deb --field shared/old.deb Version)"

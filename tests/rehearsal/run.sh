@@ -11,6 +11,8 @@ source "$here/../container.bash"
 
 # Each has a file in steps/.
 STEPS=(upgrade finalize restart certificates killed-leader hung-disk slow-restart many-objects)
+# These build clusters of their own.
+STEPS+=(ansible containers)
 # The start or a step that takes this much longer than STEP_SECONDS hangs.
 OVERTIME_SECONDS_MAX=600
 
@@ -49,6 +51,14 @@ done
 "$root/.ci/tools" curl jq openssl debootstrap systemd-nspawn ip tc mkfs.ext4
 debian=$built/deb-check/$DEBIAN_SUITE
 bootstrap_debian "$debian"
+if [[ " ${steps[*]} " == *' ansible '* ]]; then
+    "$root/.ci/tools" ansible-playbook ssh
+    bootstrap_debian "$debian-ansible" openssh-server,python3-apt,xz-utils
+fi
+if [[ " ${steps[*]} " == *' containers '* ]]; then
+    [ -n "${IMAGE:-}" ] || IMAGE=$(make --no-print-directory -C "$root" image | tail -n 1)
+    [ -f "$IMAGE" ] || usage "there is no image $IMAGE"
+fi
 etcd=$("$here/../etcd-clients/install.sh" etcd)
 kubernetes=$("$here/../etcd-clients/install.sh" kubernetes)
 patroni=$("$here/../etcd-clients/install.sh" patroni)
@@ -56,6 +66,7 @@ patroni=$("$here/../etcd-clients/install.sh" patroni)
 dir=$(mktemp -d "${TMPDIR:-/var/tmp}/distdb-rehearsal-XXXXXX")
 install -D -m 0644 "$deb" "$dir/shared/new.deb"
 install -m 0644 "$OLD_DEB" "$dir/shared/old.deb"
+[ -z "${IMAGE:-}" ] || ln -s "$(realpath "$IMAGE")" "$dir/shared/image.tar"
 
 # It gets none of the caller's settings, such as proxies. All its processes, mounts and links end
 # with its namespaces, and these end with this script.

@@ -14,7 +14,7 @@ for marker in "$dir"/disks/*.frozen; do
     # shellcheck disable=SC2016  # The inner shell expands it.
     unshare --mount sh -c 'mount -o loop "$0.img" "$0" && fsfreeze --unfreeze "$0"' "${marker%.frozen}" || true
 done
-rm -rf "$dir"/{disks,postgres} "$dir"/shared/*.deb
+rm -rf "$dir"/{disks,hosts,postgres} "$dir"/shared/*.deb
 
 [ -e "$dir/cgroups" ] || exit 0
 SECONDS=0

@@ -14,7 +14,7 @@ macro_rules! files {
 }
 
 /// Each file is a page, with the title `# NAME(SECTION): SUMMARY`.
-const TOPICS: [&str; 22] = files![
+const TOPICS: [&str; 23] = files![
     "distdb",
     "distdbctl",
     "distdbd",
@@ -24,6 +24,7 @@ const TOPICS: [&str; 22] = files![
     "security",
     "agents",
     "voters",
+    "deploy",
     "trouble",
     "restore",
     "recover",

@@ -1,0 +1,53 @@
+---
+# Makes the hosts of the group `distdb` one cluster. See distdb-deploy(7) for the variables.
+
+# These come first, because the others may restart only while all members are healthy.
+- name: Set up the nodes that are new or down
+  hosts: distdb
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: Check the variables
+      ansible.builtin.assert:
+        that:
+          - distdb_package is defined
+          - distdb_secret_file is defined
+        quiet: true
+
+    - name: Ask the node for its cluster
+      ansible.builtin.command: distdbctl --node {{ inventory_hostname }} call hello
+      register: distdb_hello
+      check_mode: false
+      changed_when: false
+      failed_when: false
+
+    - name: Note whether it is a running member
+      ansible.builtin.set_fact:
+        distdb_is_running: "{{ distdb_hello.rc == 0 and (distdb_hello.stdout | from_json).result.cluster is string }}"
+
+    - name: Set up the node
+      ansible.builtin.import_tasks: tasks/node.yml
+      when: not distdb_is_running
+
+    - name: Create the cluster, unless a node has one
+      ansible.builtin.command: distdbctl --node {{ inventory_hostname }} init --output json --timeout 1m
+      register: distdb_init
+      changed_when: distdb_init.rc == 0 and (distdb_init.stdout | from_json).changed
+      when: inventory_hostname == groups.distdb[0]
+
+    - name: Wait for the cluster
+      ansible.builtin.import_tasks: tasks/health.yml
+
+- name: Update the other nodes, one at a time
+  hosts: distdb
+  gather_facts: false
+  serial: 1
+  tasks:
+    - name: Update the node
+      when: distdb_is_running
+      block:
+        - name: Set up the node
+          ansible.builtin.import_tasks: tasks/node.yml
+
+        - name: Wait for the cluster
+          ansible.builtin.import_tasks: tasks/health.yml
