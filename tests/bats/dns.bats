@@ -38,6 +38,7 @@ serve_web() {
     serve_web --ttl 7s
     ctl put services/primary.db/a 192.0.2.2:5432
     eventually resolves 192.0.2.2 primary.db.service.distdb
+    resolves '1 1 5432 c0000202.addr.distdb.' _db._primary.service.distdb SRV
     soa='ANSWER: 0, AUTHORITY: 1*distdb.*7?IN?SOA* 7'
     for name in $WEB {,addr.,service.,_tcp.service.,db.service.}distdb; do
         responds "NOERROR*$soa" "$name" AAAA

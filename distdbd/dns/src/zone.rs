@@ -48,18 +48,21 @@ impl Zone {
 pub(crate) fn find(catalog: &Catalog, path: &[u8]) -> Option<Vec<SocketAddr>> {
     match split(path) {
         None | Some((b"service" | b"addr", [])) => Some(Vec::new()),
-        Some((b"service", rest)) => find_by_protocol(catalog, rest).or_else(|| catalog.find(rest)),
+        Some((b"service", rest)) => catalog.find(rest).or_else(|| find_underscored(catalog, rest)),
         Some((b"addr", rest)) => Some(vec![SocketAddr::new(address_in(rest)?, 0)]),
-        Some(_) => find_by_protocol(catalog, path),
+        Some(_) => find_underscored(catalog, path),
     }
 }
 
-/// `_NAME._tcp` (RFC 2782). A registration has no protocol, so both match.
-fn find_by_protocol(catalog: &Catalog, path: &[u8]) -> Option<Vec<SocketAddr>> {
-    let (b"_tcp" | b"_udp", rest) = split(path)? else { return None };
+/// `_NAME._tcp` or `_NAME._udp` (RFC 2782), or Consul's `_NAME._TAG` for the service `TAG.NAME`.
+fn find_underscored(catalog: &Catalog, path: &[u8]) -> Option<Vec<SocketAddr>> {
+    let ([b'_', tag @ ..], rest) = split(path)? else { return None };
+    let tag = Some(tag).filter(|it| !matches!(*it, b"tcp" | b"udp"));
     match split(rest) {
         None => Some(Vec::new()),
-        Some(([b'_', name @ ..], [])) => catalog.find(&catalog::path([name].into_iter())?),
+        Some(([b'_', name @ ..], [])) => {
+            catalog.find(&catalog::path(tag.into_iter().chain([name]))?)
+        }
         Some(_) => None,
     }
 }
