@@ -407,7 +407,7 @@ impl Raft {
         self.peers.insert(node, hello.patience(self.config.election_timeout));
         self.snapshots.forget(node);
         self.health.on_peer_up(now, hello);
-        self.note_return(node, effects);
+        self.note_return(hello, effects);
         self.feeding.on_new_link();
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(&node)

@@ -13,7 +13,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::identity::NodeId;
+use crate::cluster::hello::Hello;
+use crate::identity::{Incarnation, NodeId};
 use crate::observe::Event;
 use crate::raft::message::{Absence, Message};
 use crate::raft::{Effects, Raft, Role, Way};
@@ -44,8 +45,10 @@ pub(super) struct Absences {
     updated: Time,
     /// When the leader last sent them, and whether the voters' copies may list anybody.
     sent: (Time, bool),
-    /// The nodes that have announced their stop, and have not connected since. This may be one.
+    /// The nodes that have announced their stop, and have not restarted since. This may be one.
     stopping: BTreeSet<NodeId>,
+    /// The peers' processes. One that stops may connect again just before it ends.
+    incarnations: BTreeMap<NodeId, Incarnation>,
     /// When this node's links ended.
     unlinked: BTreeMap<NodeId, Time>,
 }
@@ -118,9 +121,12 @@ impl Raft {
         self.absences.stopping.insert(from);
     }
 
-    pub(super) fn note_return(&mut self, peer: NodeId, effects: &mut Effects) {
-        let Absences { clocks, stopping, unlinked, .. } = &mut self.absences;
-        stopping.remove(&peer);
+    pub(super) fn note_return(&mut self, hello: &Hello, effects: &mut Effects) {
+        let Absences { clocks, stopping, incarnations, unlinked, .. } = &mut self.absences;
+        let peer = hello.node;
+        if incarnations.insert(peer, hello.incarnation) != Some(hello.incarnation) {
+            stopping.remove(&peer);
+        }
         unlinked.remove(&peer);
         clocks.entry(peer).and_modify(|it| *it = Absence { idle: it.idle, ..Absence::default() });
         if self.is_stopping(self.config.node) {
@@ -132,6 +138,7 @@ impl Raft {
         let members = self.configurations.latest();
         self.absences.unlinked.insert(peer, now);
         self.absences.unlinked.retain(|node, _| members.get(*node).is_some());
+        self.absences.incarnations.retain(|node, _| members.get(*node).is_some());
         self.absences.stopping.retain(|node| members.get(*node).is_some());
     }
 
