@@ -51,11 +51,11 @@ impl io::Write for LogEnd {
     }
 }
 
-/// The flags, without the token.
+/// The flags, without the token, and without `--secret-file`: it may hold the secret by mistake.
 pub(crate) fn settings(args: &Args) -> Vec<String> {
-    let shown = format!("{:?}", Args { join: Vec::new(), ..args.clone() });
+    let shown = format!("{:?}", Args { join: Vec::new(), secret_file: None, ..args.clone() });
     let fields = shown.trim_start_matches("Args { ").trim_end_matches(" }");
-    fields.split(", ").map(str::to_owned).collect()
+    fields.split(", ").filter(|it| !it.starts_with("secret_file:")).map(str::to_owned).collect()
 }
 
 impl Driver {
