@@ -5,7 +5,7 @@ mod kinds;
 #[expect(dead_code, reason = "a stranger has no secret to prove")]
 mod tls;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::LazyLock;
@@ -165,7 +165,11 @@ fn nobody_stands_in_for_a_member_that_is_down() {
     cluster.kill(1);
     let listener = TcpListener::bind(&address).expect("it is free");
     let (dialled, _) = listener.accept().expect("the other looks for it");
-    assert_eq!(talk(dialled, &KEY.accept().expect("a key"), &[]), [0; 0], "not even a hello");
+    let heard = talk(dialled, &KEY.accept().expect("a key"), &[]);
+    let frame = frame::decode(&heard, FRAME_BYTES_MAX).expect("sound").expect("whole");
+    let hashes: BTreeMap<String, [u8; 32]> = frame.json_of(Kind::Application).expect("only hashes");
+    assert!(hashes.keys().eq(["cluster_hash", "name_hash"]), "they find a second cluster");
+    assert_eq!(frame.length, heard.len(), "not even a hello");
     for key in [KEY.public, NodeKey::read(&key).expect("a key").public] {
         let (name, keys) = (name.clone(), Keys::of(key));
         let twin = Hello { node: id, name, keys, ..hello(known, Purpose::Messages) };
