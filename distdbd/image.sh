@@ -24,7 +24,7 @@ architecture_of() {
     headers=$(readelf --file-header --program-headers "$1") || die "$1 is not a program"
     case $headers in
         *INTERP*) die "$1 needs shared libraries, which the image lacks; use those of make static" ;;
-        *X86-64*) echo amd64 ;;
+        *'Advanced Micro Devices'*) echo amd64 ;;
         *AArch64*) echo arm64 ;;
         *) die "$1 is neither for amd64 nor for arm64" ;;
     esac

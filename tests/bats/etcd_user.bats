@@ -8,11 +8,13 @@ load etcd
     as_packaged
     start_single --socket-mode 0666
     start_gateway
-    printf '{"create_request":{"key":"aw=="}}%.0s' {1..5000} >creates
-    follow many watch @creates
-    eventually answers_with 5000 grep -c '"created"' many
+    printf '{"create_request":{"key":"aw=="}}%.0s' {1..250} >creates
+    # A stream creates one watch after the other, which is slow on a busy machine.
+    for n in {1..20}; do follow "many$n" watch @creates; done
+    count() { cat many* | grep -c "$1"; }
+    eventually answers_with 5000 count '"created"'
     answers_with '{"header":*' post kv/put '{"key":"aw=="}'
-    eventually answers_with 5000 grep -c '"events"' many
+    eventually answers_with 5000 count '"events"'
 }
 
 @test "clients have the rights of the gateway's user" {

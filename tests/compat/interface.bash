@@ -20,7 +20,7 @@ interface_of_tree() {
 
 installed_files() {
     mkdir release
-    ln -s "$bin"/{distdbd,distdbctl,distdb-etcd} release
+    ln -s "$bin"/{distdbd,distdbctl,distdb-etcd,distdb-dns} release
     touch release/{crates,licenses}.txt
     # With MAKE=true, nothing is compiled.
     MAKEFLAGS='' make -s -C "$1" MAKE=true RELEASE="$dir/release" DESTDIR="$dir/installed" install >&2
