@@ -186,7 +186,8 @@ fn answer(line: &str) -> Value {
 
 /// With revisions told as numbers, and without what says nothing, or has no counterpart in etcd.
 fn plain(value: &Value, latest: u64) -> Value {
-    const DISTDB_ONLY: [&str; 4] = ["found", "next", "keys_count", "remaining_ms"];
+    const DISTDB_ONLY: [&str; 7] =
+        ["found", "next", "keys_count", "remaining_ms", "node", "uid", "user"];
     if let Value::Array(all) = value {
         return all.iter().map(|value| plain(value, latest)).collect();
     }
