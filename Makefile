@@ -291,7 +291,7 @@ endif
 
 ##@ Benchmarks
 
-bench: build ## measure a cluster of three on this machine, compared with etcd if it is installed, or the binaries in BASE=DIR; 4 minutes
+bench: build ## measure a cluster of three on this machine, compared with etcd if it is installed, or the binaries in BASE=DIR; PASSWORDS=1 enables etcd's authentication; 4 minutes
 	@.ci/tools jq
 	@# It needs no crate, and cargo would first build the whole test kit.
 	rustc --edition 2024 -O -o $(RELEASE)/etcd_load tests/src/bin/etcd_load/main.rs

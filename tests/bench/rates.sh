@@ -4,6 +4,7 @@
 #   tests/bench/rates.sh [ROW...]   only the rows whose names contain one of these texts
 # DISTDB_BIN is where the binaries are. RUNS (3) and BENCH_SECONDS (3) say how long it takes.
 # With BASE=DIR, the binaries in DIR, such as those of a release, take the place of etcd.
+# With PASSWORDS=1, etcd's clients log in as a user whose permissions are checked.
 set -euo pipefail
 shopt -s inherit_errexit
 
@@ -64,6 +65,30 @@ start_etcd() {
     return 1
 }
 
+# call_auth HOST:PORT PATH BODY
+call_auth() {
+    curl --silent --show-error --fail --noproxy '*' "http://$1/v3/auth/$2" --data "$3"
+}
+
+enable_auth() {
+    local name
+    for name in root bench; do
+        call_auth "$1" user/add "{\"name\":\"$name\",\"password\":\"$name\"}"
+        call_auth "$1" role/add "{\"name\":\"$name\"}"
+        call_auth "$1" user/grant "{\"user\":\"$name\",\"role\":\"$name\"}"
+    done
+    call_auth "$1" role/grant '{"name":"bench","perm":{"permType":2,"key":"AA==","range_end":"AA=="}}'
+    call_auth "$1" enable '{}'
+} >/dev/null
+
+# grpc_load OP COUNT SECONDS HOST:PORT...
+grpc_load() {
+    local token=
+    [ "${PASSWORDS:-0}" = 0 ] ||
+        token=$(call_auth "$4" authenticate '{"name":"bench","password":"bench"}' | jq -er .token)
+    ETCD_LOAD_TOKEN=$token etcd_load "$@"
+}
+
 # How often a second a command runs.
 commands() {
     local begun=${EPOCHREALTIME/./} n
@@ -77,7 +102,7 @@ ours() {
         true) commands "$(type -P true)" && return ;;
         command) commands distdbctl --node node1 put name alice && return ;;
         tokio | blocking) DISTDB_NODE=node1 "$DISTDB_BIN/examples/throughput" "$1" "$BENCH_SECONDS" && return ;;
-        grpc-*) etcd_load "${1#*-}" "$2" "$BENCH_SECONDS" "${gateways[@]}" && return ;;
+        grpc-*) grpc_load "${1#*-}" "$2" "$BENCH_SECONDS" "${gateways[@]}" && return ;;
         watch) flags=(--op watch --watchers "$2") ;;
         causal | broadcast) flags=(--key-prefix "$1/" --clients "$2") ;;
     esac
@@ -92,7 +117,7 @@ theirs() {
     case $1 in
         true | causal | broadcast) ;;
         command) ! hash etcdctl 2>/dev/null || commands etcdctl --endpoints "${members[0]}" put name alice ;;
-        *) etcd_load "${1#grpc-}" "$2" "$BENCH_SECONDS" "${members[@]}" ;;
+        *) grpc_load "${1#grpc-}" "$2" "$BENCH_SECONDS" "${members[@]}" ;;
     esac
 }
 
@@ -124,10 +149,10 @@ memory_row() {
     mkdir "$dir"
     start_both
     # etcd_load ignores flow control, so its open requests must fit the initial window of 64 KiB.
-    etcd_load large 50 600 "${gateways[0]}"
+    grpc_load large 50 600 "${gateways[0]}"
     # shellcheck disable=SC2046  # They are numbers.
     one=$(resident $(cat "$dir"/node?/{pid,etcd.pid}))
-    etcd_load large 50 600 "${members[0]}"
+    grpc_load large 50 600 "${members[0]}"
     other=$(resident "${etcds[@]}")
     xargs printf "$format" "$name" <<<"$one $other $(jq -n "$one / $other * 100 | round / 100")"
 }
@@ -138,6 +163,10 @@ start_both() {
     mapfile -t gateways < <(sed 's/^/127.0.0.1:/' "$dir"/node?/etcd.port)
     etcd_load fill 200 60 "${gateways[0]}"
     ! hash etcd 2>/dev/null || start_etcd
+    [ "${PASSWORDS:-0}" != 0 ] || return 0
+    enable_auth "${gateways[0]}"
+    [ ${#members[@]} = 0 ] || enable_auth "${members[0]}"
+    export ETCDCTL_USER=bench:bench
 }
 
 trap clean EXIT

@@ -29,6 +29,8 @@ pub(crate) struct Grpc {
     stream: BufReader<TcpStream>,
     unsent: Vec<u8>,
     next_id: u32,
+    /// The header with the token of `ETCD_LOAD_TOKEN`, if that is set.
+    token: Vec<u8>,
     received: u32,
     /// What the connection may still send, and what each call may at first.
     window: usize,
@@ -45,6 +47,16 @@ struct Call {
     received: Vec<u8>,
 }
 
+/// A literal with incremental indexing (RFC 7541 §6.2.1).
+fn token_header() -> io::Result<Vec<u8>> {
+    let token = std::env::var("ETCD_LOAD_TOKEN").unwrap_or_default();
+    match u8::try_from(token.len()) {
+        Ok(0) => Ok(Vec::new()),
+        Ok(length @ ..127) => Ok([b"\x40\x05token", &[length][..], token.as_bytes()].concat()),
+        _ => Err(io::Error::other("ETCD_LOAD_TOKEN is too long")),
+    }
+}
+
 impl Grpc {
     pub(crate) fn open(member: &str) -> io::Result<Self> {
         let stream = TcpStream::connect(member)?;
@@ -55,6 +67,7 @@ impl Grpc {
             stream: BufReader::with_capacity(256 * 1024, stream),
             unsent: b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
             next_id: 1,
+            token: token_header()?,
             received: 0,
             window: DEFAULT_WINDOW,
             call_window: DEFAULT_WINDOW,
@@ -73,7 +86,12 @@ impl Grpc {
         self.next_id += 2;
         // POST, http, and then path and content-type by their indexes (RFC 7541, appendix A).
         let head = [0x83, 0x86, 0x04, length(path.as_bytes())[3]];
-        let headers = [&head, path.as_bytes(), b"\x0f\x10\x10application/grpc"].concat();
+        let headers =
+            [&head, path.as_bytes(), b"\x0f\x10\x10application/grpc", &self.token].concat();
+        if self.token.len() > 1 {
+            // As with Go's client, it is the first entry of the dynamic table from now on.
+            self.token = vec![0x80 | 62];
+        }
         self.frame(HEADERS, END_HEADERS, id, &headers);
         self.calls.insert(id, Call::default());
         id
