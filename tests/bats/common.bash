@@ -66,7 +66,11 @@ stop_nodes() {
         wait "$pid" 2>/dev/null || true
     done
     eventually nobody_is_left
-    [ -z "${BATS_TEST_COMPLETED:-}" ] || return 0
+    if [ -n "${BATS_TEST_COMPLETED:-}" ]; then
+        # bats keeps the files of all tests until its end, and the preallocated logs add up to over 10 GB.
+        find "$BATS_TEST_TMPDIR" -xdev -type f -size +256k -delete 2>/dev/null || true
+        return 0
+    fi
     for name in "${!pids[@]}"; do
         echo "--- the last lines of $name:"
         tail -n 15 "$dir/$name.log" || true
