@@ -63,11 +63,11 @@ have_seen() {
     [ "$(grep -c "$1" "$dir/events")" = "$AGENTS" ]
 }
 
-# The nanoseconds that these processes have run.
+# The nanoseconds that each thread of these processes has run. Idle threads end at any time.
 cpu() {
     local pid files=()
     for pid; do files+=(/proc/"$pid"/task/*/schedstat); done
-    awk '{ sum += $1 } END { printf "%.0f", sum }' "${files[@]}"
+    grep -Hso '^[0-9]*' "${files[@]}" || true
 }
 
 # memory FIELD PID...: the mean, in MiB.
@@ -81,7 +81,10 @@ idle() {
     local before percent
     before=$(cpu "${@:2}")
     sleep "$IDLE_SECONDS"
-    percent=$(awk "BEGIN { printf \"%.3f\", ($(cpu "${@:2}") - $before) / 1e7 / $IDLE_SECONDS / ($# - 1) }")
+    percent=$(awk -F: -v seconds=$((IDLE_SECONDS * ($# - 1))) '
+        NR == FNR { before[$1] = $2; next }
+        { sum += $2 - before[$1] }
+        END { printf "%.3f", sum / 1e7 / seconds }' - <(cpu "${@:2}") <<<"$before")
     echo "| idle $1, mean | $percent % of a core; RSS $(memory Rss "${@:2}"), PSS $(memory Pss "${@:2}") |"
 }
 
@@ -138,8 +141,6 @@ leader=$(distdbctl call status | jq -r .result.leader)
 echo "| $AGENTS agents | |"
 echo '|---|---|'
 compare_gets
-# Threads that have stored the enrolment end after 10 s, and take their CPU time along.
-sleep 11
 idle agent "${agents[@]}"
 idle member "${members[@]}"
 kill_leader
