@@ -298,7 +298,7 @@ bench: build ## measure a cluster of three on this machine, compared with etcd i
 	cargo build --release --locked $(PROGRAMS) -p distdb-client --example throughput
 	@DISTDB_BIN=$(RELEASE) tests/bench/rates.sh
 
-bench-load: $(if $(DISTDB_BIN),,build) ## measure production workloads through the gateway, compared with etcd, and as root with the packaged users; ONLY=read,list SIZE=0.1 TIMES=1
+bench-load: $(if $(DISTDB_BIN),,build) ## measure production workloads through the gateway, compared with etcd, and as root with the packaged users; ONLY=read,list SIZE=0.1 TIMES=1 CHART=FILE
 	@.ci/tools jq strace
 	@mkdir -p $(RELEASE) && rustc --edition 2024 -O -o $(RELEASE)/etcd_load tests/src/bin/etcd_load/main.rs
 	@PATH="$(RELEASE):$$PATH" DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/load.sh $(ONLY)

@@ -4,7 +4,8 @@
 # gateway run as two users, as in the package.
 #   tests/bench/load.sh [GROUP,...]   only these groups of rows
 # DISTDB_BIN is where the binaries are. SIZE (1) is a factor for all counts, such as 0.01. TIMES
-# ("1 10") selects the tables. It fails if a row of distdb can't be measured.
+# ("1 10") selects the tables. CHART=FILE also draws the times of the first table as an SVG. It
+# fails if a row of distdb can't be measured.
 set -euo pipefail
 shopt -s inherit_errexit
 
@@ -27,6 +28,7 @@ loopback=127.$((RANDOM % 200 + 1)).$((RANDOM % 200)).1
 as_daemon=()
 as_gateway=()
 pids=()
+bars=()
 status=0
 # For each of distdb and etcd, the figures of the last scene.
 declare -A figures
@@ -150,6 +152,11 @@ line() {
     printf '| %-78s | %8s | %8s | %-18s |\n' "$@"
 }
 
+# plot NUMBER LABEL UNIT: adds a figure of both stores to the chart.
+plot() {
+    [ "$times" != 1 ] || bars+=("$2|$3|$(figure distdb "$1")|$(figure etcd "$1")")
+}
+
 packaged_rows() {
     local as_root
     sync_ms=5 gateway=root play writes 64 8000
@@ -170,6 +177,8 @@ list_rows() {
     row 3 "$count keys descending, CPU us/key" '<=' "$(figure distdb 1)" 1.5
     row 4 'the same sorted by revision' '<=' "$(figure distdb 2)" 1.5
     row 5 "slowest get beside a list of $((count * bytes / 1000000)) MB, ms" '<=' 50
+    plot 4 "CPU per key in a sorted list of $count" µs
+    plot 5 "Slowest get beside a list of $((count * bytes / 1000000)) MB" ms
 }
 
 rows() {
@@ -181,16 +190,19 @@ rows() {
         for each in 2000 10000; do
             members=3 play update 12000 $each
             row 1 "$count watched writes of $bytes B, three members, CPU us/write" '<=' etcd 0.5
+            plot 1 "CPU for a watched write of $((bytes / 1000)) KB" µs
         done
         ;;
     past)
         members=3 history_events=$(scaled 250000) play past 200000 100
         row 1 "list 50 busy keys $count changes ago, ms" '<=' etcd 2
         row 2 'elections meanwhile' '<=' 0
+        plot 1 "List 50 keys as they were $count changes ago" ms
         ;;
     resume)
         history_events=$(scaled 250000) play resume 10000 256
         row 1 "$count quiet watches, $((10 * count)) changes back, s" '<=' etcd
+        plot 1 "Resume $count watches" s
         ;;
     purge)
         play purge 100000 3000
@@ -210,10 +222,12 @@ rows() {
     read)
         play read 500 10000
         row 1 "$count values of $bytes B, CPU ms" '<=' etcd 1.5
+        plot 1 "CPU to read $count values of $((bytes / 1000)) KB" ms
         ;;
     watches)
         play idle 5000 0
         row 1 "$count idle ones on $((count < 10000 ? count : 10000)) streams, % of a core" '<=' etcd 2
+        plot 1 "Share of a core for $count idle watches" %
         ;;
     esac
 }
@@ -231,7 +245,8 @@ if [ $EUID = 0 ]; then
 else
     echo 'without root, all processes run as one user, so the limits for users are not measured' >&2
 fi
-echo "$(nproc) cores; $("$reference/etcd" --version | sed -n '1s/ Version://p'); CPU times are sums over all server processes"
+version=$("$reference/etcd" --version | sed -n '1s/ Version://p')
+echo "$(nproc) cores; $version; CPU times are sums over all server processes"
 echo 'default settings, but past and resume raise --history-events above the standard size'
 for times in ${TIMES:-1 10}; do
     echo
@@ -239,4 +254,5 @@ for times in ${TIMES:-1 10}; do
     line --- --: --: ---
     for group in "${wanted[@]}"; do rows; done
 done
+[ -z "${CHART:-}" ] || printf '%s\n' "${bars[@]}" | "$root/tests/bench/chart.sh" "$version" >"$CHART"
 [ $status = 0 ]
