@@ -119,7 +119,7 @@ stop_writers() {
     for name in steady $(seq -f 'rush%.0f' $RUSH_WRITERS); do
         eventually has_ended "$name"
     done
-    for n in "${running[@]}"; do
+    for n in "${running[@]}" "${agents[@]}"; do
         eventually prints inactive property "$n" writer ActiveState
     done
 }

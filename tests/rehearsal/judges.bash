@@ -51,6 +51,7 @@ judge_step() {
     judge job_runs
     [ "$may_move_job" ] || judge job_stays
     judge no_unit_fails
+    [ ${#agents[@]} = 0 ] || judge agent_serves
 }
 
 judge_end() {
@@ -72,7 +73,7 @@ all_writers_succeed() {
     local line n
     line=$(wc -l <shared/writes)
     eventually has_written "$line" "${CONFIGMAP_KEYS}steady-"
-    for n in "${running[@]}"; do
+    for n in "${running[@]}" "${agents[@]}"; do
         eventually has_written "$line" "socket/machine$n-"
     done
 }
@@ -154,7 +155,7 @@ job_stays() {
 # systemd restarts a program that crashes, which the clients might not notice.
 no_unit_fails() {
     local n
-    for n in "${running[@]}"; do
+    for n in "${running[@]}" "${agents[@]}"; do
         at "$n" "journalctl --utc --since @${step_began%.*} _PID=1"
     done | awk '/distdb.*Failed with result/' >found
     [ "$(wc -l <found)" = "$crashes_expected" ] || fail "expected $crashes_expected failures, got:" "$(<found)"
@@ -178,7 +179,7 @@ members_agree() {
 # As in "Restoring deleted keys" of distdb-restore(7).
 backup_restores_all_writes() {
     local n=$BACKUP_MACHINE backups=/var/lib/distdb-backup/node$BACKUP_MACHINE revision
-    revision=$(field ModRevision get quiet/last)
+    revision=$(field Revision get begin)
     eventually at "$n" "((\$(distdbctl backup verify $backups | sed -n 's/^revision\t//p') >= $revision))"
     operate "$n" <<END
 systemctl start distdb-backup-check@node$n

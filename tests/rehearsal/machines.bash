@@ -1,6 +1,6 @@
 # The machines: containers with a disk each, on a bridge that leads nowhere else.
 # Machine N has the address $NET.N, and sees the directory `shared` as /srv.
-# shellcheck shell=bash disable=SC2154  # rehearse.sh shares its variables.
+# shellcheck shell=bash disable=SC2154,SC2034  # rehearse.sh shares its variables.
 
 # Reserved for documentation (RFC 5737).
 NET=198.51.100
@@ -8,6 +8,8 @@ NET=198.51.100
 DISK_SIZE=8G
 
 inits=()
+# The machines that run an agent. Those of the members are in $running.
+agents=()
 
 create_network() {
     # This hides the host's systemd, which doesn't know this namespace's process ids.
@@ -33,6 +35,17 @@ boot_machine() {
     nsenter --net --target "$init" sh -ec "ip address add $NET.$n/24 dev eth0; ip link set eth0 up"
 }
 
+# Shuts a machine down, and destroys its disk.
+discard_machine() {
+    at "$1" 'journalctl --utc --output short-precise' >"journal$1-discarded.log"
+    stop TERM "console$1"
+    unset "inits[$1]"
+    eventually not ip link show "port$1" &>/dev/null
+    ip neighbour flush to "$NET.$1"
+    umount "disks/$1"
+    rm "disks/$1.img"
+}
+
 exec_machine() {
     enter_cgroup "$1"
     exec_container "$debian" "machine$1" "${@:2}"
@@ -47,7 +60,7 @@ enter_cgroup() {
             name=systemd) mount=$(findmnt -nfo TARGET -t cgroup -O name=systemd) || continue ;;
             *) continue ;;
         esac
-        cgroup=$mount${path%/}/${dir##*/}-$1
+        cgroup=$mount${path%/}/${dir##*/}-$1-$BASHPID
         echo "$cgroup" >>cgroups
         mkdir -p "$cgroup"
         echo $BASHPID >"$cgroup/cgroup.procs"

@@ -21,29 +21,46 @@ deploy() {
     step "three machines install distdb $(dpkg-deb --field shared/old.deb Version)"
     create_key ca -addext keyUsage=keyCertSign
     issue_certificate client -addext extendedKeyUsage=clientAuth
+    make_secret >shared/secret
     for n in 1 2 3; do
-        boot_machine $n
-        operate $n 'apt-get install -y /srv/old.deb && rm /etc/distdb/node1.env'
+        install_machine $n old.deb
         if [ $n = 1 ]; then
-            start_node $n DISTDB_BOOTSTRAP=true
+            start_node $n "DISTDB_LISTEN=$NET.$n:7101 DISTDB_BOOTSTRAP=true"
         else
-            start_node $n "DISTDB_JOIN=$(ctl 1 member invite)"
+            start_node $n "DISTDB_LISTEN=$NET.$n:7101 DISTDB_JOIN=$(ctl 1 member invite)"
         fi
         start_gateway $n
     done
     eventually has_three_voters 1
     operate 1 'sed -i /BOOTSTRAP/d /etc/distdb/node1.env'
-    operate $BACKUP_MACHINE "systemctl enable --now distdb-backup@node$BACKUP_MACHINE"
+    start_backup
     endpoints=${urls[1]},${urls[2]},${urls[3]}
     export ETCDCTL_ENDPOINTS=$endpoints ETCDCTL_COMMAND_TIMEOUT=20s ETCDCTL_DIAL_TIMEOUT=20s \
         ETCDCTL_CACERT=$dir/ca.crt ETCDCTL_CERT=$dir/client.crt ETCDCTL_KEY=$dir/client.key
     await_cluster
 }
 
-# start_node N SETTING
+make_secret() {
+    dpkg-deb --extract shared/new.deb unpacked
+    unpacked/usr/bin/distdbctl secret
+    rm -r unpacked
+}
+
+# install_machine N PACKAGE
+install_machine() {
+    boot_machine "$1"
+    operate "$1" "apt-get install -y /srv/$2 && rm /etc/distdb/node1.env"
+    operate "$1" 'install -o distdb -m 0400 /srv/secret /etc/distdb.secret'
+}
+
+start_backup() {
+    operate $BACKUP_MACHINE "systemctl enable --now distdb-backup@node$BACKUP_MACHINE"
+}
+
+# start_node N SETTINGS. Version 0.3.0 ignores the secret; the cluster adopts it when it is finalized.
 start_node() {
     operate "$1" <<END
-printf '%s\n' DISTDB_LISTEN=$NET.$1:7101 $2 >/etc/distdb/node$1.env
+printf '%s\n' DISTDB_SECRET_FILE=/etc/distdb.secret $2 >/etc/distdb/node$1.env
 systemctl enable --now distdbd@node$1
 END
     running[$1]=$1

@@ -10,7 +10,8 @@ source "$here/../compat/history.bash"
 source "$here/../container.bash"
 
 # Each has a file in steps/.
-STEPS=(upgrade finalize restart certificates killed-leader hung-disk slow-restart many-objects)
+STEPS=(upgrade finalize passwords agent restart certificates killed-leader hung-disk slow-restart
+    many-objects replace)
 # These build clusters of their own.
 STEPS+=(ansible containers)
 # The start or a step that takes this much longer than STEP_SECONDS hangs.

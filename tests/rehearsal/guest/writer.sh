@@ -2,7 +2,8 @@
 # Puts new keys through this machine's socket, and records each outcome as clients.bash describes.
 set -u
 
-count=0
+# A machine that replaces another must not repeat its keys.
+count=$((EPOCHSECONDS * 100))
 while [ -e /srv/writing ]; do
     key=socket/$HOSTNAME-$((++count))
     error=$(distdbctl put "$key" "$key" 2>&1)

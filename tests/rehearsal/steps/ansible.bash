@@ -37,9 +37,7 @@ for n in 21 22 23; do
 done
 recipe distdb: >inventory.yml
 ln -s shared/new.deb distdb.deb
-dpkg-deb --extract distdb.deb unpacked
-unpacked/usr/bin/distdbctl secret >plain.secret
-rm -r unpacked
+make_secret >plain.secret
 openssl rand -hex 16 >vault.password
 ansible-vault encrypt --vault-password-file vault.password --output distdb.secret plain.secret &>>ansible.log
 
