@@ -340,11 +340,11 @@ deb: ## build the Debian package, target/distdb_VERSION_ARCH.deb
 	distdbd/debian/build.sh $(BUILT)
 
 deb-check: $(if $(DEB),,deb) ## as root: install, upgrade and purge it, or DEB=FILE, in a booted Debian container
-	@.ci/tools bats curl dig debootstrap systemd-nspawn
+	@.ci/tools bats curl dig ip debootstrap systemd-nspawn
 	mkdir -p $(BUILT)
 	DISTDB_DEB=$(PACKAGE) DISTDB_BIN=$(BUILT) bats tests/package.bats
 
-rehearsal: $(if $(DEB),,deb) ## as root: upgrade, restart and break a packaged cluster under Kubernetes and Patroni; 15 minutes; ONLY=STEP,... DEB=FILE OLD_DEB=FILE IMAGE=FILE
+rehearsal: $(if $(DEB),,deb) ## as root: upgrade, restart and break a packaged cluster under Kubernetes and Patroni; 30 minutes; ONLY=STEP,... DEB=FILE OLD_DEB=FILE IMAGE=FILE
 	@tests/rehearsal/run.sh "$(PACKAGE)" "$(ONLY)"
 
 # Only with --target do the flags spare build scripts and macros, which can't be static.
