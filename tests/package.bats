@@ -64,9 +64,55 @@ put_through_gateway() {
         --data "{\"key\": \"aw==\", \"value\": \"$(printf %s "$1" | base64)\"}"
 }
 
+resolves() {
+    nsenter --net --target "$init" dig -r @127.0.0.1 -p 8600 +short web.service.distdb | grep -x 192.0.2.1
+}
+
 # To dpkg's scripts, the same version again is an upgrade like any other.
 upgrade() {
     inside 'dpkg --install distdb_*.deb'
+}
+
+# readme_example HEADING N: prints the Nth shell example of that section.
+readme_example() {
+    awk -v heading="## $1" -v n="$2" '/^## / { within = $0 == heading }
+        /^```/ { wanted = within && /sh$/ && ++count == n; next } wanted' "$root/README.md" | grep .
+}
+
+# Gives the container 10.0.0.1, and a link to the network of the process $others, which has .2 and .3.
+add_network() {
+    background unshare --net sleep infinity
+    others=$helper
+    eventually grep -qx sleep "/proc/$others/comm"
+    printf '%s\n' "link add eth0 type veth peer name eth0 netns $init" 'link set '{lo,eth0}' up' \
+        'address add 10.0.0.'{2,3}'/24 dev eth0' | nsenter --net --target "$others" ip -batch -
+    printf '%s\n' 'link set eth0 up' 'address add 10.0.0.1/24 dev eth0' |
+        nsenter --net --target "$init" ip -batch -
+}
+
+@test "the README's lines form a cluster, and bring a reinstalled machine back" {
+    add_network
+    inside 'hostname web1; umask 077; distdbctl secret >secret'
+    readme_example 'Run a cluster' 1 >start
+    readme_example 'Run a cluster' 2 >create
+    inside <start
+    (umask 077 && inside 'cat secret' >secret)
+    dpkg-deb --extract "$deb" unpacked
+    for n in 2 3; do
+        background nsenter --net --target "$others" unpacked/usr/bin/distdbd --node web$n --data-dir web$n \
+            --listen 10.0.0.$n:7101 --secret-file secret --join 10.0.0.1,10.0.0.2,10.0.0.3 2>web$n.log
+        eventually unpacked/usr/bin/distdbctl --node web$n live
+    done
+    inside <create
+    eventually has_voters web1 3
+    ctl put k kept
+    inside 'echo yes | DEBIAN_FRONTEND=teletype dpkg --purge distdb; [ ! -e /var/lib/distdb ]'
+    inside <start
+    inside <create
+    eventually has_voters web1 3
+    holds web1 k kept
+    upgrade
+    eventually ctl health
 }
 
 @test "from the package to three members, and their jobs" {
@@ -80,7 +126,7 @@ export DISTDB_NODE=node1
 distdbctl put greeting hello
 [ "$(distdbctl --node node2 get greeting)" = hello ]
 END
-    sed -n '/^## Recipes/,/^<!--/p' "$root/README.md" | sed -n '/^```sh/,/^```$/{/^```/!p}' >recipes
+    readme_example Recipes 1 >recipes
     inside "export DISTDB_NODE=node1; exec >recipes.log 2>&1 3>&-; $(<recipes)"
     eventually inside 'grep -q 192.0.2.1 app.conf && grep -q item work.log'
     inside 'distdbctl backup verify nightly.backup'
@@ -109,9 +155,6 @@ END
 }
 
 @test "the DNS server answers as a user of its own, and is back after an upgrade" {
-    resolves() {
-        nsenter --net --target "$init" dig -r @127.0.0.1 -p 8600 +short web.service.distdb | grep -x 192.0.2.1
-    }
     one_member
     inside 'distdbctl access allow --yes distdb-dns read services/
         distdbctl put services/web/a 192.0.2.1:80
@@ -122,6 +165,25 @@ END
     upgrade
     eventually resolves
     [ "$(pid_of distdb-dns@node1)" != "$pid" ]
+}
+
+@test "an agent serves within its role, also a DNS server, and is back after an upgrade" {
+    one_member
+    inside <<'END'
+distdbctl access allow role:web read,write services/
+printf '%s\n' DISTDB_AGENT=true "DISTDB_JOIN=$(distdbctl member invite --agent web)" >/etc/distdb/web1.env
+systemctl enable --now distdbd@web1 distdb-dns@web1
+distdbctl --node web1 wait synced
+systemd-run --unit web distdbctl --node web1 register web 192.0.2.1:80 -- sleep infinity
+END
+    eventually resolves
+    expect 77 ctl --node web1 get k
+    pid=$(pid_of distdbd@web1)
+    expect 0 upgrade
+    [[ $stderr != *'is not back'* ]]
+    [ "$(pid_of distdbd@web1)" != "$pid" ]
+    eventually resolves
+    eventually holds web1 services/web/web1 192.0.2.1:80
 }
 
 @test "a stopped daemon stays stopped, and a mount of its directory works again after its start" {
