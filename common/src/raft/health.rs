@@ -109,6 +109,12 @@ impl Raft {
         self.health.gauge.may_lag(now) || self.free_space.is_full()
     }
 
+    /// Whether this node had no leader for a while, up to its last commit. If it has one now, it
+    /// can't yet tell what it has missed.
+    pub(crate) fn was_leaderless(&self, now: Time) -> bool {
+        self.health.gauge.was_leaderless(now)
+    }
+
     pub(crate) fn applying(&self) -> Applying {
         self.health.gauge.applying()
     }

@@ -648,14 +648,13 @@ impl Clients {
 
 /// A write that omits its etcd user must not reach a cluster that may have users by now.
 fn check_omission(pending: &Pending, replica: &Replica, leader: NodeId) -> Result<(), Failure> {
-    let raft = replica.raft();
+    let (raft, now) = (replica.raft(), replica.now());
     let lags = || {
         !raft.leads()
-            && raft.lacking() > 0
             && raft.sends_reports(leader)
-            && raft.may_lag(replica.now())
+            && (raft.was_leaderless(now) || raft.lacking() > 0 && raft.may_lag(now))
     };
-    if pending.omits_user && (raft.version() >= 3 || lags()) {
+    if pending.omits_user && (raft.configuration().version() >= 3 || lags()) {
         let message = "the cluster's version may have changed since the write arrived";
         return Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(RETRY_AFTER_MS));
     }

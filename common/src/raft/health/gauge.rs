@@ -124,6 +124,10 @@ impl Gauge {
             || waits.into_iter().any(|since| elapsed(now, since) >= MOMENT)
     }
 
+    pub(super) fn was_leaderless(&self, now: Time) -> bool {
+        elapsed(now, self.leaderless_since) >= MOMENT
+    }
+
     /// Whether time alone can change the result.
     pub(super) fn is_running(&self) -> bool {
         self.round.is_some()

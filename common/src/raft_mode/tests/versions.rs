@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::ops::compare::{Compare, Relation, Target};
+use crate::ops::etcd_auth::EtcdUser;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::txn::Txn;
 
@@ -64,6 +65,35 @@ fn a_follower_that_has_not_heard_of_the_finalization_accepts_one() {
     cluster.settle();
     cluster.beat(1);
     assert!(matches!(outcome(&cluster, id), Ok(Reply::Txn(done)) if done.succeeded));
+}
+
+/// Before version 3, a write is logged without its etcd user, so no member could check it later.
+#[test]
+fn a_write_without_its_etcd_user_is_refused_if_it_has_waited_through_the_finalization() {
+    for gets_entries_first in [true, false] {
+        let mut cluster = upgraded();
+        let put = Call::parse(br#"{"op":"put","key":"k","value":"v"}"#).expect("a request");
+        let put = put.request.of_etcd_user(EtcdUser::default());
+        let early = cluster.ask(3, put.clone(), None);
+        cluster.settle();
+        cluster.beat(1);
+        assert!(outcome(&cluster, early).is_ok());
+
+        let finalize = cluster.ask(1, Request::UpgradeFinalize, None);
+        cluster.settle_between(&[1, 2]);
+        assert!(outcome(&cluster, finalize).is_ok());
+        if !gets_entries_first {
+            cluster.take(1, 3);
+            cluster.put(1, "next", None);
+        }
+        cluster.time_out(3);
+        let late = cluster.ask(3, put, None);
+        cluster.now = cluster.now + 2 * ELECTION;
+        cluster.settle();
+
+        let failure = outcome(&cluster, late).expect_err(&format!("{gets_entries_first}"));
+        assert_eq!((failure.code, failure.applied), (ErrorCode::NotReady, Some(Applied::No)));
+    }
 }
 
 /// Three members of this release at version 1, led by the first.
