@@ -12,6 +12,7 @@ mod ending;
 mod explaining;
 mod findings;
 mod forming;
+mod guesses;
 mod holding;
 mod inviting;
 mod loss;
@@ -98,6 +99,7 @@ pub(crate) struct Driver {
     pub(crate) spare_answers: Vec<(RequestId, Answer)>,
     pub(crate) backups: Backups,
     pub(crate) explaining: Explaining,
+    pub(crate) guesses: guesses::Guesses,
     /// The last connection whose watches were sent missing changes.
     pub(crate) fed: u64,
     /// A user or a full batch has had a turn, so the sockets are read before the next round.

@@ -321,14 +321,13 @@ fn core(
 
 async fn serve(
     args: &Args,
-    start: Start,
+    Start { storage, found, keyring }: Start,
     seeds: Seeds,
     peer_port: PeerPort,
     scrapes: Option<TcpListener>,
     (socket, listener): (Socket, Listener),
     descriptors: Descriptors,
 ) -> Result<(), Failure> {
-    let Start { storage, found, keyring } = start;
     let signals = EndSignals::listen().context("can't handle signals").map_err(Failure::Broken)?;
     let disk_bytes = storage.disk().total_bytes();
     let mut node = core(args, found, &storage, &keyring, disk_bytes, peer_port.address)?;
@@ -364,6 +363,7 @@ async fn serve(
         spare_answers: Vec::new(),
         backups: Backups::new(inputs.clone()),
         explaining: Default::default(),
+        guesses: Default::default(),
         answers: inputs,
         fed: 0,
         jobs: Default::default(),

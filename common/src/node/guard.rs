@@ -117,6 +117,12 @@ impl Node {
         state.is_none_or(|it| it.authorize(request.etcd_user(), request.unwrapped()).is_ok())
     }
 
+    /// Whether this node knows the etcd user, and would refuse the login.
+    #[doc(hidden)]
+    pub fn is_wrong_password(&self, user: &str, hash: &str) -> bool {
+        self.raft_mode.as_ref().is_some_and(|it| it.state().accounts.is_wrong_password(user, hash))
+    }
+
     /// As in etcd, the watch of an etcd user is checked only when it begins.
     pub(super) fn authorize_watch(&self, request: &mut Request) -> Result<(), Failure> {
         let (Some(user), Some(raft_mode)) = (request.take_etcd_user(), &self.raft_mode) else {

@@ -19,15 +19,17 @@ impl Driver {
         mut call: Call,
         effects: &mut Effects<Node>,
     ) {
+        let now = self.now();
         if let Some(outcome) = self
             .answer_while_ending(&call.request)
             .or_else(|| self.answer_after_loss(&call.request))
+            .or_else(|| self.guesses.check(&self.node, now, &call).err().map(Err))
         {
             return effects.answer(id, Answer::Reply(self.node.header(), outcome));
         }
         audit::log(&self.node, &mut call);
         if DaemonOp::of(&call.request).is_none() {
-            return self.node.step(self.now(), Input::Request { id, call }, effects);
+            return self.node.step(now, Input::Request { id, call }, effects);
         }
         let outcome = self.node.permit(&mut call).and_then(|()| self.serve(id, &call));
         if let Some(outcome) = outcome.transpose() {

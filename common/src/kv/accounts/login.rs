@@ -37,6 +37,10 @@ impl Accounts {
         Ok(EtcdLogin { token, user: name.to_owned(), credential, age_ms: 0 })
     }
 
+    pub(crate) fn is_wrong_password(&self, name: &str, hash: &str) -> bool {
+        self.user(name).is_ok() && self.log_in(name, hash, 0) == Err(AuthRefusal::WrongPassword)
+    }
+
     /// `None` if the token is false, or has ended with its password.
     pub(super) fn verify(&self, token: &str, unix_ms: u64) -> Option<EtcdLogin> {
         let bytes = URL_SAFE_NO_PAD.decode(token).ok()?;
