@@ -26,8 +26,8 @@ pub enum Doubt {
     )]
     OtherModes(u64),
     #[error(
-        "only keys in raft mode are exact at that moment: leases, locks, rules and keys in other \
-         modes are as of {}",
+        "only keys in raft mode are exact at that moment: leases, locks, rules, etcd's users and \
+         roles, and keys in other modes are as of {}",
         show_unix_ms(*.0)
     )]
     Tables(u64),
