@@ -4,14 +4,19 @@
 use bytes::Bytes;
 
 use common::access::Actor;
-use common::identity::{LeaseId, NodeId};
+use common::identity::{LeaseId, NodeId, PublicKey};
+use common::invitation::Verifier;
 use common::key::Key;
+use common::kv::accounts::Row;
+use common::kv::agents::{Secret, Visit};
 use common::kv::command::{Command, Origin, Proposal, Tag};
 use common::kv::outcome::{OpOutcome, Outcome, Refused, Rows, StepOutcome};
+use common::kv::state::part::Part;
 use common::kv::store::{Head, Item};
 use common::modes::{Resolver, Rule};
 use common::ops::admin::ModeSet;
 use common::ops::compare::{Compare, Conditions, Relation, Target};
+use common::ops::etcd_auth::AuthRefusal;
 use common::ops::keys::{Compact, Incr, Put, Selection};
 use common::ops::locks::{Claimant, LeaseGrant, Lock, NamedLease, Sharing, Unlock};
 use common::ops::request::{Call, OnceId, Request};
@@ -138,6 +143,72 @@ fn the_requests_of_etcd_users_keep_their_bytes() {
     let mut request = Call::parse(line.as_bytes()).expect("it is valid").request;
     let user = request.take_etcd_user().expect("it is valid");
     assert_command(Command::AskedBy(user, request), "0b 0175 0107 29 09 0172 01 01ff 00");
+}
+
+#[test]
+fn the_changes_of_etcd_users_keep_their_bytes() {
+    for (change, expected) in [
+        (r#"{"enable":{"secret":"/w=="}}"#, "00 01ff"),
+        (r#""disable""#, "01"),
+        (r#"{"add_user":{"user":"u","hash":"h"}}"#, "02 0175 010168"),
+        (r#"{"delete_user":{"user":"u"}}"#, "03 0175"),
+        (r#"{"set_password":{"user":"u","force":true}}"#, "04 0175 00 01"),
+        (r#"{"grant_role":{"user":"u","role":"r"}}"#, "05 0175 0172"),
+        (r#"{"revoke_role":{"user":"u","role":"r"}}"#, "06 0175 0172"),
+        (r#"{"add_role":{"role":"r"}}"#, "07 0172"),
+        (r#"{"delete_role":{"role":"r"}}"#, "08 0172"),
+        (r#"{"revoke_permission":{"role":"r","key":"/w==","range_end":""}}"#, "0a 0172 01ff 00"),
+    ] {
+        let request = Request::EtcdAuthChange(serde_json::from_str(change).expect(change));
+        assert_command(Command::Asked(request), &format!("00 29 {expected}"));
+    }
+    assert_eq!(hex(&Outcome::AuthChanged(300)), "17ac02");
+    let refused = |it| hex(&Outcome::Refused(Refused::Auth(it)));
+    assert_eq!([AuthRefusal::Denied, AuthRefusal::TooMany].map(refused), ["031d02", "031d11"]);
+}
+
+#[test]
+fn etcd_users_in_a_snapshot_keep_their_bytes() {
+    for (row, expected) in [
+        (r#"{"Switch":{"changes":9,"enabled":[7,"/w=="]}}"#, "00 09 010701ff"),
+        (
+            r#"{"User":["u",{"hash":"h","since":7,"is_passwordless":false,"roles":["r"]}]}"#,
+            "01 0175 010168 07 00 010172",
+        ),
+        (r#"{"Role":["r",[{"access":"read","key":"/w==","range_end":""}]]}"#, "02 0172 010001ff00"),
+    ] {
+        let row: Row = serde_json::from_str(row).expect(row);
+        assert_eq!(hex(&Part::Account(row)), format!("0d {expected}").replace(' ', ""));
+    }
+}
+
+#[test]
+fn binary_keys_keep_their_bytes() {
+    for (line, expected) in [
+        (r#"{"op":"put","key":{"b64":"AP8="},"value":"v"}"#, "00 0200ff 0176 0000000000 00 00 00"),
+        (r#"{"op":"delete_range","prefix":{"b64":"AA=="}}"#, "1d 02 0100 010101 00"),
+    ] {
+        let request = Call::parse(line.as_bytes()).expect(line).request;
+        assert_command(Command::Asked(request), &format!("00 {expected}"));
+    }
+}
+
+#[test]
+fn secrets_and_agents_keep_their_bytes() {
+    let [zeros, ones, twos] = ["00", "01", "02"].map(|byte| byte.repeat(32));
+    let invited = format!("24 0172 00 01 e0d403 {zeros}");
+    for (line, expected) in [
+        (r#"{"op":"secrets"}"#, "23 00 00"),
+        (r#"{"op":"agent_invite","role":"r","ttl_ms":60000}"#, invited.as_str()),
+        (r#"{"op":"agent_revoke","name":"n"}"#, "25 016e"),
+    ] {
+        let request = Call::parse(line.as_bytes()).expect(line).request;
+        assert_eq!(hex(&request), expected.replace(' ', ""), "{line}");
+    }
+    assert_command(Command::AdoptSecret(Verifier([1; 32])), &format!("09 {ones}"));
+    let (name, key, secret) = ("n".parse().expect("a name"), PublicKey([1; 32]), Secret([2; 32]));
+    let visit = Visit { name, key, invitation: None, secret, absence_ms: 300 };
+    assert_command(Command::Visit(visit), &format!("0a 016e {ones} 00 {twos} ac02"));
 }
 
 #[test]
