@@ -2,6 +2,7 @@
 # etcd's users and roles. `make etcd-clients` and `make compare-etcd` compare them with etcd's own.
 
 load common
+load agents
 load etcd
 
 # as USER COMMAND...: with the token of that user's last login.
@@ -202,6 +203,30 @@ switch_to() {
     grep -q 'a login has failed.*root' gateway.log
     grep -q 'add_user.*ann' node1.log
     refute grep -E 'guess[0-9]|-password|[$]2b|"secret":"[^"]' node1.log gateway.log
+}
+
+@test "guessing through a socket is limited, except for the member's gateway" {
+    start_with_users
+    ctl access allow role:web read a/
+    start_agent web1 --join "$(invite node1 --agent web)"
+    printf '{"op":"etcd_auth","ask":{"login":{"user":"root","hash":"%d"}}}\n' {1..200} >guesses
+    say web1 <guesses >answers
+    [ "$(grep -c 'authentication failed' answers)" -ge 20 ]
+    [ "$(grep -c 'too many logins' answers)" -ge 100 ]
+    [ "$(say node1 <guesses | grep -c 'authentication failed')" = 200 ]
+    log_in root
+    switch_to web1
+    eventually log_in root
+    eventually grep -q 'the daemon is an agent' gateway.log
+    refute grep "URL yet" gateway.log
+}
+
+@test "migrate asks for the password on a terminal" {
+    start_with_users
+    { eventually grep -qs Password: screen >&2 && echo root-password; } |
+        script -qefc "${gateway[*]} migrate --from $url --user root copy" screen
+    grep -q 'copied 3 users' screen
+    refute grep root-password screen
 }
 
 @test "users survive a restart, a snapshot for a new member, and both kinds of backups" {

@@ -67,6 +67,27 @@ headers() {
     holds node1 k "$(cat value)"
 }
 
+# Sends the file `message` as a compressed Put, and prints the headers of the answer.
+put_compressed() {
+    { printf %b "$(printf '01%08x' "$(wc -c <message)" | sed 's/../\\x&/g')" && cat message; } >body
+    fetch etcdserverpb.KV/Put --http2-prior-knowledge --data-binary @body --dump-header - \
+        --header 'Content-Type: application/grpc' --header 'grpc-encoding: gzip' --output /dev/null
+}
+
+@test "a request may be compressed with gzip, within the usual limit" {
+    start_single
+    start_gateway
+    printf '\x0a\x01k\x12\x01v' | gzip >message
+    answers_with '*grpc-status: 0*' put_compressed
+    holds node1 k v
+    truncate --size -1 message
+    answers_with '*grpc-status: 13*' put_compressed
+    head -c 3M /dev/zero | gzip >message
+    answers_with '*grpc-status: 8*' put_compressed
+    echo 'another format' >message
+    answers_with '*grpc-status: 12*' put_compressed
+}
+
 @test "the preface may arrive in pieces, and a connection that is closed is logged with the reason" {
     start_single
     start_gateway

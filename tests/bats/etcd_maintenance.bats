@@ -55,6 +55,7 @@ hash_at() {
 @test "the hash of a revision covers all pages, and stays the same" {
     start_single
     start_gateway
+    [ "$(hash_at 0)" -gt 0 ]
     for key in a b c d; do
         head -c 900000 /dev/zero | tr '\0' v | ctl put $key
     done

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use common::client::pipeline::id_of;
 use common::client::{Error, ErrorKind, decode};
+use common::ops::agents::AGENT;
 use common::ops::condition::Condition;
 use common::ops::failure::ErrorCode;
 use common::ops::keys::Read;
@@ -59,6 +60,8 @@ pub(crate) struct Daemon {
     pub(crate) has_binary_keys: bool,
     /// Whether it checks the permissions of etcd users.
     pub(crate) has_auth: bool,
+    /// Whether it is an agent, which has no client URLs.
+    pub(crate) is_agent: bool,
     /// Since when it has been catching up with a leader that it has met again.
     returned_at: Option<Instant>,
 }
@@ -74,6 +77,7 @@ impl Daemon {
             has_frames: false,
             has_binary_keys: false,
             has_auth: false,
+            is_agent: false,
             returned_at: None,
         };
         let wait = Call::new(Request::Wait(Condition::Stopping));
@@ -86,6 +90,7 @@ impl Daemon {
         let hello: Hello = daemon.ask(Request::Hello).await?;
         daemon.has_frames = hello.features.iter().any(|feature| feature == frame::FEATURE);
         daemon.has_binary_keys = hello.features.iter().any(|it| it == common::key::FEATURE);
+        daemon.is_agent = status.role == AGENT;
         // Where there can be users, a daemon that can't check them must refuse the requests.
         daemon.has_auth = hello.features.iter().any(|feature| feature == etcd_auth::FEATURE)
             || status.raft.as_ref().is_some_and(|raft| raft.cluster_version >= 3);
@@ -234,9 +239,13 @@ fn closed() -> Error {
     Error::new(ErrorKind::Disconnected, "the daemon has closed the connection")
 }
 
-/// Tells the cluster where clients reach this gateway. It tries until that is done.
-pub(crate) async fn publish_urls(node: &Arc<Node>) -> Infallible {
-    if node.settings.client_urls.is_empty() {
+/// Tells the cluster where clients reach this gateway. It tries until that is done, since a
+/// missing permission may be granted later.
+pub(crate) async fn publish_urls(node: &Arc<Node>, is_agent: bool) -> Infallible {
+    if is_agent {
+        tracing::warn!("the daemon is an agent, so no other gateway lists this one; use a member");
+    }
+    if is_agent || node.settings.client_urls.is_empty() {
         return std::future::pending().await;
     }
     let (context, mut reported) = (Context::new(node, TIMEOUT), None);

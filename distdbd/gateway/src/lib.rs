@@ -30,6 +30,7 @@ mod node;
 #[doc(hidden)] // Only for the program.
 pub mod passwd;
 mod password;
+mod prompt;
 pub mod proto;
 mod server;
 pub mod status;

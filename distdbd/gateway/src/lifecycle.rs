@@ -141,7 +141,7 @@ async fn serve_node(
     let mut connections = JoinSet::new();
     let grace = tokio::select! {
         never = server.accept(&listener, node, &mut connections) => match never {},
-        never = daemon::publish_urls(node) => match never {},
+        never = daemon::publish_urls(node, daemon.is_agent) => match never {},
         error = daemon.follow(node) => report_loss(&error),
         () = stop.cancelled() => STOP_GRACE,
     };

@@ -18,6 +18,7 @@ use tempfile::NamedTempFile;
 use crate::client::Refusal;
 use crate::migrate::endpoints::Endpoints;
 use crate::migrate::source::Copy;
+use crate::prompt;
 
 /// The exit codes, from the table in the manual.
 const USAGE: u8 = 2;
@@ -55,18 +56,18 @@ enum Target {
 
 impl Migrate {
     /// Runs it, and reports on stderr.
-    pub async fn run(self) -> ExitCode {
+    pub async fn run(mut self) -> ExitCode {
         let Err((code, error)) = self.migrate().await else { return ExitCode::SUCCESS };
         eprintln!("distdb-etcd: {}", format!("{error:#}").replace(char::is_control, " "));
         code.into()
     }
 
-    async fn migrate(&self) -> Result<(), (u8, anyhow::Error)> {
+    async fn migrate(&mut self) -> Result<(), (u8, anyhow::Error)> {
         if self.file == Path::new("-") && io::stdout().is_terminal() {
             return Err((USAGE, anyhow::anyhow!("a backup is not written to a terminal")));
         }
         if self.user.is_some() && self.credentials().is_none() {
-            return Err((USAGE, anyhow::anyhow!("--user needs NAME:PASSWORD, or --password")));
+            self.password = Some(ask_for_password().map_err(|error| (USAGE, error))?);
         }
         self.endpoints.check().map_err(|error| (USAGE, error))?;
         let unwritable = |error: io::Error| {
@@ -120,6 +121,13 @@ impl Migrate {
         let user = self.user.as_deref()?;
         self.password.as_deref().map(|password| (user, password)).or_else(|| user.split_once(':'))
     }
+}
+
+fn ask_for_password() -> Result<String> {
+    let has_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
+    anyhow::ensure!(has_terminal, "--user needs NAME:PASSWORD, or --password");
+    let [password] = prompt::ask(["Password"])?;
+    password
 }
 
 fn user_name(text: &str) -> Result<String, String> {

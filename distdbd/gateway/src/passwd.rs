@@ -2,7 +2,7 @@
 
 #![expect(clippy::print_stderr, reason = "a command for a terminal")]
 
-use std::io::{BufRead, IsTerminal, Read, stdin};
+use std::io::{IsTerminal, stdin};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -14,13 +14,9 @@ use common::ops::etcd_auth::{AuthChange, AuthChanged};
 use common::ops::failure::{Applied, ErrorCode};
 use common::ops::request::{Call, Request};
 use distdb_client::tokio::Client;
-use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 
 use crate::args::Args;
-use crate::password;
-
-/// Far more than a password may have.
-const LINE_BYTES_MAX: u64 = 4_096;
+use crate::{password, prompt};
 
 /// Set the password of an etcd user, from the terminal or the first line of stdin. It needs no
 /// login, but the permission admin
@@ -55,7 +51,7 @@ impl Passwd {
         let Self { socket, node, runtime_dir, user } = self;
         let args = Args { socket, node, runtime_dir, ..Args::try_parse_from(["distdb-etcd"])? };
         let client = Client::new(args.config()?);
-        let password = if stdin().is_terminal() { ask_twice()? } else { read_line()? };
+        let password = if stdin().is_terminal() { ask_twice()? } else { prompt::read_line()? };
         ensure!(!password.is_empty(), "the password is empty");
         let (hash, failed) =
             (password::hash(&password)?, format!("can't set the password of {user}"));
@@ -77,21 +73,8 @@ fn exit_code(error: Option<&Error>) -> u8 {
 }
 
 fn ask_twice() -> Result<String> {
-    let before = tcgetattr(stdin())?;
-    let mut silent = before.clone();
-    silent.local_flags = silent.local_flags.difference(LocalFlags::ECHO) | LocalFlags::ECHONL;
-    tcsetattr(stdin(), SetArg::TCSANOW, &silent)?;
-    let [first, second] = ["New password", "Repeat it"].map(|prompt| {
-        eprint!("{prompt}: ");
-        read_line()
-    });
-    tcsetattr(stdin(), SetArg::TCSANOW, &before)?;
+    let [first, second] = prompt::ask(["New password", "Repeat it"])?;
     let password = first?;
     ensure!(password == second?, "the passwords differ");
     Ok(password)
-}
-
-fn read_line() -> Result<String> {
-    let line = stdin().lock().take(LINE_BYTES_MAX).lines().next().transpose();
-    Ok(line.context("can't read the password")?.unwrap_or_default())
 }

@@ -27,7 +27,8 @@ pub(crate) async fn hash_kv(
     if revision <= 0 {
         rest.revision = latest.cast_signed();
     }
-    let mut hasher = crc32fast::Hasher::new();
+    // As in etcd, the hash of an empty store is not 0, which JSON would omit.
+    let mut hasher = crc32fast::Hasher::new_with_initial(1);
     loop {
         let pairs: Vec<_> = page.items.into_iter().map(keys::pair).collect();
         pairs.iter().for_each(|pair| hasher.update(&pair.encode_length_delimited_to_vec()));

@@ -1,10 +1,12 @@
 //! Reads the messages of a call from its body.
 
 use std::future::poll_fn;
+use std::io::Read;
 use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use flate2::bufread::MultiGzDecoder;
 use hyper::body::{Body, Incoming};
 use tokio::time::timeout;
 
@@ -72,7 +74,11 @@ impl Requests {
     async fn next_bytes(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
             let message = match self.format {
-                Format::Grpc => split_frame(&mut self.buffer)?,
+                Format::Grpc => match split_frame(&mut self.buffer)? {
+                    Some(Frame::Plain(message)) => Some(message),
+                    Some(Frame::Compressed(message)) => Some(self.decompress(&message)?),
+                    None => None,
+                },
                 Format::Json => self.outline.split(&mut self.buffer)?,
             };
             if message.is_some() {
@@ -83,11 +89,32 @@ impl Requests {
                 return self.buffer.is_empty().then_some(None).ok_or_else(cut);
             };
             if self.buffer.len() + data.len() > SHORT_BYTES_MAX {
-                let held = metrics::REQUEST_BYTES.hold(data.len(), LONG_BYTES_MAX);
-                self.held.push(held.ok_or(Status::TOO_MANY_REQUESTS)?);
+                self.hold(data.len())?;
             }
             self.buffer.extend_from_slice(&data);
         }
+    }
+
+    /// Like etcd, it knows only gzip. All limits apply to the result.
+    fn decompress(&mut self, compressed: &[u8]) -> Result<Bytes, Status> {
+        let (decoder, mut message) = (MultiGzDecoder::new(compressed), Vec::new());
+        if decoder.header().is_none() {
+            return Err(Status::own(Code::Unimplemented, "only gzip compression is supported"));
+        }
+        decoder.take(MESSAGE_BYTES_MAX as u64 + 1).read_to_end(&mut message).map_err(|error| {
+            Status::own(Code::Internal, format!("can't decompress the request: {error}"))
+        })?;
+        check_length(message.len(), MESSAGE_BYTES_MAX)?;
+        if message.len() > SHORT_BYTES_MAX {
+            self.hold(message.capacity())?;
+        }
+        Ok(message.into())
+    }
+
+    fn hold(&mut self, bytes: usize) -> Result<(), Status> {
+        let held = metrics::REQUEST_BYTES.hold(bytes, LONG_BYTES_MAX);
+        self.held.push(held.ok_or(Status::TOO_MANY_REQUESTS)?);
+        Ok(())
     }
 
     async fn receive(&mut self) -> Result<Option<Bytes>, Status> {
@@ -116,12 +143,16 @@ fn check_length(length: usize, max: usize) -> Result<(), Status> {
     Err(Status::new(Code::ResourceExhausted, message))
 }
 
+/// A message of gRPC.
+#[derive(Debug, PartialEq, Eq)]
+enum Frame {
+    Plain(Bytes),
+    Compressed(Bytes),
+}
+
 /// Takes a message of gRPC from the buffer, if it is complete.
-fn split_frame(buffer: &mut BytesMut) -> Result<Option<Bytes>, Status> {
+fn split_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, Status> {
     let Some(&[is_compressed, a, b, c, d]) = buffer.first_chunk() else { return Ok(None) };
-    if is_compressed != 0 {
-        return Err(Status::own(Code::Unimplemented, "compressed messages are not supported"));
-    }
     let length = u32::from_be_bytes([a, b, c, d]) as usize;
     check_length(length, MESSAGE_BYTES_MAX)?;
     if buffer.len() < PREFIX_BYTES + length {
@@ -129,7 +160,8 @@ fn split_frame(buffer: &mut BytesMut) -> Result<Option<Bytes>, Status> {
     }
     metrics::GRPC_RECEIVED.add(length);
     buffer.advance(PREFIX_BYTES);
-    Ok(Some(buffer.split_to(length).freeze()))
+    let frame = if is_compressed == 0 { Frame::Plain } else { Frame::Compressed };
+    Ok(Some(frame(buffer.split_to(length).freeze())))
 }
 
 /// Finds the end of a JSON object that arrives in pieces. It looks at each byte once.
