@@ -47,7 +47,7 @@ one for each client.
 Exit codes: 0 stopped on request; 70 disk failure, corruption or a bug; 71 an address, port, \
 host name or disk space is not available yet; 78 invalid configuration or data directory.
 
-'distdbctl help distdbd' is the manual: examples, systemd, monitoring, members, disks, files.";
+'distdbctl help distdbd' is the manual, and 'distdbctl help production' a checklist.";
 
 /// The daemon of distdb, a replicated key-value store: one per node
 #[derive(Debug, Clone, Parser)]

@@ -14,11 +14,15 @@ macro_rules! files {
 }
 
 /// Each file is a page, with the title `# NAME(SECTION): SUMMARY`.
-const TOPICS: [&str; 23] = files![
+const TOPICS: [&str; 27] = files![
     "distdb",
     "distdbctl",
     "distdbd",
     "cluster",
+    "production",
+    "monitoring",
+    "peers",
+    "storage",
     "configuration",
     "scripts",
     "security",
@@ -79,6 +83,10 @@ pub(crate) fn page(word: &str) -> Option<Page> {
         "config" | "undo" => "configuration",
         "templates" => "jinja",
         "zones" => "voters",
+        "checklist" => "production",
+        "alerts" => "monitoring",
+        "network" => "peers",
+        "disks" => "storage",
         "recovery" => "recover",
         "troubleshooting" => "trouble",
         "exit-codes" => "scripts",
@@ -233,6 +241,16 @@ mod tests {
             assert_eq!(page(topic).expect(topic).name, format!("distdb-{topic}"));
         }
         assert!(page("rain").is_none());
+    }
+
+    #[test]
+    fn each_topic_is_among_the_guides_and_no_command_hides_it() {
+        let [guides] = files!["distdbctl"];
+        for it in pages().iter().take(TOPICS.len()).filter(|it| it.name != "distdbctl") {
+            let topic = it.topic();
+            assert!(guides.contains(&format!("| `help {topic}` |")), "{topic}");
+            assert_eq!(page(topic).expect(topic).name, it.name);
+        }
     }
 
     #[test]
