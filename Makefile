@@ -169,7 +169,7 @@ fix: ## format, and apply what clippy suggests
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
 
-manual: ## write the generated parts of the manual again: operations, flags of distdbd, exit codes
+manual: ## write the generated parts of the manual again: operations, flags, exit codes
 	UPDATE_EXPECT=1 cargo test --locked --workspace --bin distdbd --bin distdbctl --test operations generated_
 
 public-items: ## rewrite the list of the libraries' public items, which `make verify` checks
