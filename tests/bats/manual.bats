@@ -108,6 +108,16 @@ mode=raft
     expect 2 ctl help rain
 }
 
+@test "each topic is among the guides, and help shows it" {
+    ctl --help >guides
+    for page in "$root"/distdbctl/manual/*.md; do
+        topic=$(basename "$page" .md)
+        [ "$topic" = distdbctl ] || grep -E "^ +help $topic( |\$)" guides
+        ctl help "$topic" >shown
+        head -n 1 shown | grep -F "$(sed -n '1s/^# \([^(]*\).*/\1/p' "$page")"
+    done
+}
+
 @test "distdbctl without a command fits on a screen of 24 lines" {
     expect 2 env NO_COLOR=1 script -qec "stty cols 80 rows 24; $bin/distdbctl" /dev/null </dev/null
     # Two lines are left for the command line and the next prompt.

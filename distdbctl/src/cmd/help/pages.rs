@@ -244,16 +244,6 @@ mod tests {
     }
 
     #[test]
-    fn each_topic_is_among_the_guides_and_no_command_hides_it() {
-        let [guides] = files!["distdbctl"];
-        for it in pages().iter().take(TOPICS.len()).filter(|it| it.name != "distdbctl") {
-            let topic = it.topic();
-            assert!(guides.contains(&format!("| `help {topic}` |")), "{topic}");
-            assert_eq!(page(topic).expect(topic).name, it.name);
-        }
-    }
-
-    #[test]
     fn the_table_of_limits_agrees_with_the_code() {
         use common::sizes::{KEY_BYTES_MAX, LINE_BYTES_MAX, RAFT_VALUE_BYTES_MAX};
 
