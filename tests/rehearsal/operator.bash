@@ -104,6 +104,22 @@ restart_node() {
     await_healthy "$1"
 }
 
+# member_of AGENT: the number of the member that it uses.
+member_of() {
+    ctl "$1" call status | jq -er '.header.node | ltrimstr("node")'
+}
+
+# Sets $leader and $follower. An agent's member becomes the leader, so that one fault hits both.
+choose_leader() {
+    local used
+    if [ ${#agents[@]} != 0 ]; then
+        used=$(member_of "${agents[0]}")
+        leads_distdb "$used" || operate "$used" "distdbctl member transfer node$used"
+        eventually leads_distdb "$used"
+    fi
+    eventually has_leader
+}
+
 await_cluster() {
     local n
     for n in "${running[@]}"; do

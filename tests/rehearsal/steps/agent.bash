@@ -36,5 +36,4 @@ watches+=([agent]=config/web/)
 operate 1 'distdbctl put config/web/first v'
 eventually has_reported agent config/web/first
 registered=$(registration)
-used=$(ctl 4 call status | jq -r .header.node)
-restart_node "${used#node}"
+restart_node "$(member_of 4)"

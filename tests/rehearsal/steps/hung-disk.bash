@@ -11,7 +11,7 @@ job_runs_on() {
     prints "* machine$1" tail -n 1 shared/job
 }
 
-eventually has_leader
+choose_leader
 hung=$leader
 for n in "${running[@]}"; do
     [ "$n" = "$follower" ] || operate "$n" 'systemctl stop job'

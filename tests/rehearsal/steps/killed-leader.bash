@@ -4,7 +4,7 @@
 # The node may be away for longer than the job's lease allows.
 may_leave_doubt=yes may_move_job=yes crashes_expected=1 pause_seconds_max=10
 
-eventually has_leader
+choose_leader
 step "kill -9 of the leader, node$leader"
 pid=$(property "$leader" "distdbd@node$leader" MainPID)
 in_rush operate "$leader" "kill -KILL $pid"
