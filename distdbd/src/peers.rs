@@ -162,14 +162,15 @@ impl PeerInput {
 }
 
 /// The part of the node's state that the tasks of links need. Published again when it changes.
+/// Each attempt to connect takes a copy, so the tables are shared.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct View {
     /// How this node introduces itself.
     pub(crate) hello: Hello,
     /// The members to be connected with.
-    pub(crate) members: BTreeMap<NodeId, MemberView>,
+    pub(crate) members: Arc<BTreeMap<NodeId, MemberView>>,
     /// What other nodes are to this one. Strangers are not in it.
-    pub(crate) relations: BTreeMap<NodeId, Relation>,
+    pub(crate) relations: Arc<BTreeMap<NodeId, Relation>>,
     pub(crate) leader: Option<NodeId>,
     generation: Option<Generation>,
     key: NodeKey,
@@ -206,8 +207,8 @@ impl View {
             generation: node.generation(),
             key: key.clone(),
             invitations: node.invitations().clone(),
-            members: members.collect(),
-            relations: node.relations(),
+            members: Arc::new(members.collect()),
+            relations: Arc::new(node.relations()),
             leader,
         }
     }

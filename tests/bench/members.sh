@@ -1,12 +1,14 @@
 #!/usr/bin/env bash
 # Measures what the number of members costs, with daemons on this machine and default settings.
-#   tests/bench/members.sh [cost] [crowd]   default: both
+#   tests/bench/members.sh [cost] [crowd] [absent]   default: the first two
 # cost   prints a table of CPU times, from /proc/PID/task/*/schedstat: of idle nodes, and of the
 #        leader for a put, in clusters of each of SIZES (5 40). BASE=DIR adds rows for the binaries
 #        in DIR, such as those of a release. Puts are measured with CLIENTS (64) writers, and
 #        with one, whose puts never share a round.
 # crowd  starts CROWD (100) daemons, and kills the leader and LOST (10) observers. It fails
 #        unless all others then write, read and agree.
+# absent prints the same table for three voters: alone, beside ABSENT (200) stopped observers, and
+#        under a leader that has restarted since, and so keeps dialling them.
 # DISTDB_BIN is where the binaries are. IDLE_SECONDS (20), BENCH_SECONDS (3) and RUNS (3) say how
 # long it takes. CLIENTS (64) write at the leader. TOGETHER (10) daemons join at a time.
 set -euo pipefail
@@ -17,6 +19,7 @@ today=${DISTDB_BIN:-$root/target/release}
 BASE=${BASE:-}
 SIZES=${SIZES:-5 40}
 CROWD=${CROWD:-100}
+ABSENT=${ABSENT:-200}
 LOST=${LOST:-10}
 TOGETHER=${TOGETHER:-10}
 CLIENTS=${CLIENTS:-64}
@@ -158,8 +161,12 @@ put_cells() {
 }
 
 cost_row() {
-    local idle many one
     start_cluster "$2"
+    measured_row "$@"
+}
+
+measured_row() {
+    local idle many one
     idle=$(idle_cells)
     # A new key costs more than a new value, and a slow cluster would write mostly new ones.
     at node1 bench --op get --duration 1ms --keep >/dev/null 2>&1
@@ -168,15 +175,40 @@ cost_row() {
     echo "| $1 | $2 | $idle | $many | $one |"
 }
 
-cost() {
-    local size
+cost_header() {
     echo "$(nproc) cores; idle for $IDLE_SECONDS s, in % of a core; median of $RUNS runs of $CLIENTS writers at the leader"
     echo '| binaries | members | idle: mean | leader | busiest follower | busiest observer | leader, µs a put | puts a second | with one writer, µs | puts a second |'
     echo '|---|--:|--:|--:|--:|--:|--:|--:|--:|--:|'
+}
+
+cost() {
+    local size
+    cost_header
     for size in $SIZES; do
         bin=$today cost_row 'this tree' "$size"
         [ -z "$BASE" ] || bin=$BASE cost_row base "$size"
     done
+}
+
+absent() {
+    local bin=$today token n
+    cost_header
+    cost_row 'this tree' 3
+    start_cluster 3
+    token=$(at node1 member invite --observer --uses "$ABSENT")
+    for ((n = 1; n <= ABSENT; n++)); do
+        start_node "gone$n" --join "$token"
+        at "gone$n" wait synced >/dev/null
+        stop_nodes "gone$n"
+        rm -r "$dir/cluster/gone$n"
+    done
+    # The first ten attempts to reach each are made quickly.
+    SETTLE_SECONDS=15 measured_row 'this tree' "3, and $ABSENT absent"
+    stop_nodes node1
+    start_node node1
+    at node1 wait synced >/dev/null
+    at node1 member transfer node1 >/dev/null
+    SETTLE_SECONDS=15 measured_row 'this tree' 'the same, restarted leader'
 }
 
 # Each running node writes a key, and reads the one that the node before it has written.
@@ -222,6 +254,6 @@ crowd() {
 trap clean EXIT
 [ $# -gt 0 ] || set -- cost crowd
 for part; do
-    [[ $part == cost || $part == crowd ]] || fail "there is no part $part; choose from: cost crowd"
+    [[ $part =~ ^(cost|crowd|absent)$ ]] || fail "there is no part $part; choose from: cost crowd absent"
 done
 for part; do "$part"; done

@@ -162,8 +162,8 @@ impl Dialler {
         let crowd_pause = crowd_pause(view.members.len());
         let mut wanted: BTreeMap<Target, String> = BTreeMap::new();
         if has_joined {
-            let members = view.members.into_iter();
-            wanted.extend(members.map(|(id, member)| (Target::Member(id), member.address)));
+            let members = view.members.iter();
+            wanted.extend(members.map(|(id, it)| (Target::Member(*id), it.address.clone())));
         }
         let asks_seeds = if has_joined { !is_whole } else { !self.seeds.joins_by_secret() };
         if asks_seeds {

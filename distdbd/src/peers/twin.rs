@@ -162,7 +162,8 @@ const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Tells the members, until the process ends, that it stays out.
 pub(super) fn announce(seeds: &[String], shared: &Shared) {
-    let members = shared.view().members.into_values().map(|member| member.address);
+    let members = shared.view().members;
+    let members = members.values().map(|member| member.address.clone());
     for address in members.chain(seeds.iter().cloned()).collect::<BTreeSet<_>>() {
         let shared = shared.clone();
         tokio::spawn(async move {
