@@ -122,3 +122,8 @@ END
     eventually says 3 "does not accept this node's secret"
     has_secrets 1
 }
+
+@test "the format of a secret and its id stay the same" {
+    start_single
+    [ "$(ctl secret add - <<<distdb1_secret_DsITlO71o19cgdcT2Nn7hHSVst1B_juYZrEl3HQNolZHOsBd)" = 3bae79a30aecd09f ]
+}

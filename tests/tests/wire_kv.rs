@@ -4,13 +4,13 @@
 use bytes::Bytes;
 
 use common::access::Actor;
-use common::identity::{LeaseId, NodeId, PublicKey};
-use common::invitation::Verifier;
+use common::identity::{InvitationId, LeaseId, NodeId, PublicKey};
+use common::invitation::{Invitation, Verifier};
 use common::key::Key;
 use common::kv::accounts::Row;
 use common::kv::agents::{Secret, Visit};
 use common::kv::command::{Command, Origin, Proposal, Tag};
-use common::kv::outcome::{OpOutcome, Outcome, Refused, Rows, StepOutcome};
+use common::kv::outcome::{Distrust, OpOutcome, Outcome, Refused, Rows, StepOutcome};
 use common::kv::state::part::Part;
 use common::kv::store::{Head, Item};
 use common::modes::{Resolver, Rule};
@@ -209,6 +209,25 @@ fn secrets_and_agents_keep_their_bytes() {
     let (name, key, secret) = ("n".parse().expect("a name"), PublicKey([1; 32]), Secret([2; 32]));
     let visit = Visit { name, key, invitation: None, secret, absence_ms: 300 };
     assert_command(Command::Visit(visit), &format!("0a 016e {ones} 00 {twos} ac02"));
+}
+
+#[test]
+fn the_changes_of_secrets_keep_their_bytes() {
+    let (verifier, hash) = (Verifier([0x11; 32]), "11".repeat(32));
+    for (field, expected) in [
+        (format!(r#""add":"{hash}""#), format!("00 23 0140{} 00", "31".repeat(64))),
+        (r#""remove":"0000000000000007""#.to_owned(), "00 23 00 0107".to_owned()),
+    ] {
+        let line = format!(r#"{{"op":"secrets",{field}}}"#);
+        let request = Call::parse(line.as_bytes()).expect("it is valid").request;
+        assert_command(Command::Asked(request), &expected);
+    }
+    assert_eq!(hex(&Outcome::Secrets(vec![InvitationId(7)], true)), "15010701");
+    let refusals = [Distrust::NoSecret, Distrust::RemovedSecret, Distrust::TooManySecrets];
+    assert_eq!(hex(&refusals.map(Refused::Trust)), "170717081709");
+    let never = "ffffffffffffffffff01";
+    let stored = format!("{hash} {never} 00 {never}{never} ffffffff0f 00 00 00");
+    assert_eq!(hex(&Invitation::of_secret(verifier)), stored.replace(' ', ""));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! bytes may change only together with `hello::PROTOCOL` and the file formats.
 
 use bytes::Bytes;
+use common::cluster::forming::{Card, Contact};
 use common::cluster::joining::Refusal;
 use common::config::Profile;
 use common::identity::{InvitationId, LeaseId, NodeId, NodeName};
@@ -11,7 +12,8 @@ use common::modes::Mode;
 use common::node::Message as NodeMessage;
 use common::ops::admin::{OfMember, TransferLeader};
 use common::ops::failure::{Applied, ErrorCode};
-use common::ops::request::Request;
+use common::ops::placement::{PreferredZone, Pruned};
+use common::ops::request::{Call, Request};
 use common::raft::configuration::Configuration;
 use common::raft::log::{Entry, Payload};
 use common::raft::message::{Append, Appended, HealthReport, Message, Relayed};
@@ -21,6 +23,7 @@ use common::raft_mode::message::{
 };
 use common::storage::FreeSpace;
 use common::term::{Ballot, EntryId, Index, Match, Stamp, Term};
+use serde_json::{from_value, json};
 
 fn hex<T: serde::Serialize>(value: &T) -> String {
     let bytes = postcard::to_stdvec(value).expect("no unsized part");
@@ -136,6 +139,49 @@ fn health_keeps_its_bytes_of_version_3() {
     assert_message(decided, "0106 07 01 09");
     let what = Ask::ProposeUnder { rules: 5, command: Bytes::from_static(b"c") };
     assert_message(ModeMessage::Ask { ask: 1, term: Term(2), what }, "0101 01 02 03 05 0163");
+}
+
+#[test]
+fn zones_and_absences_keep_their_bytes_of_version_3() {
+    let mut members = json!(Configuration::alone(NodeId(7), name(), Default::default()));
+    let profiles = json!({ NodeId(7).to_string(): {"zone": "a", "forget_after_ms": 5} });
+    let placement = json!({"profiles": profiles, "leader_zone": "b", "outgoing": NodeId(7)});
+    (members["seats"], members["version"]) = (json!(0), json!([0x8000_0003_u32, placement]));
+    let members: Configuration = serde_json::from_str(&members.to_string()).expect("it is valid");
+    let expected = "0107026e3101 KEY 00 00 00 8380808008 01 07 010161 0105 010162 0107";
+    assert_eq!(hex(&members), expected.replace(' ', ""));
+    let absence = from_value(json!({"idle": [1, 2], "down": [3, 4], "has_stopped": true}));
+    let absent = Message::Absent(vec![(NodeId(7), absence.expect("it is valid"))]);
+    assert_message(absent, "010012 0107 0102 0304 01");
+    for (line, expected) in [
+        (r#"{"op":"member_prune","down_for_ms":5,"dry_run":true}"#, "26 05 01"),
+        (r#"{"op":"member_swap","voter":"a","observer":"b"}"#, "27 0161 0162 00"),
+        (r#"{"op":"leader_zone","zone":"a"}"#, "28 010161"),
+    ] {
+        let what = Ask::Lead(Box::new(Call::parse(line.as_bytes()).expect(line).request));
+        let ask = ModeMessage::Ask { ask: 1, term: Term(2), what };
+        assert_message(ask, &format!("0101 01 02 02 {expected}"));
+    }
+    let outcome = Answered::Pruned(Pruned::from_fields(vec![name()], true));
+    assert_message(ModeMessage::Answer { ask: 1, outcome }, "0102 01 08 01026e31 01");
+    let outcome = Answered::LeaderZone(PreferredZone::from_fields(Some("a".into()), false));
+    assert_message(ModeMessage::Answer { ask: 1, outcome }, "0102 01 09 010161 00");
+}
+
+/// Nodes exchange these as JSON, before they have agreed on a version.
+#[test]
+fn the_cards_of_empty_nodes_keep_their_names() {
+    let id = "0000000000000007";
+    let empty = ["empty", "candidate", "joining"].map(|it| json!(it));
+    let members = ["accepted", "unknown", "removed"].map(|it| json!({"member": [id, it]}));
+    for standing in empty.into_iter().chain(members) {
+        let sent = json!([
+            {"node": id, "name": "n1", "address": "h:1", "initial": 5, "standing": standing},
+            {"node": id, "address": "h:1", "was_candidate": true},
+        ]);
+        let read: (Card, Contact) = serde_json::from_str(&sent.to_string()).expect("it is valid");
+        assert_eq!(json!(read), sent);
+    }
 }
 
 #[test]
