@@ -3,6 +3,7 @@
 
 load common
 load etcd
+load voters
 
 # One test starts 260 daemons.
 export BATS_TEST_TIMEOUT=600
@@ -11,22 +12,6 @@ export BATS_TEST_TIMEOUT=600
 join_at() {
     start_node "$2" --join "$(invite "$1")" "${@:3}"
     wait_for "$2" synced
-}
-
-stop() {
-    local node
-    for node; do kill -TERM "${pids[$node]}"; done
-    for node; do reap "$node"; done
-}
-
-# Whether the names of the voters that a node knows match a pattern.
-voters_are() {
-    # shellcheck disable=SC2053  # It is a pattern.
-    [[ $(ctl --node "$1" members | awk '$4 ~ /leader|follower/ { print $1 }' | xargs) == $2 ]]
-}
-
-has_members() {
-    [ "$(ctl members | wc -l)" = $(($1 + 1)) ]
 }
 
 is_led_from() {

@@ -48,6 +48,9 @@ use crate::invitation::{Invitation, Verifier};
 /// How long a member must be absent, by default, before a node with the secret may take its name.
 pub const REPLACE_AFTER: Duration = Duration::from_secs(30);
 
+/// The first cluster version with secrets.
+pub const SECRETS_VERSION: u32 = 3;
+
 /// A node's part in the creation of a cluster.
 #[derive(Debug, Default)]
 pub struct Forming {

@@ -178,6 +178,12 @@ impl<'a> Advice<'a> {
             format!("the others have a leader, {leader}")
         } else if newest.voters.keys().filter(runs).count() >= newest.majority() {
             "a majority of the voters is running".to_owned()
+        } else if let Some(seed) = &self.host().unknown_member {
+            format!(
+                "the cluster seems to continue at {seed}, with members that this node does not \
+                 know. If distdbctl members there does not list this node, move its data \
+                 directory aside, and restart it"
+            )
         } else if status.peers.iter().any(is_recent) {
             "contact was lost only minutes ago, so waiting is better than distdbd recover"
                 .to_owned()

@@ -187,7 +187,9 @@ fn explain_raft(
     let takes_part = raft_mode.participation().is_ok();
     let ok = node.ok && leader.ok && serves && (quorum.ok || !leads) && takes_part;
     let next = if ok {
-        advice.reconnect().or_else(|| about_lag(status)).or_else(|| zones::advice(status))
+        about_absence(raft_mode, advice)
+            .or_else(|| about_lag(status))
+            .or_else(|| zones::advice(status))
     } else {
         next_step(raft_mode, status, advice, has_space)
     };
@@ -235,6 +237,15 @@ fn log_fact(raft_mode: &RaftMode, status: &Status) -> Fact {
         Some(progress) => fact("log", &format!("{is}; {}", progress.in_words()), false),
         None => fact("log", &is, true),
     }
+}
+
+/// What to do about members that are down while the cluster works.
+fn about_absence(raft_mode: &RaftMode, advice: &Advice<'_>) -> Option<String> {
+    let (raft, mut next) = (raft_mode.raft(), advice.reconnect()?);
+    if raft.version() >= 3 && raft.absent_non_voters().next().is_some() {
+        next += "; if the absent non-voters are gone for good, run distdbctl member prune";
+    }
+    Some(next)
 }
 
 /// What to do about the member that is connected, but works least; among equals, this node.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::cluster::forming::Step;
+use crate::cluster::forming::{SECRETS_VERSION, Step};
 use crate::cluster::joining::Refusal;
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::invitation::{Invitation, Ticket, Verifier};
@@ -11,9 +11,6 @@ use crate::kv::command::Command;
 use crate::node::Node;
 use crate::protocol::Effects;
 use crate::time::Time;
-
-/// The first cluster version with secrets.
-const SECRETS_VERSION: u32 = 3;
 
 impl Node {
     /// The same node with another value for `--replace-after`.

@@ -20,6 +20,9 @@ pub struct HostFacts {
     pub link_errors: BTreeMap<NodeName, String>,
     /// How long other members have been waiting for their disks.
     pub running_syncs: BTreeMap<NodeName, Duration>,
+    /// A seed that claims to be in this cluster, and has a key that this node does not know.
+    #[doc(hidden)]
+    pub unknown_member: Option<String>,
 }
 
 impl HostFacts {

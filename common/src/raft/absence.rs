@@ -98,10 +98,11 @@ impl Raft {
             && self.down_for(member) < self.config.election_timeout * timeouts
     }
 
-    /// At the leader: the members that neither vote nor are connected.
+    /// The other members that neither vote nor are connected.
     pub(crate) fn absent_non_voters(&self) -> impl Iterator<Item = NodeId> {
         let non_voters = self.configuration().members().filter(|(_, it)| !it.votes);
-        non_voters.map(|(node, _)| node).filter(|node| !self.is_connected(*node))
+        let others = non_voters.map(|(node, _)| node).filter(|node| *node != self.config.node);
+        others.filter(|node| !self.is_connected(*node))
     }
 
     /// Tells the peers, once, that this node is about to stop.

@@ -145,9 +145,10 @@ impl Driver {
         // A recovery reaches this node only as another node's claim, never through its own log.
         if self.node.raft().is_some_and(Raft::is_member) {
             tracing::warn!(
-                "this node's log does not record its removal. If nobody ran distdbctl member \
-                 remove, the cause may be distdbd recover on another node. Its data is kept in \
-                 {}. To undo a recovery, stop the survivor and the nodes that have joined it \
+                "this node's log does not record its removal. The cause may be distdbctl member \
+                 remove or prune, --forget-after, a new machine of this name, or distdbd recover \
+                 on another node. Its data is kept in {}; to join again, move that aside. \
+                 To undo a recovery, stop the survivor and the nodes that have joined it \
                  since, move their data directories aside, and start the old members again. That \
                  discards all later writes, and revisions and fencing tokens go backwards. See \
                  distdbctl help recover",

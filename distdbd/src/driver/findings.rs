@@ -37,6 +37,7 @@ impl Driver {
         host.wal_bytes = self.storage.wal_bytes();
         host.lacks_space_for_snapshot = shared.lacks_space.load(Ordering::Relaxed);
         host.warnings = self.findings();
+        host.unknown_member = shared.formation.unknown.address(&self.view.borrow());
         host.link_errors = errors.collect();
         let running = |it: Measured| Some((it.name, it.timing.running_sync?));
         host.running_syncs = self.measured().into_iter().filter_map(running).collect();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use common::cluster::forming::Intent;
+use common::cluster::forming::{Intent, SECRETS_VERSION};
 use common::ops::cluster::Fact;
 use common::ops::failure::{Applied, ErrorCode, Failure};
 use common::ops::forming::{Init, Initialized};
@@ -71,6 +71,9 @@ impl Driver {
         let next = match self.node.invitations().get(id) {
             Some(known) if known.is_withdrawn => "restart this node with the current one",
             Some(_) => return None,
+            None if self.node.cluster_version() < SECRETS_VERSION => {
+                "upgrade all members, then run distdbctl upgrade finalize"
+            }
             None => "correct the file and restart this node, or run distdbctl secret add",
         };
         Some(format!("the cluster does not accept the secret of --secret-file ({id}); {next}"))

@@ -19,7 +19,7 @@ use common::peer::frame::{Frame, Kind};
 use serde::Deserialize;
 
 use crate::peers::Shared;
-use crate::peers::forming::foreign::{Comparison, ForeignClusters};
+use crate::peers::forming::foreign::{Comparison, ForeignClusters, UnknownMember};
 use crate::peers::forming::inquiry::Inquiry;
 use crate::peers::handshake::{Channel, HandshakeError};
 use crate::proof;
@@ -30,6 +30,7 @@ pub(crate) struct Formation {
     /// That of `--secret-file`.
     pub(crate) secret: Option<Verifier>,
     pub(crate) foreign: ForeignClusters,
+    pub(crate) unknown: UnknownMember,
     forming: Arc<Mutex<Forming>>,
 }
 
@@ -38,6 +39,7 @@ impl Formation {
         Self {
             secret: secret.map(|secret| proof::verifier(&secret.0)),
             foreign: ForeignClusters::default(),
+            unknown: UnknownMember::default(),
             forming: Arc::new(Mutex::new(Forming::new(initial.unwrap_or_default()))),
         }
     }

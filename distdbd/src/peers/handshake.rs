@@ -111,9 +111,12 @@ pub(super) async fn dial(
     let mut channel = Channel::connect(address, ours).await?;
     if !ours.knows(node, channel.peer) {
         let name = ours.members.get(&node).map(|member| &member.name);
-        return Err(match name.is_some() && foreign::is_foreign(channel, ours, name).await {
-            true => HandshakeError::SecondCluster,
-            false => HandshakeError::Another,
+        let is_foreign =
+            name.is_some() && foreign::is_foreign(channel, ours, name).await == Some(true);
+        return Err(if is_foreign {
+            HandshakeError::SecondCluster
+        } else {
+            HandshakeError::Another
         });
     }
     channel.say(Kind::Hello, &ours.greeting()).await?;

@@ -1,4 +1,5 @@
-//! Notices a second cluster: at the address of a member, or at a seed.
+//! Notices a second cluster: at the address of a member, or at a seed. The same question shows
+//! if this node's own cluster continues at a seed without it.
 //!
 //! The two sides share no key, so they compare hashes that are valid on one connection. Anybody can
 //! claim to have another cluster, so a finding is only reported, and never acted on.
@@ -7,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use common::identity::NodeName;
+use common::identity::{NodeName, PublicKey};
 use common::peer::frame::Kind;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
@@ -52,7 +53,27 @@ impl ForeignClusters {
     }
 }
 
-/// Asks whether the receiver is in another cluster than the sender.
+/// A seed in this cluster whose key is unknown here. All members that this node knows may have been
+/// replaced while it was off, and a recovery would then create a second cluster.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct UnknownMember(Arc<Mutex<Option<(String, PublicKey)>>>);
+
+impl UnknownMember {
+    /// `None` if there is none, or if this node has learned of it since.
+    pub(crate) fn address(&self, ours: &View) -> Option<String> {
+        self.lock().clone().filter(|(_, key)| !is_known(*key, ours)).map(|(address, _)| address)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<(String, PublicKey)>> {
+        self.0.lock().expect("no holder panics")
+    }
+}
+
+fn is_known(key: PublicKey, ours: &View) -> bool {
+    key == ours.key.public || ours.relations.values().any(|relation| relation.has_key(key))
+}
+
+/// Asks whether the receiver is in another cluster than the sender. An empty node answers null.
 #[derive(Serialize, Deserialize)]
 pub(in crate::peers) struct Comparison {
     cluster_hash: Vec<u8>,
@@ -61,19 +82,17 @@ pub(in crate::peers) struct Comparison {
 }
 
 /// Whether the other end says that it is in another cluster, and has this name if one is given.
+/// `None` if it has no cluster, or does not answer.
 pub(in crate::peers) async fn is_foreign(
     mut channel: Channel,
     ours: &View,
     name: Option<&NodeName>,
-) -> bool {
-    let asking = async {
-        let binding = channel.tls.binding(ours.key.public).ok()?;
-        let cluster_hash = hash(&ours.hello.cluster?, &binding);
-        let name_hash = name.map(|name| hash(name, &binding));
-        channel.say(Kind::Application, &Comparison { cluster_hash, name_hash }).await.ok()?;
-        channel.hear(|frame| frame.json_of(Kind::Decision)).await.ok()
-    };
-    asking.await == Some(true)
+) -> Option<bool> {
+    let binding = channel.tls.binding(ours.key.public).ok()?;
+    let cluster_hash = hash(&ours.hello.cluster?, &binding);
+    let name_hash = name.map(|name| hash(name, &binding));
+    channel.say(Kind::Application, &Comparison { cluster_hash, name_hash }).await.ok()?;
+    channel.hear(|frame| frame.json_of(Kind::Decision)).await.ok()?
 }
 
 pub(super) async fn answer(
@@ -92,7 +111,7 @@ pub(super) async fn answer(
         );
         shared.formation.foreign.note(finding, KEPT_FOR);
     }
-    channel.say(Kind::Decision, &is_foreign).await
+    channel.say(Kind::Decision, &own.cluster.map(|_| is_foreign)).await
 }
 
 /// Checks the seeds that are not connected members, until the process ends.
@@ -103,11 +122,20 @@ pub(super) async fn watch_seeds(seeds: &[String], shared: &Shared) {
             let found = address::each_of(&ours.hello.address, seed).await;
             addresses.extend(found.into_iter().flatten().filter(|it| !ours.is_linked_at(it)));
         }
+        shared.formation.unknown.lock().take_if(|(at, _)| !addresses.contains(at));
         let pause = SEED_PAUSE * u32::try_from(addresses.len().max(1)).unwrap_or(1);
         for address in addresses {
-            if let Ok(channel) = Channel::connect(&address, &ours).await
-                && is_foreign(channel, &ours, None).await
+            let answer = match Channel::connect(&address, &ours).await {
+                Ok(channel) => Some(channel.peer).zip(is_foreign(channel, &ours, None).await),
+                Err(_) => None,
+            };
+            let mut unknown = shared.formation.unknown.lock();
+            unknown.take_if(|(at, _)| *at == address);
+            if let Some((key, false)) = answer
+                && !is_known(key, &ours)
             {
+                *unknown = Some((address, key));
+            } else if let Some((_, true)) = answer {
                 let finding = format!(
                     "{address}, an address of --join, belongs to a second cluster; see distdbctl \
                      help cluster"
