@@ -6,6 +6,10 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 /// The most connections before their handshake is complete.
 const HANDSHAKES_MAX: u64 = 64;
 
+/// The same for agents, where descriptors are plentiful. Over round trips of 150 ms, so many admit
+/// 3,000 agents a second.
+const AGENT_HANDSHAKES_MAX: u64 = 512;
+
 /// The most addresses of joining nodes that are dialled at a time. Each one that does not answer
 /// takes a descriptor for seconds.
 const PROBES_MAX: u64 = 32;
@@ -29,6 +33,7 @@ const MIN: u64 = 64;
 pub(crate) struct Descriptors {
     pub(crate) clients: usize,
     pub(crate) handshakes: usize,
+    pub(crate) agent_handshakes: usize,
     pub(crate) probes: usize,
     pub(crate) scrapes: usize,
 }
@@ -56,11 +61,13 @@ impl Descriptors {
 
     /// A system with few descriptors has few members, too.
     fn of(limit: u64) -> Self {
-        let reserved = (limit / 8).clamp(RESERVED, RESERVED_MAX);
+        let reserved = (limit / 8).clamp(RESERVED, RESERVED_MAX + AGENT_HANDSHAKES_MAX);
+        let spare = reserved.saturating_sub(RESERVED_MAX);
         let count = |share: u64| usize::try_from(share).unwrap_or(usize::MAX);
         Self {
             clients: count(limit.saturating_sub(reserved).max(limit / 4)),
             handshakes: count(HANDSHAKES_MAX.min(limit / 8)),
+            agent_handshakes: count(HANDSHAKES_MAX.min(limit / 16).max(spare)),
             probes: count(PROBES_MAX.min(limit / 8)),
             scrapes: count(SCRAPES_MAX.min(limit / 32)),
         }
@@ -72,14 +79,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn half_of_few_descriptors_is_left_for_members_and_files() {
+    fn some_of_few_descriptors_are_left_for_members_and_files() {
         let shares = |limit| {
-            let Descriptors { clients, handshakes, probes, scrapes } = Descriptors::of(limit);
+            let Descriptors { clients, handshakes, probes, scrapes, .. } = Descriptors::of(limit);
             (clients, handshakes, probes, scrapes)
         };
         assert_eq!(shares(64), (16, 8, 8, 2));
         assert_eq!(shares(256), (64, 32, 32, 8));
         assert_eq!(shares(1_024), (512, 64, 32, 8));
-        assert_eq!((shares(4_096).0, shares(65_536).0), (3_584, 64_512));
+        assert_eq!((shares(4_096).0, shares(65_536).0), (3_584, 64_000));
+        let for_agents = [64, 8_192, 12_288].map(|limit| Descriptors::of(limit).agent_handshakes);
+        assert_eq!(for_agents, [4, 64, 512]);
     }
 }

@@ -347,7 +347,7 @@ async fn serve(
     tokio::spawn(control::scrapes::serve(scrapes, inputs.downgrade(), descriptors.scrapes));
     let (clients, relayed) = serve_clients(args, listener, &inputs, descriptors.clients);
     let (host, registry) = Host::new(relayed.clone(), shared.clone());
-    tokio::spawn(accept::accept(peer_port.listening, host, descriptors.handshakes));
+    tokio::spawn(accept::accept(peer_port.listening, host, descriptors));
     let driver = Driver {
         node,
         storage,

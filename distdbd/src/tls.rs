@@ -14,8 +14,8 @@ use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
 use rustls::crypto::ring::{cipher_suite, kx_group, sign};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::AlwaysResolvesServerRawPublicKeys;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{Acceptor, AlwaysResolvesServerRawPublicKeys};
 use rustls::sign::CertifiedKey;
 use rustls::{
     CertificateError, ClientConfig, ClientConnection, Connection, DigitallySignedStruct,
@@ -33,6 +33,18 @@ const PRIVATE_KEY_HEAD: [u8; 16] =
 fn public_key(raw: &[u8]) -> Result<PublicKey, Error> {
     let bytes = raw.strip_prefix(&KEY_HEAD).and_then(|key| key.try_into().ok());
     bytes.map(PublicKey).ok_or(CertificateError::BadEncoding.into())
+}
+
+/// The protocol that an agent offers (RFC 7301). A member sees it before the handshake.
+const AGENT_PROTOCOL: &[u8] = b"distdb-agent";
+
+/// Whether these bytes are a complete first message from [`NodeKey::dial_as_agent`].
+pub(crate) fn is_hello_of_agent(mut bytes: &[u8]) -> bool {
+    let mut acceptor = Acceptor::default();
+    let (Ok(_), Ok(Some(accepted))) = (acceptor.read_tls(&mut bytes), acceptor.accept()) else {
+        return false;
+    };
+    accepted.client_hello().alpn().is_some_and(|mut offered| offered.any(|it| it == AGENT_PROTOCOL))
 }
 
 /// A node's key, ready to dial and to accept.
@@ -89,8 +101,17 @@ impl NodeKey {
     }
 
     pub(crate) fn dial(&self) -> io::Result<Tls> {
+        self.dial_offering(Vec::new())
+    }
+
+    pub(crate) fn dial_as_agent(&self) -> io::Result<Tls> {
+        self.dial_offering(vec![AGENT_PROTOCOL.to_vec()])
+    }
+
+    fn dial_offering(&self, protocols: Vec<Vec<u8>>) -> io::Result<Tls> {
+        let config = Arc::clone(&self.client);
         let unused = ServerName::try_from("distdb").expect("a host name");
-        Tls::of(ClientConnection::new(Arc::clone(&self.client), unused).map(Into::into))
+        Tls::of(ClientConnection::new_with_alpn(config, unused, protocols).map(Into::into))
     }
 
     pub(crate) fn accept(&self) -> io::Result<Tls> {

@@ -116,3 +116,15 @@ outlast() {
     eventually grep -q 'was revoked' web1.log
     expect 77 ctl get k --read stale
 }
+
+@test "waiting agents don't count against the 32 handshakes that members have at one address" {
+    [ "$(ulimit -Hn)" -ge 12288 ] || skip 'it needs more file descriptors'
+    token=$(invite node1 --agent web --uses 48)
+    kill_node node2
+    kill_node node3
+    eventually refute ctl --node node1 ready
+    for i in {1..48}; do spawn_agent "new$i" --join "$token"; done
+    port=$(address node1)
+    are_waiting() { [ "$(ss -Htnp state established src "$port" | grep -c distdbd)" -gt 38 ]; }
+    eventually are_waiting
+}

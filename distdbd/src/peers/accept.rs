@@ -1,24 +1,28 @@
 //! The peer port: accepts connections from other nodes.
 
+mod pending;
 pub(crate) mod rebind;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use common::cluster::hello::{Hello, HelloError, Purpose};
 use common::cluster::joining::{Application, Decision, Reception, Refusal};
 use common::peer::frame::{Frame, FrameError, Kind};
+use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::descriptors::Descriptors;
+use crate::peers::accept::pending::{Handshake, Pending};
 use crate::peers::accept::rebind::Rebinder;
 use crate::peers::agents::Host;
 use crate::peers::dial::DialEvent;
 use crate::peers::forming::Question;
-use crate::peers::handshake::{Channel, HandshakeError};
+use crate::peers::handshake::{Channel, HandshakeError, announces_agent};
 use crate::peers::{Shared, agents, join, link, member_of, report, snapshot, twin};
 
 /// The pause after a connection could not be accepted: most likely there is no free descriptor.
@@ -37,22 +41,24 @@ const DENIALS_LOGGED_MAX: u32 = 16;
 pub(crate) async fn accept(
     (mut listener, rebinder): (TcpListener, Option<Rebinder>),
     host: Host,
-    handshakes_max: usize,
+    descriptors: Descriptors,
 ) {
     let (sender, mut listeners) = mpsc::channel(1);
     if let Some(rebinder) = rebinder {
         tokio::spawn(rebinder.run(host.shared.views(), sender));
     }
-    let mut handshakes: Vec<(IpAddr, JoinHandle<()>)> = Vec::new();
+    widen_queue(&listener);
+    let mut pending = Pending::new(descriptors.handshakes, descriptors.agent_handshakes);
     let refusals = Arc::new(Mutex::new(Refusals::default()));
     loop {
         let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            Some(moved) = listeners.recv() => {
-                listener = moved;
-                continue;
-            }
-        };
+                    accepted = listener.accept() => accepted,
+                    Some(moved) = listeners.recv() => {
+                        listener = moved;
+        widen_queue(&listener);
+                        continue;
+                    }
+                };
         let (stream, from) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -61,34 +67,24 @@ pub(crate) async fn accept(
                 continue;
             }
         };
-        handshakes.retain(|(_, handshake)| !handshake.is_finished());
-        if let Some(at) = one_too_many(&handshakes, from.ip(), handshakes_max) {
-            let (_, oldest) = handshakes.remove(at);
-            oldest.abort();
-            let _ = oldest.await; // Its descriptor is free then.
-        }
+        let is_agent = Arc::new(AtomicBool::new(false));
+        let mark = Arc::clone(&is_agent);
         let (host, refusals) = (host.clone(), Arc::clone(&refusals));
-        let handshake = tokio::spawn(async move {
-            if let Err(error) = receive(stream, host).await {
+        let task = tokio::spawn(async move {
+            if let Err(error) = receive(stream, host, &mark).await {
                 refusals.lock().expect("no holder panics").log(from, &error);
             }
         });
-        handshakes.push((from.ip(), handshake));
+        pending.add(Handshake { source: from.ip(), task, is_agent }).await;
         // A handshake takes as long as dozens of requests, which get their turn in between.
         tokio::task::yield_now().await;
     }
 }
 
-/// The unfinished handshake that is closed to admit one from `source`: the oldest of the address
-/// with the most. No address gets more than half of the permits.
-fn one_too_many<T>(open: &[(IpAddr, T)], source: IpAddr, open_max: usize) -> Option<usize> {
-    let count = |of: &IpAddr| open.iter().filter(|(source, _)| source == of).count();
-    let greedy = match count(&source) {
-        own if own >= open_max / 2 => source,
-        _ if open.len() >= open_max => open.iter().rev().map(|it| it.0).max_by_key(count)?,
-        _ => return None,
-    };
-    open.iter().position(|(source, _)| *source == greedy)
+/// A fleet of agents overflows the default queue, and each dropped connection loses a second.
+fn widen_queue(listener: &TcpListener) {
+    const WAITING_MAX: i32 = 1_024;
+    let _ = SockRef::from(listener).listen(WAITING_MAX);
 }
 
 /// The first frame of a connection.
@@ -113,7 +109,12 @@ impl Opening {
     }
 }
 
-async fn receive(stream: TcpStream, host: Host) -> Result<(), HandshakeError> {
+async fn receive(
+    stream: TcpStream,
+    host: Host,
+    is_agent: &AtomicBool,
+) -> Result<(), HandshakeError> {
+    is_agent.store(announces_agent(&stream).await?, Ordering::Relaxed);
     let shared = &host.shared;
     let is_for_agent = |join::Request { hello, claim }: &join::Request| {
         hello.hello.cluster.is_none() && claim.iter().any(|it| host.has_invitation(it.invitation))
@@ -224,24 +225,5 @@ impl Refusals {
         }
         let (error, refused) = (error.to_string(), std::mem::take(&mut self.since));
         tracing::warn!(%from, error, refused, "refused a connection");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_flood_displaces_only_its_own_handshakes() {
-        let host = |last| IpAddr::from([127, 0, 0, last]);
-        let mut open = vec![(host(1), ())];
-        for source in [2, 3, 4].into_iter().flat_map(|last| [host(last); 100]) {
-            if let Some(at) = one_too_many(&open, source, 64) {
-                open.remove(at);
-            }
-            open.push((source, ()));
-            assert!(open.iter().filter(|it| it.0 == source).count() <= 32 && open.len() <= 64);
-        }
-        assert_eq!(open[0].0, host(1));
     }
 }

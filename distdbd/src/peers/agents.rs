@@ -38,7 +38,7 @@ use crate::peers::handshake::{Channel, HandshakeError};
 use crate::peers::{PeerInput, Shared, member_of};
 use crate::proof;
 
-/// How often a handshake looks whether the log has decided.
+/// The first pause of a handshake that waits for the log. It grows, because hundreds may wait.
 const LOOK_PAUSE: Duration = Duration::from_millis(10);
 
 /// How long a link outlasts the driver, to pass on its last answers.
@@ -164,8 +164,8 @@ impl Host {
     ) -> Result<Enrolment, Refusal> {
         let needed = enrolled.max(claim.map(|it| it.index));
         let needed = needed.ok_or_else(|| Refusal::for_now(OTHER_CLUSTER))?;
-        let (until, mut is_proposed) = (Instant::now() + DECISION_TIME_MAX, false);
-        while Instant::now() < until {
+        let (begun, mut is_proposed) = (Instant::now(), false);
+        while begun.elapsed() < DECISION_TIME_MAX {
             let invitation = claim.and_then(|it| self.prove(it, binding).map(|_| it.invitation));
             let visit = Visit { invitation, ..visit.clone() };
             {
@@ -183,7 +183,7 @@ impl Host {
                     is_proposed = is_proposed || registry.is_fresh && self.propose(visit);
                 }
             }
-            sleep(LOOK_PAUSE).await;
+            sleep(LOOK_PAUSE.max(begun.elapsed() / 8)).await;
         }
         Err(Refusal::for_now("it lags, or can't reach a majority; run distdbctl explain there"))
     }

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 
 use crate::peers::forming::foreign;
 use crate::peers::{View, address};
-use crate::tls::Tls;
+use crate::tls::{self, Tls};
 
 /// How long each step of a handshake may take.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(2);
@@ -129,6 +129,13 @@ pub(super) async fn dial(
     }
     ours.check(&theirs.hello)?;
     Ok((channel, theirs))
+}
+
+/// Waits for a dialler's first bytes, and leaves them unread.
+pub(super) async fn announces_agent(stream: &TcpStream) -> Result<bool, HandshakeError> {
+    let mut first = [0; 512];
+    let length = in_time(async { Ok(stream.peek(&mut first).await?) }).await?;
+    Ok(tls::is_hello_of_agent(&first[..length]))
 }
 
 /// An encrypted connection.

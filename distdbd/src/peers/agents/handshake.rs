@@ -95,7 +95,8 @@ impl Applicant {
         &self,
         address: &str,
     ) -> Result<Result<(Tunnel, Welcome), Refusal>, HandshakeError> {
-        let mut channel = Channel::open(address::connect(address).await?, self.key.dial()?).await?;
+        let mut channel =
+            Channel::open(address::connect(address).await?, self.key.dial_as_agent()?).await?;
         let (binding, enrolled) = (channel.tls.binding(self.key.public)?, self.enrolled.as_ref());
         let used = enrolled.and_then(|it| it.invitation);
         let token = self.token.as_ref().filter(|token| used != Some(token.invitation));

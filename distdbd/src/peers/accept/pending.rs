@@ -1,0 +1,111 @@
+//! Limits the unfinished handshakes.
+//!
+//! Thousands of agents reconnect together, just when the voters need each other most. So an agent
+//! announces itself in its first packet, and has a limit of its own from then on. That claim needs
+//! no proof, because it gains no permission.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio::task::JoinHandle;
+
+pub(super) struct Handshake {
+    pub(super) source: IpAddr,
+    pub(super) task: JoinHandle<()>,
+    /// Set by the task.
+    pub(super) is_agent: Arc<AtomicBool>,
+}
+
+pub(super) struct Pending {
+    others: Pool,
+    agents: Pool,
+}
+
+impl Pending {
+    pub(super) fn new(others_max: usize, agents_max: usize) -> Self {
+        let pool = |open_max| Pool { open: Vec::new(), open_max };
+        Self { others: pool(others_max), agents: pool(agents_max) }
+    }
+
+    /// Adds a handshake, and closes those that exceed a limit.
+    pub(super) async fn add(&mut self, new: Handshake) {
+        let is_agent = |it: &Handshake| it.is_agent.load(Ordering::Relaxed);
+        while let Some(at) = self.others.open.iter().position(is_agent) {
+            self.agents.add(self.others.open.remove(at)).await;
+        }
+        self.others.add(new).await;
+    }
+}
+
+struct Pool {
+    /// The oldest first.
+    open: Vec<Handshake>,
+    open_max: usize,
+}
+
+impl Pool {
+    async fn add(&mut self, new: Handshake) {
+        let source = new.source;
+        self.open.push(new);
+        self.open.retain(|it| !it.task.is_finished());
+        if let Some(at) = self.one_too_many(source) {
+            let oldest = self.open.remove(at).task;
+            oldest.abort();
+            let _ = oldest.await; // Its descriptor is free then.
+        }
+    }
+
+    /// The handshake that is closed for a new one from `source`: the oldest of the address with the
+    /// most. No address gets more than half of the permits.
+    fn one_too_many(&self, source: IpAddr) -> Option<usize> {
+        let mut sources = self.open.iter().map(|it| it.source);
+        let own = sources.clone().filter(|it| *it == source).count();
+        if own <= self.open_max / 2 && self.open.len() <= self.open_max {
+            return None;
+        }
+        let mut counts = BTreeMap::new();
+        sources.clone().for_each(|it| *counts.entry(it).or_insert(0_usize) += 1);
+        let most = counts.values().max();
+        sources.position(|it| counts.get(&it) == most)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_flood_displaces_only_its_own_handshakes() {
+        let mut pending = Pending::new(64, 64);
+        pending.add(handshake(1, false)).await;
+        for last in [2, 3, 4].into_iter().flat_map(|last| [last; 100]) {
+            pending.add(handshake(last, false)).await;
+            let open = &pending.others.open;
+            assert!(open.iter().filter(|it| it.source == host(last)).count() <= 32);
+            assert!(open.len() <= 64);
+        }
+        assert_eq!(pending.others.open[0].source, host(1));
+    }
+
+    #[tokio::test]
+    async fn agents_displace_only_agents_also_from_the_address_of_a_member() {
+        let (mut pending, member) = (Pending::new(64, 128), handshake(1, false));
+        let task = member.task.abort_handle();
+        pending.add(member).await;
+        for last in [1; 200].into_iter().chain(2..=255) {
+            pending.add(handshake(last, true)).await;
+        }
+        assert_eq!((task.is_finished(), pending.agents.open.len()), (false, 128));
+    }
+
+    fn host(last: u8) -> IpAddr {
+        IpAddr::from([127, 0, 0, last])
+    }
+
+    fn handshake(last: u8, is_agent: bool) -> Handshake {
+        let task = tokio::spawn(std::future::pending());
+        Handshake { source: host(last), task, is_agent: Arc::new(is_agent.into()) }
+    }
+}
