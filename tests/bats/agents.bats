@@ -222,3 +222,12 @@ not_denied() {
     start_agent web1 --join "$(invite node1 --agent web)"
     holds web1 k v
 }
+
+@test "a member gets the name of an agent only after its revocation" {
+    flags=(--node web1 --data-dir member --runtime-dir other --listen 127.0.0.1:0 --join "$(invite node1)")
+    refused "${flags[@]}"
+    [[ $stderr == *'an agent is named web1'* ]]
+    ctl member revoke web1
+    background "$bin/distdbd" "${flags[@]}"
+    wait_for node1 members=2
+}

@@ -134,7 +134,7 @@ impl Agents {
         self.named(name, now).filter(|it| it.key == key)
     }
 
-    fn named(&self, name: &NodeName, now: Stamp) -> Option<&Enrolment> {
+    pub(crate) fn named(&self, name: &NodeName, now: Stamp) -> Option<&Enrolment> {
         self.enrolled.get(name).filter(|it| it.remaining_ms(now) > 0)
     }
 

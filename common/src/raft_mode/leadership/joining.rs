@@ -87,6 +87,14 @@ pub(super) fn next_step(
     invitation.check(replica.stamp(), (*node, *key), name, holder.is_some())?;
     raft.check_disks(now).map_err(Refusal::for_now)?;
     let Some(holder) = holder else {
+        // They would share their registrations, and their name in the history.
+        if replica.state().agents.named(name, replica.stamp()).is_some() {
+            let reason = format!(
+                "an agent is named {name}; choose another --node, or run distdbctl member revoke \
+                 {name}"
+            );
+            return Err(Refusal { reason, is_final: true });
+        }
         let (node, name, key, is_observer) = (*node, name.clone(), *key, invitation.is_observer);
         capacity::check(members.len(), members.version(), true)?;
         let next = members.after(&Change::Add { node, name, key, is_observer });
