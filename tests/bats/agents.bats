@@ -231,3 +231,11 @@ not_denied() {
     background "$bin/distdbd" "${flags[@]}"
     wait_for node1 members=2
 }
+
+@test "the list of invitations has a column for roles only while one is for agents" {
+    invite node1 --ttl 2h
+    [ "$(ctl member invitations | cut -f 3,5 | xargs)" = 'uses_left role 4 web 1 -' ]
+    ctl member invitations -o json | jq -es 'map(.role) == ["web", null]'
+    ctl member withdraw "$token"
+    [ -z "$(ctl member invitations | cut -f 5)" ]
+}

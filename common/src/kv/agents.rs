@@ -143,6 +143,10 @@ impl Agents {
         &self.invitations
     }
 
+    pub(crate) fn role_of(&self, invitation: InvitationId) -> Option<&NodeName> {
+        self.roles.get(&invitation)
+    }
+
     /// How many agents were ever revoked or replaced.
     pub fn revocations(&self) -> u64 {
         self.revocations

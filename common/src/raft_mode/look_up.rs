@@ -11,6 +11,7 @@ use crate::kv::state::State;
 use crate::kv::{lease, store};
 use crate::ops::access::{AccessRules, By};
 use crate::ops::admin::ModeSet;
+use crate::ops::agents::{InvitationList, ListedInvitation};
 use crate::ops::bytes::{self, ESCAPE_BYTES};
 use crate::ops::cluster::Modes;
 use crate::ops::failure::{ErrorCode, Failure};
@@ -75,20 +76,28 @@ pub(super) fn look_up(state: &State, stamp: Stamp, request: &Request) -> Result<
         QueryOp::Secrets(_) => {
             Reply::Secrets(SecretList::from_fields(state.invitations.secrets(), false))
         }
-        QueryOp::Invitations => {
-            let now = Stamp { log_ms: state.log_ms, ..stamp };
-            let mut open = OpenInvitations::of(&state.invitations, now, true);
-            let of_agents = OpenInvitations::of(state.agents.invitations(), now, true);
-            open.invitations.extend(of_agents.invitations);
-            open.invitations.sort_by_key(|it| it.expires_ms);
-            Reply::Invitations(open)
-        }
+        QueryOp::Invitations => invitations(state, Stamp { log_ms: state.log_ms, ..stamp }),
         QueryOp::Agents(list) => Reply::Agents(state.agents.page(list.start.as_ref(), stamp)),
         QueryOp::AccessList => {
             Reply::AccessRules(AccessRules { rules: state.rules.rows().collect() })
         }
         QueryOp::Backup(asked) => ReplyFacts::BackupAllowed(asked.clone()).into_bare_reply(),
     })
+}
+
+fn invitations(state: &State, now: Stamp) -> Reply {
+    let of_members = OpenInvitations::of(&state.invitations, now, true);
+    let mut all = OpenInvitations::of(state.agents.invitations(), now, true).invitations;
+    if all.is_empty() {
+        return Reply::Invitations(of_members);
+    }
+    all.extend(of_members.invitations);
+    all.sort_by_key(|it| it.expires_ms);
+    let listed = all.into_iter().map(|open| {
+        let role = state.agents.role_of(open.invitation).cloned();
+        ListedInvitation::from_fields(open, role)
+    });
+    Reply::InvitationList(InvitationList::from_fields(listed.collect()))
 }
 
 fn get(state: &State, Get { key, at, .. }: &Get) -> Result<reply::Get, Failure> {

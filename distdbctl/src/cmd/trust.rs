@@ -4,9 +4,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use common::identity::InvitationId;
 use common::invitation::token::Token;
+use common::ops::agents::{InvitationList, ListedInvitation};
 use common::ops::request::Request;
 use common::ops::status::{MemberStatus, Members, PeerState};
-use common::ops::trust::{Invited, OpenInvitations, RotateKey, Rotating, Withdraw, Withdrawn};
+use common::ops::trust::{Invited, RotateKey, Rotating, Withdraw, Withdrawn};
 
 use crate::cmd::ask::Ask;
 use crate::cmd::changed::Changed;
@@ -25,21 +26,22 @@ pub(super) fn invite(request: Request) -> Ask {
 }
 
 pub(super) fn invitations() -> Ask {
-    Ask::new(Request::Invitations, |OpenInvitations { invitations }| {
-        let rows = invitations.iter().map(|it| {
-            let expires = UNIX_EPOCH + Duration::from_millis(it.expires_ms);
-            let expires = humantime::format_rfc3339_seconds(expires).to_string();
-            vec![
-                it.invitation.to_string(),
-                or_dash(it.name.as_ref()),
-                or_dash(it.uses_left),
-                expires,
-            ]
+    const COLUMNS: &[&str] = &["id", "name", "uses_left", "expires", "role"];
+    Ask::new(Request::Invitations, |InvitationList { invitations, .. }| {
+        // Scripts that know no agents expect four columns.
+        let width = COLUMNS.len() - usize::from(invitations.iter().all(|it| it.role.is_none()));
+        let rows = invitations.iter().map(|ListedInvitation { open, role, .. }| {
+            let expires = UNIX_EPOCH + Duration::from_millis(open.expires_ms);
+            let row = [
+                open.invitation.to_string(),
+                or_dash(open.name.as_ref()),
+                or_dash(open.uses_left),
+                humantime::format_rfc3339_seconds(expires).to_string(),
+                or_dash(role.as_ref()),
+            ];
+            row[..width].to_vec()
         });
-        Said::each(
-            Text::Table(&["id", "name", "uses_left", "expires"], rows.collect()),
-            invitations,
-        )
+        Said::each(Text::Table(&COLUMNS[..width], rows.collect()), invitations)
     })
 }
 

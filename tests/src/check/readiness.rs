@@ -56,7 +56,7 @@ fn is_about_keys(answer: &Answer) -> bool {
         Reply::Lease(_) | Reply::Leases(_) | Reply::Revoked(_) => true,
         Reply::Page(_) | Reply::Transacted(_) | Reply::RangeDeleted(_) => true,
         Reply::Progressed(_) | Reply::UrlsSet(_) | Reply::MemberList(_) => false,
-        Reply::Agents(_) | Reply::AgentRevoked(_) => false,
+        Reply::Agents(_) | Reply::AgentRevoked(_) | Reply::InvitationList(_) => false,
         Reply::AuthChanged(_) | Reply::AuthFacts(_) => false,
         Reply::Claimed(_) | Reply::Unlocked(_) => true,
         Reply::Watch(_) | Reply::Wait(_) | Reply::Sync(_) => true,

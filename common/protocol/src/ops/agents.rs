@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::identity::{InvitationId, NodeName};
 use crate::invitation::Verifier;
 use crate::ops::members::members;
-use crate::ops::trust::Invite;
+use crate::ops::trust::{Invite, OpenInvitation};
 
 /// At an agent, this is the `role` of `status`, and one of the `features` of `hello`.
 pub const AGENT: &str = "agent";
@@ -59,6 +59,27 @@ pub struct AgentRevoked {
     /// The invitation that it enrolled with, if that still admits agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_invitation: Option<InvitationId>,
+}
+
+/// The invitations that still let a member or an agent in.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+#[doc(hidden)]
+pub struct InvitationList {
+    /// The first to expire comes first.
+    pub invitations: Vec<ListedInvitation>,
+}
+
+/// An invitation, with the role that it grants.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+#[doc(hidden)]
+pub struct ListedInvitation {
+    #[serde(flatten)]
+    pub open: OpenInvitation,
+    /// The role of its agents; omitted if it is for members.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<NodeName>,
 }
 
 /// A page of agents.

@@ -1,13 +1,14 @@
 //! Lets the server build the answers that may gain fields, which no other crate can do by itself.
 
 use crate::identity::{InvitationId, LeaseId, NodeName};
-use crate::ops::agents::{AgentPage, AgentRevoked, ListedAgent};
+use crate::ops::agents::{AgentPage, AgentRevoked, InvitationList, ListedAgent, ListedInvitation};
 use crate::ops::item::Item;
 use crate::ops::placement::{PreferredZone, Pruned, ZoneStatus};
 use crate::ops::range_watch::{KeyMeta, Progressed};
 use crate::ops::scan::{Page, RangeDeleted};
 use crate::ops::status::MemberStatus;
 use crate::ops::transaction::{StepDone, Transacted};
+use crate::ops::trust::OpenInvitation;
 use crate::ops::urls::{ListedMember, MemberList, UrlsSet};
 
 /// Defines `from_fields`, whose arguments are all fields of a struct.
@@ -27,6 +28,8 @@ from_fields! {
     AgentPage(agents: Vec<ListedAgent>, next: Option<NodeName>);
     AgentRevoked(changed: bool, open_invitation: Option<InvitationId>);
     ListedAgent(name: NodeName, role: NodeName, key: String, seen_ms: u64, expires_ms: u64);
+    InvitationList(invitations: Vec<ListedInvitation>);
+    ListedInvitation(open: OpenInvitation, role: Option<NodeName>);
     KeyMeta(create_revision: u64, mod_revision: u64, version: u64, lease: Option<LeaseId>);
     ListedMember(
         member: MemberStatus,

@@ -15,7 +15,7 @@ use crate::key::Key;
 use crate::modes::Mode;
 use crate::ops::Id;
 use crate::ops::access::{AccessRules, Verdict};
-use crate::ops::agents::{AgentPage, AgentRevoked};
+use crate::ops::agents::{AgentPage, AgentRevoked, InvitationList};
 use crate::ops::backup::{BackedUp, BackupPiece};
 use crate::ops::bytes::{Base64Bytes, TextBytes};
 use crate::ops::cluster::{Explain, MemberChanged, Modes, Report, Settings, Transferred};
@@ -195,6 +195,9 @@ pub enum Reply {
     MemberList(MemberList),
     AgentRevoked(AgentRevoked),
     Agents(AgentPage),
+    /// For `invitations`, if one is for agents.
+    #[doc(hidden)]
+    InvitationList(InvitationList),
     /// For `member_prune`.
     Pruned(Pruned),
     /// For `leader_zone`.

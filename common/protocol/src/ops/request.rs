@@ -354,7 +354,7 @@ operations! {
     /// `{"op":"etcd_auth","ask":"roles"}`
     #[serde(skip)]
     "etcd_auth" EtcdAuth(AuthQuery) -> etcd_auth::AuthFacts: Read needs Accounts,
-    /// Lists the open invitations.
+    /// Lists the open invitations. Those for agents also have a `role`.
     /// `{"op":"invitations"}`
     #[serde(skip)]
     "invitations" Invitations -> trust::OpenInvitations: Read needs Admin,
