@@ -3,6 +3,7 @@
 
 load common
 load dns
+load agents
 
 WEB=web.service.distdb
 
@@ -155,6 +156,34 @@ serve_web() {
     responds SERVFAIL $WEB
     ctl access allow 70001 read services/
     eventually resolves 192.0.2.1 $WEB
+}
+
+@test "on an agent, it follows rules that grow and shrink, also after a lost link" {
+    start_node member --bootstrap
+    export DISTDB_NODE=member
+    printf 'put services/%s\n' 'web/a 192.0.2.1' 'db/a 192.0.2.2' 'db/b wrong' | ctl batch
+    ctl access allow role:dns read services/db/
+    start_agent node1 --join "$(invite member --agent dns)"
+    start_dns
+    eventually has_metric 'current 1'
+    responds NXDOMAIN $WEB
+    ctl access allow role:dns read services/
+    eventually resolves 192.0.2.1 $WEB
+    kill_node node1
+    start_agent node1
+    ctl put services/web/a 192.0.2.3
+    eventually resolves 192.0.2.3 $WEB
+    ctl access remove role:dns read services/
+    eventually responds NXDOMAIN $WEB
+    resolves 192.0.2.2 db.service.distdb
+    [ "$(grep -c skipping dns.log)" = 1 ]
+}
+
+@test "by default it listens only on loopback" {
+    unshare --net true 2>/dev/null || skip 'it needs a network namespace'
+    background unshare --net sh -c 'ip link set lo up && exec "$0" --node node1' "${dns[@]}" 2>dns.log
+    eventually grep -q "can't follow" dns.log
+    [ "$(grep -oP 'listen=\K\S+' dns.log)" = 127.0.0.1:8600 ]
 }
 
 @test "silent connections are closed, and keep no query out" {

@@ -10,7 +10,7 @@ pub(crate) const PREFIX: &str = "services/";
 /// The instances of all services. An instance without a port has port 0.
 ///
 /// Invariant: no service is empty.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Catalog {
     /// For the [`path`] of each service, its keys and their addresses.
     services: BTreeMap<Vec<u8>, BTreeMap<String, SocketAddr>>,
@@ -47,6 +47,10 @@ impl Catalog {
         let (next, instances) = self.services.range::<[u8], _>(onwards).next()?;
         let is_exact = next.strip_prefix(path)?.is_empty();
         Some(if is_exact { instances.values().copied().collect() } else { Vec::new() })
+    }
+
+    pub(crate) fn skips(&self, key: &str) -> bool {
+        self.skipped.contains(key)
     }
 
     /// The numbers of services, instances and skipped keys.

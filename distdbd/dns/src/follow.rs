@@ -3,9 +3,9 @@
 use std::convert::Infallible;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use distdb_client::{Client, Error, Event, Range, Watch};
+use distdb_client::{Client, Error, ErrorCode, Event, Range, Watch};
 
 use crate::catalog::{Catalog, PREFIX};
 use crate::server::Server;
@@ -14,6 +14,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// How often a quiet watch is asked whether it is current.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often a user who may read only some services looks whether these are still the same.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) fn run(client: &Client, server: &Server) {
     let mut reported = None;
@@ -27,8 +30,32 @@ pub(crate) fn run(client: &Client, server: &Server) {
     }
 }
 
-/// The watch outlasts restarts of the daemon. It fails after a compaction or a restore.
+/// Watches outlast restarts of the daemon. They fail after a compaction or a restore.
 fn follow(client: &Client, server: &Server) -> Result<Infallible, Error> {
+    if server.catalog().is_none() {
+        load(client, server)?; // Only this needs no majority.
+    }
+    loop {
+        // Lists and watches of a prefix silently omit what the user may not read. A watch of the
+        // key `services/` lasts exactly as long as nothing is omitted.
+        match client.watch(Watch::key(PREFIX)) {
+            Ok(mut sentinel) => follow_while(client, server, || {
+                sentinel.next_within(Duration::ZERO).is_none_or(|it| it.is_ok())
+            })?,
+            Err(error) if error.code() == Some(ErrorCode::Denied) => {
+                let begun = Instant::now();
+                follow_while(client, server, || begun.elapsed() < RELOAD_INTERVAL)?;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+fn follow_while(
+    client: &Client,
+    server: &Server,
+    mut goes_on: impl FnMut() -> bool,
+) -> Result<(), Error> {
     let revision = load(client, server)?;
     let mut watcher = client.watch(Watch::prefix(PREFIX).from(revision + 1))?;
     loop {
@@ -39,6 +66,9 @@ fn follow(client: &Client, server: &Server) -> Result<Infallible, Error> {
             (true, false) => tracing::warn!("the node is down or cut off; keeping the last state"),
             (false, true) => tracing::info!("following changes"),
             (true, true) | (false, false) => {}
+        }
+        if !goes_on() {
+            return Ok(());
         }
     }
 }
@@ -55,7 +85,11 @@ fn load(client: &Client, server: &Server) -> Result<u64, Error> {
     let (revision, mut catalog) = (list.revision(), Catalog::default());
     for entry in list {
         let entry = entry?;
-        report(&entry.key, catalog.set(&entry.key, Some(&entry.value)));
+        let is_news = || server.catalog().as_ref().is_none_or(|old| !old.skips(&entry.key));
+        report(&entry.key, catalog.set(&entry.key, Some(&entry.value)).filter(|_| is_news()));
+    }
+    if server.catalog().as_ref() == Some(&catalog) {
+        return Ok(revision);
     }
     let [services, instances, _] = catalog.counts();
     *server.catalog_mut() = Some(catalog);
