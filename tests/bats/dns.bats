@@ -54,7 +54,9 @@ serve_web() {
 }
 
 @test "it answers only queries for its domains, and offers no recursion" {
-    serve_web --domain Consul.,dc1.consul
+    serve_web --domain Consul.,dc1.consul,dc2.eu.consul
+    responds 'NOERROR*ANSWER: 0' eu.consul
+    responds NXDOMAIN dc3.eu.consul
     resolves 192.0.2.1 web.service.consul
     resolves '1 1 80 c0000201.addr.dc1.consul.' web.service.dc1.consul SRV
     for name in $WEB . web.service.myconsul; do

@@ -145,7 +145,9 @@ impl<'a> Found<'a> {
         let zone = zones.max_by_key(|zone| zone.path.len()).ok_or(OptRcode::REFUSED)?;
         let below = &path[zone.path.len()..];
         let found = zone::find(server.catalog().as_ref().ok_or(OptRcode::SERVFAIL)?, below);
-        let code = if found.is_some() { OptRcode::NOERROR } else { OptRcode::NXDOMAIN };
+        // A name above another of our domains exists, too (RFC 8020 §2).
+        let exists = found.is_some() || server.zones.iter().any(|it| it.path.starts_with(&path));
+        let code = if exists { OptRcode::NOERROR } else { OptRcode::NXDOMAIN };
         let addresses = select(found.unwrap_or_default(), question.qtype());
         Ok(Self { question, zone, ttl: server.ttl, code, is_apex: below.is_empty(), addresses })
     }
