@@ -239,3 +239,14 @@ not_denied() {
     ctl member withdraw "$token"
     [ -z "$(ctl member invitations | cut -f 5)" ]
 }
+
+@test "its metric and its readiness probe follow the link" {
+    start_agent web2 --join "$token" --metrics 0
+    scrape() { curl -fs --noproxy '*' "http://$(grep -oP 'metrics=\K\S+' web2.log)/$1"; }
+    eventually scrape readyz
+    scrape metrics | grep -x 'distdb_agent_connected 1'
+    kill_node node1
+    eventually refute scrape readyz
+    scrape metrics | grep -x 'distdb_agent_connected 0'
+    scrape livez
+}

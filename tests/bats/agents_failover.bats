@@ -21,6 +21,8 @@ start_clients() {
     eventually holds_lock holder
     lock waiter l --ttl 20s
     eventually wait_behind l 1
+    job register web a --ttl 20s -- sh -c "'$bin/distdbctl' wait key last"
+    eventually holds web1 services/web/web1 a
     job wait key last
     job watch k --from 1 --count 3 >seen
     eventually test -s seen
@@ -30,6 +32,7 @@ start_clients() {
 clients_go_on() {
     eventually ctl --node "$1" put k 2 --once second
     ctl put k 3
+    [ "$(ctl history services/web/web1 | wc -l)" = 1 ]
     ctl put last v
     refute holds_lock waiter
     touch go-holder go-waiter
@@ -52,7 +55,7 @@ outlast() {
     [ "$(member_of web1)" != "$used" ]
 }
 
-@test "locks, waits and watches outlast a member that is killed" { outlast kill_node "$used"; }
+@test "locks, registrations, waits and watches outlast a member that is killed" { outlast kill_node "$used"; }
 @test "one that stops" { outlast stop_node "$used"; }
 @test "one that hangs" { outlast kill -STOP "${pids[$used]}"; }
 @test "one that is cut off from the others" { outlast ctl --node "$used" fault isolate; }
@@ -119,12 +122,13 @@ outlast() {
 
 @test "waiting agents don't count against the 32 handshakes that members have at one address" {
     [ "$(ulimit -Hn)" -ge 12288 ] || skip 'it needs more file descriptors'
-    token=$(invite node1 --agent web --uses 48)
+    token=$(invite node1 --agent web --uses 64)
     kill_node node2
     kill_node node3
     eventually refute ctl --node node1 ready
-    for i in {1..48}; do spawn_agent "new$i" --join "$token"; done
-    port=$(address node1)
-    are_waiting() { [ "$(ss -Htnp state established src "$port" | grep -c distdbd)" -gt 38 ]; }
+    descriptors() { find "/proc/${pids[node1]}/fd" | wc -l; }
+    before=$(descriptors)
+    for i in {1..64}; do spawn_agent "new$i" --join "$token"; done
+    are_waiting() { [ "$(descriptors)" -gt $((before + 35)) ]; }
     eventually are_waiting
 }

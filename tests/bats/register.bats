@@ -38,6 +38,7 @@ changes() {
     eventually holds_lock first
     job register web second --ttl 1h -- tail -f never
     eventually holds node1 $key second
+    eventually grep -q -e '--host.*--instance.*agent' said
     kill "$helper"
     end_of "$helper"
     changes >all

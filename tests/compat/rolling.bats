@@ -112,6 +112,7 @@ serves_version() {
         else
             ctl --node $node txn "$NUMERIC"
         fi
+        [ "$1" -ge 3 ] || expect 76 invite $node --agent web
         eventually is_at_version $node "$1"
     done
 }

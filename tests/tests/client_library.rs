@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use common::modes::Mode;
+use common::ops::request::Call;
 use distdb_client::tokio::Client as Async;
 use distdb_client::{Applied, Client, Compare, Config, Error, ErrorCode, ErrorKind, EventKind};
 use distdb_client::{Lock, Op, OpResult, Put, Range, Relation, Txn, Watch, op};
@@ -83,13 +84,30 @@ fn writes_a_watch_and_a_lock_outlast_the_leader() -> Result<(), Error> {
     let mut cluster = LocalCluster::start_with(3, Mode::Raft, QUICK);
     let leader = cluster.leader();
     let client = Client::connect(config(&cluster, leader))?;
+    outlast(&mut cluster, &client, leader)
+}
+
+#[test]
+fn at_an_agent_they_outlast_its_member() -> Result<(), Error> {
+    let mut cluster = LocalCluster::start_with(3, Mode::Raft, QUICK);
+    let rule = br#"{"op":"access_allow","who":"role:web","rights":["read","write","lock"]}"#;
+    let rule = Call::parse(rule).expect("it is valid").request;
+    cluster.client(0).ask::<serde_json::Value>(rule).expect("it has a leader");
+    let agent = cluster.add_agent("web");
+    let client = Client::connect(Config::from(cluster.socket(agent)).timeout(LONG))?;
+    let address = cluster.client(agent).status().address;
+    let member = (0..3).find(|node| cluster.address(*node) == address).expect("it is connected");
+    outlast(&mut cluster, &client, member)
+}
+
+fn outlast(cluster: &mut LocalCluster, client: &Client, victim: usize) -> Result<(), Error> {
     let (watcher, lock) = (client.watch(Watch::key("n"))?, client.lock(Lock::new("l").ttl(LONG))?);
     std::thread::scope(|scope| {
         let counting = scope.spawn(|| (0..100).try_for_each(|_| client.incr("n", 1).map(drop)));
         for (count, changes) in (1..=100).zip(watcher) {
             assert_eq!(changes?.events[0].text(), Some(count.to_string().as_str()));
             if count == 10 {
-                cluster.kill(leader);
+                cluster.kill(victim);
             }
         }
         counting.join().expect("it does not panic")

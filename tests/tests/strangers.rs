@@ -112,6 +112,23 @@ fn a_stranger_changes_nothing_and_is_told_nothing() {
     }
 }
 
+#[test]
+fn the_key_of_an_agent_does_not_pass_as_that_of_a_member() {
+    let mut cluster = LocalCluster::start(1, Mode::Raft);
+    let agent = cluster.add_agent("web");
+    let key = std::fs::read(cluster.data_dir(agent).join("agent.key")).expect("it has one");
+    let (key, before) = (NodeKey::read(&key).expect("a key"), looks(&cluster, 0));
+    for purpose in [Purpose::Messages, Purpose::Snapshot, Purpose::Report, Purpose::Activity] {
+        let (name, keys) = (cluster.name(agent).parse().expect("a name"), Keys::of(key.public));
+        let hello = Hello { name, keys, ..hello(Some(cluster_id(&cluster)), purpose) };
+        let stream = TcpStream::connect(cluster.address(0)).expect("it listens");
+        let answer = talk(stream, &key.dial_as_agent().expect("a key"), &json(Kind::Hello, &hello));
+        assert!(!answer.is_empty());
+        expect_refusal(&answer, &kinds::all()[0]);
+    }
+    assert_eq!(looks(&cluster, 0), before);
+}
+
 /// The answer is one refusal, if it has not got lost.
 fn expect_refusal(answer: &[u8], to: &common::node::Message) {
     if answer.is_empty() {

@@ -4,6 +4,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use common::invitation::token::Token;
+use common::ops::agents::AgentInvite;
+use common::ops::condition::Condition;
 use common::ops::request::{Call, Request};
 use common::ops::trust::{Invite, Invited};
 
@@ -24,6 +26,18 @@ impl LocalCluster {
             invited.is_some()
         });
         invited.expect("it was made").token
+    }
+
+    /// Starts an agent with this role, and waits until it is connected.
+    pub fn add_agent(&mut self, role: &str) -> usize {
+        let invite = Request::AgentInvite(AgentInvite::new(role.parse().expect("a role")));
+        let Invited { token, .. } = self.client(0).ask(invite).expect("it has a leader");
+        let agent = self.add_stranger();
+        let flags = vec!["--agent".to_owned(), "--join".to_owned(), token];
+        self.launch_at(agent, "127.0.0.1:0".to_owned(), flags);
+        self.daemons[agent].wait_answering();
+        self.wait(agent, Condition::Synced);
+        agent
     }
 
     /// Starts a daemon that knows all of a token but its secret. It must be turned away.
