@@ -8,13 +8,14 @@ use common::identity::{InvitationId, LeaseId, NodeId, PublicKey};
 use common::invitation::{Invitation, Verifier};
 use common::key::Key;
 use common::kv::accounts::Row;
-use common::kv::agents::{Secret, Visit};
+use common::kv::agents::{self, Secret, Visit};
 use common::kv::command::{Command, Origin, Proposal, Tag};
 use common::kv::outcome::{Distrust, OpOutcome, Outcome, Refused, Rows, StepOutcome};
 use common::kv::state::part::Part;
 use common::kv::store::{Head, Item};
 use common::modes::{Resolver, Rule};
 use common::ops::admin::ModeSet;
+use common::ops::agents::{AgentInvite, AgentRevoke};
 use common::ops::compare::{Compare, Conditions, Relation, Target};
 use common::ops::etcd_auth::AuthRefusal;
 use common::ops::keys::{Compact, Incr, Put, Selection};
@@ -241,6 +242,38 @@ fn unlogged_leases_keep_their_bytes() {
     );
     assert_command(Command::Expire(vec![(lease, 9)]), "07 01 0709");
     assert_command(Command::LogLeases, "08");
+}
+
+#[test]
+fn agents_keep_their_bytes_in_the_log_and_in_snapshots() {
+    let name = |text: &str| text.parse().expect("a name");
+    let [zeros, ones, twos] = ["00", "01", "02"].map(|byte| byte.repeat(32));
+    let mut invite = AgentInvite::new(name("r"));
+    (invite.name, invite.uses, invite.ttl_ms) = (Some(name("a")), 2, 300);
+    let made = invite.terms().made(9, Stamp { log_ms: 0, unix_ms: 1 });
+    let (key, secret, invitation) = (PublicKey([1; 32]), Secret([2; 32]), Some(InvitationId(7)));
+    let visit = Visit { name: name("a"), key, invitation, secret, absence_ms: 300 };
+    let invite = Command::Asked(Request::AgentInvite(invite));
+    assert_command(invite, &format!("00 24 0172 010161 02 ac02 {zeros}"));
+    assert_command(Command::Asked(Request::AgentRevoke(AgentRevoke::new(name("a")))), "00 25 0161");
+    assert_command(Command::Visit(visit), &format!("0a 0161 {ones} 0107 {twos} ac02"));
+    assert_eq!(hex(&Outcome::AgentRevoked(true, invitation)), "16010107");
+    let enrolment = serde_json::json!({
+        "role": "r", "key": key, "index": 9, "secrets": [secret, Secret([0; 32])],
+        "invitation": invitation, "renewed": { "log_ms": 3, "unix_ms": 4 }, "absence_ms": 300,
+    });
+    let agent =
+        agents::Row::Agent(name("a"), serde_json::from_value(enrolment).expect("all its fields"));
+    for (row, expected) in [
+        (
+            agents::Row::Invitation(made, name("r")),
+            format!("0c00 {zeros} 09 010161 ac02ad02 02000000 0172"),
+        ),
+        (agent, format!("0c01 0161 0172 {ones} 09 {twos}{zeros} 07 0304 ac02")),
+        (agents::Row::Revocations(5), "0c02 05".to_owned()),
+    ] {
+        assert_eq!(hex(&Part::Agent(row)), expected.replace(' ', ""));
+    }
 }
 
 #[test]

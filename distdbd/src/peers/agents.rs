@@ -8,6 +8,8 @@
 
 pub(crate) mod handshake;
 mod stream;
+#[cfg(test)]
+mod tests;
 pub(crate) mod tunnel;
 
 use std::io;

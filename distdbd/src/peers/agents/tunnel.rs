@@ -38,7 +38,7 @@ const UNSENT_BYTES_MAX: usize = 1024 * 1024;
 const UNACKNOWLEDGED_TIME_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Serialize, Deserialize)]
-enum Message {
+pub(super) enum Message {
     Stream(u64, Piece),
     Notice(Notice),
 }
