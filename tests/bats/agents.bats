@@ -242,7 +242,7 @@ not_denied() {
 
 @test "its metric and its readiness probe follow the link" {
     start_agent web2 --join "$token" --metrics 0
-    scrape() { curl -fs --noproxy '*' "http://$(grep -oP 'metrics=\K\S+' web2.log)/$1"; }
+    scrape() { curl -fs --noproxy '*' "http://$(grep -oP 'serving metrics address=\K\S+' web2.log)/$1"; }
     eventually scrape readyz
     scrape metrics | grep -x 'distdb_agent_connected 1'
     kill_node node1

@@ -132,3 +132,18 @@ outlast() {
     are_waiting() { [ "$(descriptors)" -gt $((before + 35)) ]; }
     eventually are_waiting
 }
+
+@test "it outlasts a recovery, and finds a member that has moved with --join" {
+    ctl put k v
+    eventually holds node1 k v
+    port=$(address node1)
+    for node in node1 node2 node3; do kill_node $node; done
+    "$bin/distdbd" recover --node node1 --data-dir data-node1 --apply --force
+    listen=$port start_node node1
+    eventually holds web1 k v
+    kill_node web1
+    kill_node node1
+    listen=127.0.0.2:0 start_node node1
+    start_agent web1 --join "$(address node1)"
+    holds web1 k v
+}
