@@ -52,13 +52,13 @@ pub(crate) async fn accept(
     let refusals = Arc::new(Mutex::new(Refusals::default()));
     loop {
         let accepted = tokio::select! {
-                    accepted = listener.accept() => accepted,
-                    Some(moved) = listeners.recv() => {
-                        listener = moved;
-        widen_queue(&listener);
-                        continue;
-                    }
-                };
+            accepted = listener.accept() => accepted,
+            Some(moved) = listeners.recv() => {
+                listener = moved;
+                widen_queue(&listener);
+                continue;
+            }
+        };
         let (stream, from) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -114,7 +114,10 @@ async fn receive(
     host: Host,
     is_agent: &AtomicBool,
 ) -> Result<(), HandshakeError> {
-    is_agent.store(announces_agent(&stream).await?, Ordering::Relaxed);
+    if announces_agent(&stream).await? {
+        is_agent.store(true, Ordering::Relaxed);
+        pending::give_way().await?;
+    }
     let shared = &host.shared;
     let is_for_agent = |join::Request { hello, claim }: &join::Request| {
         hello.hello.cluster.is_none() && claim.iter().any(|it| host.has_invitation(it.invitation))

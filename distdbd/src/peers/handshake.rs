@@ -76,6 +76,8 @@ pub(crate) enum HandshakeError {
     NoLeader,
     #[error("it offered a snapshot while another is being received")]
     Busy,
+    #[error("too many agents connect at once; this one will try again")]
+    Crowded,
 }
 
 /// A refusal as it is sent. Versions before 0.4.0 ignore the twin.

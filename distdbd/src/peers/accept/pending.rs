@@ -8,8 +8,31 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use tokio::task::JoinHandle;
+use tokio::sync::Mutex;
+use tokio::task::{JoinHandle, yield_now};
+use tokio::time::timeout;
+
+use crate::peers::handshake::HandshakeError;
+
+/// An agent that has waited longer might give up during its handshake. A busy member would then
+/// spend all its time on handshakes that never finish.
+const WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// So many connections can be accepted for each agent that is served. The crowd thus waits here, and
+/// not in the kernel's queue, where no member could pass it.
+const ACCEPTS_PER_AGENT: usize = 4;
+
+/// Waits until an agent's handshake may begin. To fail here costs no cryptography.
+pub(super) async fn give_way() -> Result<(), HandshakeError> {
+    static QUEUE: Mutex<()> = Mutex::const_new(());
+    let _first = timeout(WAIT_MAX, QUEUE.lock()).await.map_err(|_| HandshakeError::Crowded)?;
+    for _ in 0..ACCEPTS_PER_AGENT {
+        yield_now().await;
+    }
+    Ok(())
+}
 
 pub(super) struct Handshake {
     pub(super) source: IpAddr,
@@ -98,6 +121,18 @@ mod tests {
             pending.add(handshake(last, true)).await;
         }
         assert_eq!((task.is_finished(), pending.agents.open.len()), (false, 128));
+    }
+
+    #[tokio::test]
+    async fn an_agent_is_turned_away_when_those_before_it_take_too_long() {
+        let mut stalled = Box::pin(give_way());
+        tokio::select! {
+            biased;
+            _ = &mut stalled => panic!("it has let nobody pass"),
+            () = std::future::ready(()) => {}
+        }
+        assert!(matches!(give_way().await, Err(HandshakeError::Crowded)));
+        assert!(stalled.await.is_ok() && give_way().await.is_ok());
     }
 
     fn host(last: u8) -> IpAddr {
