@@ -66,7 +66,8 @@ probes() {
         read -ra words <<<"$line"
         changes_once "${words[@]}" --if-exists
     done
-    repeats=("${removals[@]}" 'member withdraw 1a' 'member promote node2') codes=(1 6 1 1 65)
+    repeats=("${removals[@]}" 'member withdraw 1a' 'member promote node2' 'secret remove 000000000000001a')
+    codes=(1 6 1 1 65 1)
     for at in "${!repeats[@]}"; do
         read -ra words <<<"${repeats[at]}"
         expect "${codes[at]}" ctl "${words[@]}"
@@ -74,7 +75,15 @@ probes() {
         [ -z "$output$stderr" ]
     done
     expect 0 ctl batch < <(printf '%s --if-exists\n' "${repeats[@]}")
-    [ ${#lines[@]} = 5 ]
+    [ ${#lines[@]} = 6 ]
+}
+
+@test "a promotion with --if-exists tells a voter from a name that is unknown" {
+    start_single
+    expect 0 ctl member promote node1 --if-exists -o json
+    [ "$output$stderr" = '{"changed":false,"exists":true}' ]
+    expect 0 ctl member promote typo --if-exists -o json
+    [[ $output == '{"changed":false,"exists":false}' && $stderr == *'not promoted'*typo* ]]
 }
 
 @test "--if-exists hides no other failure" {
@@ -130,7 +139,20 @@ probes() {
     [ -z "$(ls -A)" ]
     expect 7 ctl health --backup-within 1h
     for path in ./s3:x db-12:30.backup; do
-        ctl backup $path
+        expect 0 ctl backup $path
+        [ -z "$stderr" ]
         ctl backup verify $path
     done
+}
+
+@test "a backup to a remote of rclone or scp warns that it stays on this machine" {
+    start_single
+    for path in offsite:bucket me@db1:file :s3:bucket 192.0.2.1:; do
+        expect 0 ctl backup $path
+        [[ -s $path && $stderr == *'nothing is uploaded'* ]]
+    done
+    background ctl backup --follow offsite:all 2>follow.log
+    eventually grep -q 'nothing is uploaded' follow.log
+    expect 73 "$bin/distdb-etcd" migrate --from http://127.0.0.1:1 offsite:bucket/etcd
+    [[ $stderr == *'nothing is uploaded'* ]]
 }

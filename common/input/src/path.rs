@@ -15,6 +15,21 @@ pub fn backup() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(move |it| if is_url(&it) { Err(refusal) } else { Ok(it) })
 }
 
+/// The warning for a path that rclone and scp would take for a remote one. It is a valid file name.
+#[must_use]
+pub fn warning(path: &Path) -> Option<String> {
+    let text = path.to_string_lossy();
+    let (before, after) = text.split('/').next()?.split_once(':')?;
+    let is_digit = |it: char| it.is_ascii_digit();
+    let is_time = before.ends_with(is_digit) && after.starts_with(is_digit);
+    (!is_time).then(|| {
+        format!(
+            "{text:?} is a local path, so nothing is uploaded; for off-site backups, see distdbctl \
+             help restore. Put ./ before it to avoid this warning"
+        )
+    })
+}
+
 fn is_url(path: &Path) -> bool {
     let text = path.to_string_lossy().to_ascii_lowercase();
     let Some((scheme, rest)) = text.trim_start().split_once(':') else { return false };

@@ -78,9 +78,9 @@ impl Ask {
 
     /// With that flag, it succeeds if its object does not exist.
     pub(crate) fn if_exists(self, IfExists { if_exists }: IfExists) -> Self {
-        let inner = self.view;
+        let (inner, request) = (self.view, self.request.clone());
         let view: View = Box::new(move |line| match inner(line) {
-            Err(it) if if_exists && changed::is_absent(&it) => Ok(Box::new(Changed::ABSENT)),
+            Err(it) if if_exists => changed::excuse(&request, it),
             outcome => outcome,
         });
         Self { view, if_exists, ..self }
@@ -93,15 +93,15 @@ impl Ask {
         let judge = output.is_json().then(|| changed::judge(client, &self.request)).flatten();
         loop {
             let line = match self.ask(client) {
-                Err(problem) if self.if_exists && changed::is_absent(&problem) => {
-                    return output.answer(&Changed::ABSENT);
+                Err(problem) if self.if_exists => {
+                    return output.answer(&*changed::excuse(&self.request, problem)?);
                 }
                 line => line?,
             };
             let mut answer = (self.view)(&line)?;
             if let Some(changed) = judge.as_ref().and_then(|judge| judge(&line)) {
                 let stands_alone = self.if_exists;
-                answer = Box::new(Changed { changed, answer: Some(answer), stands_alone });
+                answer = Box::new(Changed { changed, answer, stands_alone });
             }
             let answered = output.answer(&*answer)?;
             exit = if exit == Exit::DONE { answered } else { exit };

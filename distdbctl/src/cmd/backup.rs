@@ -37,6 +37,10 @@ use crate::term::replacement::{Replacement, unwritable};
 pub(crate) fn run(globals: &Globals, args: &Backup, output: &mut Output) -> Result<Exit, Problem> {
     let (read, no_history) = (args.freshness.read(), args.no_history);
     let asked = backup::Backup { read, no_history, ..backup::Backup::new() };
+    let target = args.file.as_deref().or(args.follow.as_deref());
+    if let Some(warning) = target.and_then(distdb_input::path::warning) {
+        output.note(&warning);
+    }
     match (&args.look, &args.follow) {
         (Some(_), _) if args.file.is_some() || args.follow.is_some() => {
             Err(Problem::usage("show, verify and export take only a path"))

@@ -14,24 +14,38 @@ use common::ops::trust::OpenInvitations;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::term::answer::{Answer, Object, Text};
+use crate::term::answer::{Answer, Object, Said, Text};
 use crate::term::client::{Client, Deadline, decode};
 use crate::term::exit::Exit;
 use crate::term::problem::{Code, Problem};
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, Clone, Copy, ClapArgs)]
 pub(crate) struct IfExists {
     /// Succeed without a change if it does not exist
     #[arg(long)]
     pub(crate) if_exists: bool,
 }
 
-/// Whether a request has failed only because its object does not exist. For `member promote`, that
-/// is a non-voter; the refusal has no code of its own.
-pub(super) fn is_absent(problem: &Problem) -> bool {
-    let is_it = matches!(problem.code, Code::Node(ErrorCode::NotFound | ErrorCode::LeaseLost))
-        || problem.message.ends_with(" is already a voter");
-    is_it && !problem.may_be_applied()
+/// The answer of `--if-exists` if there is nothing to do.
+#[derive(Serialize)]
+struct Skipped {
+    changed: bool,
+    /// Only for a promotion, whose goal is not reached if the member does not exist.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    exists: Option<bool>,
+}
+
+/// Turns a problem into an answer if it is only that the object does not exist, or already votes.
+pub(super) fn excuse(request: &Request, problem: Problem) -> Result<Box<dyn Answer>, Problem> {
+    let is_absent = matches!(problem.code, Code::Node(ErrorCode::NotFound | ErrorCode::LeaseLost));
+    // That refusal has no code of its own.
+    let is_voter = problem.message.ends_with(" is already a voter");
+    if !(is_absent || is_voter) || problem.may_be_applied() {
+        return Err(problem);
+    }
+    let exists = matches!(request, Request::MemberPromote(_)).then_some(is_voter);
+    let warning = (exists == Some(false)).then(|| format!("not promoted: {}", problem.message));
+    Ok(Box::new(Said::new(Text::NOTHING, Skipped { changed: false, exists }).with_warning(warning)))
 }
 
 /// Finds out from the line of an answer whether its request has changed anything.
@@ -87,25 +101,20 @@ fn read<R: DeserializeOwned>(client: &mut Client, request: &Request) -> Option<R
 pub(super) struct Changed {
     pub(super) changed: bool,
     #[serde(skip)]
-    pub(super) answer: Option<Box<dyn Answer>>,
+    pub(super) answer: Box<dyn Answer>,
     /// Whether the field is printed even if there is no object. Released output stays empty.
     #[serde(skip)]
     pub(super) stands_alone: bool,
 }
 
-impl Changed {
-    /// The answer of `--if-exists` if there is nothing to do.
-    pub(super) const ABSENT: Self = Self { changed: false, answer: None, stands_alone: true };
-}
-
 impl Answer for Changed {
     fn text(&self) -> Result<Text, Problem> {
-        self.answer.as_ref().map_or(Ok(Text::NOTHING), |answer| answer.text())
+        self.answer.text()
     }
 
     fn json(&self, lines: &mut Vec<u8>) {
         let mut objects = Vec::new();
-        self.answer.iter().for_each(|answer| answer.json(&mut objects));
+        self.answer.json(&mut objects);
         if objects.is_empty() && self.stands_alone {
             self.object(lines);
         }
@@ -117,10 +126,10 @@ impl Answer for Changed {
     }
 
     fn warning(&self) -> Option<&str> {
-        self.answer.as_ref()?.warning()
+        self.answer.warning()
     }
 
     fn exit(&self) -> Exit {
-        self.answer.as_ref().map_or(Exit::DONE, |answer| answer.exit())
+        self.answer.exit()
     }
 }

@@ -15,6 +15,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use serde::Serialize;
 
 use crate::cmd::ask::Ask;
+use crate::cmd::changed::IfExists;
 use crate::term::answer::{Said, Text};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
@@ -49,6 +50,8 @@ pub(crate) enum Action {
         /// The file with the secret, or its id
         #[arg(value_name = "FILE|ID")]
         file: PathBuf,
+        #[command(flatten)]
+        if_exists: IfExists,
     },
 }
 
@@ -84,20 +87,21 @@ pub(super) fn manage(action: &Action) -> Result<Ask, Problem> {
         Action::Add { file } => {
             request.add = Some(read(file)?.0.map(|it| format!("{it:02x}")).concat());
         }
-        Action::Remove { file } => {
+        Action::Remove { file, .. } => {
             let id = file.to_str().filter(|it| it.len() == 16 && !file.exists());
             let id = id.and_then(|it| u64::from_str_radix(it, 16).ok()).map(InvitationId);
             request.remove = Some(id.map_or_else(|| read(file).map(|it| it.id()), Ok)?);
         }
     }
     let (added, is_list) = (request.added().map(|it| it.id()), matches!(action, Action::List));
-    Ok(Ask::new(Request::Secrets(request), move |reply: SecretList| {
+    let ask = Ask::new(Request::Secrets(request), move |reply: SecretList| {
         let shown = reply.secrets.iter().filter(|id| is_list || Some(**id) == added);
         let text = Text::Cells(shown.map(|id| vec![id.to_string().into()]).collect());
         let warning = "no secret is left, so new machines need a token";
         let warning = (reply.changed && reply.secrets.is_empty()).then(|| warning.to_owned());
         Said::new(text, reply).with_warning(warning)
-    }))
+    });
+    Ok(if let Action::Remove { if_exists, .. } = action { ask.if_exists(*if_exists) } else { ask })
 }
 
 fn read(path: &Path) -> Result<Verifier, Problem> {

@@ -102,5 +102,5 @@ pub(super) fn rotate_keys(
     };
     let text = Text::Cells(changed.iter().map(line).collect());
     let said = Said::each(text, changed).if_well(!all || down.is_empty() && absent.is_empty());
-    output.answer(&Changed { changed: true, answer: Some(Box::new(said)), stands_alone: false })
+    output.answer(&Changed { changed: true, answer: Box::new(said), stands_alone: false })
 }

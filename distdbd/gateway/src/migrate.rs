@@ -57,6 +57,9 @@ enum Target {
 impl Migrate {
     /// Runs it, and reports on stderr.
     pub async fn run(mut self) -> ExitCode {
+        if let Some(warning) = distdb_input::path::warning(&self.file) {
+            eprintln!("distdb-etcd: warning: {warning}");
+        }
         let Err((code, error)) = self.migrate().await else { return ExitCode::SUCCESS };
         eprintln!("distdb-etcd: {}", format!("{error:#}").replace(char::is_control, " "));
         code.into()
