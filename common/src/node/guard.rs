@@ -147,10 +147,11 @@ impl Node {
         if is_refused { Err(failure) } else { Ok(()) }
     }
 
-    /// Remembers a request if its answers have to be judged.
+    /// Remembers a request if its answers have to be judged. A change may have been made, so its
+    /// answer is never turned into a denial.
     pub(super) fn guard(&mut self, id: RequestId, Call { user, request, .. }: &Call) {
         if let Some(user) = user.as_ref().filter(|user| !user.is_privileged)
-            && !request.is_write()
+            && !request.may_change()
             && request.need() != Need::Nothing
             && !matches!(request, Request::Wait(Condition::Stopping))
         {

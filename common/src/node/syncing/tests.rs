@@ -294,3 +294,17 @@ fn a_backup_is_not_delegated_if_a_rule_has_come_that_denies_it() {
     let is_denial = |(_, answer): &(u64, Answer)| matches!(answer, Answer::Reply(_, Err(it)) if it.code == ErrorCode::Denied);
     assert!(it.facts.is_empty() && it.answers.iter().any(is_denial), "{:?}", it.answers);
 }
+
+#[test]
+fn a_change_that_was_made_is_not_reported_as_denied() {
+    let mut it = Driven::start(Mode::Raft);
+    it.ask(1, r#"{"op":"access_allow","who":"bob","rights":["read"],"yes":true}"#);
+    let actor = Actor::new(7, "alice", &it.node.config.name);
+    let user = Some(User { actor, names: Vec::new(), is_privileged: false }.into());
+    let seats = Call::parse(br#"{"op":"member_seats","seats":7}"#).expect("a request");
+    let id = RequestId { connection: 2, sequence: 0 };
+    it.step(Input::Request { id, call: Call { user, ..seats } });
+    it.sync_all();
+    let is_done = |answer: &(u64, Answer)| matches!(answer, (2, Answer::Reply(_, Ok(_))));
+    assert!(it.answers.iter().any(is_done), "{:?}", it.answers);
+}
