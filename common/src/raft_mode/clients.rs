@@ -17,6 +17,7 @@
 mod forwarding;
 mod grants;
 mod pending;
+mod permissions;
 mod reads;
 mod timeout;
 
@@ -45,6 +46,9 @@ use crate::raft_mode::answer::{RETRY_AFTER_MS, lost};
 use crate::raft_mode::clients::forwarding::Forwarding;
 use crate::raft_mode::clients::grants::Grants;
 use crate::raft_mode::clients::pending::{Pending, Requests};
+use crate::raft_mode::clients::permissions::{
+    check_omission, check_rules, depends_on_rules, rules_to_confirm,
+};
 use crate::raft_mode::clients::reads::Reads;
 use crate::raft_mode::contribution::{Content, Contribution, Form};
 use crate::raft_mode::message::{Answered, Ask, LeaseRange, Message};
@@ -187,19 +191,13 @@ impl Clients {
         if leader == own {
             return Some(duty);
         }
-        // A node that lags may have missed the revocation of a permission.
-        let raft = replica.raft();
-        let rules =
-            pending.rules.filter(|it| *it != replica.rules_digest() || raft.may_lag(replica.now()));
-        if matches!(duty, Duty::Lead(_)) && rules.is_some() && raft.lacking() > 0 {
-            let failure = Failure::new(
-                ErrorCode::NotReady,
-                "the node lags, and may have outdated access rules",
-            );
-            self.fail_try(id, failure.retry_after_ms(RETRY_AFTER_MS), out);
+        if matches!(duty, Duty::Lead(_))
+            && let Err(failure) = check_rules(pending, replica)
+        {
+            self.fail_try(id, failure, out);
             return None;
         }
-        let rules = rules.filter(|_| raft.sends_reports(leader));
+        let rules = rules_to_confirm(pending, replica, leader);
         self.requests.give(id, term);
         match duty {
             Duty::Write(command) => {
@@ -644,32 +642,6 @@ impl Clients {
         }
         Some(pending)
     }
-}
-
-/// A write that omits its etcd user must not reach a cluster that may have users by now.
-fn check_omission(pending: &Pending, replica: &Replica, leader: NodeId) -> Result<(), Failure> {
-    let (raft, now) = (replica.raft(), replica.now());
-    let lags = || {
-        !raft.leads()
-            && raft.sends_reports(leader)
-            && (raft.was_leaderless(now) || raft.lacking() > 0 && raft.may_lag(now))
-    };
-    if pending.omits_user && (raft.configuration().version() >= 3 || lags()) {
-        let message = "the cluster's version may have changed since the write arrived";
-        return Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(RETRY_AFTER_MS));
-    }
-    Ok(())
-}
-
-/// Whether a change of the access rules must stop a call. An unrelated one must not end the leases
-/// and locks that a user has already.
-fn depends_on_rules(call: &Call) -> bool {
-    use Request::{LeaseKeepAlive, LeaseKeepAliveUnlogged, LeaseRevoke, Resign, Unlock};
-    let is_of_holder = matches!(
-        call.request,
-        LeaseKeepAlive(_) | LeaseKeepAliveUnlogged(_) | LeaseRevoke(_) | Unlock(_) | Resign(_)
-    );
-    !is_of_holder && call.user.as_ref().is_some_and(|user| !user.is_privileged)
 }
 
 /// The leader may tell the outcome of a write before this node has applied it; the header's revision

@@ -162,9 +162,10 @@ impl Replica {
         if last.0 > self.raft.applied_index() { bytes } else { 0 }
     }
 
-    /// Changes with the access rules, and when an agent is revoked.
+    /// Changes with the access rules, when an agent is revoked, and with etcd's authentication.
     pub(super) fn rules_digest(&self) -> u64 {
-        self.rules.1 ^ self.state.agents.revocations()
+        let has_auth = u64::from(self.state.accounts.is_enabled()) << 63;
+        self.rules.1 ^ self.state.agents.revocations() ^ has_auth
     }
 
     /// For tests that let a state diverge.

@@ -9,6 +9,7 @@ mod locks;
 mod maintenance;
 mod members;
 mod order;
+mod permissions;
 mod reads;
 mod requests;
 mod sessions;

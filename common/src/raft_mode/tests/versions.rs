@@ -96,6 +96,30 @@ fn a_write_without_its_etcd_user_is_refused_if_it_has_waited_through_the_finaliz
     }
 }
 
+#[test]
+fn it_is_also_refused_by_the_leader_if_the_follower_has_noticed_nothing() {
+    let mut cluster = upgraded();
+    let changes = [
+        r#"{"add_user":{"user":"root"}}"#,
+        r#"{"add_role":{"role":"root"}}"#,
+        r#"{"grant_role":{"user":"root","role":"root"}}"#,
+        r#"{"enable":{"secret":"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="}}"#,
+    ];
+    let changes = changes.map(|it| Request::EtcdAuthChange(serde_json::from_str(it).expect(it)));
+    for request in [Request::UpgradeFinalize].into_iter().chain(changes) {
+        let id = cluster.ask(1, request, None);
+        cluster.settle_between(&[1, 2]);
+        outcome(&cluster, id).expect("a change");
+    }
+
+    let put = Call::parse(br#"{"op":"put","key":"k","value":"v"}"#).expect("a request");
+    let id = cluster.ask(3, put.request.of_etcd_user(EtcdUser::default()), None);
+    cluster.settle();
+
+    let failure = outcome(&cluster, id).expect_err("it has no login");
+    assert_eq!((failure.code, failure.applied), (ErrorCode::NotReady, Some(Applied::No)));
+}
+
 /// Three members of this release at version 1, led by the first.
 fn upgraded() -> Cluster {
     let mut cluster = Cluster::of(3);
