@@ -39,12 +39,14 @@ pub(crate) struct Requests {
     buffer: BytesMut,
     outline: Outline,
     held: Vec<Held>,
+    /// For the last message, if it was compressed.
+    expanded: Option<Held>,
 }
 
 impl Requests {
     pub(crate) fn new(body: Incoming, format: Format) -> Self {
         let (buffer, outline, held) = Default::default();
-        Self { body, format, buffer, outline, held }
+        Self { body, format, buffer, outline, held, expanded: None }
     }
 
     /// The message of a call that has only one. In JSON, an empty body is an empty message.
@@ -65,6 +67,7 @@ impl Requests {
     /// The next message of a stream; `None` after the last. It is cancel safe.
     pub(crate) async fn next<M: Message + Json + Default>(&mut self) -> Result<Option<M>, Status> {
         let bytes = self.next_bytes().await?;
+        self.expanded = None;
         if !self.held.is_empty() && self.buffer.len() <= SHORT_BYTES_MAX {
             (self.buffer, self.held) = (self.buffer[..].into(), Vec::new());
         }
@@ -89,7 +92,7 @@ impl Requests {
                 return self.buffer.is_empty().then_some(None).ok_or_else(cut);
             };
             if self.buffer.len() + data.len() > SHORT_BYTES_MAX {
-                self.hold(data.len())?;
+                self.held.push(hold(data.len())?);
             }
             self.buffer.extend_from_slice(&data);
         }
@@ -106,15 +109,9 @@ impl Requests {
         })?;
         check_length(message.len(), MESSAGE_BYTES_MAX)?;
         if message.len() > SHORT_BYTES_MAX {
-            self.hold(message.capacity())?;
+            self.expanded = Some(hold(message.capacity())?);
         }
         Ok(message.into())
-    }
-
-    fn hold(&mut self, bytes: usize) -> Result<(), Status> {
-        let held = metrics::REQUEST_BYTES.hold(bytes, LONG_BYTES_MAX);
-        self.held.push(held.ok_or(Status::TOO_MANY_REQUESTS)?);
-        Ok(())
     }
 
     async fn receive(&mut self) -> Result<Option<Bytes>, Status> {
@@ -141,6 +138,10 @@ fn check_length(length: usize, max: usize) -> Result<(), Status> {
     }
     let message = format!("grpc: received message larger than max ({length} vs. {max})");
     Err(Status::new(Code::ResourceExhausted, message))
+}
+
+fn hold(bytes: usize) -> Result<Held, Status> {
+    metrics::REQUEST_BYTES.hold(bytes, LONG_BYTES_MAX).ok_or(Status::TOO_MANY_REQUESTS)
 }
 
 /// A message of gRPC.
