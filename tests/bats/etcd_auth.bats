@@ -213,6 +213,8 @@ switch_to() {
     say web1 <guesses >answers
     [ "$(grep -c 'authentication failed' answers)" -ge 20 ]
     [ "$(grep -c 'too many logins' answers)" -ge 100 ]
+    start_agent idle1 --join "$(invite node1 --agent idle)"
+    [ "$(say idle1 <guesses | grep -c '"denied"')" = 200 ]
     [ "$(say node1 <guesses | grep -c 'authentication failed')" = 200 ]
     log_in root
     switch_to web1

@@ -28,7 +28,9 @@ impl Guesses {
         else {
             return Ok(());
         };
-        let Some(caller) = call.user.as_ref().filter(|_| !is_gateway(node, call)) else {
+        // The limit would tell a caller who is denied anyway which users exist.
+        let is_limited = node.permit(&mut call.clone()).is_ok() && !is_gateway(node, call);
+        let Some(caller) = call.user.as_ref().filter(|_| is_limited) else {
             return Ok(());
         };
         let pair = (caller.actor.user().to_owned(), user.clone());
