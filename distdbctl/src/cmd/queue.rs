@@ -9,7 +9,11 @@
 //! | `ready/LEASE` | the ticket of a worker that is about to claim an item: see [`view`] |
 //! | `sleep/RANDOM` | an idle worker: see [`position`] |
 //!
-//! Workers of 0.2.0 know neither of the last two. They take items without a ticket, which is safe.
+//! A busy worker writes three log entries for an item: its ticket, the claim and the removal. One
+//! that was idle writes three more: it gets a lease, ends it, and rejoins the idle workers.
+//!
+//! Workers of 0.2.0 know neither of the last two keys. They take items without a ticket, which is
+//! safe.
 
 pub(crate) mod flags;
 mod idle;
