@@ -101,6 +101,14 @@ copy_node1() {
     [ "$(ctl --node node1 get k --read stale)" = kept ]
 }
 
+@test "a change of the members that finds the log truncated is not confirmed" {
+    mode=raft start_single
+    ctl put k kept
+    truncate --size 0 data-node1/wal-*
+    say node1 <<<'{"op":"member_seats","seats":5}' | tee answer
+    grep -q 'deleted or replaced' answer
+}
+
 @test "a segment that is overwritten with an older copy is noticed" {
     mode=raft start_single --segment-size 64K
     ctl put k old

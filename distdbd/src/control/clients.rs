@@ -13,7 +13,7 @@ use common::kv::watch::newest::UNREAD_LINES_MAX;
 use common::ops::Id;
 use common::ops::failure::{Applied, ErrorCode, Failure};
 use common::ops::reply::{Header, Reply};
-use common::ops::request::Call;
+use common::ops::request::{Call, Request};
 use common::ops::status::PeerCredentials;
 use common::ops::watching::WatchLine;
 use common::protocol::{Answer, RequestId};
@@ -75,7 +75,7 @@ struct Waiting {
     /// `None` for a watch or a wait, which may take any amount of time.
     stopwatch: Option<Stopwatch>,
     is_watch: bool,
-    is_write: bool,
+    may_change: bool,
     /// Whether it is a watch that has got its reply.
     has_begun: bool,
     /// Set if the answer may be long: whether this node answers alone.
@@ -171,12 +171,13 @@ impl Clients {
         }
         let (id, resume) = (call.id.clone(), 0);
         let is_displaced = call.request.lists() && taken.list.is_none();
-        let is_write = call.request.is_write();
+        // An injected fault is not stored, so it also works without a disk.
+        let may_change = call.request.may_change() && !matches!(call.request, Request::Fault(_));
         let waiting = Waiting {
             id,
             stopwatch,
             is_watch,
-            is_write,
+            may_change,
             has_begun: false,
             tells,
             is_displaced,
@@ -195,10 +196,10 @@ impl Clients {
         self.clients.get(&connection)?.credentials
     }
 
-    /// Whether this is a write that waits for its answer.
-    pub(crate) fn is_write(&self, request: RequestId) -> bool {
+    /// Whether this is a change that waits for its answer.
+    pub(crate) fn may_change(&self, request: RequestId) -> bool {
         let client = self.clients.get(&request.connection);
-        client.and_then(|it| it.waiting.get(&request.sequence)).is_some_and(|it| it.is_write)
+        client.and_then(|it| it.waiting.get(&request.sequence)).is_some_and(|it| it.may_change)
     }
 
     /// Whether all requests are answered, except those that may take any amount of time.
@@ -413,7 +414,7 @@ impl Waiting {
             let (id, resume) = (self.id.clone(), self.resume);
             return Answer::Watch(WatchLine::End { id, end: true, resume, error: Some(failure) });
         }
-        if self.is_write {
+        if self.may_change {
             failure.applied = Some(Applied::Unknown);
         }
         Answer::Reply(header.clone(), Err(failure))

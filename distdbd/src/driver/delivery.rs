@@ -159,7 +159,7 @@ impl Driver {
         let ended = match answer {
             Answer::Reply(header, outcome) => {
                 self.secrets.remove(&request);
-                let is_in_doubt = self.loss.has_happened() && self.clients.is_write(request);
+                let is_in_doubt = self.loss.has_happened() && self.clients.may_change(request);
                 let outcome = if is_in_doubt {
                     self.loss.check_write(&outcome).and(outcome)
                 } else {
