@@ -539,6 +539,10 @@ impl Clients {
         let checked = replica.check_standing().and_then(|()| check_reached(replica, seen));
         match checked.and_then(|()| query.authorize(pending.etcd_user.as_ref(), replica.state())) {
             Ok(()) => self.reading.read(id, query, pending.form, header, out),
+            // A change of modes or rules ends as a read.
+            Err(failure) if pending.may_be_applied() => {
+                out.answer(id, header, Err(Failure { applied: Some(Applied::Unknown), ..failure }));
+            }
             Err(failure) => out.answer(id, header, Err(failure)),
         }
     }

@@ -28,3 +28,24 @@ fn a_change_of_members_is_refused_if_it_has_waited_through_a_partition() {
         assert_eq!((failure.code, failure.applied), (ErrorCode::NotReady, Some(Applied::No)));
     }
 }
+
+#[test]
+fn a_node_that_is_removed_does_not_deny_that_its_rule_was_applied() {
+    let mut cluster = Cluster::led(3);
+    let allow = br#"{"op":"access_allow","who":"ann","rights":["admin"],"yes":true}"#;
+    let id = cluster.call(3, Call::parse(allow).expect("a call"));
+    let last_answer = loop {
+        let (from, to, message) = cluster.pool.remove(0);
+        if matches!(message, Message::Answer { outcome: Answered::ReadAt(_), .. }) {
+            break message;
+        }
+        cluster.receive(from, to, message);
+    };
+    cluster.beat(1);
+
+    cluster.receive(1, 3, Message::Raft(Consensus::Removed));
+    cluster.receive(1, 3, last_answer);
+
+    let Some(Answer::Reply(_, Err(failure))) = cluster.answer(id) else { panic!("no failure") };
+    assert_eq!((failure.code, failure.applied), (ErrorCode::Removed, Some(Applied::Unknown)));
+}
