@@ -177,6 +177,7 @@ init_everywhere() {
     wipe 1
     boot 1 "${INITIAL[@]}"
     eventually says 1 'no leader'
+    eventually grep -q 'unknown key.*expected after a reinstall' node3.log
     kill_node node3
     eventually says 1 'initial members node2, node3'
     is_empty 1

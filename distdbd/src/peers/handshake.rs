@@ -47,8 +47,9 @@ pub(crate) enum HandshakeError {
     #[error("it refused this node: {reason}")]
     Twin { reason: String, twin: String },
     #[error(
-        "a node with an unknown key answers at that address; if this node was offline for a long \
-         time, see distdbctl help trouble"
+        "a node with an unknown key answers at that address; that is expected after a reinstall of \
+         that machine, until it has joined again. Otherwise, this node may have been offline for a \
+         long time; see distdbctl help trouble"
     )]
     Another,
     #[error(
