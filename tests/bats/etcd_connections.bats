@@ -67,9 +67,14 @@ headers() {
     holds node1 k "$(cat value)"
 }
 
+# Prints the file `message` with gRPC's prefix for a compressed one.
+compressed() {
+    printf %b "$(printf '01%08x' "$(wc -c <message)" | sed 's/../\\x&/g')" && cat message
+}
+
 # Sends the file `message` as a compressed Put, and prints the headers of the answer.
 put_compressed() {
-    { printf %b "$(printf '01%08x' "$(wc -c <message)" | sed 's/../\\x&/g')" && cat message; } >body
+    compressed >body
     fetch etcdserverpb.KV/Put --http2-prior-knowledge --data-binary @body --dump-header - \
         --header 'Content-Type: application/grpc' --header 'grpc-encoding: gzip' --output /dev/null
 }
@@ -86,6 +91,22 @@ put_compressed() {
     answers_with '*grpc-status: 8*' put_compressed
     echo 'another format' >message
     answers_with '*grpc-status: 12*' put_compressed
+}
+
+@test "a stream releases a decompressed message while the next one is still arriving" {
+    start_single
+    start_gateway
+    connect
+    greet
+    # This renewal repeats its lease id. The message after it lacks most of its 64 KiB.
+    printf '\x08\x01%.0s' {1..10000} | gzip >message
+    { compressed && printf '\0\0\1\0\0'; } >body
+    truncate --size $((0x3000)) body
+    frame 1 4 1 "$(headers a.invalid etcdserverpb.Lease/LeaseKeepAlive)" >&"$wire"
+    { printf '\0\x30\0\0\0\0\0\0\1' && cat body; } >&"$wire"
+    eventually has_metric "request_bytes $((0x3000))"
+    frame 3 0 1 '\x00\x00\x00\x08' >&"$wire"
+    eventually has_metric 'request_bytes 0'
 }
 
 @test "the preface may arrive in pieces, and a connection that is closed is logged with the reason" {
