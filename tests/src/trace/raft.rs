@@ -58,6 +58,9 @@ struct Steps<'a> {
     leaders: BTreeMap<u64, &'a str>,
     /// What was first told of each place and term: later lines must tell the same.
     entries: BTreeMap<(u64, u64), Held>,
+    /// The index and term of each proposal. A leader may propose an entry without a command, to
+    /// see who stores it.
+    proposed: BTreeSet<(u64, u64)>,
     /// Small numbers for hashes of states.
     hashes: BTreeMap<u64, usize>,
     /// What each node told to be.
@@ -78,6 +81,7 @@ impl<'a> Steps<'a> {
             is_blocking: lines.iter().all(|line| line.ev != "BeginSync"),
             leaders: BTreeMap::new(),
             entries: BTreeMap::new(),
+            proposed: BTreeSet::new(),
             hashes: BTreeMap::new(),
             states: BTreeMap::new(),
             started: BTreeSet::new(),
@@ -159,6 +163,7 @@ impl<'a> Steps<'a> {
         let members = match line.ev.as_str() {
             "Propose" => {
                 let id = line.entry_id("entry")?;
+                self.proposed.insert((id.index, id.term));
                 let request = format!("{}.{}", id.term, id.index);
                 json!({"term": id.term, "index": id.index, "request": request})
             }
@@ -286,7 +291,7 @@ impl<'a> Steps<'a> {
     /// was told before is known by something that nobody has proposed.
     fn entry(&mut self, index: u64, held: Held) -> Value {
         let first = *self.entries.entry((index, held.term)).or_insert(held);
-        let mut request = match first.command {
+        let mut request = match first.command || self.proposed.contains(&(index, held.term)) {
             true => format!("{}.{index}", held.term),
             false => "noop".to_owned(),
         };
@@ -328,7 +333,9 @@ impl<'a> Steps<'a> {
         let (base, prev) = (line.entry_id("base")?, line.entry_id("prev")?);
         let (term, commit) = (line.number("term")?, line.number("commit")?);
         // A sole voter may have lost a term that it led, and lead it again with other entries.
-        self.entries.retain(|(_, of), _| *of <= term || self.leaders.get(of) != Some(&line.id()));
+        let is_kept = |of: &u64| *of <= term || self.leaders.get(of) != Some(&line.id());
+        self.entries.retain(|(_, of), _| is_kept(of));
+        self.proposed.retain(|(_, of)| is_kept(of));
         let entries = self.told(prev.index, &line.entries()?);
         let voted = self.voted(line)?;
         let mut members = json!({

@@ -83,3 +83,16 @@ fn a_line_becomes_a_record() {
     assert!(tla::value(&json!(u64::MAX)).is_err());
     assert!(tla::value(&json!({})).is_err());
 }
+
+#[test]
+fn a_proposal_without_a_command_keeps_its_name() {
+    let recorded = include_str!("../../../spec/traces/raft-good.ndjson");
+    let steps = |text: &str| {
+        let lines: Vec<Line> =
+            text.lines().map(|line| serde_json::from_str(line).expect("a line")).collect();
+        behaviour(Lab::Raft, &lines).expect("it makes sense").steps
+    };
+    let emptied = recorded.replace(r#""command":true"#, r#""command":false"#);
+    assert_ne!(emptied, recorded);
+    assert_eq!(steps(&emptied), steps(recorded));
+}
