@@ -12,7 +12,7 @@ LC_ALL=C awk -F '|' -v etcd="${1:?usage: chart.sh NAME_OF_ETCD}" '
         text(x + width + 6, y + 11, words)
     }
     function figure(value, unit) {
-        return sprintf(value < 10 ? "%.1f %s" : "%.0f %s", value, unit)
+        return sprintf(value < 100 ? "%.3g %s" : "%.0f %s", value, unit)
     }
     # A workload that failed on either store has no bars.
     $3 + 0 > 0 && $4 + 0 > 0 { lines[++count] = $0 }
