@@ -11,6 +11,10 @@ use serde_json::Value;
 use super::{Behaviour, tla};
 use crate::sim::lab::Lab;
 
+/// The most steps in one run of TLC, unless a single behaviour has more. TLC keeps the syntax tree
+/// of all steps in memory; this many fit into a heap of 1 GiB.
+const BATCH_STEPS_MAX: usize = 30_000;
+
 /// What TLC says of some behaviours.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
@@ -45,13 +49,13 @@ fn module_of(lab: Lab) -> &'static str {
     }
 }
 
-/// Lets TLC judge the behaviours, all in one run, in a folder of its own below `folder`.
+/// Lets TLC judge the behaviours, in a folder of its own below `folder`.
 ///
 /// # Errors
 ///
 /// TLC can't be run, or says something that is no verdict.
 pub fn check(lab: Lab, behaviours: &[Behaviour], folder: &Path) -> io::Result<Verdict> {
-    run(lab, behaviours, folder, "", &[])
+    in_batches(behaviours, |batch| run(lab, batch, folder, "", &[]))
 }
 
 /// The same of behaviours none of which is one of the specification: each must end before its last
@@ -63,7 +67,35 @@ pub fn check(lab: Lab, behaviours: &[Behaviour], folder: &Path) -> io::Result<Ve
 /// As above.
 pub fn check_corrupted(lab: Lab, behaviours: &[Behaviour], folder: &Path) -> io::Result<Verdict> {
     // One that ends early is no error here, so that one run tells of all.
-    run(lab, behaviours, folder, "Corrupted", &["-deadlock"])
+    in_batches(behaviours, |batch| run(lab, batch, folder, "Corrupted", &["-deadlock"]))
+}
+
+/// Judges one batch after another, up to the first rejection.
+fn in_batches(
+    behaviours: &[Behaviour],
+    judge: impl Fn(&[Behaviour]) -> io::Result<Verdict>,
+) -> io::Result<Verdict> {
+    if behaviours.is_empty() {
+        return Err(io::Error::other("there is no trace to check"));
+    }
+    let (mut first, mut total) = (0, 0);
+    while first < behaviours.len() {
+        let mut steps = 0;
+        let fitting = behaviours[first..].iter().take_while(|behaviour| {
+            steps += behaviour.steps.len();
+            steps <= BATCH_STEPS_MAX
+        });
+        let end = first + fitting.count().max(1);
+        match judge(&behaviours[first..end])? {
+            Verdict::Accepted { states } => total += states,
+            Verdict::Rejected(mut rejection) => {
+                rejection.behaviour += first;
+                return Ok(Verdict::Rejected(rejection));
+            }
+        }
+        first = end;
+    }
+    Ok(Verdict::Accepted { states: total })
 }
 
 fn run(
@@ -91,7 +123,7 @@ fn run(
         .args(["-C".as_ref(), folder.as_os_str()])
         .args([&spec, "-config", &config])
         .args(options)
-        .envs(java_options(behaviours).map(|options| ("TLC_JAVA", options)))
+        .envs(java_options().map(|options| ("TLC_JAVA", options)))
         .output()?;
     let told = String::from_utf8_lossy(&output.stdout).into_owned();
     fs::write(folder.join("tlc.log"), &told)?;
@@ -110,10 +142,7 @@ fn run(
 }
 
 /// A short run takes half the processor time without Java's second compiler and parallel collector.
-fn java_options(behaviours: &[Behaviour]) -> Option<String> {
-    const SHORT_STEPS_MAX: usize = 100_000;
-    let steps: usize = behaviours.iter().map(|behaviour| behaviour.steps.len()).sum();
-    let is_wanted = steps <= SHORT_STEPS_MAX && std::env::var_os("TLC_JAVA").is_none();
+fn java_options() -> Option<String> {
     let mut options =
         "-XX:+UseSerialGC -XX:+UseTransparentHugePages -XX:TieredStopAtLevel=1 -Xmn32m".to_owned();
     // `spec/check.sh` leaves TLC's classes there. The options are split at white space.
@@ -122,7 +151,7 @@ fn java_options(behaviours: &[Behaviour]) -> Option<String> {
     {
         options += &format!(" -XX:SharedArchiveFile={archive}");
     }
-    is_wanted.then_some(options)
+    std::env::var_os("TLC_JAVA").is_none().then_some(options)
 }
 
 fn states_in(told: &str) -> u64 {
