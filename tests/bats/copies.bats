@@ -101,12 +101,28 @@ copy_node1() {
     [ "$(ctl --node node1 get k --read stale)" = kept ]
 }
 
+# Talks to node $1 on stdin and stdout, and truncates its log between two requests.
+change_after_truncation() {
+    echo '{"op":"put","key":"k","value":"kept"}'
+    read -r _
+    for file in "data-$1"/wal-*; do : >"$file"; done
+    echo '{"op":"member_seats","seats":5}'
+    head -n 1 >answer
+}
+
 @test "a change of the members that finds the log truncated is not confirmed" {
-    mode=raft start_single
-    ctl put k kept
-    truncate --size 0 data-node1/wal-*
-    say node1 <<<'{"op":"member_seats","seats":5}' | tee answer
-    grep -q 'deleted or replaced' answer
+    mkfifo replies
+    # A node that has noticed the loss by itself refuses the change before it begins.
+    for name in node{1..30}; do
+        start_node "$name" --bootstrap
+        # shellcheck disable=SC2094 # It is a pipe.
+        change_after_truncation "$name" <replies | say "$name" >replies
+        cat answer
+        grep -q 'deleted or replaced' answer
+        grep -q '"applied":"no"' answer || break
+        kill_node "$name"
+    done
+    grep -q '"applied":"unknown"' answer
 }
 
 @test "a segment that is overwritten with an older copy is noticed" {
