@@ -61,11 +61,16 @@ has_lines() {
     jq -e ".revision == $from" cursor
 }
 
+put_with_short_lease() {
+    lease=$(ctl call lease_grant '{"ttl_ms":2000}' | jq -r .result.lease)
+    ctl call put "{\"key\":\"k\",\"value\":\"v\",\"lease\":\"$lease\"}"
+}
+
 @test "a key that ends with its lease has expired" {
     start_single
     from=$(next_revision)
-    lease=$(ctl call lease_grant '{"ttl_ms":2000}' | jq -r .result.lease)
-    ctl call put "{\"key\":\"k\",\"value\":\"v\",\"lease\":\"$lease\"}"
+    # On a busy machine, the lease can expire before the put.
+    eventually put_with_short_lease
     expect 0 timeout 20 "$bin/distdbctl" watch k --from "$from" --count 2
     [ "$output" = $'put\tk\tv\nexpire\tk' ]
 }
