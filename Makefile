@@ -233,7 +233,7 @@ fuzz: ## fuzz for TIME=600 seconds each: TARGET=control_line|peer_frame|node_ste
 fuzz-quick: ## fuzz each for a few seconds, from the inputs in tests/fuzz/corpus
 	@$(MAKE) --no-print-directory fuzz TIME=6 QUICK=1
 
-mutants: ## plant bugs one by one, and see that the checks named for each catch it (an hour); or SAMPLE=2, chosen by SEED
+mutants: ## plant bugs one by one, and see that the checks named for each catch it (two hours); or SAMPLE=2, chosen by SEED
 	$(BUILD_DEV) --quiet
 	$(if $(SAMPLE),$(WRAPPED)) $(BUILT)/debug/mutants $(if $(SAMPLE),--sample $(SAMPLE) $(SEED),$(MUTANTS))
 

@@ -286,24 +286,45 @@ impl Check {
     }
 }
 
-/// Plays seeds until one violates something. It must be the property; so a usage error is none.
+/// Plays seeds until one violates the property. A bug may violate others in earlier seeds.
 fn simulate(tree: &Path, lab: &str, seeds: u64, property: &str) -> io::Result<Verdict> {
     cargo(tree, &["build", "--release", "-p", "tests", "--bin", "sim"])?;
+    let (mut played, mut other) = (0, None);
+    while played < seeds
+        && let Some((seed, violation)) = first_violation(tree, lab, played + 1, seeds - played)?
+    {
+        if violation.contains(property) {
+            return Ok(Verdict::Failed(format!("{violation}; seed {seed} of {seeds}")));
+        }
+        other.get_or_insert(violation);
+        played = seed;
+    }
+    match other {
+        Some(violation) => Err(io::Error::other(format!("not {property:?}, but {violation}"))),
+        None => Ok(Verdict::Passed),
+    }
+}
+
+/// The lowest seed that violates something, and the violation. A usage error is none.
+fn first_violation(
+    tree: &Path,
+    lab: &str,
+    first: u64,
+    count: u64,
+) -> io::Result<Option<(u64, String)>> {
     let mut sim = Command::new(tree.join("../build/release/sim"));
-    let output = sim.args(["--lab", lab, "--seeds", &seeds.to_string()]).output()?;
+    sim.args(["--lab", lab, "--seed", &first.to_string(), "--seeds", &count.to_string()]);
+    let output = sim.output()?;
     if output.status.success() {
-        return Ok(Verdict::Passed);
+        return Ok(None);
     }
     let told = text(&output);
     let signs = ["VIOLATED ", "panicked at ", "two runs differ"];
     let found = signs.iter().filter_map(|sign| told.find(sign)).min().map(|at| &told[at..]);
-    let found = found.ok_or_else(|| io::Error::other(told.clone()))?;
-    let violation = found.lines().take(2).collect::<Vec<_>>().join(" ");
-    if !violation.contains(property) {
-        return Err(io::Error::other(format!("not {property:?}, but {violation}")));
-    }
-    let seed = told.rsplit(['=', ' ']).next().unwrap_or_default().trim();
-    Ok(Verdict::Failed(format!("{violation}; seed {seed} of {seeds}")))
+    let replay = told.rsplit_once("SEED=");
+    let seed = replay.and_then(|(_, rest)| rest.split_whitespace().next()?.parse().ok());
+    let (seed, found) = seed.zip(found).ok_or_else(|| io::Error::other(told.clone()))?;
+    Ok(Some((seed, found.lines().take(2).collect::<Vec<_>>().join(" "))))
 }
 
 /// Runs the one test with that name.

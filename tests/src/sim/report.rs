@@ -40,7 +40,8 @@ pub fn examine(lab: Lab, seed: u64) -> Result<Statistics, String> {
     }
     if let Some(violation) = unrecorded {
         return Err(format!(
-            "{lab}, seed {seed}: VIOLATED {violation}, and not when it was recorded"
+            "{lab}, seed {seed}: VIOLATED {violation}, and not when it was recorded\n{}",
+            replay(lab, seed)
         ));
     }
     Ok(first.statistics)
