@@ -66,7 +66,7 @@ use crate::cmd::status::StatusFlags;
 use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 use crate::tools::{bench, check, top, trace};
 
 /// Whether the command runs unattended, and its work matters more than its messages. The others
@@ -90,7 +90,7 @@ pub(crate) fn is_service(args: &Args) -> bool {
 
 /// Runs a command to its end.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are one request and one answer")]
-pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, Problem> {
+pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, CliError> {
     let globals = &args.globals;
     let client = || Client::new(globals);
     if args.command.is_binary() {

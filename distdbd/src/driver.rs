@@ -320,7 +320,7 @@ impl Driver {
             PeerInput::Surveyed(surveyed) => self.on_surveyed(*surveyed, effects),
             PeerInput::Forming(step) => self.node.step(now, Input::Forming(step), effects),
             PeerInput::Removed(address) => self.on_shut_out(&address, effects),
-            PeerInput::Visit(visit) => self.node.on_visit(*visit, effects),
+            PeerInput::Enrol(visit) => self.node.on_enrol_request(*visit, effects),
             PeerInput::KeyMade(key) => self.node.step(now, Input::KeyMade(key), effects),
             PeerInput::Verified { node, outcome } => {
                 self.node.step(now, Input::Verified { node, outcome }, effects);

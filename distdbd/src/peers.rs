@@ -42,7 +42,7 @@ use common::cluster::joining::Reception;
 use common::cluster::members::Member;
 use common::identity::{NodeId, NodeName, PublicKey};
 use common::invitation::{Invitations, Ticket};
-use common::kv::agents::Visit;
+use common::kv::agents::EnrolRequest;
 use common::node::{Message, Node};
 use common::ops::backup::LastBackup;
 use common::ops::cluster::Report;
@@ -112,7 +112,7 @@ pub(crate) enum PeerInput {
     /// The members were asked for an `explain`.
     Surveyed(Box<Surveyed>),
     /// An agent should be enrolled, or its enrolment renewed.
-    Visit(Box<Visit>),
+    Enrol(Box<EnrolRequest>),
     /// A new key of this node is on the disk.
     KeyMade(PublicKey),
     /// Whether a node can be reached at its address; if not, why.
@@ -153,7 +153,7 @@ impl PeerInput {
             | Self::Surveyed(_)
             | Self::Inspected(..)
             | Self::KeyMade(_)
-            | Self::Visit(_)
+            | Self::Enrol(_)
             | Self::Verified { .. }
             | Self::SnapshotSent { .. }
             | Self::SnapshotReceived { .. } => 0,

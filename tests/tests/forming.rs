@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use common::cluster::forming::{Forming, Intent, Round, Sighting, Step, Verdict};
+use common::cluster::forming::{Forming, Intent, ProbeResult, Round, Step, Verdict};
 use common::cluster::hello::Hello;
 use common::cluster::joining::{Reception, Welcome};
 use common::cluster::members::Member;
@@ -138,7 +138,7 @@ impl Site {
         self.machines[machine].round = Some(round);
     }
 
-    fn ask(&mut self, round: &Round, other: usize) -> Option<Sighting> {
+    fn ask(&mut self, round: &Round, other: usize) -> Option<ProbeResult> {
         if self.dice.chance(self.loss) {
             return None;
         }
@@ -146,7 +146,8 @@ impl Site {
         let (card, contacts) =
             self.machines[other].forming.answer(&hello, Some(&secret), round.card())?;
         let is_itself = card.node == round.card().node;
-        let sighting = if is_itself { Sighting::Itself } else { Sighting::Node(card, contacts) };
+        let sighting =
+            if is_itself { ProbeResult::Itself } else { ProbeResult::Node(card, contacts) };
         (!self.dice.chance(self.loss)).then_some(sighting)
     }
 

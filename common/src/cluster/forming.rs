@@ -1,6 +1,6 @@
 //! How empty nodes with the same secret find their cluster, or agree on who creates it.
 //!
-//! An empty node asks all its seeds for their [`Card`]s, round after round. It joins if they have
+//! An empty node asks all its seeds for their [`NodeInfo`]s, round after round. It joins if they have
 //! one cluster. To create one, for `init` or as the first of the initial members, it follows these
 //! rules. Spec: `Forming.tla`.
 //!
@@ -31,8 +31,8 @@
 mod obstacle;
 mod round;
 
-pub use obstacle::Obstacle;
-pub use round::{Round, Sighting};
+pub use obstacle::WaitReason;
+pub use round::{ProbeResult, Round};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -64,7 +64,7 @@ pub struct Forming {
 
 /// What a node says about itself to those that know the secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Card {
+pub struct NodeInfo {
     pub node: NodeId,
     name: NodeName,
     address: String,
@@ -118,7 +118,7 @@ pub enum Verdict {
     Join(ClusterId, Vec<String>),
     /// A candidate is at work, so the next round should begin soon.
     Repeat,
-    Wait(Obstacle),
+    Wait(WaitReason),
 }
 
 /// What the driver of a node tells it.
@@ -153,15 +153,15 @@ impl Forming {
         &mut self,
         own: &Hello,
         secret: Option<&Invitation>,
-        caller: &Card,
-    ) -> Option<(Card, Vec<Contact>)> {
+        caller: &NodeInfo,
+    ) -> Option<(NodeInfo, Vec<Contact>)> {
         if let Some(cluster) = own.cluster {
             let acceptance = secret.map_or(Acceptance::Unknown, |it| match it.is_withdrawn {
                 true => Acceptance::Removed,
                 false => Acceptance::Accepted,
             });
             let standing = Standing::Member(cluster, acceptance);
-            return Some((Card { standing, ..self.card(own) }, Vec::new()));
+            return Some((NodeInfo { standing, ..self.card(own) }, Vec::new()));
         }
         let (node, known) = (caller.node, self.contacts.get(&caller.node));
         let was_candidate =
@@ -201,40 +201,42 @@ impl Forming {
     }
 
     /// Checks that this node may create a cluster, after a round that has found none.
-    fn check(&self, round: &Round) -> Result<(), Obstacle> {
+    fn check(&self, round: &Round) -> Result<(), WaitReason> {
         if let Some((_, card)) = round.cards().find(|(_, it)| it.standing == Standing::Joining) {
-            return Err(Obstacle::Joining(card.name.clone()));
+            return Err(WaitReason::Joining(card.name.clone()));
         }
         match round.intent() {
             Intent::ForcedInit => Ok(()),
-            Intent::Init => round.silent_seed().map_or(Ok(()), |it| Err(Obstacle::Unreachable(it))),
+            Intent::Init => {
+                round.silent_seed().map_or(Ok(()), |it| Err(WaitReason::Unreachable(it)))
+            }
             Intent::Unattended => self.check_initial(round),
         }
     }
 
-    fn check_initial(&self, round: &Round) -> Result<(), Obstacle> {
+    fn check_initial(&self, round: &Round) -> Result<(), WaitReason> {
         let first = self.initial.iter().min_by_key(|name| name.as_str().to_ascii_lowercase());
         let (own, first) =
-            (round.card(), first.ok_or_else(|| Obstacle::Init(round.silent_seed()))?);
+            (round.card(), first.ok_or_else(|| WaitReason::Init(round.silent_seed()))?);
         let cards = || round.cards().map(|(_, card)| card).chain([own]);
         let hash = Some(self.initial_hash());
         if let Some(card) = cards().find(|it| self.initial.contains(&it.name) && it.initial != hash)
         {
-            return Err(Obstacle::OtherList(card.name.clone()));
+            return Err(WaitReason::OtherList(card.name.clone()));
         }
         let missing = self.initial.iter().filter(|name| cards().all(|it| it.name != **name));
         let missing: Vec<_> = missing.map(NodeName::as_str).collect();
         if !missing.is_empty() {
-            return Err(Obstacle::Missing(missing.join(", "), round.silent_seed()));
+            return Err(WaitReason::Missing(missing.join(", "), round.silent_seed()));
         }
         if own.name != *first {
-            return Err(Obstacle::First(first.clone()));
+            return Err(WaitReason::First(first.clone()));
         }
-        round.silent_candidate().map_or(Ok(()), |it| Err(Obstacle::Unreachable(it)))
+        round.silent_candidate().map_or(Ok(()), |it| Err(WaitReason::Unreachable(it)))
     }
 
-    fn card(&self, own: &Hello) -> Card {
-        Card {
+    fn card(&self, own: &Hello) -> NodeInfo {
+        NodeInfo {
             node: own.node,
             name: own.name.clone(),
             address: own.address.clone(),

@@ -83,7 +83,7 @@ impl Enrolment {
 
 /// A member's report that an agent is connected. It renews the enrolment, or makes one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Visit {
+pub struct EnrolRequest {
     pub name: NodeName,
     pub key: PublicKey,
     /// For a new agent: the invitation whose secret it has proven.
@@ -153,8 +153,8 @@ impl Agents {
     }
 
     /// Checks that a visit would enrol a new agent. Returns its invitation.
-    pub fn check(&self, visit: &Visit, now: Stamp) -> Result<InvitationId, Rejection> {
-        let Visit { name, key, invitation, .. } = visit;
+    pub fn check(&self, visit: &EnrolRequest, now: Stamp) -> Result<InvitationId, Rejection> {
+        let EnrolRequest { name, key, invitation, .. } = visit;
         let id = invitation.ok_or(Rejection::Revoked)?;
         let invitation = self.invitations.get(id).ok_or(Denial::Unknown)?;
         // The token is still in the settings of a revoked agent.
@@ -174,8 +174,8 @@ impl Agents {
     }
 
     /// Applies the entry at `index`. Several members may report the same visit.
-    pub(super) fn on_visit(&mut self, visit: &Visit, index: u64, now: Stamp) {
-        let (&Visit { ref name, key, secret, absence_ms, .. }, renewed) = (visit, now);
+    pub(super) fn on_enrol_request(&mut self, visit: &EnrolRequest, index: u64, now: Stamp) {
+        let (&EnrolRequest { ref name, key, secret, absence_ms, .. }, renewed) = (visit, now);
         let absence_ms = absence_ms.min(ABSENCE_MS_MAX);
         if let Some(known) = self.get(name, key, now) {
             if known.is_due(now, absence_ms) {
@@ -294,8 +294,8 @@ mod tests {
     #[test]
     fn a_new_agent_frees_the_space_of_expired_ones() {
         let mut agents = fleet(256);
-        agents.on_visit(&visit(7), 3, at(50_000));
-        agents.on_visit(&visit(256), 4, at(100_000));
+        agents.on_enrol_request(&visit(7), 3, at(50_000));
+        agents.on_enrol_request(&visit(256), 4, at(100_000));
         let names: Vec<_> = agents.enrolled.keys().map(NodeName::as_str).collect();
         assert_eq!(names, ["a256", "a7"]);
     }
@@ -304,15 +304,15 @@ mod tests {
         let (mut agents, mut invite) = (Agents::default(), AgentInvite::new(visit(0).name));
         invite.uses = u32::MAX;
         agents.invite(&invite, 1, at(0)).expect("a free slot");
-        (0..count).for_each(|number| agents.on_visit(&visit(number), 2, at(0)));
+        (0..count).for_each(|number| agents.on_enrol_request(&visit(number), 2, at(0)));
         agents
     }
 
-    fn visit(number: u16) -> Visit {
+    fn visit(number: u16) -> EnrolRequest {
         let name = format!("a{number}").parse().expect("a name");
         let key = PublicKey(std::array::from_fn(|at| number.to_le_bytes()[at % 2]));
         let (invitation, secret) = (Some(InvitationId(0)), Secret([0; 32]));
-        Visit { name, key, invitation, secret, absence_ms: 60_000 }
+        EnrolRequest { name, key, invitation, secret, absence_ms: 60_000 }
     }
 
     fn at(log_ms: u64) -> Stamp {

@@ -301,9 +301,9 @@ impl State {
                 Ok(Outcome::Ticked)
             }
             Command::AdoptSecret(secret) => self.adopt_secret(*secret, step),
-            Command::Visit(visit) => {
+            Command::Enrol(visit) => {
                 let now = self.stamp(step);
-                Arc::make_mut(&mut self.agents).on_visit(visit, step.index, now);
+                Arc::make_mut(&mut self.agents).on_enrol_request(visit, step.index, now);
                 Ok(Outcome::Ticked)
             }
             Command::Agreed { change } => {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::kv::agents::{Agents, Visit};
+use crate::kv::agents::{Agents, EnrolRequest};
 use crate::kv::command::Command;
 use crate::node::Node;
 use crate::ops::reply::Reply;
@@ -26,7 +26,7 @@ impl Node {
 
     /// Proposes a visit, if there is a leader. Only the state shows the outcome.
     #[doc(hidden)]
-    pub fn on_visit(&mut self, visit: Visit, effects: &mut Effects<Self>) {
-        self.with_raft_mode(effects, |it, inner| it.submit_own(&Command::Visit(visit), inner));
+    pub fn on_enrol_request(&mut self, visit: EnrolRequest, effects: &mut Effects<Self>) {
+        self.with_raft_mode(effects, |it, inner| it.submit_own(&Command::Enrol(visit), inner));
     }
 }

@@ -11,7 +11,7 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Read, Selection};
 use crate::ops::request::Request;
 use crate::ops::span::Span;
-use crate::ops::view::{Action, Keys, Touch};
+use crate::ops::view::{Action, KeyAccess, Keys};
 
 impl Node {
     /// The mode that a read uses: that of the key, or the common one of all keys with a prefix.
@@ -191,7 +191,7 @@ fn named_by(request: &Request) -> Vec<Selection> {
     // A fence must not turn what a `txn` refuses into an empty result.
     let is_fenced = matches!(request, Request::TransactFenced(it) if it.fence.is_some());
     let mut named = Vec::new();
-    request.view().each(|Touch { keys, action, .. }| {
+    request.view().each(|KeyAccess { keys, action, .. }| {
         let is_named = match keys {
             Keys::One(_) | Keys::Prefix(_) => true,
             Keys::Span(span) if is_fenced => Span::from(span.cover()) == *span,

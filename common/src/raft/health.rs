@@ -30,7 +30,7 @@ use crate::raft::free_space::cost;
 use crate::raft::health::exchange::Exchange;
 use crate::raft::health::gauge::{Gauge, Sample};
 use crate::raft::log::{Entry, Payload};
-use crate::raft::message::{HealthReport, Message, Obstacle};
+use crate::raft::message::{HealthReport, Message, WriteBlocker};
 use crate::raft::{Effects, Raft, Role, Way};
 use crate::storage::FreeSpace;
 use crate::term::Index;
@@ -57,7 +57,7 @@ pub(super) struct Health {
     is_over_quota: bool,
     /// Whether raft mode is busy with committed entries. That is progress, however long it takes.
     is_applying: bool,
-    obstacle: Option<Obstacle>,
+    obstacle: Option<WriteBlocker>,
 }
 
 impl Health {
@@ -125,7 +125,7 @@ impl Raft {
     }
 
     /// What keeps the leader from committing writes, by its own report.
-    pub(crate) fn obstacle(&self) -> Option<Obstacle> {
+    pub(crate) fn obstacle(&self) -> Option<WriteBlocker> {
         self.report_of(self.leader()?).obstacle
     }
 
@@ -202,15 +202,15 @@ impl Raft {
         }
     }
 
-    fn find_obstacle(&mut self, now: Time) -> Option<Obstacle> {
+    fn find_obstacle(&mut self, now: Time) -> Option<WriteBlocker> {
         let stores = |voter| self.is_heard(now, voter) && self.can_store(voter);
         let is_level = |voter| stores(voter) && self.progress_of(voter) == MemberProgress::CaughtUp;
         let is_short = self.leads() && !self.configuration().is_majority(is_level);
         let since = is_short.then(|| self.health.short_since.unwrap_or(now));
         let obstacle = match since.filter(|since| now.since(*since) >= SETTLING) {
-            Some(_) if self.configuration().is_majority(stores) => Some(Obstacle::CatchUp),
-            Some(_) => Some(Obstacle::NoMajority),
-            None => (self.leads() && self.health.is_over_quota).then_some(Obstacle::Quota),
+            Some(_) if self.configuration().is_majority(stores) => Some(WriteBlocker::CatchUp),
+            Some(_) => Some(WriteBlocker::NoMajority),
+            None => (self.leads() && self.health.is_over_quota).then_some(WriteBlocker::Quota),
         };
         self.health.short_since = since;
         obstacle
@@ -226,7 +226,7 @@ impl Raft {
         self.health.exchange.on_report(now, from, report);
         self.consider_promotion(now, from, effects);
         if self.leader() == Some(from)
-            && report.obstacle == Some(Obstacle::NoMajority)
+            && report.obstacle == Some(WriteBlocker::NoMajority)
             && self.could_take_over()
         {
             self.tell(from, Message::Volunteer, Way::Early, effects);
@@ -241,7 +241,8 @@ impl Raft {
     }
 
     pub(super) fn on_volunteer(&mut self, now: Time, from: NodeId, effects: &mut Effects) {
-        if self.health.obstacle == Some(Obstacle::NoMajority) && self.configuration().is_voter(from)
+        if self.health.obstacle == Some(WriteBlocker::NoMajority)
+            && self.configuration().is_voter(from)
         {
             self.begin_transfer(now, Some(from), effects);
         } else {

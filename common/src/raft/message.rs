@@ -106,7 +106,7 @@ pub struct HealthReport {
     pub(super) progress: MemberProgress,
     pub(super) is_disk_full: bool,
     /// Only from a leader.
-    pub(super) obstacle: Option<Obstacle>,
+    pub(super) obstacle: Option<WriteBlocker>,
 }
 
 impl HealthReport {
@@ -117,7 +117,7 @@ impl HealthReport {
 
 /// What keeps a leader from committing writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Obstacle {
+pub(crate) enum WriteBlocker {
     /// It reaches no majority that can store them.
     NoMajority,
     /// That majority includes a voter which is catching up.

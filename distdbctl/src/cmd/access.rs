@@ -7,10 +7,10 @@ use common::ops::request::Request;
 
 use crate::cmd::ask::Ask;
 use crate::cmd::changed::IfExists;
-use crate::term::answer::{Said, Text};
+use crate::term::answer::{CommandOutput, Text};
 use crate::term::exit::Exit;
 use crate::term::flags::words;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// `access`.
 #[derive(Debug, Subcommand)]
@@ -74,12 +74,12 @@ words! {
     }
 }
 
-pub(super) fn access(access: Access) -> Result<Ask, Problem> {
+pub(super) fn access(access: Access) -> Result<Ask, CliError> {
     let all = |rights: Vec<RightName>| rights.into_iter().map(Right::from).collect();
     let request = match access {
         // An unset variable in a script must not open all keys.
         Access::Allow { prefix: Some(prefix), .. } if prefix.is_empty() => {
-            return Err(Problem::usage("the prefix is empty")
+            return Err(CliError::usage("the prefix is empty")
                 .with_hint("omit the prefix to cover all keys"));
         }
         Access::Allow { who, rights, prefix, yes } => Request::AccessAllow(Allow {
@@ -98,7 +98,8 @@ pub(super) fn access(access: Access) -> Result<Ask, Problem> {
                 Inquiry { key: key.unwrap_or_default(), ..Inquiry::new(who, right.into()) };
             return Ok(Ask::new(Request::AccessCheck(inquiry), |verdict: Verdict| {
                 let is_allowed = verdict.allowed;
-                Said::new(Text::plain(&verdict.reason), verdict).or(is_allowed, Exit::NOT_PERMITTED)
+                CommandOutput::new(Text::plain(&verdict.reason), verdict)
+                    .or(is_allowed, Exit::NOT_PERMITTED)
             }));
         }
     };
@@ -111,6 +112,6 @@ fn printing_rules(request: Request) -> Ask {
             let rights: Vec<_> = rule.rights.iter().map(Right::to_string).collect();
             vec![rule.who.clone(), rights.join(","), rule.prefix.clone()]
         });
-        Said::each(Text::Table(&["who", "rights", "prefix"], rows.collect()), rules)
+        CommandOutput::each(Text::Table(&["who", "rights", "prefix"], rows.collect()), rules)
     })
 }

@@ -10,15 +10,15 @@ use common::ops::request::Request;
 use common::ops::status::Hello;
 
 use crate::cmd::ask::Ask;
-use crate::term::answer::{Said, Text};
+use crate::term::answer::{CommandOutput, Text};
 use crate::term::client::{Client, Deadline};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::interrupt;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
-pub(super) fn list(client: &mut Client, output: &mut Output) -> Result<Exit, Problem> {
+pub(super) fn list(client: &mut Client, output: &mut Output) -> Result<Exit, CliError> {
     let (mut agents, mut list) = (Vec::new(), AgentList::new());
     loop {
         let page: AgentPage = client.ask(&Request::Agents(list.clone()))?;
@@ -34,7 +34,7 @@ pub(super) fn list(client: &mut Client, output: &mut Output) -> Result<Exit, Pro
         vec![it.name.to_string(), it.role.to_string(), time(it.seen_ms), time(it.expires_ms)]
     });
     let table = Text::Table(&["name", "role", "seen", "expires"], rows.collect());
-    output.answer(&Said::each(table, agents))
+    output.answer(&CommandOutput::each(table, agents))
 }
 
 pub(super) fn revoke(name: NodeName) -> Ask {
@@ -46,7 +46,7 @@ pub(super) fn revoke(name: NodeName) -> Ask {
         let warning = reply.open_invitation.map(|id| {
             format!("its token still admits agents; to end that: distdbctl member withdraw {id}")
         });
-        Ok(Said::new(Text::NOTHING, reply).with_warning(warning))
+        Ok(CommandOutput::new(Text::NOTHING, reply).with_warning(warning))
     })
 }
 
@@ -56,7 +56,7 @@ pub(super) fn wait(
     mut client: Client,
     ask: &Ask,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let deadline = client.deadline();
     loop {
         let problem = match ask.ask(&mut client) {
@@ -71,7 +71,7 @@ pub(super) fn wait(
 }
 
 /// Whether the node is an agent that answers again after this problem.
-fn has_moved(client: &mut Client, mut problem: Problem, deadline: Deadline) -> bool {
+fn has_moved(client: &mut Client, mut problem: CliError, deadline: Deadline) -> bool {
     /// They take longer than an agent stays with a member that stops.
     const TRIES_MAX: usize = 50;
     for _ in 0..TRIES_MAX {

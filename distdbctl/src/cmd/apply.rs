@@ -17,7 +17,7 @@ use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// The source is in memory as a whole. This is four times what one transaction can change.
 const SOURCE_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -44,19 +44,19 @@ pub(super) fn apply(
     globals: &Globals,
     asked: &Apply,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let (path, prefix) = (&asked.path, arguments::prefix(&asked.prefix)?);
     // With `app`, it would write `appport`, and prune `apple/`.
     if prefix.ends_with(|it: char| it.is_alphanumeric() || it == '*') {
         let hint = format!("write --prefix {}/", prefix.trim_end_matches(['*', '/']));
-        return Err(Problem::usage("the prefix must end in a separator").with_hint(hint));
+        return Err(CliError::usage("the prefix must end in a separator").with_hint(hint));
     }
     if asked.prune && prefix.is_empty() {
-        return Err(Problem::usage("with an empty prefix, --prune would delete all other keys"));
+        return Err(CliError::usage("with an empty prefix, --prune would delete all other keys"));
     }
     let values = match (path.is_dir(), asked.from) {
         (true, None) => directory::read(path, &prefix)?,
-        (true, Some(_)) => return Err(Problem::usage("--from needs a file, not a directory")),
+        (true, Some(_)) => return Err(CliError::usage("--from needs a file, not a directory")),
         (false, format) => file::read(path, format, &prefix, output)?,
     };
     if values.is_empty() {
@@ -83,7 +83,7 @@ pub(super) fn apply(
     now.change_to(&wanted, asked.dry_run, client, output)
 }
 
-fn check_size(bytes: usize) -> Result<(), Problem> {
+fn check_size(bytes: usize) -> Result<(), CliError> {
     if bytes > SOURCE_BYTES_MAX {
         let message = format!("the source is larger than the limit of {SOURCE_BYTES_MAX} bytes");
         return Err(Failure::new(ErrorCode::TooLarge, message).into());
@@ -91,6 +91,6 @@ fn check_size(bytes: usize) -> Result<(), Problem> {
     Ok(())
 }
 
-fn in_file(path: &Path, problem: Problem) -> Problem {
-    Problem { message: format!("{}: {}", path.display(), problem.message), ..problem }
+fn in_file(path: &Path, problem: CliError) -> CliError {
+    CliError { message: format!("{}: {}", path.display(), problem.message), ..problem }
 }

@@ -20,7 +20,7 @@ use crate::cmd::queue::flags::{Push, Queue};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// The command-line client of distdb, a replicated key-value store
 #[derive(Debug, Parser)]
@@ -43,7 +43,7 @@ pub(crate) enum Refusal {
     /// What clap has to say: a mistake, or the version.
     Parser(clap::Error),
     /// It is that of another tool, and this says what to type instead.
-    Habit(Problem),
+    Habit(CliError),
 }
 
 impl Refusal {
@@ -177,7 +177,7 @@ impl CommandReader {
         &self.doubts[std::mem::replace(&mut self.doubts_taken, self.doubts.len())..]
     }
 
-    pub(crate) fn read(&mut self, words: Vec<OsString>) -> Result<Command, Problem> {
+    pub(crate) fn read(&mut self, words: Vec<OsString>) -> Result<Command, CliError> {
         // Most lines are a put without a flag, and clap takes longer for one than all else does.
         if let [name, key, value] = words.as_slice()
             && name == "put"
@@ -194,17 +194,18 @@ impl CommandReader {
             }
             None => matches!(&command, Command::Txn(txn) if txn.is_from_stdin()),
         };
-        if is_missing { Err(Problem::usage("VALUE is missing")) } else { Ok(command) }
+        if is_missing { Err(CliError::usage("VALUE is missing")) } else { Ok(command) }
     }
 
-    fn read_any(&mut self, words: Vec<OsString>) -> Result<Command, Problem> {
+    fn read_any(&mut self, words: Vec<OsString>) -> Result<Command, CliError> {
         let mut matches = read_in_any_case(&mut self.definition, &words);
         if matches.is_err()
             && let Some(translation) = habits::translate(&words)
         {
             // A batch prints no hints.
-            let whole =
-                |it: Problem| Problem::usage(format!("{it}; {}", it.hint.as_deref().unwrap_or("")));
+            let whole = |it: CliError| {
+                CliError::usage(format!("{it}; {}", it.hint.as_deref().unwrap_or("")))
+            };
             matches = read_in_any_case(&mut self.definition, &translation.map_err(whole)?);
         }
         let mut matches = matches.map_err(|error| problem(&error))?;
@@ -254,11 +255,11 @@ fn frequent(word: &OsString) -> Option<clap::Command> {
 }
 
 /// What is wrong with a command line that clap refused, as one line.
-pub(crate) fn problem(error: &clap::Error) -> Problem {
+pub(crate) fn problem(error: &clap::Error) -> CliError {
     let is_missing =
         [ErrorKind::MissingSubcommand, ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand];
     if is_missing.contains(&error.kind()) {
-        return Problem::usage("a command is missing").with_hint("add -h to list them");
+        return CliError::usage("a command is missing").with_hint("add -h to list them");
     }
     let text = error.render().to_string();
     let told = text.lines().map(str::trim).take_while(|line| !line.starts_with("Usage:"));
@@ -269,7 +270,7 @@ pub(crate) fn problem(error: &clap::Error) -> Problem {
     let message = told.trim_start_matches("error: ").trim_end_matches('.');
     let message = message.split(" For more information").next().unwrap_or(message);
     let tip = tips.first().map(|tip| tip.trim_start_matches("tip: "));
-    Problem::usage(message).with_hint(tip.unwrap_or("see --help"))
+    CliError::usage(message).with_hint(tip.unwrap_or("see --help"))
 }
 
 /// Whether a command line that could not be read asks for JSON all the same.

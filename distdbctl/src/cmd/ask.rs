@@ -12,13 +12,13 @@ use crate::term::answer::Answer;
 use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// How an answer is understood.
-pub(crate) type View = Box<dyn Fn(&[u8]) -> Result<Box<dyn Answer>, Problem> + Send>;
+pub(crate) type View = Box<dyn Fn(&[u8]) -> Result<Box<dyn Answer>, CliError> + Send>;
 
 /// Adds what only the command knows to a problem.
-pub(crate) type Explain = Arc<dyn Fn(Problem) -> Problem + Send + Sync>;
+pub(crate) type Explain = Arc<dyn Fn(CliError) -> CliError + Send + Sync>;
 
 /// What a command asks, and how its answer is understood.
 pub(crate) struct Ask {
@@ -44,7 +44,7 @@ impl Ask {
     /// Like `new`, but `see` may reject the reply.
     pub(crate) fn trying<R: DeserializeOwned, A: Answer + 'static>(
         request: Request,
-        see: impl Fn(R) -> Result<A, Problem> + Send + 'static,
+        see: impl Fn(R) -> Result<A, CliError> + Send + 'static,
     ) -> Self {
         Self::viewing(request, Box::new(move |line| Ok(Box::new(see(decode::result(line)?)?))))
     }
@@ -64,7 +64,7 @@ impl Ask {
     /// Passes its problems through `explain`.
     pub(crate) fn explaining(
         self,
-        explain: impl Fn(Problem) -> Problem + Send + Sync + 'static,
+        explain: impl Fn(CliError) -> CliError + Send + Sync + 'static,
     ) -> Self {
         let (view, explain): (View, Explain) = (self.view, Arc::new(explain));
         let of_view = Arc::clone(&explain);
@@ -87,7 +87,11 @@ impl Ask {
     }
 
     /// Sends the request and prints the answer. Each page is printed before the next is fetched.
-    pub(crate) fn run(mut self, client: &mut Client, output: &mut Output) -> Result<Exit, Problem> {
+    pub(crate) fn run(
+        mut self,
+        client: &mut Client,
+        output: &mut Output,
+    ) -> Result<Exit, CliError> {
         self.warnings.iter().for_each(|warning| output.note(warning));
         let mut exit = Exit::DONE;
         let judge = output.is_json().then(|| changed::judge(client, &self.request)).flatten();
@@ -112,7 +116,7 @@ impl Ask {
     }
 
     /// The answer, as it came.
-    pub(crate) fn ask(&self, client: &mut Client) -> Result<Vec<u8>, Problem> {
+    pub(crate) fn ask(&self, client: &mut Client) -> Result<Vec<u8>, CliError> {
         client.ask_line(&self.request, self.once.as_ref()).map_err(|it| (self.explain)(it))
     }
 }

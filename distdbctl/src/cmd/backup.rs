@@ -30,11 +30,11 @@ use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::interrupt;
 use crate::term::output::Output;
-use crate::term::problem::{Code, Problem};
+use crate::term::problem::{CliError, Code};
 use crate::term::replacement::destination::Destination;
 use crate::term::replacement::{Replacement, unwritable};
 
-pub(crate) fn run(globals: &Globals, args: &Backup, output: &mut Output) -> Result<Exit, Problem> {
+pub(crate) fn run(globals: &Globals, args: &Backup, output: &mut Output) -> Result<Exit, CliError> {
     let (read, no_history) = (args.freshness.read(), args.no_history);
     let asked = backup::Backup { read, no_history, ..backup::Backup::new() };
     let target = args.file.as_deref().or(args.follow.as_deref());
@@ -43,7 +43,7 @@ pub(crate) fn run(globals: &Globals, args: &Backup, output: &mut Output) -> Resu
     }
     match (&args.look, &args.follow) {
         (Some(_), _) if args.file.is_some() || args.follow.is_some() => {
-            Err(Problem::usage("show, verify and export take only a path"))
+            Err(CliError::usage("show, verify and export take only a path"))
         }
         (Some(Look::Show { path, spans }), _) => look::show(path, *spans, output),
         (Some(Look::Verify { path }), _) => look::verify(path, output),
@@ -67,9 +67,9 @@ fn once(
     locks: &[Key],
     path: Option<&Path>,
     output: &mut Output,
-) -> Result<(), Problem> {
+) -> Result<(), CliError> {
     if path.is_none() && io::stdout().is_terminal() {
-        return Err(Problem::usage(
+        return Err(CliError::usage(
             "a backup is binary data; give a file name, or redirect stdout",
         ));
     }
@@ -108,7 +108,7 @@ fn store(
     Migrated { contents, notes }: Migrated,
     file: Option<Replacement>,
     output: &mut Output,
-) -> Result<(), Problem> {
+) -> Result<(), CliError> {
     let mut bytes = Vec::new();
     contents.write(true, &mut bytes).expect("memory takes every write");
     match file {
@@ -124,7 +124,7 @@ fn store(
 }
 
 /// Only an older backup is replaced, and only by a whole one.
-fn replacement(path: &Path) -> Result<Replacement, Problem> {
+fn replacement(path: &Path) -> Result<Replacement, CliError> {
     if path.is_file() {
         let mut begin = Vec::new();
         let read =
@@ -152,8 +152,8 @@ fn replacement(path: &Path) -> Result<Replacement, Problem> {
 fn fetch(
     client: &mut Client,
     asked: &backup::Backup,
-    mut take: impl FnMut(&[u8]) -> Result<(), Problem>,
-) -> Result<u64, Problem> {
+    mut take: impl FnMut(&[u8]) -> Result<(), CliError>,
+) -> Result<u64, CliError> {
     let mut last = piece(client, Request::Backup(asked.clone()))?;
     loop {
         take(last.data_b64.as_bytes())?;
@@ -165,7 +165,7 @@ fn fetch(
 }
 
 /// Only the beginning of a backup can be asked for again: the rest belongs to a connection.
-fn piece(client: &mut Client, request: Request) -> Result<BackupPiece, Problem> {
+fn piece(client: &mut Client, request: Request) -> Result<BackupPiece, CliError> {
     if matches!(request, Request::Backup(_)) {
         return client.ask(&request);
     }

@@ -14,13 +14,13 @@ use crate::term::client::decode;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 pub(crate) fn batch(
     globals: &Globals,
     batch: &Batch,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let (mut first_failure, mut warning, mut is_in_doubt) = (None, None, false);
     let script = Script::new(pipeline::open(batch.file.as_deref())?, output.voice());
     let ended = pipeline::run(globals, script, output, |outcome, output| {

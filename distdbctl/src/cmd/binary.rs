@@ -16,7 +16,7 @@ use crate::cmd::dollar_quote;
 use crate::term::arguments;
 use crate::term::client::{Client, decode};
 use crate::term::output::Output;
-use crate::term::problem::{Code, Problem};
+use crate::term::problem::{CliError, Code};
 
 // How a command reads its keys and bounds.
 #[derive(Debug, Clone, Copy, Default, ClapArgs)]
@@ -27,7 +27,7 @@ pub(crate) struct Binary {
 }
 
 impl Binary {
-    pub(crate) fn key(self, text: &OsStr) -> Result<Key, Problem> {
+    pub(crate) fn key(self, text: &OsStr) -> Result<Key, CliError> {
         if self.is_on {
             return Ok(
                 Key::from_bytes(&unescaped(text)?).map_err(|it| arguments::key_failure(&it))?
@@ -45,7 +45,7 @@ impl Binary {
         prefix: Option<&OsStr>,
         start: Option<&OsStr>,
         end: Option<&OsStr>,
-    ) -> Result<Span, Problem> {
+    ) -> Result<Span, CliError> {
         let (prefix, bounds) = (prefix.unwrap_or_default(), [start, end]);
         if self.is_on {
             let [start, end] = bounds.map(|it| it.map(unescaped).transpose());
@@ -56,7 +56,7 @@ impl Binary {
     }
 }
 
-fn unescaped(text: &OsStr) -> Result<Vec<u8>, Problem> {
+fn unescaped(text: &OsStr) -> Result<Vec<u8>, CliError> {
     dollar_quote::unescape_all(text.as_bytes()).map_err(|at| {
         let failure =
             Failure::bad_request(format!("the key has an unknown escape at byte {}", at + 1));
@@ -87,10 +87,10 @@ pub(super) fn has_any(
     client: &mut Client,
     prefix: &str,
     at: Option<Moment>,
-) -> Result<bool, Problem> {
+) -> Result<bool, CliError> {
     use ErrorCode::{BadRequest, ModeMismatch, UnknownOp};
     match client.ask::<Page>(&counting(Span::prefix(prefix), at)) {
-        Err(Problem { code: Code::Node(BadRequest | ModeMismatch | UnknownOp), .. }) => Ok(false),
+        Err(CliError { code: Code::Node(BadRequest | ModeMismatch | UnknownOp), .. }) => Ok(false),
         page => Ok(page?.omitted.is_some()),
     }
 }
@@ -100,8 +100,8 @@ pub(super) fn pages(
     client: &mut Client,
     prefix: &str,
     at: Option<Moment>,
-    mut take: impl FnMut(Vec<Item>) -> Result<(), Problem>,
-) -> Result<(), Problem> {
+    mut take: impl FnMut(Vec<Item>) -> Result<(), CliError>,
+) -> Result<(), CliError> {
     let mut scan = scan(Span::prefix(prefix).with_binary(), at);
     scan.read = Some(Read::Stale);
     client.pages(Request::Scan(scan), |_, mut page: Page| {

@@ -12,9 +12,9 @@ use crate::term::client::sockets;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::{Code, OwnCode, Problem};
+use crate::term::problem::{CliError, Code, OwnCode};
 
-pub(super) fn bridge(globals: &Globals, output: &mut Output) -> Result<Exit, Problem> {
+pub(super) fn bridge(globals: &Globals, output: &mut Output) -> Result<Exit, CliError> {
     let mut globals = globals.clone();
     // A command over ssh has no profile that would name the directory of the system's daemon.
     if globals.runtime_dir.is_none() && sockets::all(&globals).is_err() {
@@ -27,7 +27,8 @@ pub(super) fn bridge(globals: &Globals, output: &mut Output) -> Result<Exit, Pro
             Err(problem) => return output.json(&greeting(&problem)).map(|()| problem.exit()),
         };
     let requests = stream.set_nonblocking(false).and_then(|()| stream.try_clone());
-    let mut requests = requests.map_err(|error| Problem::new(OwnCode::Input, error.to_string()))?;
+    let mut requests =
+        requests.map_err(|error| CliError::new(OwnCode::Input, error.to_string()))?;
     std::thread::spawn(move || {
         // However it ends, the client is gone, and so are its watches.
         let _ = io::copy(&mut io::stdin() as &mut dyn Read, &mut requests);
@@ -42,7 +43,7 @@ pub(super) fn bridge(globals: &Globals, output: &mut Output) -> Result<Exit, Pro
     }
 }
 
-fn greeting(problem: &Problem) -> Greeting {
+fn greeting(problem: &CliError) -> Greeting {
     let hint = problem.hint.as_ref().map_or(String::new(), |hint| format!("; {hint}"));
     let message = format!("{problem}{hint}");
     match problem.code {

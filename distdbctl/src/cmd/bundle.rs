@@ -14,7 +14,7 @@ use crate::term::client::{Client, ask_each, sockets};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 use crate::term::replacement::{Replacement, unwritable};
 
 /// `debug`.
@@ -38,7 +38,7 @@ pub(crate) fn bundle(
     path: &Path,
     keys: bool,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     if path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0) {
         return Err(unwritable(path, &"it already exists"));
     }
@@ -58,7 +58,7 @@ pub(crate) fn bundle(
     }
     let mut nodes = Map::new();
     for (name, report) in names.zip(reports) {
-        let failed = |problem: Problem| {
+        let failed = |problem: CliError| {
             output.note(&problem.message);
             json!({ "error": problem })
         };
@@ -75,7 +75,7 @@ pub(crate) fn bundle(
 }
 
 /// A node that answers, and the members that it knows.
-fn first_answer(globals: &Globals) -> Result<(PathBuf, Members), Problem> {
+fn first_answer(globals: &Globals) -> Result<(PathBuf, Members), CliError> {
     let sockets = sockets::named_or_all(globals)?;
     let answers =
         ask_each(globals, &sockets, &Request::Members, globals.timeout.min(STEP_TIME_MAX));

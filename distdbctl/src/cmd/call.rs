@@ -13,7 +13,7 @@ use crate::process::waiting;
 use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Call {
@@ -31,7 +31,11 @@ struct Outline {
     error: Option<Failure>,
 }
 
-pub(crate) fn call(client: &mut Client, call: &Call, output: &mut Output) -> Result<Exit, Problem> {
+pub(crate) fn call(
+    client: &mut Client,
+    call: &Call,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
     let members = members(call)?;
     let mut line = serde_json::to_vec(&members).expect("it came from JSON");
     line.push(b'\n');
@@ -50,7 +54,7 @@ pub(crate) fn call(client: &mut Client, call: &Call, output: &mut Output) -> Res
             serde_json::from_slice(&reply).map_err(|error| decode::unreadable(&error))?;
         if let Some(failure) = outline.error {
             // The reply is on stdout already; only the warning is added.
-            let problem = Problem::from(failure);
+            let problem = CliError::from(failure);
             if let Some(warning) = problem.warning() {
                 output.note(&format!("{problem}; {warning}"));
             }
@@ -78,17 +82,17 @@ pub(super) fn understand(line: &[u8]) -> (Option<requests::Request>, bool) {
     (request, may_change)
 }
 
-fn members(call: &Call) -> Result<Map<String, Value>, Problem> {
+fn members(call: &Call) -> Result<Map<String, Value>, CliError> {
     let json = call.json.as_deref().map(|json| text::unmarked(json.as_bytes()));
     let mut members = match json.map(serde_json::from_slice) {
         None => Map::new(),
         Some(Ok(Value::Object(members))) => members,
-        Some(Ok(_)) => return Err(Problem::usage("the JSON argument must be an object")),
-        Some(Err(error)) => return Err(Problem::usage(format!("invalid JSON: {error}"))),
+        Some(Ok(_)) => return Err(CliError::usage("the JSON argument must be an object")),
+        Some(Err(error)) => return Err(CliError::usage(format!("invalid JSON: {error}"))),
     };
     match members.insert("op".to_owned(), Value::String(call.op.clone())) {
         None => Ok(members),
-        Some(_) => Err(Problem::usage("the JSON argument must not contain `op`; OP sets it")),
+        Some(_) => Err(CliError::usage("the JSON argument must not contain `op`; OP sets it")),
     }
 }
 

@@ -14,10 +14,10 @@ use common::ops::trust::OpenInvitations;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::term::answer::{Answer, Object, Said, Text};
+use crate::term::answer::{Answer, CommandOutput, Object, Text};
 use crate::term::client::{Client, Deadline, decode};
 use crate::term::exit::Exit;
-use crate::term::problem::{Code, Problem};
+use crate::term::problem::{CliError, Code};
 
 #[derive(Debug, Clone, Copy, ClapArgs)]
 pub(crate) struct IfExists {
@@ -36,7 +36,7 @@ struct Skipped {
 }
 
 /// Turns a problem into an answer if it is only that the object does not exist, or already votes.
-pub(super) fn excuse(request: &Request, problem: Problem) -> Result<Box<dyn Answer>, Problem> {
+pub(super) fn excuse(request: &Request, problem: CliError) -> Result<Box<dyn Answer>, CliError> {
     let is_absent = matches!(problem.code, Code::Node(ErrorCode::NotFound | ErrorCode::LeaseLost));
     // That refusal has no code of its own.
     let is_voter = problem.message.ends_with(" is already a voter");
@@ -45,7 +45,9 @@ pub(super) fn excuse(request: &Request, problem: Problem) -> Result<Box<dyn Answ
     }
     let exists = matches!(request, Request::MemberPromote(_)).then_some(is_voter);
     let warning = (exists == Some(false)).then(|| format!("not promoted: {}", problem.message));
-    Ok(Box::new(Said::new(Text::NOTHING, Skipped { changed: false, exists }).with_warning(warning)))
+    Ok(Box::new(
+        CommandOutput::new(Text::NOTHING, Skipped { changed: false, exists }).with_warning(warning),
+    ))
 }
 
 /// Finds out from the line of an answer whether its request has changed anything.
@@ -108,7 +110,7 @@ pub(super) struct Changed {
 }
 
 impl Answer for Changed {
-    fn text(&self) -> Result<Text, Problem> {
+    fn text(&self) -> Result<Text, CliError> {
         self.answer.text()
     }
 

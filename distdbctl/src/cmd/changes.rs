@@ -21,7 +21,7 @@ use crate::term::client::Client;
 use crate::term::flags::Globals;
 use crate::term::outage::Outage;
 use crate::term::output::Output;
-use crate::term::problem::{Code, Problem};
+use crate::term::problem::{CliError, Code};
 
 /// The most selections: a connection's watches count as its open requests.
 pub(super) const SELECTIONS_MAX: usize = common::ops::OUTSTANDING_MAX - 24;
@@ -48,7 +48,7 @@ pub(super) struct Changes {
 
 impl Changes {
     /// Fails if there is no daemon: its name is probably wrong. Later outages are waited out.
-    pub(super) fn new(globals: &Globals, selections: Vec<Selection>) -> Result<Self, Problem> {
+    pub(super) fn new(globals: &Globals, selections: Vec<Selection>) -> Result<Self, CliError> {
         let mut client = Client::lasting(globals)?;
         client.connect(Awaits::Known, client.deadline())?;
         let watches = watches_of(selections, &client);
@@ -68,7 +68,7 @@ impl Changes {
         until: Option<Instant>,
         signals: &Signals,
         output: &Output,
-    ) -> Result<Woke, Problem> {
+    ) -> Result<Woke, CliError> {
         loop {
             if let Some(signal) = signals.ending() {
                 return Ok(Woke::Interrupted(signal));
@@ -91,7 +91,7 @@ impl Changes {
     }
 
     /// Waits for a change, through outages of any length. For a thread that handles no signals.
-    pub(super) fn wait_silently(&mut self) -> Result<(), Problem> {
+    pub(super) fn wait_silently(&mut self) -> Result<(), CliError> {
         loop {
             match self.turn() {
                 Ok(true) => return Ok(()),
@@ -104,12 +104,12 @@ impl Changes {
     }
 
     /// Begins anew after a pause if the problem may pass, be it ours or that of a read.
-    pub(super) fn bear(&mut self, problem: Problem, output: &Output) -> Result<(), Problem> {
+    pub(super) fn bear(&mut self, problem: CliError, output: &Output) -> Result<(), CliError> {
         self.rest_after(&problem)?;
         self.outage.bear(problem, "to resume", &self.client.globals, output)
     }
 
-    fn rest_after(&mut self, problem: &Problem) -> Result<(), Problem> {
+    fn rest_after(&mut self, problem: &CliError) -> Result<(), CliError> {
         let is_passing =
             matches!(problem.code, Code::Node(ErrorCode::Quota | ErrorCode::Compacted));
         if !is_passing && !self.client.may_pass(problem, Patience::Lasting) {
@@ -126,7 +126,7 @@ impl Changes {
     }
 
     /// Whether something may have changed.
-    fn turn(&mut self) -> Result<bool, Problem> {
+    fn turn(&mut self) -> Result<bool, CliError> {
         let mut has_changed = false;
         for count in 0.. {
             if count >= EVENTS_MAX && has_changed && self.watches.is_running() {

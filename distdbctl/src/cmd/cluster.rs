@@ -21,17 +21,17 @@ use common::time::millis;
 use crate::cmd::ask::Ask;
 use crate::cmd::cluster::flags::{Change, Explain, Member, Mode, Sync, Wait};
 use crate::cmd::{agents, placement, status, trust};
-use crate::term::answer::{Answer, Said, Text};
+use crate::term::answer::{Answer, CommandOutput, Text};
 use crate::term::arguments;
 use crate::term::client::Client;
-use crate::term::problem::{Code, OwnCode, Problem};
+use crate::term::problem::{CliError, Code, OwnCode};
 
-pub(super) fn member(member: Member) -> Result<Ask, Problem> {
+pub(super) fn member(member: Member) -> Result<Ask, CliError> {
     let change = |request: fn(OfMember) -> Request, change: Change| {
         let Change { member, dry_run, if_exists } = change;
         Ask::new(request(OfMember { member, dry_run }), move |reply: MemberChanged| {
             let is_well = !dry_run || reply.safe;
-            Said::new(Text::plain(&reply.summary), reply).if_well(is_well)
+            CommandOutput::new(Text::plain(&reply.summary), reply).if_well(is_well)
         })
         .if_exists(if_exists)
     };
@@ -45,10 +45,10 @@ pub(super) fn member(member: Member) -> Result<Ask, Problem> {
             (invite.name, invite.uses, invite.ttl_ms) = (name, uses, millis(ttl));
             trust::invite(Request::AgentInvite(invite))
         }
-        Member::Agents => return Err(Problem::usage("agents is not allowed in a batch")),
+        Member::Agents => return Err(CliError::usage("agents is not allowed in a batch")),
         Member::Revoke { name, if_exists } => agents::revoke(name).if_exists(if_exists),
         Member::Seats { seats } => {
-            let see = |reply: Settings| Said::new(Text::plain(reply.seats), reply);
+            let see = |reply: Settings| CommandOutput::new(Text::plain(reply.seats), reply);
             Ask::new(Request::MemberSeats(Seats { seats: seats.map(Into::into) }), see)
         }
         Member::Invitations => trust::invitations(),
@@ -56,16 +56,16 @@ pub(super) fn member(member: Member) -> Result<Ask, Problem> {
             trust::withdraw(&invitation)?.if_exists(if_exists)
         }
         Member::RotateKey { .. } => {
-            return Err(Problem::usage("rotate-key is not allowed in a batch"));
+            return Err(CliError::usage("rotate-key is not allowed in a batch"));
         }
         Member::List => status::members(),
         Member::Remove(it) => change(Request::MemberRemove, it),
         Member::Promote(it) => change(Request::MemberPromote, it),
         Member::Prune { down_for, dry_run } => placement::prune(down_for, dry_run),
-        Member::Swap { .. } => return Err(Problem::usage("swap is not allowed in a batch")),
+        Member::Swap { .. } => return Err(CliError::usage("swap is not allowed in a batch")),
         Member::LeaderZone { zone, clear } => placement::leader_zone(zone, clear),
         Member::Transfer { member } => {
-            let see = |reply: Transferred| Said::new(Text::plain(&reply.leader), reply);
+            let see = |reply: Transferred| CommandOutput::new(Text::plain(&reply.leader), reply);
             Ask::new(Request::TransferLeader(TransferLeader { member }), see)
         }
     })
@@ -77,18 +77,21 @@ pub(super) fn finalize() -> Ask {
         let history = "history, with any deleted secrets, is now kept for up to 30 days, unless \
                        distdbd has --history-age; see distdbctl help security";
         let warning = (reply.changed && reply.version >= 3).then(|| history.to_owned());
-        Said::new(Text::plain(format!("the cluster is {when} at version {}", reply.version)), reply)
-            .with_warning(warning)
+        CommandOutput::new(
+            Text::plain(format!("the cluster is {when} at version {}", reply.version)),
+            reply,
+        )
+        .with_warning(warning)
     })
 }
 
-pub(super) fn mode(mode: Mode) -> Result<Ask, Problem> {
+pub(super) fn mode(mode: Mode) -> Result<Ask, CliError> {
     let request = match mode {
         Mode::List => Request::Modes,
         Mode::Set { prefix, mode, resolver, dry_run } => {
             let rule = Rule::new(mode.into(), resolver.map(Into::into));
             let rule =
-                rule.ok_or_else(|| Problem::usage("--resolver applies only to causal mode"))?;
+                rule.ok_or_else(|| CliError::usage("--resolver applies only to causal mode"))?;
             Request::ModeSet(ModeSet { dry_run, ..ModeSet::new(arguments::prefix(&prefix)?, rule) })
         }
     };
@@ -97,16 +100,16 @@ pub(super) fn mode(mode: Mode) -> Result<Ask, Problem> {
             let resolver = row.resolver.map_or("-", Resolver::as_str);
             vec![row.prefix.clone(), row.mode.as_str().to_owned(), resolver.to_owned()]
         });
-        Said::new(Text::Table(&["prefix", "mode", "resolver"], rows.collect()), reply)
+        CommandOutput::new(Text::Table(&["prefix", "mode", "resolver"], rows.collect()), reply)
     }))
 }
 
-pub(super) fn explain(explain: &Explain) -> Result<Ask, Problem> {
+pub(super) fn explain(explain: &Explain) -> Result<Ask, CliError> {
     let key = explain.key.as_deref().map(arguments::key).transpose()?;
     let purpose = explain.purpose.map(Into::into);
     let see = |reply: cluster::Explain| {
         let is_well = reply.ok;
-        Said::new(Text::Prose(screen(&reply)), reply).if_well(is_well)
+        CommandOutput::new(Text::Prose(screen(&reply)), reply).if_well(is_well)
     };
     Ok(Ask::new(Request::Explain(admin::Explain { key, purpose }), see))
 }
@@ -130,7 +133,7 @@ pub(super) fn health(backup_within: Option<Duration>) -> Ask {
             (health.ok, health.reason) = (false, format!("no recent backup; {}", health.reason));
         }
         let is_well = health.ok;
-        Said::new(Text::plain(&health.reason), health).if_well(is_well)
+        CommandOutput::new(Text::plain(&health.reason), health).if_well(is_well)
     })
 }
 
@@ -138,11 +141,11 @@ pub(super) fn health(backup_within: Option<Duration>) -> Ask {
 pub(super) fn check(request: Request) -> Ask {
     Ask::new(request, |check: Check| {
         let is_well = check.ok;
-        Said::new(Text::plain(&check.reason), check).if_well(is_well)
+        CommandOutput::new(Text::plain(&check.reason), check).if_well(is_well)
     })
 }
 
-pub(super) fn sync(sync: &Sync) -> Result<Ask, Problem> {
+pub(super) fn sync(sync: &Sync) -> Result<Ask, CliError> {
     let prefix = sync.prefix.as_deref().map(arguments::prefix).transpose()?;
     let request = Request::Sync(admin::Sync { prefix, dry_run: sync.dry_run });
     Ok(Ask::new(request, |reply: Synced| reply))
@@ -150,7 +153,7 @@ pub(super) fn sync(sync: &Sync) -> Result<Ask, Problem> {
 
 /// How many keys have changed; of a dry run, which would.
 impl Answer for Synced {
-    fn text(&self) -> Result<Text, Problem> {
+    fn text(&self) -> Result<Text, CliError> {
         Ok(match &self.differing {
             Some(keys) => Text::Cells(keys.iter().map(|key| vec![key.as_str().into()]).collect()),
             None => Text::plain(self.changed),
@@ -164,18 +167,18 @@ impl Answer for Synced {
     }
 }
 
-pub(super) fn wait(wait: &Wait) -> Result<Ask, Problem> {
+pub(super) fn wait(wait: &Wait) -> Result<Ask, CliError> {
     let condition: Result<Condition, _> = wait.words.join(" ").parse();
-    let condition = condition.map_err(|error| Problem::usage(error.to_string()))?;
-    let see = |reply: Waited| Said::new(Text::plain(&reply.became), reply);
+    let condition = condition.map_err(|error| CliError::usage(error.to_string()))?;
+    let see = |reply: Waited| CommandOutput::new(Text::plain(&reply.became), reply);
     Ok(Ask::new(Request::Wait(condition), see).explaining(in_vain))
 }
 
 /// For `wait`, a timeout is the answer; it does not mean that the node is unavailable.
-fn in_vain(problem: Problem) -> Problem {
+fn in_vain(problem: CliError) -> CliError {
     match problem.code {
         Code::Node(ErrorCode::Timeout) => {
-            Problem { code: Code::Own(OwnCode::WaitedInVain), ..problem }
+            CliError { code: Code::Own(OwnCode::WaitedInVain), ..problem }
         }
         Code::Node(_) | Code::Own(_) => problem,
     }
@@ -183,7 +186,7 @@ fn in_vain(problem: Problem) -> Problem {
 
 /// Lets the node catch up with the session before waiting for a key: a node that is behind may
 /// still have a deleted one.
-pub(super) fn catch_up(client: &mut Client, request: &Request) -> Result<(), Problem> {
+pub(super) fn catch_up(client: &mut Client, request: &Request) -> Result<(), CliError> {
     if let Request::Wait(Condition::Key(key)) = request
         && client.has_session()
     {

@@ -38,8 +38,8 @@ use crate::cmd::revert::Revert;
 use crate::cmd::status::{self, StatusFlags};
 use crate::cmd::txn::{self, Txn};
 use crate::cmd::watch::flags::Watch;
-use crate::term::answer::{Said, Text};
-use crate::term::problem::Problem;
+use crate::term::answer::{CommandOutput, Text};
+use crate::term::problem::CliError;
 use crate::tools::bench::flags::Bench;
 use crate::tools::check::flags::Check;
 use crate::tools::top::Top;
@@ -226,7 +226,7 @@ impl Command {
 
     /// What it asks, if one request is all that it takes.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others take more, or ask no node")]
-    pub(crate) fn into_ask(self) -> Result<Ask, Problem> {
+    pub(crate) fn into_ask(self) -> Result<Ask, CliError> {
         match self {
             Self::Put(put) => kv::put(put),
             Self::Get(get) => kv::get(get),
@@ -267,11 +267,11 @@ impl Command {
             Self::Ready => Ok(cluster::check(Request::Ready)),
             Self::Health(health) => Ok(cluster::health(health.backup_within)),
             Self::Metrics => Ok(Ask::new(Request::Metrics, |metrics: Metrics| {
-                Said::new(Text::plain(&metrics.text), metrics)
+                CommandOutput::new(Text::plain(&metrics.text), metrics)
             })),
             Self::Sync(sync) => cluster::sync(&sync),
             Self::Fault(fault) => fault::fault(fault),
-            _ => Err(Problem::usage("this command is not allowed in a batch")
+            _ => Err(CliError::usage("this command is not allowed in a batch")
                 .with_hint("see distdbctl batch --help")),
         }
     }

@@ -19,7 +19,7 @@ use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::manual::Page;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// Somebody waits at the prompt.
 const TIME_MAX: Duration = Duration::from_millis(500);
@@ -30,7 +30,7 @@ const WORDS_MAX: usize = 1_000;
 /// Stands for the word that is being typed, to see which argument it is.
 const MARK: &str = "\u{1}";
 
-pub(super) fn script(shell: Shell, output: &mut Output) -> Result<Exit, Problem> {
+pub(super) fn script(shell: Shell, output: &mut Output) -> Result<Exit, CliError> {
     // The shell offers these words; the commands themselves take others, too.
     let topics: Vec<_> = pages::pages().leak().iter().map(Page::topic).collect();
     let offer = |id: &'static str, words: Vec<&'static str>| {
@@ -57,7 +57,7 @@ pub(super) fn script(shell: Shell, output: &mut Output) -> Result<Exit, Problem>
 }
 
 /// Prints what the last of the words may be. Exits with 1 if it is neither a key nor a node.
-pub(super) fn complete(mut words: Vec<String>, output: &mut Output) -> Result<Exit, Problem> {
+pub(super) fn complete(mut words: Vec<String>, output: &mut Output) -> Result<Exit, CliError> {
     let last = words.pop().unwrap_or_default();
     let flag = last.find('=').filter(|_| last.starts_with("--")).map_or(0, |at| at + 1);
     let (flag, typed) = last.split_at(flag);
@@ -96,7 +96,7 @@ fn marked(matches: &ArgMatches) -> Option<&str> {
 }
 
 /// The keys that begin so, up to their next slash, like files.
-fn keys(globals: &Globals, typed: &str) -> Result<BTreeSet<String>, Problem> {
+fn keys(globals: &Globals, typed: &str) -> Result<BTreeSet<String>, CliError> {
     let (mut words, mut start, deadline) = (BTreeSet::new(), None, Deadline::after(TIME_MAX));
     while words.len() < WORDS_MAX && !deadline.remaining().is_zero() {
         let (prefix, limit, read) = (typed.to_owned(), Some(WORDS_MAX as u64), Some(Read::Stale));
@@ -123,6 +123,6 @@ fn ask<R: DeserializeOwned>(
     globals: &Globals,
     request: Request,
     deadline: Deadline,
-) -> Result<R, Problem> {
+) -> Result<R, CliError> {
     decode::result(&Client::of_any(globals)?.ask_once(&Call::new(request), deadline)?)
 }

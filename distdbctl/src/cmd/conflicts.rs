@@ -13,12 +13,12 @@ use common::ops::{keys, reply};
 use crate::cmd::ask::Ask;
 use crate::cmd::flags::Source;
 use crate::cmd::{items, kv, siblings};
-use crate::term::answer::{self, Said, Text};
+use crate::term::answer::{self, CommandOutput, Text};
 use crate::term::arguments;
 use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::output::Output;
-use crate::term::problem::{OwnCode, Problem};
+use crate::term::problem::{CliError, OwnCode};
 
 /// `conflicts`.
 #[derive(Debug, Subcommand)]
@@ -65,7 +65,7 @@ pub(crate) fn dot(text: &str) -> Result<Dot, String> {
     }
 }
 
-pub(super) fn list(prefix: Option<&OsStr>) -> Result<Ask, Problem> {
+pub(super) fn list(prefix: Option<&OsStr>) -> Result<Ask, CliError> {
     let prefix = kv::prefix(prefix)?;
     let request = Request::Conflicts(keys::Conflicts { prefix, ..keys::Conflicts::new() });
     Ok(Ask::new(request, |conflict::Conflicts { items, .. }| {
@@ -74,15 +74,15 @@ pub(super) fn list(prefix: Option<&OsStr>) -> Result<Ask, Problem> {
         };
         let text = Text::Cells(items.iter().map(cells).collect());
         let is_well = items.is_empty();
-        Said::each(text, items).or(is_well, Exit::CONFLICT)
+        CommandOutput::each(text, items).or(is_well, Exit::CONFLICT)
     }))
 }
 
-pub(super) fn show(key: &OsStr) -> Result<Ask, Problem> {
+pub(super) fn show(key: &OsStr) -> Result<Ask, CliError> {
     Ok(Ask::trying(Request::get(arguments::key(key)?, None), siblings::shown))
 }
 
-pub(super) fn resolve(resolve: Resolve) -> Result<Ask, Problem> {
+pub(super) fn resolve(resolve: Resolve) -> Result<Ask, CliError> {
     let (key, context) = (arguments::key(&resolve.key)?, resolve.context);
     let resolve = keys::Resolve::new(key, kv::value(&resolve.source)?);
     let request = Request::Resolve(keys::Resolve { context, ..resolve });
@@ -94,11 +94,11 @@ pub(super) fn take(
     client: &mut Client,
     (key, dot): (&OsStr, Dot),
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let key = arguments::key(key)?;
     let reply: reply::Get = client.ask(&Request::get(key.clone(), None))?;
     let context = reply.context.as_deref().map(str::parse).transpose().map_err(|error| {
-        Problem::new(OwnCode::Protocol, format!("can't parse the node's reply: {error}"))
+        CliError::new(OwnCode::Protocol, format!("can't parse the node's reply: {error}"))
     })?;
     let found = reply.siblings.into_iter().find(|sibling| sibling.dot() == dot);
     let Sibling { value, value_b64, .. } = found.ok_or_else(|| {

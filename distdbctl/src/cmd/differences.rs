@@ -2,15 +2,15 @@
 
 use common::ops::reply::Difference;
 
-use crate::term::answer::{self, Said, Text};
-use crate::term::problem::Problem;
+use crate::term::answer::{self, CommandOutput, Text};
+use crate::term::problem::CliError;
 
-pub(super) fn listed(items: Vec<Difference>) -> Result<Said<Difference>, Problem> {
+pub(super) fn listed(items: Vec<Difference>) -> Result<CommandOutput<Difference>, CliError> {
     let lines = items.iter().map(difference).collect::<Result<_, _>>()?;
-    Ok(Said::each(Text::Cells(lines), items))
+    Ok(CommandOutput::each(Text::Cells(lines), items))
 }
 
-fn difference(item: &Difference) -> Result<Vec<Vec<u8>>, Problem> {
+fn difference(item: &Difference) -> Result<Vec<Vec<u8>>, CliError> {
     let before = answer::value(&item.before, &item.before_b64)?;
     let after = answer::value(&item.after, &item.after_b64)?;
     let mark = match (&before, &after) {

@@ -22,7 +22,7 @@ use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::{Code, Problem};
+use crate::term::problem::{CliError, Code};
 use crate::term::replacement::unwritable;
 use crate::term::{answer, arguments};
 
@@ -35,7 +35,7 @@ pub(crate) struct Edit {
     key: OsString,
 }
 
-pub(super) fn edit(globals: &Globals, asked: &Edit, output: &mut Output) -> Result<Exit, Problem> {
+pub(super) fn edit(globals: &Globals, asked: &Edit, output: &mut Output) -> Result<Exit, CliError> {
     let (key, mut client) = (arguments::key(&asked.key)?, Client::new(globals)?);
     let item = client.ask::<reply::Get>(&Request::get(key.clone(), None))?.item;
     let mode = export::modes(&mut client)?.mode_of(key.as_str());
@@ -66,7 +66,7 @@ pub(super) fn edit(globals: &Globals, asked: &Edit, output: &mut Output) -> Resu
         let is_overtaken = problem.code == Code::Node(ErrorCode::ConditionFailed);
         let why =
             if is_overtaken { format!("{key} has changed meanwhile") } else { problem.to_string() };
-        Problem { message: format!("{why}; {kept}"), ..problem }
+        CliError { message: format!("{why}; {kept}"), ..problem }
     })?;
     folder.disable_cleanup(false);
     output.answer(&items::written(written))
@@ -108,7 +108,7 @@ fn store(
     key: &Key,
     old: Option<&Item>,
     new: Vec<u8>,
-) -> Result<Written, Problem> {
+) -> Result<Written, CliError> {
     let if_revision = Some(old.map_or(0, |item| item.mod_revision));
     let conditions = Conditions { if_revision, ..Conditions::default() };
     let lease = old.and_then(|item| item.lease);

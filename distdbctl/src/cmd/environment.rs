@@ -9,7 +9,7 @@ use common::key::Key;
 use common::ops::failure::{ErrorCode, Failure};
 
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// Variables with which the writer of a key could choose what code runs. A star is any ending.
 const PROTECTED: &str = "PATH HOME SHELL ENV IFS CDPATH SHELLOPTS BASHOPTS BASH_* PS0 PS1 PS2 PS4 \
@@ -39,7 +39,7 @@ impl Naming {
         prefix: &str,
         values: &BTreeMap<Key, Vec<u8>>,
         output: &Output,
-    ) -> Result<BTreeMap<String, OsString>, Problem> {
+    ) -> Result<BTreeMap<String, OsString>, CliError> {
         if values.is_empty() {
             output.note(&format!("warning: no key has the prefix {prefix:?}"));
         }
@@ -96,7 +96,7 @@ fn check_value(key: &Key, name: &str, value: &[u8]) -> Result<(), Failure> {
 }
 
 /// A .env file, with quotes that a shell and `import` read alike.
-pub(super) fn to_file(variables: &BTreeMap<String, OsString>) -> Result<String, Problem> {
+pub(super) fn to_file(variables: &BTreeMap<String, OsString>) -> Result<String, CliError> {
     let line = |(name, value): (&String, &OsString)| {
         let text = value.to_str().filter(|it| !it.contains('\r')).ok_or_else(|| {
             Failure::bad_request(format!(

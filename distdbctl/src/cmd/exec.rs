@@ -24,7 +24,7 @@ use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Exec {
@@ -43,7 +43,7 @@ pub(crate) struct Exec {
     command: Vec<OsString>,
 }
 
-pub(super) fn exec(globals: &Globals, asked: &Exec, output: &Output) -> Result<Exit, Problem> {
+pub(super) fn exec(globals: &Globals, asked: &Exec, output: &Output) -> Result<Exit, CliError> {
     let (prefix, program) = (arguments::prefix(&asked.prefix)?, &asked.command[0]);
     if asked.restart {
         child::close_inherited();

@@ -27,7 +27,7 @@ use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::flags::Freshness;
 use crate::term::output::Output;
-use crate::term::problem::{Code, Problem};
+use crate::term::problem::{CliError, Code};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Export {
@@ -110,14 +110,14 @@ pub(crate) fn export(
     client: &mut Client,
     export: &Export,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let (prefix, read) = (kv::prefix(export.prefix.as_deref())?, export.freshness.read());
     let range = Range { prefix: prefix.clone(), read, ..Range::new() };
     if export.format == Format::Env {
         return export_variables(client, range, &export.naming, output);
     }
     if export.naming != Naming::default() {
-        return Err(Problem::usage("--upper and --allow need --format env"));
+        return Err(CliError::usage("--upper and --allow need --format env"));
     }
     let mut lookup = Lookup { client: client.another(), read, modes: None, ttls: BTreeMap::new() };
     let (mut lines, mut without_ttl, mut is_causal) = (0, 0_u64, false);
@@ -158,8 +158,8 @@ pub(crate) fn export(
 fn read_all(
     client: &mut Client,
     range: Range,
-    mut take: impl FnMut(Vec<Item>) -> Result<(), Problem>,
-) -> Result<Option<&'static str>, Problem> {
+    mut take: impl FnMut(Vec<Item>) -> Result<(), CliError>,
+) -> Result<Option<&'static str>, CliError> {
     let (prefix, mut is_torn, mut revision) = (range.prefix.clone(), false, None);
     client.pages(Request::List(range), |header, page: List| {
         is_torn |= page.more && header.mode != Some(Mode::Raft);
@@ -170,7 +170,7 @@ fn read_all(
     let Some(at) = revision.map(Moment::Revision) else { return Ok(torn) };
     let (has_binary, at) = match binary::has_any(client, &prefix, Some(at)) {
         // Only a list that is under way outlasts a compaction.
-        Err(Problem { floor: Some(_), .. }) => (binary::has_any(client, &prefix, None)?, None),
+        Err(CliError { floor: Some(_), .. }) => (binary::has_any(client, &prefix, None)?, None),
         outcome => (outcome?, Some(at)),
     };
     if !has_binary {
@@ -186,7 +186,7 @@ fn export_variables(
     range: Range,
     naming: &Naming,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let (prefix, mut values) = (range.prefix.clone(), BTreeMap::new());
     client.pages(Request::List(range), |_, page: List| {
         for item in page.items {
@@ -219,7 +219,7 @@ fn lost_siblings(client: &mut Client, prefix: String) -> Option<String> {
 }
 
 /// The mode table of a node that serves.
-pub(super) fn modes(client: &mut Client) -> Result<ModeTable, Problem> {
+pub(super) fn modes(client: &mut Client) -> Result<ModeTable, CliError> {
     modes_of(&client.ask(&Request::Status)?).ok_or_else(decode::contradictory)
 }
 
@@ -234,7 +234,7 @@ struct Lookup {
 impl Lookup {
     /// Reads the leases again if a key has a new one. One that is not there has just ended, unless
     /// the user may not see it.
-    fn find_ttls(&mut self, items: &[Item]) -> Result<(), Problem> {
+    fn find_ttls(&mut self, items: &[Item]) -> Result<(), CliError> {
         let Self { client, read, ttls, .. } = self;
         let leases = items.iter().filter_map(|item| item.lease);
         if leases.clone().all(|lease| ttls.contains_key(&lease)) {
@@ -260,7 +260,7 @@ impl Lookup {
         Ok(())
     }
 
-    fn lines(&mut self, item: Item) -> Result<Vec<Line>, Problem> {
+    fn lines(&mut self, item: Item) -> Result<Vec<Line>, CliError> {
         let table = match self.modes.take() {
             Some(table) => table,
             None => modes(&mut self.client)?,

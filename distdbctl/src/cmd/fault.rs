@@ -8,9 +8,9 @@ use common::ops::request::Request;
 use distdb_input::{duration, size};
 
 use crate::cmd::ask::Ask;
-use crate::term::answer::{Said, Text, or_dash};
+use crate::term::answer::{CommandOutput, Text, or_dash};
 use crate::term::arguments::duration_or_zero;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// `fault`.
 #[derive(Debug, Subcommand)]
@@ -113,19 +113,19 @@ pub(crate) fn rate(text: &str) -> Result<u32, String> {
         .map_err(|_| "must be below 4096M".to_owned())
 }
 
-pub(super) fn fault(fault: Fault) -> Result<Ask, Problem> {
+pub(super) fn fault(fault: Fault) -> Result<Ask, CliError> {
     Ok(Ask::new(Request::Fault(requested(fault)?), |Faults { faults }: Faults| {
         let rows = faults.iter().map(|fault| {
             let direction = spelled(fault.direction).to_owned();
             vec![fault.fault.clone(), fault.peer.clone(), direction, or_dash(fault.amount)]
         });
         let text = Text::Table(&["fault", "peer", "direction", "amount"], rows.collect());
-        Said::each(text, faults)
+        CommandOutput::each(text, faults)
     }))
 }
 
 /// The fault to set; `None` only lists them.
-fn requested(fault: Fault) -> Result<Option<fault::Fault>, Problem> {
+fn requested(fault: Fault) -> Result<Option<fault::Fault>, CliError> {
     let one = |kind, peer: String, ways| fault::Fault {
         kind,
         peers: if peer == ALL { Vec::new() } else { vec![peer] },
@@ -175,12 +175,12 @@ fn named(peers: Vec<String>) -> Vec<String> {
     if peers.iter().any(|peer| peer == ALL) { Vec::new() } else { peers }
 }
 
-fn checked(probability: f64) -> Result<f64, Problem> {
+fn checked(probability: f64) -> Result<f64, CliError> {
     // Infinity and NaN have no JSON.
     if (0.0..=1.0).contains(&probability) {
         return Ok(probability);
     }
-    Err(Problem::usage(format!("expected a probability from 0 to 1, found {probability}")))
+    Err(CliError::usage(format!("expected a probability from 0 to 1, found {probability}")))
 }
 
 fn direction(ways: Ways) -> Direction {

@@ -16,10 +16,10 @@ use serde::Serialize;
 
 use crate::cmd::ask::Ask;
 use crate::cmd::changed::IfExists;
-use crate::term::answer::{Said, Text};
+use crate::term::answer::{CommandOutput, Text};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
-use crate::term::problem::{OwnCode, Problem};
+use crate::term::problem::{CliError, OwnCode};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Init {
@@ -63,7 +63,7 @@ pub(super) fn init(init: &Init) -> Ask {
             true => format!("created the cluster {}", reply.cluster),
             false => format!("the cluster {} already exists", reply.cluster),
         };
-        Said::new(Text::plain(text), reply)
+        CommandOutput::new(Text::plain(text), reply)
     })
 }
 
@@ -73,14 +73,14 @@ struct Generated {
     id: InvitationId,
 }
 
-pub(super) fn generate(output: &mut Output) -> Result<Exit, Problem> {
+pub(super) fn generate(output: &mut Output) -> Result<Exit, CliError> {
     let mut secret = secret::Secret([0; 32]);
     SystemRandom::new().fill(&mut secret.0).expect("the system has random numbers");
     let generated = Generated { secret: secret.to_string(), id: verifier(secret).id() };
-    output.answer(&Said::new(Text::plain(secret), generated))
+    output.answer(&CommandOutput::new(Text::plain(secret), generated))
 }
 
-pub(super) fn manage(action: &Action) -> Result<Ask, Problem> {
+pub(super) fn manage(action: &Action) -> Result<Ask, CliError> {
     let mut request = Secrets::new();
     match action {
         Action::List => {}
@@ -99,21 +99,21 @@ pub(super) fn manage(action: &Action) -> Result<Ask, Problem> {
         let text = Text::Cells(shown.map(|id| vec![id.to_string().into()]).collect());
         let warning = "no secret is left, so new machines need a token";
         let warning = (reply.changed && reply.secrets.is_empty()).then(|| warning.to_owned());
-        Said::new(text, reply).with_warning(warning)
+        CommandOutput::new(text, reply).with_warning(warning)
     });
     Ok(if let Action::Remove { if_exists, .. } = action { ask.if_exists(*if_exists) } else { ask })
 }
 
-fn read(path: &Path) -> Result<Verifier, Problem> {
+fn read(path: &Path) -> Result<Verifier, CliError> {
     let text = match path.to_str() {
         Some("-") => text::read_to_string(stdin().lock(), secret::FILE_BYTES_MAX),
         Some(word) if word.starts_with(secret::PREFIX) => {
-            return Err(Problem::usage("expected a file, not the secret itself"));
+            return Err(CliError::usage("expected a file, not the secret itself"));
         }
         _ => File::open(path).and_then(|file| text::read_to_string(file, secret::FILE_BYTES_MAX)),
     };
     let wrong = |why: String| {
-        Problem::new(OwnCode::Input, format!("can't read a secret from {}: {why}", path.display()))
+        CliError::new(OwnCode::Input, format!("can't read a secret from {}: {why}", path.display()))
     };
     let secret = text.map_err(|error| wrong(error.to_string()))?.parse::<secret::Secret>();
     secret.map(verifier).map_err(|error| wrong(error.to_string()))

@@ -9,19 +9,19 @@ use common::ops::PROTOCOL;
 use serde::Serialize;
 
 use crate::cmd::command::Help;
-use crate::term::answer::{Said, Text};
+use crate::term::answer::{CommandOutput, Text};
 use crate::term::exit::Exit;
 use crate::term::manual::render;
 use crate::term::output::{self, Output};
-use crate::term::problem::{OwnCode, Problem};
+use crate::term::problem::{CliError, OwnCode};
 
-pub(crate) fn help(help: &Help, output: &mut Output) -> Result<Exit, Problem> {
+pub(crate) fn help(help: &Help, output: &mut Output) -> Result<Exit, CliError> {
     let topic = help.topic.first().map_or("distdbctl", String::as_str);
     let text = if help.is_short {
         output::terminal().blocks(&pages::short(&help.topic))
     } else {
         let unknown = || {
-            Problem::usage(format!("there is no help on {topic:?}"))
+            CliError::usage(format!("there is no help on {topic:?}"))
                 .with_hint("distdbctl help lists all commands and guides")
         };
         output::terminal().page(&pages::page(topic).ok_or_else(unknown)?)
@@ -36,14 +36,14 @@ pub(crate) fn overview() -> Exit {
 }
 
 /// Writes each page to `directory/manSECTION/NAME.SECTION`.
-pub(crate) fn man(directory: &Path) -> Result<Exit, Problem> {
+pub(crate) fn man(directory: &Path) -> Result<Exit, CliError> {
     for page in pages::pages() {
         let section = directory.join(format!("man{}", page.section));
         let file = section.join(format!("{}.{}", page.name, page.section));
         let written =
             fs::create_dir_all(&section).and_then(|()| fs::write(&file, render::roff(&page)));
         let unwritable = |error| format!("can't write {}: {error}", file.display());
-        written.map_err(|error| Problem::new(OwnCode::Output, unwritable(error)))?;
+        written.map_err(|error| CliError::new(OwnCode::Output, unwritable(error)))?;
     }
     Ok(Exit::DONE)
 }
@@ -55,8 +55,8 @@ struct Version {
     protocol: u32,
 }
 
-pub(crate) fn version(output: &mut Output) -> Result<Exit, Problem> {
+pub(crate) fn version(output: &mut Output) -> Result<Exit, CliError> {
     let version = Version { version: env!("CARGO_PKG_VERSION"), protocol: PROTOCOL };
     let text = format!("distdbctl {} (protocol {PROTOCOL})", version.version);
-    output.answer(&Said::new(Text::Plain(text), version))
+    output.answer(&CommandOutput::new(Text::Plain(text), version))
 }

@@ -19,13 +19,13 @@ use crate::cmd::binary::{self, Binary};
 use crate::cmd::flags::Point;
 use crate::cmd::plan::{self, Keys};
 use crate::cmd::{differences, kv};
-use crate::term::answer::{self, Said, Text, or_dash};
+use crate::term::answer::{self, CommandOutput, Text, or_dash};
 use crate::term::arguments::duration;
 use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct History {
@@ -81,11 +81,12 @@ pub(super) fn history(key: Key) -> Ask {
     let request = Request::History(keys::History::new(key));
     Ask::trying(request, |reply: reply::History| {
         let lines = reply.versions.iter().map(cells).collect::<Result<_, _>>()?;
-        Ok(Said::each(Text::Cells(lines), reply.versions).with_warning(log::cut_at(reply.floor)))
+        Ok(CommandOutput::each(Text::Cells(lines), reply.versions)
+            .with_warning(log::cut_at(reply.floor)))
     })
 }
 
-fn cells(version: &Version) -> Result<Vec<Vec<u8>>, Problem> {
+fn cells(version: &Version) -> Result<Vec<Vec<u8>>, CliError> {
     let time = version.unix_ms.and_then(|ms| UNIX_EPOCH.checked_add(Duration::from_millis(ms)));
     let time = time.map(|time| humantime::format_rfc3339_millis(time).to_string());
     let cells = [
@@ -98,10 +99,10 @@ fn cells(version: &Version) -> Result<Vec<Vec<u8>>, Problem> {
     Ok(cells.into_iter().map(String::into_bytes).chain(value).collect())
 }
 
-pub(super) fn diff(diff: &Diff) -> Result<Ask, Problem> {
+pub(super) fn diff(diff: &Diff) -> Result<Ask, CliError> {
     let prefix = kv::prefix(diff.prefix.as_deref())?;
     let (from, to) =
-        diff.revisions().ok_or_else(|| Problem::usage("in a batch, diff takes only revisions"))?;
+        diff.revisions().ok_or_else(|| CliError::usage("in a batch, diff takes only revisions"))?;
     let request = Request::Diff(keys::Diff { prefix, to, ..keys::Diff::new(from) });
     Ok(Ask::trying(request, |reply: reply::Diff| {
         let is_same = reply.items.is_empty();
@@ -114,7 +115,7 @@ pub(super) fn diff_any(
     globals: &Globals,
     diff: &Diff,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let span = Span::prefix(&kv::prefix(diff.prefix.as_deref())?);
     let client = &mut Client::new(globals)?;
     let exit = match diff.revisions() {
@@ -127,7 +128,7 @@ pub(super) fn diff_any(
 }
 
 /// A node compares only revisions, so both states are read.
-fn diff_times(client: &mut Client, diff: &Diff, output: &mut Output) -> Result<Exit, Problem> {
+fn diff_times(client: &mut Client, diff: &Diff, output: &mut Output) -> Result<Exit, CliError> {
     let prefix = kv::prefix(diff.prefix.as_deref())?;
     let before = Keys::read(client, &prefix, Some(diff.from.warned(output)))?;
     let after = Keys::read(client, &prefix, diff.to.as_ref().map(|to| to.warned(output)))?;
@@ -136,7 +137,7 @@ fn diff_times(client: &mut Client, diff: &Diff, output: &mut Output) -> Result<E
     output.answer(&differences::listed(items)?.or(is_same, Exit::NO))
 }
 
-pub(super) fn compact(compact: &Compact) -> Result<Ask, Problem> {
+pub(super) fn compact(compact: &Compact) -> Result<Ask, CliError> {
     let keep = match (compact.revision, compact.keep) {
         (Some(revision), _) => keys::Compact::To(revision),
         (None, Some(age)) => keys::Compact::Older(millis(age)),
@@ -145,6 +146,6 @@ pub(super) fn compact(compact: &Compact) -> Result<Ask, Problem> {
             return Err(failure.into());
         }
     };
-    let see = |reply: Compacted| Said::new(Text::plain(reply.floor), reply);
+    let see = |reply: Compacted| CommandOutput::new(Text::plain(reply.floor), reply);
     Ok(Ask::new(Request::Compact(keep), see))
 }

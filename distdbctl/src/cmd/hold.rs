@@ -27,23 +27,23 @@ use crate::cmd::{kv, leader};
 use crate::process::boottime::{Alarm, BootTime};
 use crate::process::signals::{self, Signals};
 use crate::process::{child, waiting};
-use crate::term::answer::{Said, Text};
+use crate::term::answer::{CommandOutput, Text};
 use crate::term::arguments;
 use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
-use crate::term::output::{Output, Voice};
-use crate::term::problem::{Code, Problem};
+use crate::term::output::{MessageStyle, Output};
+use crate::term::problem::{CliError, Code};
 
 pub(crate) fn lock(
     globals: &Globals,
     lock: &flags::Lock,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let command = lock.line.as_deref().map_or_else(|| lock.command.clone(), in_users_shell);
     // Who wants a list would wait for one, and hold it.
     if command.is_empty() && ["list", "ls"].iter().any(|name| lock.name == *name) {
-        return Err(Problem::usage(
+        return Err(CliError::usage(
             "locks can't be listed; distdbctl leader NAME shows who holds one",
         )
         .with_hint("to take a lock with that name, give a command: lock list -- CMD"));
@@ -71,7 +71,7 @@ pub(crate) fn elect(
     globals: &Globals,
     elect: &Elect,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let name = arguments::key(&elect.name)?;
     let Some(value) = elect.value.as_ref().filter(|_| !elect.observe) else {
         return leader::observe(globals, &name, output);
@@ -86,7 +86,7 @@ pub(crate) fn elect(
     )
 }
 
-fn value_of(text: &OsStr) -> Result<Value, Problem> {
+fn value_of(text: &OsStr) -> Result<Value, CliError> {
     kv::checked(text.as_encoded_bytes().to_vec())
 }
 
@@ -122,7 +122,11 @@ pub(super) struct Held {
 
 impl Held {
     /// Runs the command while it is held.
-    pub(super) fn run(&mut self, command: &[OsString], voice: Voice) -> Result<Ending, Problem> {
+    pub(super) fn run(
+        &mut self,
+        command: &[OsString],
+        voice: MessageStyle,
+    ) -> Result<Ending, CliError> {
         let Self { held_lease, token, signals } = self;
         let variables =
             [("DISTDB_TOKEN", token.to_string()), ("DISTDB_LEASE", held_lease.id.to_string())];
@@ -146,7 +150,7 @@ fn hold(
     claim: &flags::Claim,
     command: &[OsString],
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     child::close_inherited();
     let mut held = match get(globals, &wanted, claim, output)? {
         Ok(held) => held,
@@ -166,7 +170,7 @@ pub(super) fn get(
     wanted: &Wanted,
     claim: &flags::Claim,
     output: &mut Output,
-) -> Result<Result<Held, Exit>, Problem> {
+) -> Result<Result<Held, Exit>, CliError> {
     let wait = claim.nonblock.then_some(globals.timeout).or(claim.wait);
     let give_up_at = wait.map(|wait| BootTime::now() + wait);
     let no_wait = claim.nonblock || claim.wait.is_some_and(|wait| wait.is_zero());
@@ -219,7 +223,7 @@ pub(super) fn get(
 }
 
 /// Holds it until stdin ends.
-fn stay(mut held: Held, name: &Key, output: &mut Output) -> Result<Ending, Problem> {
+fn stay(mut held: Held, name: &Key, output: &mut Output) -> Result<Ending, CliError> {
     let Held { held_lease, token, signals } = &mut held;
     let outcome = tell(*token, held_lease, output).and_then(|()| wait(held_lease, signals));
     held.release(name, matches!(outcome, Ok(Stay::Lost(_))), output);
@@ -231,9 +235,9 @@ fn stay(mut held: Held, name: &Key, output: &mut Output) -> Result<Ending, Probl
 }
 
 /// The token alone, or as JSON with its lease, for a script that goes on once it is there.
-fn tell(token: u64, held_lease: &HeldLease, output: &mut Output) -> Result<(), Problem> {
+fn tell(token: u64, held_lease: &HeldLease, output: &mut Output) -> Result<(), CliError> {
     let claimed = Claimed { token, lease: held_lease.id };
-    output.answer(&Said::new(Text::plain(token), claimed))?;
+    output.answer(&CommandOutput::new(Text::plain(token), claimed))?;
     output.flush()
 }
 
@@ -244,7 +248,7 @@ enum Stay {
     Lost(String),
 }
 
-fn wait(held_lease: &mut HeldLease, signals: &Signals) -> Result<Stay, Problem> {
+fn wait(held_lease: &mut HeldLease, signals: &Signals) -> Result<Stay, CliError> {
     let alarm = Alarm::new()?;
     let stdin = io::stdin();
     loop {
@@ -278,7 +282,7 @@ pub(super) fn give_back(held_lease: HeldLease, claim: Option<(&Key, u64)>, outpu
 }
 
 /// The error for work that was done, but may be done again because others don't know of it.
-pub(super) fn unrecorded(why: &Problem) -> Problem {
+pub(super) fn unrecorded(why: &CliError) -> CliError {
     let message = format!("the command has ended, but its result could not be stored: {why}");
-    Problem::from(Failure::new(ErrorCode::LeaseLost, message)).with_hint("it may be run again")
+    CliError::from(Failure::new(ErrorCode::LeaseLost, message)).with_hint("it may be run again")
 }

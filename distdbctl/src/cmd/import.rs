@@ -39,7 +39,7 @@ use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::{Code, Problem};
+use crate::term::problem::{CliError, Code};
 
 /// What was done.
 #[derive(Debug, Default, Serialize)]
@@ -50,13 +50,13 @@ struct Done {
     refused: u64,
     /// Why the first was refused.
     #[serde(skip)]
-    refusal: Option<Problem>,
+    refusal: Option<CliError>,
     #[serde(skip)]
     remarks: Remarks,
 }
 
 impl Answer for Done {
-    fn text(&self) -> Result<Text, Problem> {
+    fn text(&self) -> Result<Text, CliError> {
         Ok(Text::NOTHING)
     }
 
@@ -70,7 +70,7 @@ pub(crate) fn import(
     globals: &Globals,
     import: &Import,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let (file, on_conflict) = (import.file.as_deref(), import.on_conflict);
     let prefix = kv::prefix(import.prefix.as_deref())?;
     let mut entries = Entries::new(prefix.clone(), import.partial);
@@ -86,7 +86,7 @@ pub(crate) fn import(
         Outcome::Answered(pending, reply) => done.take(&pending, &reply, on_conflict),
         Outcome::Refused(Refused { problem, .. }) => {
             let message = format!("{problem}; keys stored before: {}", done.stored);
-            Err(Problem { message, ..problem })
+            Err(CliError { message, ..problem })
         }
     });
     bar.finish_and_clear();
@@ -105,7 +105,7 @@ pub(crate) fn import(
     output.answer(&done)?;
     done.refusal.map_or(Ok(Exit::DONE), |refusal| {
         let message = format!("keys not imported: {}; first error: {refusal}", done.refused);
-        Err(Problem { message, ..refusal })
+        Err(CliError { message, ..refusal })
     })
 }
 
@@ -133,7 +133,7 @@ impl Source for Importer {
 }
 
 impl Importer {
-    fn advance(&mut self) -> Result<Next<Pending>, Problem> {
+    fn advance(&mut self) -> Result<Next<Pending>, CliError> {
         let shared = || self.shared.lock().expect("no holder panics");
         let entry = shared().0.next_entry();
         if let Some(entry) = entry {
@@ -164,7 +164,7 @@ impl Done {
         Pending { line: number, key, moved }: &Pending,
         reply: &[u8],
         on_conflict: OnConflict,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), CliError> {
         let Err(problem) = decode::result::<reply::Written>(reply) else {
             self.stored += 1;
             if let Some((from, to)) = *moved {
@@ -178,7 +178,7 @@ impl Done {
             return Ok(());
         }
         let message = format!("line {number}, key {key}: {problem}");
-        let problem = Problem { message, ..problem };
+        let problem = CliError { message, ..problem };
         if is_about_the_key(&problem) {
             self.refused += 1;
             self.refusal.get_or_insert(problem);
@@ -193,7 +193,7 @@ impl Done {
 }
 
 /// Whether the failure concerns only this line, so that the import can continue.
-fn is_about_the_key(problem: &Problem) -> bool {
+fn is_about_the_key(problem: &CliError) -> bool {
     let lasting = [ErrorCode::ModeMismatch, ErrorCode::BadRequest, ErrorCode::TooLarge];
     lasting.map(Code::Node).contains(&problem.code)
 }

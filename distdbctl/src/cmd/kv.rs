@@ -26,13 +26,13 @@ use crate::cmd::flags::{Guard, PutGuard, Source, When, Writing};
 use crate::cmd::items::{listed, written};
 use crate::cmd::ranges::{self, Bounds, SortBy};
 use crate::cmd::siblings;
-use crate::term::answer::{self, Answer, Said, Text};
+use crate::term::answer::{self, Answer, CommandOutput, Text};
 use crate::term::arguments;
 use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::flags::{Freshness, Globals};
 use crate::term::output::Output;
-use crate::term::problem::{Code, OwnCode, Problem};
+use crate::term::problem::{CliError, Code, OwnCode};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Put {
@@ -138,13 +138,13 @@ pub(crate) struct List {
 }
 
 impl List {
-    fn span(&self) -> Result<Span, Problem> {
+    fn span(&self) -> Result<Span, CliError> {
         self.binary.span(self.prefix.as_deref(), self.start.as_deref(), self.end.as_deref())
     }
 }
 
 /// The value is read last, after all arguments have been checked.
-pub(super) fn put(put: Put) -> Result<Ask, Problem> {
+pub(super) fn put(put: Put) -> Result<Ask, CliError> {
     let (guard, previous) = (put.put_guard, put.guard.previous);
     let if_value = guard.if_value.map(|value| checked(value.as_bytes().to_vec()));
     let conditions = Conditions {
@@ -174,7 +174,7 @@ pub(super) fn put(put: Put) -> Result<Ask, Problem> {
     let ask = if previous {
         Ask::trying(request, |reply: reply::Written| {
             let value = answer::value(&reply.previous, &reply.previous_b64)?;
-            Ok(Said::new(Text::Previous(reply.revision.to_string(), value), reply))
+            Ok(CommandOutput::new(Text::Previous(reply.revision.to_string(), value), reply))
         })
     } else {
         Ask::new(request, written)
@@ -188,10 +188,10 @@ fn conditions(guard: &Guard) -> Conditions {
 }
 
 /// Writes that need consensus always wait for a majority.
-fn check_acks(takes_consensus: bool, acks: Acks) -> Result<(), Problem> {
+fn check_acks(takes_consensus: bool, acks: Acks) -> Result<(), CliError> {
     match acks {
         Acks::Nodes(1) | Acks::Majority => Ok(()),
-        Acks::Nodes(_) | Acks::All if takes_consensus => Err(Problem::usage(
+        Acks::Nodes(_) | Acks::All if takes_consensus => Err(CliError::usage(
             "with a condition, --acks can only be majority: conditions need raft mode",
         )),
         Acks::Nodes(_) | Acks::All => Ok(()),
@@ -199,11 +199,11 @@ fn check_acks(takes_consensus: bool, acks: Acks) -> Result<(), Problem> {
 }
 
 /// The value that the command line has, or stdin.
-pub(super) fn value(source: &Source) -> Result<Value, Problem> {
+pub(super) fn value(source: &Source) -> Result<Value, CliError> {
     match &source.value {
         Some(value) if source.is_literal || value != "-" => checked(value.as_bytes().to_vec()),
         None if stdin().is_terminal() => {
-            Err(Problem::usage("VALUE is missing, and stdin is a terminal").with_hint(
+            Err(CliError::usage("VALUE is missing, and stdin is a terminal").with_hint(
                 "pass VALUE, redirect a file with < FILE, or use '-' to read from the terminal",
             ))
         }
@@ -211,17 +211,17 @@ pub(super) fn value(source: &Source) -> Result<Value, Problem> {
     }
 }
 
-fn read_value() -> Result<Vec<u8>, Problem> {
+fn read_value() -> Result<Vec<u8>, CliError> {
     let mut bytes = Vec::new();
     // One byte past the bound tells a value that is too long from one that just fits.
     let mut limited = stdin().lock().take(RAFT_VALUE_BYTES_MAX as u64 + 1);
     match limited.read_to_end(&mut bytes) {
         Ok(_) => Ok(bytes),
-        Err(error) => Err(Problem::new(OwnCode::Input, format!("can't read stdin: {error}"))),
+        Err(error) => Err(CliError::new(OwnCode::Input, format!("can't read stdin: {error}"))),
     }
 }
 
-pub(super) fn checked(bytes: Vec<u8>) -> Result<Value, Problem> {
+pub(super) fn checked(bytes: Vec<u8>) -> Result<Value, CliError> {
     let is_cut = bytes.len() > RAFT_VALUE_BYTES_MAX;
     Value::try_from(bytes).map_err(|error| {
         let message = if is_cut {
@@ -233,7 +233,7 @@ pub(super) fn checked(bytes: Vec<u8>) -> Result<Value, Problem> {
     })
 }
 
-pub(super) fn get(get: Get) -> Result<Ask, Problem> {
+pub(super) fn get(get: Get) -> Result<Ask, CliError> {
     let request = Request::Get(keys::Get {
         read: get.freshness.read(),
         context: get.context,
@@ -249,7 +249,7 @@ pub(super) fn get(get: Get) -> Result<Ask, Problem> {
 
 /// The value and a newline; of a set the elements, a line each.
 impl Answer for reply::Get {
-    fn text(&self) -> Result<Text, Problem> {
+    fn text(&self) -> Result<Text, CliError> {
         let Some(item) = &self.item else { return Ok(Text::NOTHING) };
         let value = answer::of(item)?;
         Ok(if self.conflict || self.siblings.is_empty() {
@@ -277,17 +277,17 @@ impl Answer for reply::Get {
     }
 }
 
-pub(super) fn delete(delete: Delete) -> Result<Ask, Problem> {
+pub(super) fn delete(delete: Delete) -> Result<Ask, CliError> {
     let (binary, named) = (delete.binary, delete.prefix.as_deref());
     if named.is_some_and(OsStr::is_empty) {
-        return Err(Problem::usage("an empty --prefix would delete every key")
+        return Err(CliError::usage("an empty --prefix would delete every key")
             .with_hint("use --all if that is what you want"));
     }
     if delete.key.is_none() && (delete.bounds.are_given() || delete.guard.previous || binary.is_on)
     {
         let span = delete.bounds.span(named, binary)?;
         if !conditions(&delete.guard).is_empty() {
-            return Err(Problem::usage("--if-revision and --fence don't work with a range"));
+            return Err(CliError::usage("--if-revision and --fence don't work with a range"));
         }
         check_acks(true, delete.writing.acks())?;
         return Ok(ranges::delete(span, delete.guard.previous).once(delete.writing.once));
@@ -309,14 +309,14 @@ pub(super) fn delete(delete: Delete) -> Result<Ask, Problem> {
 }
 
 /// How many there were, or the value before.
-fn deleted(reply: reply::Delete, previous: bool) -> Result<Said<reply::Delete>, Problem> {
+fn deleted(reply: reply::Delete, previous: bool) -> Result<CommandOutput<reply::Delete>, CliError> {
     let (count, is_any) = (reply.deleted.to_string(), reply.deleted > 0);
     let text = if previous {
         Text::Previous(count, answer::value(&reply.written.previous, &reply.written.previous_b64)?)
     } else {
         Text::Plain(count)
     };
-    Ok(Said::new(text, reply).or(is_any, Exit::NO))
+    Ok(CommandOutput::new(text, reply).or(is_any, Exit::NO))
 }
 
 /// Outside a batch, a prefix may span several modes.
@@ -324,7 +324,7 @@ pub(super) fn delete_any(
     client: &mut Client,
     delete: Delete,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let ask = self::delete(delete)?;
     if let Some(span) = ask.request.span() {
         return ranges::delete_and_list(client, &ask, span, output);
@@ -345,8 +345,8 @@ pub(super) fn delete_any(
 fn delete_of_modes(
     client: &mut Client,
     request: &Request,
-    refusal: Problem,
-) -> Result<reply::Delete, Problem> {
+    refusal: CliError,
+) -> Result<reply::Delete, CliError> {
     let Request::Delete(delete) = request else { return Err(refusal) };
     let Selection::Prefix(prefix) = &delete.selection else { return Err(refusal) };
     let modes: Modes = client.ask(&Request::Modes)?;
@@ -382,7 +382,7 @@ struct Count {
 
 /// However long the list, the memory it takes is a page's. In raft mode all pages are as of the
 /// revision of the first.
-pub(super) fn list(list: &List) -> Result<Ask, Problem> {
+pub(super) fn list(list: &List) -> Result<Ask, CliError> {
     let (sort, values) = (list.sort_by.map_or(Sort::Key, Sort::from), list.values);
     if sort != Sort::Key || list.reverse || list.binary.is_on {
         let mut scan = binary::scan(list.span()?, list.when.moment());
@@ -415,8 +415,8 @@ pub(super) fn list(list: &List) -> Result<Ask, Problem> {
     })
 }
 
-fn counted(count: u64) -> Said<Count> {
-    Said::new(Text::plain(count), Count { count })
+fn counted(count: u64) -> CommandOutput<Count> {
+    CommandOutput::new(Text::plain(count), Count { count })
 }
 
 /// Outside a batch, it also says what it leaves out.
@@ -424,7 +424,7 @@ pub(super) fn list_any(
     globals: &Globals,
     list: &List,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let (ask, client) = (self::list(list)?, &mut Client::new(globals)?);
     let exit = ask.run(client, output)?;
     output.flush()?;
@@ -433,6 +433,6 @@ pub(super) fn list_any(
 }
 
 /// Without one, all keys are meant.
-pub(super) fn prefix(text: Option<&OsStr>) -> Result<String, Problem> {
+pub(super) fn prefix(text: Option<&OsStr>) -> Result<String, CliError> {
     text.map_or(Ok(String::new()), arguments::prefix)
 }

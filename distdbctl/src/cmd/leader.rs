@@ -13,14 +13,14 @@ use common::ops::request::{Call, Request};
 
 use crate::cmd::ask::Ask;
 use crate::process::waiting;
-use crate::term::answer::{self, Said, Text};
+use crate::term::answer::{self, CommandOutput, Text};
 use crate::term::arguments;
 use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::outage::Outage;
 use crate::term::output::Output;
-use crate::term::problem::{Code, Problem};
+use crate::term::problem::{CliError, Code};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Leader {
@@ -32,7 +32,7 @@ pub(crate) struct Leader {
 /// another node if there is one.
 const POLL: Duration = Duration::from_secs(10);
 
-pub(super) fn leader(leader: &Leader) -> Result<Ask, Problem> {
+pub(super) fn leader(leader: &Leader) -> Result<Ask, CliError> {
     Ok(Ask::trying(request(&arguments::key(&leader.name)?, None), told))
 }
 
@@ -41,7 +41,7 @@ pub(super) fn look(
     globals: &Globals,
     leader: &Leader,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let ask = self::leader(leader)?;
     ask.run(&mut Client::lasting(globals)?, output)
 }
@@ -51,19 +51,23 @@ fn request(name: &Key, after: Option<u64>) -> Request {
 }
 
 /// The value of a holder, if there is one.
-fn told(holder: Holder) -> Result<Said<Holder>, Problem> {
+fn told(holder: Holder) -> Result<CommandOutput<Holder>, CliError> {
     let (value, is_found) = (answer::value(&holder.value, &holder.value_b64)?, holder.found);
     let lines = if is_found { vec![vec![value.unwrap_or_default()]] } else { Vec::new() };
-    Ok(Said::new(Text::Cells(lines), holder).or(is_found, Exit::NO))
+    Ok(CommandOutput::new(Text::Cells(lines), holder).or(is_found, Exit::NO))
 }
 
-fn print(holder: Holder, output: &mut Output) -> Result<(), Problem> {
+fn print(holder: Holder, output: &mut Output) -> Result<(), CliError> {
     output.answer(&told(holder)?)?;
     output.flush()
 }
 
 /// Prints each leader's value, until nobody reads it.
-pub(crate) fn observe(globals: &Globals, name: &Key, output: &mut Output) -> Result<Exit, Problem> {
+pub(crate) fn observe(
+    globals: &Globals,
+    name: &Key,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
     let (mut client, mut outage) = (Client::lasting(globals)?, Outage::default());
     let first: Holder = client.ask(&request(name, None))?;
     // With no token, the next request is answered at once; zero was never anybody's.
@@ -94,7 +98,7 @@ pub(crate) fn observe(globals: &Globals, name: &Key, output: &mut Output) -> Res
 }
 
 /// The holder after the one of `token`.
-fn next(client: &mut Client, name: &Key, token: u64) -> Result<Holder, Problem> {
+fn next(client: &mut Client, name: &Key, token: u64) -> Result<Holder, CliError> {
     let asked_at = Instant::now();
     let call = Call { timeout: Some(POLL), ..Call::new(request(name, Some(token))) };
     client.send(&call, client.deadline())?;

@@ -15,13 +15,13 @@ use crate::cmd::ask::Ask;
 use crate::cmd::binary::Binary;
 use crate::cmd::changed::IfExists;
 use crate::cmd::flags::Once;
-use crate::term::answer::{Said, Text};
+use crate::term::answer::{CommandOutput, Text};
 use crate::term::arguments::duration;
 use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::interrupt;
 use crate::term::output::Output;
-use crate::term::problem::{Code, Problem};
+use crate::term::problem::{CliError, Code};
 
 /// `lease`.
 #[derive(Debug, Subcommand)]
@@ -71,17 +71,17 @@ pub(crate) enum Lease {
 
 pub(super) fn grant(ttl: Duration, lease: Option<LeaseId>) -> Ask {
     let request = LeaseGrant { lease, ..LeaseGrant::new(millis(ttl)) };
-    let see = |reply: reply::Lease| Said::new(Text::plain(reply.lease), reply);
+    let see = |reply: reply::Lease| CommandOutput::new(Text::plain(reply.lease), reply);
     Ask::new(Request::LeaseGrant(request), see)
 }
 
 pub(super) fn renew(lease: LeaseId) -> Ask {
-    let see = |reply: reply::Lease| Said::new(Text::NOTHING, reply);
+    let see = |reply: reply::Lease| CommandOutput::new(Text::NOTHING, reply);
     Ask::new(Request::LeaseKeepAlive(NamedLease { lease }), see)
 }
 
 pub(super) fn revoke(lease: LeaseId) -> Ask {
-    let see = |reply: Revoked| Said::new(Text::plain(reply.deleted), reply);
+    let see = |reply: Revoked| CommandOutput::new(Text::plain(reply.deleted), reply);
     Ask::new(Request::LeaseRevoke(NamedLease { lease }), see)
 }
 
@@ -91,11 +91,11 @@ pub(super) fn show(lease: LeaseId, binary: Binary) -> Ask {
 }
 
 /// How long it lasts, and the keys, a line each.
-fn shown(lease: reply::Lease) -> Said<reply::Lease> {
+fn shown(lease: reply::Lease) -> CommandOutput<reply::Lease> {
     let keys = lease.keys.iter().flatten().map(|key| vec![key.as_bytes().into()]);
     let row = row(&lease).into_iter().map(String::into_bytes).collect();
     let lines = [row].into_iter().chain(keys).collect();
-    Said::new(Text::Cells(lines), lease)
+    CommandOutput::new(Text::Cells(lines), lease)
 }
 
 /// Shows a lease with all pages of its keys.
@@ -104,7 +104,7 @@ pub(super) fn show_all(
     lease: LeaseId,
     binary: Binary,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let mut all: Option<reply::Lease> = None;
     client.pages(show(lease, binary).request, |_, page: reply::Lease| {
         match &mut all {
@@ -124,13 +124,13 @@ pub(super) fn list() -> Ask {
     Ask::new(Request::LeaseList(LeaseList::new()), |Leases { leases, .. }: Leases| listed(leases))
 }
 
-fn listed(leases: Vec<reply::Lease>) -> Said<reply::Lease> {
+fn listed(leases: Vec<reply::Lease>) -> CommandOutput<reply::Lease> {
     let rows = leases.iter().map(row).collect();
-    Said::each(Text::Table(&["lease", "ttl", "remaining", "keys"], rows), leases)
+    CommandOutput::each(Text::Table(&["lease", "ttl", "remaining", "keys"], rows), leases)
 }
 
 /// Lists all pages of leases.
-pub(super) fn list_all(client: &mut Client, output: &mut Output) -> Result<Exit, Problem> {
+pub(super) fn list_all(client: &mut Client, output: &mut Output) -> Result<Exit, CliError> {
     let mut leases = Vec::new();
     client.pages(list().request, |_, page: Leases| {
         leases.extend(page.leases);
@@ -146,7 +146,7 @@ fn row(lease: &reply::Lease) -> Vec<String> {
 }
 
 /// Renews it again and again, each time when a third of its time is over.
-pub(super) fn keep(client: &mut Client, id: LeaseId) -> Result<Exit, Problem> {
+pub(super) fn keep(client: &mut Client, id: LeaseId) -> Result<Exit, CliError> {
     let renew = |client: &mut Client| client.ask::<reply::Lease>(&renew(id).request);
     let cluster =
         |client: &mut Client| client.ask::<Hello>(&Request::Hello).map(|hello| hello.cluster);
@@ -179,7 +179,11 @@ pub(super) fn keep(client: &mut Client, id: LeaseId) -> Result<Exit, Problem> {
             // The node may be about to come back, or the lease to be kept by it all the same.
             Err(problem) if kept.elapsed() >= ttl => {
                 let message = format!("the lease could not be kept alive in time: {problem}");
-                return Err(Problem { code: Code::Node(ErrorCode::LeaseLost), message, ..problem });
+                return Err(CliError {
+                    code: Code::Node(ErrorCode::LeaseLost),
+                    message,
+                    ..problem
+                });
             }
             Err(_) => pause = RETRY_PAUSE.min(ttl / 3),
         }

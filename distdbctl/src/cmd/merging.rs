@@ -13,12 +13,12 @@ use common::value::Value;
 use crate::cmd::ask::Ask;
 use crate::cmd::flags::Writing;
 use crate::cmd::{items, kv};
-use crate::term::answer::{Said, Text};
+use crate::term::answer::{CommandOutput, Text};
 use crate::term::arguments;
 use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Incr {
@@ -42,33 +42,36 @@ pub(crate) struct Elements {
     pub(crate) writing: Writing,
 }
 
-pub(super) fn incr(incr: Incr) -> Result<Ask, Problem> {
+pub(super) fn incr(incr: Incr) -> Result<Ask, CliError> {
     let request = Request::Incr(keys::Incr {
         delta: incr.delta,
         acks: incr.writing.acks(),
         context: incr.writing.context,
         ..keys::Incr::new(arguments::key(&incr.key)?)
     });
-    let ask = Ask::new(request, |reply: reply::Count| Said::new(Text::plain(reply.value), reply));
+    let ask = Ask::new(request, |reply: reply::Count| {
+        CommandOutput::new(Text::plain(reply.value), reply)
+    });
     Ok(ask.once(incr.writing.once))
 }
 
 /// A request for each element.
-pub(super) fn add(add: &Elements) -> Result<Vec<Ask>, Problem> {
+pub(super) fn add(add: &Elements) -> Result<Vec<Ask>, CliError> {
     each(add, |element| Ask::new(Request::Add(element), items::written))
 }
 
 /// A request for each element.
-pub(super) fn remove(remove: &Elements) -> Result<Vec<Ask>, Problem> {
+pub(super) fn remove(remove: &Elements) -> Result<Vec<Ask>, CliError> {
     each(remove, |element| {
         Ask::new(Request::Remove(element), |reply: reply::Delete| {
             let is_any = reply.deleted > 0;
-            Said::new(Text::Extra(reply.written.revision.to_string()), reply).or(is_any, Exit::NO)
+            CommandOutput::new(Text::Extra(reply.written.revision.to_string()), reply)
+                .or(is_any, Exit::NO)
         })
     })
 }
 
-fn each(elements: &Elements, ask: impl Fn(Element) -> Ask) -> Result<Vec<Ask>, Problem> {
+fn each(elements: &Elements, ask: impl Fn(Element) -> Ask) -> Result<Vec<Ask>, CliError> {
     let (key, writing) = (arguments::key(&elements.key)?, &elements.writing);
     let asks = elements.elements.iter().map(|element| {
         let value = kv::checked(element.as_bytes().to_vec())?;
@@ -80,9 +83,9 @@ fn each(elements: &Elements, ask: impl Fn(Element) -> Ask) -> Result<Vec<Ask>, P
 }
 
 /// Fails unless there is just one request.
-pub(super) fn only(mut asks: Vec<Ask>) -> Result<Ask, Problem> {
+pub(super) fn only(mut asks: Vec<Ask>) -> Result<Ask, CliError> {
     let one = asks.pop().filter(|_| asks.is_empty());
-    one.ok_or_else(|| Problem::usage("only one element per line is allowed in a batch"))
+    one.ok_or_else(|| CliError::usage("only one element per line is allowed in a batch"))
 }
 
 /// Sends the requests in turn. Exits 0 if any of them does.
@@ -90,7 +93,7 @@ pub(super) fn all(
     client: &mut Client,
     asks: Vec<Ask>,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let mut exit = Exit::NO;
     for (done, ask) in asks.into_iter().enumerate() {
         let element = OsStr::from_bytes(ask.request.value().map_or(b"", Value::as_bytes));
@@ -103,13 +106,13 @@ pub(super) fn all(
 }
 
 /// Adds to a failure that the earlier elements were applied.
-fn half_done(problem: Problem, done: usize, element: &OsStr) -> Problem {
+fn half_done(problem: CliError, done: usize, element: &OsStr) -> CliError {
     if done == 0 {
         return problem;
     }
     let message = format!("{problem}; stopped at {element:?} after {done} elements succeeded");
     let applied = if problem.may_be_applied() { problem.applied } else { Some(Applied::Yes) };
-    Problem { message, applied, ..problem }
+    CliError { message, applied, ..problem }
 }
 
 #[cfg(test)]
@@ -120,7 +123,7 @@ mod tests {
 
     #[test]
     fn what_was_half_done_is_never_called_surely_not_applied() {
-        let problem = || Problem::from(Failure::new(ErrorCode::NotReady, "it syncs"));
+        let problem = || CliError::from(Failure::new(ErrorCode::NotReady, "it syncs"));
         assert_eq!(half_done(problem(), 0, OsStr::new("a")).exit(), Exit::UNAVAILABLE);
         let half = half_done(problem(), 2, OsStr::new("c"));
         assert_eq!(half.exit(), Exit::OUTCOME_UNKNOWN);

@@ -31,7 +31,7 @@ use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Once {
@@ -51,7 +51,7 @@ pub(crate) struct Once {
     pub(crate) command: Vec<OsString>,
 }
 
-pub(super) fn once(globals: &Globals, once: &Once, output: &mut Output) -> Result<Exit, Problem> {
+pub(super) fn once(globals: &Globals, once: &Once, output: &mut Output) -> Result<Exit, CliError> {
     child::close_inherited();
     let (name, called) =
         (arguments::key(OsStr::new(&format!("once/{}", once.name)))?, SystemTime::now());
@@ -75,7 +75,7 @@ fn run_if_due(
     once: &Once,
     (per, called): (Duration, SystemTime),
     output: &Output,
-) -> Result<Ending, Problem> {
+) -> Result<Ending, CliError> {
     let tried_key = arguments::key(OsStr::new(&format!("once/{}/tried", once.name)))?;
     let mut client = held.held_lease.another_client();
     let (done, tried) = (read(&mut client, name)?, read(&mut client, &tried_key)?);
@@ -104,7 +104,7 @@ fn run_if_due(
 }
 
 /// Empty if the key is missing.
-fn read(client: &mut Client, key: &Key) -> Result<String, Problem> {
+fn read(client: &mut Client, key: &Key) -> Result<String, CliError> {
     let read: Get = client.ask(&Request::get(key.clone(), None))?;
     let value = read.item.as_ref().map(answer::of).transpose()?.unwrap_or_default();
     Ok(String::from_utf8_lossy(&value).into_owned())
@@ -115,7 +115,7 @@ fn start_in(value: &str) -> Option<SystemTime> {
 }
 
 /// Fails if somebody has got the lock after us.
-fn write(held: &Held, key: &Key, value: Vec<u8>) -> Result<(), Problem> {
+fn write(held: &Held, key: &Key, value: Vec<u8>) -> Result<(), CliError> {
     let conditions = Conditions { fence: Some(held.token), ..Conditions::default() };
     let put = Put { conditions, ..Put::new(key.clone(), kv::checked(value)?) };
     held.held_lease.conclude::<Written>(&Request::Put(put)).map(drop)

@@ -33,7 +33,7 @@ use crate::term::client::Client;
 use crate::term::client::session::running::Running;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::{Code, OwnCode, Problem};
+use crate::term::problem::{CliError, Code, OwnCode};
 
 /// Requests without an answer. Far enough below the node's bound (1,024) that it reads on, and
 /// enough to keep it busy.
@@ -53,13 +53,13 @@ pub(super) enum Outcome<T> {
 }
 
 /// Opens the file, or stdin.
-pub(super) fn open(path: Option<&Path>) -> Result<Input, Problem> {
+pub(super) fn open(path: Option<&Path>) -> Result<Input, CliError> {
     let source: Box<dyn Read + Send> = match path {
         Some(path) if path != Path::new("-") => {
             let file = File::open(path);
             Box::new(file.map_err(|error| {
                 let message = format!("can't read {}: {error}", path.display());
-                Problem::new(OwnCode::Input, message)
+                CliError::new(OwnCode::Input, message)
             })?)
         }
         Some(_) | None => Box::new(io::stdin()),
@@ -67,8 +67,8 @@ pub(super) fn open(path: Option<&Path>) -> Result<Input, Problem> {
     Ok(Decoder::new(source))
 }
 
-pub(super) fn unreadable(error: &io::Error) -> Problem {
-    Problem::new(OwnCode::Input, format!("can't read the input: {error}"))
+pub(super) fn unreadable(error: &io::Error) -> CliError {
+    CliError::new(OwnCode::Input, format!("can't read the input: {error}"))
 }
 
 /// Sends the requests of `source`. `take` gets the outcomes in input order.
@@ -76,8 +76,8 @@ pub(super) fn run<S: Source>(
     globals: &Globals,
     source: S,
     output: &mut Output,
-    mut take: impl FnMut(Outcome<S::Known>, &mut Output) -> Result<(), Problem>,
-) -> Result<(), Problem> {
+    mut take: impl FnMut(Outcome<S::Known>, &mut Output) -> Result<(), CliError>,
+) -> Result<(), CliError> {
     let mut client = Client::new(globals)?;
     let session = client.session()?.map(Running::begin).map(Arc::new);
     let writer = Writer::of(client.connect(Awaits::Known, client.deadline())?.connection());
@@ -104,8 +104,8 @@ fn take_all<T>(
     pending: &Receiver<Pending<T>>,
     mut answers: Answers,
     output: &mut Output,
-    take: &mut impl FnMut(Outcome<T>, &mut Output) -> Result<(), Problem>,
-) -> Result<(), Problem> {
+    take: &mut impl FnMut(Outcome<T>, &mut Output) -> Result<(), CliError>,
+) -> Result<(), CliError> {
     while let Some(next) = answers.next(pending, output)? {
         let outcome = match next {
             Pending::Refused(refused) => Outcome::Refused(refused),
@@ -126,7 +126,7 @@ fn take_all<T>(
 }
 
 /// Adds the lines without a result to the error of a failed connection or closed stdout.
-fn abandoned<T>(problem: Problem, may_change: bool, pending: &Receiver<Pending<T>>) -> Problem {
+fn abandoned<T>(problem: CliError, may_change: bool, pending: &Receiver<Pending<T>>) -> CliError {
     let (mut lines, mut is_unknown) = (1, may_change);
     for next in pending.try_iter() {
         lines += 1;
@@ -137,7 +137,7 @@ fn abandoned<T>(problem: Problem, may_change: bool, pending: &Receiver<Pending<T
     let (applied, unknown) =
         if is_unknown { (Applied::Unknown, ", including a write") } else { (Applied::No, "") };
     let message = format!("{problem}; at least {lines} lines have no result{unknown}");
-    Problem { message, ..problem }.applied(applied)
+    CliError { message, ..problem }.applied(applied)
 }
 
 /// The receiving half.
@@ -154,7 +154,7 @@ impl Answers {
         &self,
         pending: &Receiver<Pending<T>>,
         output: &mut Output,
-    ) -> Result<Option<Pending<T>>, Problem> {
+    ) -> Result<Option<Pending<T>>, CliError> {
         match pending.try_recv() {
             Ok(next) => Ok(Some(next)),
             Err(TryRecvError::Disconnected) => Ok(None),
@@ -167,7 +167,7 @@ impl Answers {
 }
 
 /// Saves the session, then flushes the output.
-fn show(session: Option<&Running>, output: &mut Output) -> Result<(), Problem> {
+fn show(session: Option<&Running>, output: &mut Output) -> Result<(), CliError> {
     session.map_or(Ok(()), Running::save)?;
     output.flush()
 }

@@ -9,12 +9,12 @@ use common::ops::status::{MemberStatus, Members};
 use common::time::millis;
 
 use crate::cmd::ask::Ask;
-use crate::term::answer::{Said, Text};
+use crate::term::answer::{CommandOutput, Text};
 use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::interrupt;
 use crate::term::output::Output;
-use crate::term::problem::{OwnCode, Problem};
+use crate::term::problem::{CliError, OwnCode};
 
 /// The demotion follows with the leader's next heartbeat.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
@@ -24,7 +24,7 @@ pub(super) fn prune(down_for: Option<Duration>, dry_run: bool) -> Ask {
     (prune.down_for_ms, prune.dry_run) = (down_for.map_or(0, millis), dry_run);
     Ask::new(Request::MemberPrune(prune), |reply: Pruned| {
         let lines = reply.members.iter().map(|name| vec![name.as_str().into()]);
-        Said::new(Text::Cells(lines.collect()), reply)
+        CommandOutput::new(Text::Cells(lines.collect()), reply)
     })
 }
 
@@ -32,7 +32,7 @@ pub(super) fn leader_zone(zone: Option<String>, clear: bool) -> Ask {
     let mut request = LeaderZone::new();
     request.zone = zone.or(clear.then(String::new));
     Ask::new(Request::LeaderZone(request), |reply: PreferredZone| {
-        Said::new(reply.zone.as_ref().map_or(Text::NOTHING, Text::plain), reply)
+        CommandOutput::new(reply.zone.as_ref().map_or(Text::NOTHING, Text::plain), reply)
     })
 }
 
@@ -42,7 +42,7 @@ pub(super) fn swap(
     (voter, observer): (String, String),
     dry_run: bool,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let mut swap = Swap::new(voter.clone(), observer);
     swap.dry_run = dry_run;
     let reply: MemberChanged = client.ask(&Request::MemberSwap(swap))?;
@@ -54,10 +54,10 @@ pub(super) fn swap(
     {
         if deadline.remaining().is_zero() || interrupt::pause(LOOK_PAUSE).is_err() {
             let message = format!("{} was promoted, but {voter} still votes", reply.member);
-            let problem = Problem::new(OwnCode::WaitedInVain, message);
+            let problem = CliError::new(OwnCode::WaitedInVain, message);
             return Err(problem.with_hint("see distdbctl explain"));
         }
     }
     let is_well = !dry_run || reply.safe;
-    output.answer(&Said::new(Text::plain(&reply.summary), reply).if_well(is_well))
+    output.answer(&CommandOutput::new(Text::plain(&reply.summary), reply).if_well(is_well))
 }

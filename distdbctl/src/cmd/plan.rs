@@ -24,7 +24,7 @@ use crate::term::answer;
 use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
-use crate::term::problem::{Code, Problem};
+use crate::term::problem::{CliError, Code};
 
 /// So many keys can each have a condition, beside the one for their prefix.
 const NAMED_MAX: usize = STEPS_MAX - 1;
@@ -37,7 +37,7 @@ pub(super) struct Setting {
 }
 
 impl Setting {
-    pub(super) fn of(item: &Item) -> Result<Self, Problem> {
+    pub(super) fn of(item: &Item) -> Result<Self, CliError> {
         Ok(Self { value: kv::checked(answer::of(item)?)?, lease: item.lease })
     }
 }
@@ -59,7 +59,7 @@ impl Keys {
         client: &mut Client,
         prefix: &str,
         at: Option<Moment>,
-    ) -> Result<Self, Problem> {
+    ) -> Result<Self, CliError> {
         let modes = export::modes(client)?;
         if !modes.may_have(prefix, Mode::Raft) {
             return Err(needs_raft(prefix, modes.mode_of(prefix)));
@@ -74,12 +74,12 @@ impl Keys {
     }
 
     /// Whether there were binary keys with the prefix.
-    pub(super) fn omits_any(&self, client: &mut Client) -> Result<bool, Problem> {
+    pub(super) fn omits_any(&self, client: &mut Client) -> Result<bool, CliError> {
         binary::has_any(client, &self.prefix, Some(self.at))
     }
 
     /// Reads these, too.
-    pub(super) fn add_binary(&mut self, client: &mut Client) -> Result<(), Problem> {
+    pub(super) fn add_binary(&mut self, client: &mut Client) -> Result<(), CliError> {
         self.has_binary = true;
         binary::pages(client, &self.prefix, Some(self.at), |items| {
             for item in items {
@@ -97,7 +97,7 @@ impl Keys {
         is_dry_run: bool,
         client: &mut Client,
         output: &mut Output,
-    ) -> Result<Exit, Problem> {
+    ) -> Result<Exit, CliError> {
         let mut modes = wanted.keys().map(|key| (key.as_str(), self.modes.mode_of(key.as_str())));
         if let Some((key, mode)) = modes.find(|(_, mode)| *mode != Mode::Raft) {
             return Err(needs_raft(key, mode));
@@ -124,7 +124,7 @@ impl Keys {
                 "another client has changed {:?} meanwhile; nothing was applied",
                 self.prefix
             );
-            let problem = Problem::from(Failure::new(ErrorCode::ConditionFailed, message));
+            let problem = CliError::from(Failure::new(ErrorCode::ConditionFailed, message));
             return Err(problem.with_hint("check its history, and try again").applied(Applied::No));
         }
         let printed = output.answer(&differences::listed(changes)?).and_then(|_| output.flush());
@@ -134,7 +134,7 @@ impl Keys {
     }
 
     /// Says why the command needs a newer cluster.
-    fn explain(&self, problem: Problem) -> Problem {
+    fn explain(&self, problem: CliError) -> CliError {
         let is_old = matches!(problem.code, Code::Node(ErrorCode::Version | ErrorCode::UnknownOp));
         if !is_old || self.settings.len() <= NAMED_MAX {
             return problem;
@@ -145,7 +145,7 @@ impl Keys {
             self.prefix,
             self.settings.len()
         );
-        Problem { message, ..problem }.with_hint(
+        CliError { message, ..problem }.with_hint(
             "upgrade all nodes and run distdbctl upgrade finalize, or use longer prefixes",
         )
     }
@@ -154,7 +154,7 @@ impl Keys {
         &self,
         changes: &[Difference],
         wanted: &BTreeMap<Key, Setting>,
-    ) -> Result<Request, Problem> {
+    ) -> Result<Request, CliError> {
         let too_large = |size, unit, limit| {
             let message =
                 format!("the change has {size} {unit}, but one transaction is limited to {limit}");
@@ -206,7 +206,7 @@ impl Keys {
 }
 
 /// The current revision of raft mode, whatever the modes within the prefix.
-pub(super) fn latest(client: &mut Client, prefix: &str) -> Result<u64, Problem> {
+pub(super) fn latest(client: &mut Client, prefix: &str) -> Result<u64, CliError> {
     let mut scan = Scan::new(Span::prefix(prefix));
     scan.count_only = true;
     client.ask::<Page>(&Request::Scan(scan))?.revision.ok_or_else(decode::contradictory)
@@ -218,7 +218,7 @@ pub(super) fn items_at(
     prefix: &str,
     at: Moment,
     modes: &ModeTable,
-) -> Result<Vec<Item>, Problem> {
+) -> Result<Vec<Item>, CliError> {
     let (range, mut items) =
         (Range { prefix: prefix.to_owned(), at: Some(at), ..Range::new() }, Vec::new());
     client.pages(Request::List(range), |_, page: List| {
@@ -252,7 +252,7 @@ pub(super) fn difference(
     })
 }
 
-pub(super) fn needs_raft(name: &str, mode: Mode) -> Problem {
+pub(super) fn needs_raft(name: &str, mode: Mode) -> CliError {
     let message =
         format!("{name:?} is in {} mode, but this command needs raft mode", mode.as_str());
     Failure::new(ErrorCode::ModeMismatch, message).into()

@@ -37,18 +37,18 @@ use serde::Serialize;
 
 use crate::cmd::kv;
 use crate::cmd::queue::flags::Push;
-use crate::term::answer::{self, Said, Text};
+use crate::term::answer::{self, CommandOutput, Text};
 use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 pub(super) fn queue(
     globals: &Globals,
     queue: &flags::Queue,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     match queue {
         flags::Queue::Push(asked) => push(&mut Client::new(globals)?, asked, output),
         flags::Queue::Take(take) => worker::take(globals, take, output),
@@ -90,13 +90,17 @@ impl Queue {
     }
 
     /// An id that sorts after all earlier ones.
-    fn next_id(&self, client: &mut Client) -> Result<String, Problem> {
+    fn next_id(&self, client: &mut Client) -> Result<String, CliError> {
         let count: Count = client.ask(&Request::Incr(Incr::new(self.key("last", ""))))?;
         Ok(format!("{:012}", count.value))
     }
 
     /// The values of a part, by id.
-    fn values(&self, client: &mut Client, part: &str) -> Result<BTreeMap<String, String>, Problem> {
+    fn values(
+        &self,
+        client: &mut Client,
+        part: &str,
+    ) -> Result<BTreeMap<String, String>, CliError> {
         let mut values = BTreeMap::new();
         client.pages(Request::List(self.range(part)), |_, page: List| {
             for item in &page.items {
@@ -116,7 +120,7 @@ struct Pushed {
     id: String,
 }
 
-fn push(client: &mut Client, push: &Push, output: &mut Output) -> Result<Exit, Problem> {
+fn push(client: &mut Client, push: &Push, output: &mut Output) -> Result<Exit, CliError> {
     let (queue, value) = (Queue::named(&push.name), kv::value(&push.source)?);
     // An id that is lost costs nothing.
     let id = queue.next_id(client).map_err(|problem| problem.applied(Applied::No))?;
@@ -133,7 +137,7 @@ fn push(client: &mut Client, push: &Push, output: &mut Output) -> Result<Exit, P
     let conditions = Conditions { if_absent: true, ..Conditions::default() };
     let put = Put { conditions, ..Put::new(queue.key("items/", &id), value) };
     client.ask::<Written>(&Request::Put(put))?;
-    output.answer(&Said::new(Text::Extra(id.clone()), Pushed { id }))
+    output.answer(&CommandOutput::new(Text::Extra(id.clone()), Pushed { id }))
 }
 
 /// What `list` prints as JSON.
@@ -152,7 +156,7 @@ struct Row<'a> {
     value_b64: &'a Option<Base64Bytes>,
 }
 
-fn list(client: &mut Client, queue: &Queue, output: &mut Output) -> Result<Exit, Problem> {
+fn list(client: &mut Client, queue: &Queue, output: &mut Output) -> Result<Exit, CliError> {
     let (taken, tries) = (queue.values(client, "taken/")?, queue.values(client, "tries/")?);
     client.pages(Request::List(queue.range("items/")), |_, page: List| {
         for item @ Item { value, value_b64, .. } in &page.items {
@@ -166,7 +170,7 @@ fn list(client: &mut Client, queue: &Queue, output: &mut Output) -> Result<Exit,
             let mut cells =
                 Vec::from([id.to_owned(), state, tries.to_string()].map(String::into_bytes));
             cells.extend(answer::value(value, value_b64)?);
-            output.answer(&Said::new(Text::Cells(vec![cells]), row))?;
+            output.answer(&CommandOutput::new(Text::Cells(vec![cells]), row))?;
         }
         Ok(())
     })?;

@@ -16,12 +16,12 @@ use crate::cmd::ask::Ask;
 use crate::cmd::binary::Binary;
 use crate::cmd::cut;
 use crate::cmd::items::{self, cells};
-use crate::term::answer::{self, Said, Text};
+use crate::term::answer::{self, CommandOutput, Text};
 use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::flags::words;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 // The bounds of a range.
 #[derive(Debug, Clone, Default, ClapArgs)]
@@ -40,11 +40,11 @@ impl Bounds {
     }
 
     /// The keys with `prefix` within the bounds.
-    pub(crate) fn span(&self, prefix: Option<&OsStr>, binary: Binary) -> Result<Span, Problem> {
+    pub(crate) fn span(&self, prefix: Option<&OsStr>, binary: Binary) -> Result<Span, CliError> {
         let (start, end) = (self.start.as_deref(), self.end.as_deref());
         // It is usually an empty variable.
         if [start, end].into_iter().flatten().any(OsStr::is_empty) {
-            return Err(Problem::usage("--start and --end must not be empty")
+            return Err(CliError::usage("--start and --end must not be empty")
                 .with_hint("omit the flag for a range that is open at that end"));
         }
         binary.span(prefix, start, end)
@@ -84,7 +84,7 @@ pub(super) fn put_keeping(put: keys::Put, keep_value: bool, keep_lease: bool) ->
     Ask::trying(Request::Transact(transaction), kept)
 }
 
-fn kept(done: Transacted) -> Result<Said<Written>, Problem> {
+fn kept(done: Transacted) -> Result<CommandOutput<Written>, CliError> {
     let Some(StepDone::Put { previous }) = done.results.into_iter().next() else {
         return Err(Failure::new(ErrorCode::ConditionFailed, "the condition is false").into());
     };
@@ -92,14 +92,14 @@ fn kept(done: Transacted) -> Result<Said<Written>, Problem> {
     let Some(page) = previous else { return Ok(items::written(written)) };
     if let Some(revision) = page.revision.filter(|_| page.cut) {
         let message = "the value was stored, but the previous one is too long for the answer";
-        let problem = Problem::from(Failure::new(ErrorCode::TooLarge, message));
+        let problem = CliError::from(Failure::new(ErrorCode::TooLarge, message));
         let hint = format!("read it with distdbctl get --rev {revision}");
         return Err(problem.applied(Applied::Yes).with_hint(hint));
     }
     let item = page.items.into_iter().next();
     let (previous, previous_b64) = item.map_or((None, None), |it| (it.value, it.value_b64));
     let text = Text::Previous(done.revision.to_string(), answer::value(&previous, &previous_b64)?);
-    Ok(Said::new(text, Written { previous, previous_b64, ..written }))
+    Ok(CommandOutput::new(text, Written { previous, previous_b64, ..written }))
 }
 
 pub(super) fn delete(span: Span, previous: bool) -> Ask {
@@ -114,7 +114,7 @@ pub(super) fn delete_and_list(
     ask: &Ask,
     span: &Span,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let mut done: RangeDeleted = decode::result(&ask.ask(client)?)?;
     let rest = done.previous.as_ref().and_then(|page| Scan::new(span.clone()).rest(page));
     if let Some((all, rest)) = done.previous.as_mut().zip(rest) {
@@ -129,7 +129,7 @@ pub(super) fn delete_and_list(
 }
 
 /// The number of keys, or the keys as they were.
-fn deleted(done: RangeDeleted) -> Result<Said<RangeDeleted>, Problem> {
+fn deleted(done: RangeDeleted) -> Result<CommandOutput<RangeDeleted>, CliError> {
     let (text, warning) = match &done.previous {
         Some(page) => (Text::Cells(rows(&page.items)?), cut::in_page(page)),
         None => (Text::plain(done.deleted), None),
@@ -142,11 +142,11 @@ fn deleted(done: RangeDeleted) -> Result<Said<RangeDeleted>, Problem> {
         )
     });
     let has_deleted = done.deleted > 0;
-    let said = Said::new(text, done).or(has_deleted, Exit::NO);
+    let said = CommandOutput::new(text, done).or(has_deleted, Exit::NO);
     Ok(said.or(warning.is_none(), Exit::BAD_DATA).with_warning(warning.or(note)))
 }
 
 /// The key and the value of each item.
-pub(super) fn rows(items: &[Item]) -> Result<Vec<Vec<Vec<u8>>>, Problem> {
+pub(super) fn rows(items: &[Item]) -> Result<Vec<Vec<Vec<u8>>>, CliError> {
     items.iter().map(cells).collect()
 }

@@ -34,7 +34,7 @@ use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Register {
@@ -76,7 +76,7 @@ pub(super) fn register(
     globals: &Globals,
     asked: &Register,
     output: &Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     child::close_inherited();
     child::check(&asked.command[0])?;
     let value = kv::checked(asked.value.as_encoded_bytes().to_vec())?;
@@ -88,7 +88,7 @@ pub(super) fn register(
     let key = arguments::key(OsStr::new(&format!("services/{}/{instance}", asked.name)))?;
     let signals = Signals::catch()?;
     let (is_healthy, voice) = (asked.check.is_none(), output.voice());
-    let (has_left, leaving) = io::pipe().map_err(|_| Problem::broken(Errno::last(), "a pipe"))?;
+    let (has_left, leaving) = io::pipe().map_err(|_| CliError::broken(Errno::last(), "a pipe"))?;
     let mut entry = Entry::new(client, cluster, key.clone(), value, asked.ttl);
     entry.begin(is_healthy)?;
     let never = BootTime::now() + CENTURY;

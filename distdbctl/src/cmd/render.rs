@@ -27,7 +27,7 @@ use crate::process::signals;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::{Code, OwnCode, Problem};
+use crate::term::problem::{CliError, Code, OwnCode};
 
 /// The first and the longest pause before a write, a check or a reload is tried again.
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
@@ -39,7 +39,7 @@ pub(super) fn render(
     globals: &Globals,
     asked: &Render,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     // Before inherited descriptors are closed: the template may be one.
     let source = Source::load(asked, output)?;
     let target = Target::new(asked)?;
@@ -74,7 +74,7 @@ struct Keeper<'a> {
 }
 
 impl Keeper<'_> {
-    fn once(&mut self, output: &mut Output) -> Result<Exit, Problem> {
+    fn once(&mut self, output: &mut Output) -> Result<Exit, CliError> {
         let text = self.fill(output).map_err(Unfilled::into_problem)?;
         Ok(match self.target.update(text, self.source.mode(), &self.runner, output)? {
             Outcome::Done => Exit::DONE,
@@ -89,7 +89,7 @@ impl Keeper<'_> {
         })
     }
 
-    fn follow(&mut self, output: &mut Output) -> Result<Exit, Problem> {
+    fn follow(&mut self, output: &mut Output) -> Result<Exit, CliError> {
         self.runner.signals.keep_hangups();
         loop {
             let woke = self.wait(output)?;
@@ -109,7 +109,7 @@ impl Keeper<'_> {
     }
 
     /// Waits for a change, and then for the end of its burst; or until it is time to look again.
-    fn wait(&mut self, output: &Output) -> Result<Woke, Problem> {
+    fn wait(&mut self, output: &Output) -> Result<Woke, CliError> {
         let look_at = Instant::now() + LOOK_PAUSE;
         let until = self.retry.map_or(look_at, |(at, _)| at.min(look_at));
         let woke = self.changes.wait(Some(until), self.runner.signals, output)?;
@@ -126,7 +126,7 @@ impl Keeper<'_> {
     }
 
     /// Brings the file up to date, or says why it can't. Fails only if waiting would not help.
-    fn pass(&mut self, output: &mut Output) -> Result<(), Problem> {
+    fn pass(&mut self, output: &mut Output) -> Result<(), CliError> {
         let pause = self.retry.take().map_or(RETRY_PAUSES.0, |(_, it)| RETRY_PAUSES.1.min(it * 2));
         let file = self.target.name();
         let (trouble, needs_retry) = match self.fill(output) {
@@ -173,7 +173,7 @@ impl Keeper<'_> {
     }
 
     /// Returns the trouble, if there is any that may pass.
-    fn deliver(&mut self, text: Vec<u8>, output: &mut Output) -> Result<Option<String>, Problem> {
+    fn deliver(&mut self, text: Vec<u8>, output: &mut Output) -> Result<Option<String>, CliError> {
         match self.target.update(text, self.source.mode(), &self.runner, output) {
             Ok(Outcome::Done) => Ok(None),
             Ok(Outcome::Rejected(exit)) => Ok(Some(self.rejection(exit))),

@@ -22,7 +22,7 @@ use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::{Code, Problem};
+use crate::term::problem::{CliError, Code};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Revert {
@@ -44,14 +44,14 @@ pub(super) fn revert(
     globals: &Globals,
     asked: &Revert,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     // clap fills the operands from the left.
     let ((Some(name), Some(point), None) | (None, Some(name), Some(point))) =
         (&asked.prefix, &asked.key, &asked.revision)
     else {
-        return Err(Problem::usage("expected KEY REVISION, or --prefix PREFIX REVISION"));
+        return Err(CliError::usage("expected KEY REVISION, or --prefix PREFIX REVISION"));
     };
-    let wrong = |why| Problem::usage(format!("{point:?} is no revision or time: {why}"));
+    let wrong = |why| CliError::usage(format!("{point:?} is no revision or time: {why}"));
     let at = Point::read(&point.to_string_lossy()).map_err(wrong)?.warned(output);
     let client = &mut Client::new(globals)?;
     if asked.prefix.is_some() {
@@ -67,10 +67,10 @@ fn all(
     at: Moment,
     is_dry_run: bool,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     // It is what a script passes if its variable is not set.
     if prefix.is_empty() {
-        let problem = Problem::usage("an empty --prefix would revert every key");
+        let problem = CliError::usage("an empty --prefix would revert every key");
         return Err(problem.with_hint("name a prefix, such as app/"));
     }
     let (mut then, mut now) =
@@ -113,7 +113,7 @@ fn one(
     at: Moment,
     asked: &Revert,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let then = old_item(client, key, at)?.as_ref().map(Setting::of).transpose()?;
     let item = client.ask::<reply::Get>(&Request::get(key.clone(), None))?.item;
     let now = item.as_ref().map(Setting::of).transpose()?;
@@ -146,7 +146,7 @@ fn one(
 }
 
 /// The oldest value that `history` shows may have been written at a compacted revision.
-fn old_item(client: &mut Client, key: &Key, at: Moment) -> Result<Option<Item>, Problem> {
+fn old_item(client: &mut Client, key: &Key, at: Moment) -> Result<Option<Item>, CliError> {
     match (log::item_at(client, key, at), at) {
         (Err(problem), Moment::Revision(revision)) if problem.floor.is_some() => {
             let (_, oldest) = log::at_oldest(revision, |at| log::item_at(client, key, at))?;
@@ -161,7 +161,7 @@ fn restored(
     client: &mut Client,
     then: &Setting,
     now: Option<&Setting>,
-) -> Result<Setting, Problem> {
+) -> Result<Setting, CliError> {
     let lease = match (then.lease, now.and_then(|now| now.lease)) {
         (None, _) => None,
         (Some(_), Some(current)) => Some(current),
@@ -185,7 +185,7 @@ fn lost_ttl(key: &Key, then: &Setting, now: Option<&Setting>, wanted: &Setting) 
 }
 
 /// Fails if the name of a key that never existed is that of a folder.
-fn refuse_prefix(client: &mut Client, key: &Key, at: Moment) -> Result<(), Problem> {
+fn refuse_prefix(client: &mut Client, key: &Key, at: Moment) -> Result<(), CliError> {
     let prefix = format!("{}/", key.as_str().trim_end_matches(['/', '*']));
     let has_keys = |at| {
         let range = Range { prefix: prefix.clone(), at, limit: Some(1), ..Range::new() };

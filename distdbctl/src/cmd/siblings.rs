@@ -5,24 +5,24 @@ use std::time::{Duration, SystemTime};
 use common::ops::conflict::Sibling;
 use common::ops::reply;
 
-use crate::term::answer::{self, Answer, Said, Text};
-use crate::term::problem::Problem;
+use crate::term::answer::{self, Answer, CommandOutput, Text};
+use crate::term::problem::CliError;
 
 /// The elements of a set, each once, in the order of their bytes.
-pub(super) fn elements(siblings: &[Sibling]) -> Result<Vec<Vec<u8>>, Problem> {
+pub(super) fn elements(siblings: &[Sibling]) -> Result<Vec<Vec<u8>>, CliError> {
     let mut values = siblings.iter().map(value).collect::<Result<Vec<_>, _>>()?;
     values.sort();
     values.dedup();
     Ok(values)
 }
 
-fn value(sibling: &Sibling) -> Result<Vec<u8>, Problem> {
+fn value(sibling: &Sibling) -> Result<Vec<u8>, CliError> {
     Ok(answer::value(&sibling.value, &sibling.value_b64)?.unwrap_or_default())
 }
 
 /// A line for each sibling: its value, the id of its write, and the time. A key with a single value
 /// gets a line too, without the details that the node omits.
-pub(super) fn shown(reply: reply::Get) -> Result<Said<reply::Get>, Problem> {
+pub(super) fn shown(reply: reply::Get) -> Result<CommandOutput<reply::Get>, CliError> {
     let lines = match &reply.item {
         Some(item) if reply.siblings.is_empty() => {
             let value = answer::of(item)?;
@@ -31,10 +31,10 @@ pub(super) fn shown(reply: reply::Get) -> Result<Said<reply::Get>, Problem> {
         Some(_) | None => reply.siblings.iter().map(cells).collect::<Result<_, _>>()?,
     };
     let exit = reply.exit();
-    Ok(Said::new(Text::Cells(lines), reply).or(false, exit))
+    Ok(CommandOutput::new(Text::Cells(lines), reply).or(false, exit))
 }
 
-fn cells(sibling: &Sibling) -> Result<Vec<Vec<u8>>, Problem> {
+fn cells(sibling: &Sibling) -> Result<Vec<Vec<u8>>, CliError> {
     let (dot, time) = (sibling.dot().to_string(), spelled(sibling.time_ms));
     Ok(vec![value(sibling)?, dot.into_bytes(), time.into_bytes()])
 }

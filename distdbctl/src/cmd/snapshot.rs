@@ -17,7 +17,7 @@ use crate::cmd::changes::SELECTIONS_MAX;
 use crate::term::answer;
 use crate::term::client::Client;
 use crate::term::output::Output;
-use crate::term::problem::{Code, Problem};
+use crate::term::problem::{CliError, Code};
 
 /// Keys and their values, read on demand.
 ///
@@ -74,7 +74,7 @@ impl Snapshot {
         self.read.len() >= SELECTIONS_MAX
     }
 
-    pub(super) fn read(&mut self, selection: &Selection) -> Result<(), Problem> {
+    pub(super) fn read(&mut self, selection: &Selection) -> Result<(), CliError> {
         if !self.covers(selection) {
             // Before and after, since the rules may change meanwhile.
             self.check_complete(selection)?;
@@ -105,7 +105,7 @@ impl Snapshot {
     }
 
     /// A list silently leaves out the keys that we may not read.
-    fn check_complete(&mut self, selection: &Selection) -> Result<(), Problem> {
+    fn check_complete(&mut self, selection: &Selection) -> Result<(), CliError> {
         let (true, Selection::Prefix(prefix), Some(key)) =
             (self.is_limited, selection, probe(selection))
         else {
@@ -117,13 +117,13 @@ impl Snapshot {
                     "this user lacks the right read for the whole prefix {prefix:?}, so the result \
                      would be incomplete"
                 );
-                Err(Problem { message, ..problem })
+                Err(CliError { message, ..problem })
             }
             outcome => outcome.map(drop),
         }
     }
 
-    fn items(&mut self, selection: &Selection) -> Result<Vec<Item>, Problem> {
+    fn items(&mut self, selection: &Selection) -> Result<Vec<Item>, CliError> {
         // Only the answer tells the mode, and only raft mode has old revisions.
         let (revisions, items) = self.ask(selection, None)?;
         self.revision = self.revision.or(revisions.first().copied());
@@ -138,7 +138,7 @@ impl Snapshot {
         &mut self,
         selection: &Selection,
         at: Option<Moment>,
-    ) -> Result<(Vec<u64>, Vec<Item>), Problem> {
+    ) -> Result<(Vec<u64>, Vec<Item>), CliError> {
         let (mut revisions, mut items) = (Vec::new(), Vec::new());
         let mut add = |header: &Header, more: Vec<Item>| {
             let counts = match header.mode {

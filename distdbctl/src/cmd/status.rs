@@ -15,12 +15,12 @@ use common::ops::status::{
 use common::ops::urls::{ListedMember, MemberList};
 
 use crate::cmd::ask::Ask;
-use crate::term::answer::{Said, Text, or_dash};
+use crate::term::answer::{CommandOutput, Text, or_dash};
 use crate::term::client::{self, Client, decode, sockets};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::{Code, OwnCode, Problem};
+use crate::term::problem::{CliError, Code, OwnCode};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct StatusFlags {
@@ -79,8 +79,8 @@ pub(super) fn status() -> Ask {
 }
 
 /// Scripts get the row of one node. A terminal gets the whole cluster, as that node sees it.
-pub(super) fn status_of_one(globals: &Globals, output: &mut Output) -> Result<Exit, Problem> {
-    let is_ambiguous = |problem: Problem| problem.code == Code::Own(OwnCode::Ambiguous);
+pub(super) fn status_of_one(globals: &Globals, output: &mut Output) -> Result<Exit, CliError> {
+    let is_ambiguous = |problem: CliError| problem.code == Code::Own(OwnCode::Ambiguous);
     if output.is_for_people() && sockets::one(globals).is_err_and(is_ambiguous) {
         return status_of_all(globals, output);
     }
@@ -92,14 +92,15 @@ pub(super) fn status_of_one(globals: &Globals, output: &mut Output) -> Result<Ex
     }
     let MemberList { members, .. } = client.ask(&Request::Members)?;
     let members: Vec<_> = members.into_iter().map(|it| it.member).collect();
-    output.answer(&Said::new(Text::Prose(verdict(std::slice::from_ref(&found), &[])), ()))?;
-    let overview = Said::new(Text::Plain(overview::text(&found, &members)), ());
+    output
+        .answer(&CommandOutput::new(Text::Prose(verdict(std::slice::from_ref(&found), &[])), ()))?;
+    let overview = CommandOutput::new(Text::Plain(overview::text(&found, &members)), ());
     let exit = output.answer(&overview.if_well(is_whole(&found)))?;
     if output.is_verbose() { output.answer(&told(vec![found])) } else { Ok(exit) }
 }
 
 /// Of all nodes that have a socket.
-pub(super) fn status_of_all(globals: &Globals, output: &mut Output) -> Result<Exit, Problem> {
+pub(super) fn status_of_all(globals: &Globals, output: &mut Output) -> Result<Exit, CliError> {
     let (names, sockets): (Vec<_>, Vec<_>) = sockets::all(globals)?.into_iter().unzip();
     let answers = client::ask_each::<Status>(globals, &sockets, &Request::Status, globals.timeout);
     let (mut found, mut troubles) = (Vec::new(), Vec::new());
@@ -114,15 +115,15 @@ pub(super) fn status_of_all(globals: &Globals, output: &mut Output) -> Result<Ex
 }
 
 /// Scripts get all columns, people a verdict first. `troubles` are those that no status shows.
-fn show(found: Vec<Status>, troubles: &[String], output: &mut Output) -> Result<Exit, Problem> {
+fn show(found: Vec<Status>, troubles: &[String], output: &mut Output) -> Result<Exit, CliError> {
     let is_well = troubles.is_empty() && found.iter().all(is_whole);
     if output.is_for_people() {
-        output.answer(&Said::new(Text::Prose(verdict(&found, troubles)), ()))?;
+        output.answer(&CommandOutput::new(Text::Prose(verdict(&found, troubles)), ()))?;
     } else {
         troubles.iter().for_each(|trouble| output.note(trouble));
     }
     let table = if output.is_for_people() && !output.is_verbose() {
-        Said::each(table(&BRIEF_COLUMNS, &found), found)
+        CommandOutput::each(table(&BRIEF_COLUMNS, &found), found)
     } else {
         told(found)
     };
@@ -201,10 +202,10 @@ fn upgrade(status: &Status) -> Option<String> {
 }
 
 /// What one node or several know.
-fn told(found: Vec<Status>) -> Said<Status> {
+fn told(found: Vec<Status>) -> CommandOutput<Status> {
     let text = table(&STATUS_COLUMNS, &found);
     let is_well = found.iter().all(is_whole);
-    Said::each(text, found).if_well(is_well)
+    CommandOutput::each(text, found).if_well(is_well)
 }
 
 /// Clusters without zones keep the released columns.
@@ -298,7 +299,7 @@ pub(super) fn members() -> Ask {
         let columns = &columns
             [..5 + [has_urls, has_one_way, has_zones].map(usize::from).iter().sum::<usize>()];
         let is_well = members.iter().all(|it| it.member.state == PeerState::Up);
-        Said::each(Text::Table(columns, members.iter().map(row).collect()), members)
+        CommandOutput::each(Text::Table(columns, members.iter().map(row).collect()), members)
             .if_well(is_well)
     })
 }
@@ -330,7 +331,7 @@ pub(super) fn nodes() -> Ask {
         let is_well = is_whole(&status);
         let nodes: Vec<_> = [own].into_iter().chain(status.peers).collect();
         let text = Text::Table(&NODE_COLUMNS, nodes.iter().map(node_row).collect());
-        Said::each(text, nodes).if_well(is_well)
+        CommandOutput::each(text, nodes).if_well(is_well)
     })
 }
 

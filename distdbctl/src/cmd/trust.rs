@@ -11,18 +11,18 @@ use common::ops::trust::{Invited, RotateKey, Rotating, Withdraw, Withdrawn};
 
 use crate::cmd::ask::Ask;
 use crate::cmd::changed::Changed;
-use crate::term::answer::{Said, Text, or_dash};
+use crate::term::answer::{CommandOutput, Text, or_dash};
 use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::interrupt;
 use crate::term::output::Output;
-use crate::term::problem::{OwnCode, Problem};
+use crate::term::problem::{CliError, OwnCode};
 
 /// How often to look whether the keys have changed: that takes two heartbeats.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) fn invite(request: Request) -> Ask {
-    Ask::new(request, |reply: Invited| Said::new(Text::plain(&reply.token), reply))
+    Ask::new(request, |reply: Invited| CommandOutput::new(Text::plain(&reply.token), reply))
 }
 
 pub(super) fn invitations() -> Ask {
@@ -41,16 +41,16 @@ pub(super) fn invitations() -> Ask {
             ];
             row[..width].to_vec()
         });
-        Said::each(Text::Table(&COLUMNS[..width], rows.collect()), invitations)
+        CommandOutput::each(Text::Table(&COLUMNS[..width], rows.collect()), invitations)
     })
 }
 
-pub(super) fn withdraw(word: &str) -> Result<Ask, Problem> {
+pub(super) fn withdraw(word: &str) -> Result<Ask, CliError> {
     let by_id = u64::from_str_radix(word, 16).map(InvitationId);
     let id = by_id.or_else(|_| word.parse().map(|token: Token| token.invitation));
     let wrong = "expected a whole token, or an id from distdbctl member invitations";
-    let request = Request::MemberWithdraw(Withdraw::new(id.map_err(|_| Problem::usage(wrong))?));
-    Ok(Ask::new(request, |reply: Withdrawn| Said::new(Text::NOTHING, reply)))
+    let request = Request::MemberWithdraw(Withdraw::new(id.map_err(|_| CliError::usage(wrong))?));
+    Ok(Ask::new(request, |reply: Withdrawn| CommandOutput::new(Text::NOTHING, reply)))
 }
 
 /// Waits until the new keys are in use or, if a member is down, until they are announced.
@@ -59,7 +59,7 @@ pub(super) fn rotate_keys(
     member: Option<String>,
     all: bool,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let Members { members } = client.ask(&Request::Members)?;
     let (absent, up): (Vec<_>, Vec<_>) =
         members.into_iter().partition(|it| it.state == PeerState::Down);
@@ -85,7 +85,7 @@ pub(super) fn rotate_keys(
             break (members, down);
         }
         if deadline.remaining().is_zero() || interrupt::pause(LOOK_PAUSE).is_err() {
-            return Err(Problem::new(OwnCode::WaitedInVain, "not all keys have changed yet")
+            return Err(CliError::new(OwnCode::WaitedInVain, "not all keys have changed yet")
                 .with_hint("see distdbctl members -o json, and the members' logs"));
         }
     };
@@ -101,6 +101,7 @@ pub(super) fn rotate_keys(
         vec![it.name.as_str().into(), it.next_key.as_ref().unwrap_or(&it.key).as_str().into()]
     };
     let text = Text::Cells(changed.iter().map(line).collect());
-    let said = Said::each(text, changed).if_well(!all || down.is_empty() && absent.is_empty());
+    let said =
+        CommandOutput::each(text, changed).if_well(!all || down.is_empty() && absent.is_empty());
     output.answer(&Changed { changed: true, answer: Box::new(said), stands_alone: false })
 }

@@ -24,7 +24,7 @@ use crate::cmd::ask::Ask;
 use crate::cmd::dollar_quote;
 use crate::cmd::flags::Once;
 use crate::term::arguments;
-use crate::term::problem::{Code, OwnCode, Problem};
+use crate::term::problem::{CliError, Code, OwnCode};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Txn {
@@ -52,7 +52,7 @@ impl Txn {
 /// A transaction has no more bytes than a line of the protocol, but its text may have escapes.
 const TEXT_BYTES_MAX: u64 = 4 * common::sizes::LINE_BYTES_MAX as u64;
 
-pub(super) fn txn(txn: Txn) -> Result<Ask, Problem> {
+pub(super) fn txn(txn: Txn) -> Result<Ask, CliError> {
     let (request, warnings) = parse(&read(&txn)?)?;
     let request = match txn.fence {
         Some(token) => fenced(&request, token)?,
@@ -64,9 +64,9 @@ pub(super) fn txn(txn: Txn) -> Result<Ask, Problem> {
     Ok(Ask { warnings, ..ask.once(txn.once) })
 }
 
-fn fenced(request: &Request, token: u64) -> Result<Request, Problem> {
+fn fenced(request: &Request, token: u64) -> Result<Request, CliError> {
     if matches!(request, Request::TransactFenced(_)) {
-        return Err(Problem::usage("--fence doesn't work with the operation transact_fenced")
+        return Err(CliError::usage("--fence doesn't work with the operation transact_fenced")
             .with_hint("put the token in its field `fence`"));
     }
     if let Request::Txn(txn) = request {
@@ -77,7 +77,7 @@ fn fenced(request: &Request, token: u64) -> Result<Request, Problem> {
 }
 
 /// A daemon that knows only version 1 takes a later condition for a malformed one.
-fn blame_version(request: &Request, problem: Problem) -> Problem {
+fn blame_version(request: &Request, problem: CliError) -> CliError {
     if problem.code == Code::Node(ErrorCode::UnknownOp) {
         return problem.with_hint("upgrade all members, then run distdbctl upgrade finalize");
     }
@@ -85,13 +85,13 @@ fn blame_version(request: &Request, problem: Problem) -> Problem {
         && problem.code == Code::Node(ErrorCode::BadRequest)
         && problem.message.starts_with("field `if[");
     match request.check_version(1) {
-        Err(failure) if is_unread => Problem { applied: problem.applied, ..failure.into() },
+        Err(failure) if is_unread => CliError { applied: problem.applied, ..failure.into() },
         Ok(()) | Err(_) => problem,
     }
 }
 
 /// A text form, or the JSON object of the protocol. Also returns warnings.
-fn parse(text: &str) -> Result<(Request, Vec<String>), Problem> {
+fn parse(text: &str) -> Result<(Request, Vec<String>), CliError> {
     if !text.trim_start().starts_with('{') {
         let parsed = layout::parse(text).map_err(|error| Failure::bad_request(error.to_string()));
         let (request, warnings) = parsed?;
@@ -121,10 +121,10 @@ fn warning_of_json(request: &Request) -> Option<String> {
     ))
 }
 
-fn read(txn: &Txn) -> Result<String, Problem> {
+fn read(txn: &Txn) -> Result<String, CliError> {
     let (name, read) = match (&txn.text, &txn.file) {
         (None, None) if stdin().is_terminal() => {
-            return Err(Problem::usage("the transaction is missing, and stdin is a terminal")
+            return Err(CliError::usage("the transaction is missing, and stdin is a terminal")
                 .with_hint("pass it as an argument, or with --file FILE"));
         }
         // "$(cat FILE)" brings the file's byte order mark.
@@ -137,5 +137,5 @@ fn read(txn: &Txn) -> Result<String, Problem> {
         }
         (_, _) => ("stdin".to_owned(), text::read_to_string(stdin().lock(), TEXT_BYTES_MAX)),
     };
-    read.map_err(|error| Problem::new(OwnCode::Input, format!("can't read {name}: {error}")))
+    read.map_err(|error| CliError::new(OwnCode::Input, format!("can't read {name}: {error}")))
 }

@@ -35,13 +35,13 @@ use crate::term::client::{Client, Deadline};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::{Code, Problem};
+use crate::term::problem::{CliError, Code};
 
 pub(crate) fn watch(
     globals: &Globals,
     watch: &Watch,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     if !watch.command.is_empty() {
         child::close_inherited();
     }
@@ -95,7 +95,7 @@ pub(crate) fn watch(
 
 /// Corrects the hint of a watch that can't begin after the initial keys. Only version 0.1 refuses
 /// it without a compaction revision, in the modes that have no history.
-fn after_initial(problem: Problem) -> Problem {
+fn after_initial(problem: CliError) -> CliError {
     if problem.code != Code::Node(ErrorCode::Compacted) || problem.floor.is_some() {
         return problem;
     }
@@ -112,7 +112,7 @@ fn check_reached(
     wish: &Wish,
     handled: u64,
     deadline: Deadline,
-) -> Result<(), Problem> {
+) -> Result<(), CliError> {
     match client.ask_until::<IgnoredAny>(&has_reached(&wish.selection, handled), deadline) {
         Err(problem) if problem.code == Code::Node(ErrorCode::BadRequest) => {
             // A node that does not know this read can't tell.
@@ -125,7 +125,7 @@ fn check_reached(
 }
 
 /// The keys, and their span if it takes a `watch_range`.
-fn watched(watch: &Watch) -> Result<(Selection, Option<Span>), Problem> {
+fn watched(watch: &Watch) -> Result<(Selection, Option<Span>), CliError> {
     let Watch { key, bounds, binary, .. } = watch;
     let span = match key.as_deref() {
         Some(key) if !watch.prefix => Span::Key(binary.key(key)?),
@@ -197,7 +197,7 @@ fn take_initial(
     wish: &Wish,
     hand: &mut Hand<'_>,
     output: &mut Output,
-) -> Result<Begun, Problem> {
+) -> Result<Begun, CliError> {
     let mut initial = Initial::new(&wish.selection, wish.span.clone());
     while let Some(mut events) = initial.page(client)? {
         if !wish.has(EventKind::Put) {
@@ -225,7 +225,7 @@ const EVENTS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 
 impl Follower<'_> {
-    fn follow(mut self, output: &mut Output) -> Result<End, Problem> {
+    fn follow(mut self, output: &mut Output) -> Result<End, CliError> {
         while !self.hand.is_done() {
             match self.stream.ready(output)? {
                 Some(Item::Events { events, revision, bytes }) => {
@@ -251,7 +251,7 @@ impl Follower<'_> {
         mut batch: Batch,
         mut bytes: usize,
         output: &Output,
-    ) -> Result<Batch, Problem> {
+    ) -> Result<Batch, CliError> {
         let is_gathered = self.watch.deliver != Deliver::Each;
         while is_gathered && batch.events.len() < EVENTS_MAX && bytes < BYTES_MAX {
             match self.stream.ready(output)? {
@@ -266,7 +266,7 @@ impl Follower<'_> {
         Ok(batch)
     }
 
-    fn hand_out(&mut self, batch: Batch, output: &mut Output) -> Result<Option<End>, Problem> {
+    fn hand_out(&mut self, batch: Batch, output: &mut Output) -> Result<Option<End>, CliError> {
         let taken = self.hand.take(batch, output)?;
         if let (Some(cursor), Some((revision, last))) = (&mut self.cursor, taken.handled) {
             cursor.advance(revision, last)?;
@@ -274,7 +274,7 @@ impl Follower<'_> {
         Ok(taken.end)
     }
 
-    fn on_progress(&mut self, revision: u64, output: &mut Output) -> Result<(), Problem> {
+    fn on_progress(&mut self, revision: u64, output: &mut Output) -> Result<(), CliError> {
         if self.watch.progress {
             handing::print_progress(revision, output)?;
         }
@@ -283,7 +283,7 @@ impl Follower<'_> {
     }
 
     /// Waits for input. Returns a terminating signal if one came.
-    fn wait(&mut self) -> Result<Option<Signal>, Problem> {
+    fn wait(&mut self) -> Result<Option<Signal>, CliError> {
         let Some(signals) = self.hand.signals() else {
             waiting::for_reader(self.stream.as_fd().as_slice(), self.stream.wake_at())?;
             return Ok(None);

@@ -11,7 +11,7 @@ use nix::sys::time::TimeSpec;
 use nix::sys::timerfd::{self, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 use serde::{Deserialize, Serialize};
 
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// A point in time, as the nanoseconds since the machine's start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -61,10 +61,10 @@ fn nanoseconds(duration: Duration) -> u64 {
 pub(crate) struct Alarm(TimerFd);
 
 impl Alarm {
-    pub(crate) fn new() -> Result<Self, Problem> {
+    pub(crate) fn new() -> Result<Self, CliError> {
         let flags = TimerFlags::TFD_NONBLOCK | TimerFlags::TFD_CLOEXEC;
         let timer = TimerFd::new(timerfd::ClockId::CLOCK_BOOTTIME, flags);
-        timer.map(Self).map_err(|errno| Problem::broken(errno, "a timer"))
+        timer.map(Self).map_err(|errno| CliError::broken(errno, "a timer"))
     }
 
     /// Replaces any earlier setting.

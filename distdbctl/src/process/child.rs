@@ -14,8 +14,8 @@ use crate::process::helper::{Launch, Launched, Setup, not_run, offspring};
 use crate::process::signals::Signals;
 use crate::process::waiting;
 use crate::term::exit::Exit;
-use crate::term::output::Voice;
-use crate::term::problem::Problem;
+use crate::term::output::MessageStyle;
+use crate::term::problem::CliError;
 
 /// Closes what our caller left open beyond 0, 1 and 2: a command that runs for long must not hold
 /// somebody's pipe or lock. Our own descriptors are closed on exec; there are none yet.
@@ -29,7 +29,7 @@ pub(crate) fn close_inherited() {
 }
 
 /// Fails as its start would if there is no such program, before anything is done for it.
-pub(crate) fn check(program: &OsStr) -> Result<(), Problem> {
+pub(crate) fn check(program: &OsStr) -> Result<(), CliError> {
     let path = env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
     let is_path = program.as_encoded_bytes().contains(&b'/');
     let mut errno = Errno::ENOENT;
@@ -52,12 +52,12 @@ pub(crate) fn shell(line: &str) -> [OsString; 3] {
 #[derive(Debug)]
 pub(crate) struct Runner<'a> {
     words: &'a [OsString],
-    voice: Voice,
+    voice: MessageStyle,
     pub(crate) signals: &'static Signals,
 }
 
 impl<'a> Runner<'a> {
-    pub(crate) fn new(words: &'a [OsString], voice: Voice) -> Result<Self, Problem> {
+    pub(crate) fn new(words: &'a [OsString], voice: MessageStyle) -> Result<Self, CliError> {
         Ok(Self { words, voice, signals: Signals::catch()? })
     }
 
@@ -66,7 +66,7 @@ impl<'a> Runner<'a> {
         &self,
         variables: &[(&str, String)],
         input: Vec<u8>,
-    ) -> Result<Exit, Problem> {
+    ) -> Result<Exit, CliError> {
         self.run_instead(self.words, variables, input)
     }
 
@@ -76,7 +76,7 @@ impl<'a> Runner<'a> {
         words: &[OsString],
         variables: &[(&str, impl AsRef<OsStr>)],
         input: Vec<u8>,
-    ) -> Result<Exit, Problem> {
+    ) -> Result<Exit, CliError> {
         // Its next run may come soon: two at the same time are one too many.
         let launched = Launch::spawn(Setup::new(self.voice), Signal::SIGTERM, words, |command| {
             command.envs(variables.iter().map(|(name, value)| (name, value))).stdin(Stdio::piped());
@@ -96,7 +96,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Runs it once, with our stdin.
-    pub(crate) fn run_interactively(&self) -> Result<Exit, Problem> {
+    pub(crate) fn run_interactively(&self) -> Result<Exit, CliError> {
         let launched = Launch::spawn(Setup::new(self.voice), Signal::SIGTERM, self.words, |_| {});
         launched.and_then(|it| self.attend(it)).map_err(|error| not_run(&self.words[0], &error))
     }

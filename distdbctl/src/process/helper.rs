@@ -24,8 +24,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::process::{signals, terminal};
 use crate::term::exit::Exit;
-use crate::term::output::{Output, Voice};
-use crate::term::problem::{OwnCode, Problem};
+use crate::term::output::{MessageStyle, Output};
+use crate::term::problem::{CliError, OwnCode};
 
 const LAUNCH: &str = "__launch";
 const GUARD: &str = "__guard";
@@ -38,17 +38,17 @@ pub(crate) struct Setup {
     /// The signals to unblock for it.
     unblocked: Vec<i32>,
     /// How to say that there is no such command.
-    voice: Voice,
+    voice: MessageStyle,
 }
 
 impl Setup {
     /// For a command that may use the terminal, if there is one.
-    pub(crate) fn new(voice: Voice) -> Self {
+    pub(crate) fn new(voice: MessageStyle) -> Self {
         Self { shares_group: terminal::exists(), ..Self::apart(voice) }
     }
 
     /// For a command that the terminal does not concern.
-    pub(crate) fn apart(voice: Voice) -> Self {
+    pub(crate) fn apart(voice: MessageStyle) -> Self {
         Self { shares_group: false, unblocked: signals::blocked_by_us(), voice }
     }
 
@@ -157,11 +157,11 @@ fn read<T: DeserializeOwned>(settings: &OsStr) -> Option<T> {
 }
 
 /// What to say of a command that did not start.
-pub(crate) fn not_run(program: &OsStr, error: &io::Error) -> Problem {
+pub(crate) fn not_run(program: &OsStr, error: &io::Error) -> CliError {
     let code = if error.kind() == ErrorKind::NotFound {
         OwnCode::CommandNotFound
     } else {
         OwnCode::CannotRun
     };
-    Problem::new(code, format!("can't run {}: {error}", program.display()))
+    CliError::new(code, format!("can't run {}: {error}", program.display()))
 }

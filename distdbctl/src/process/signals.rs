@@ -14,7 +14,7 @@ use nix::unistd::getsid;
 
 use crate::process::terminal;
 use crate::term::exit::Exit;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// Also caught. The signals of job control are not: they stop us together with the command.
 const OTHERS: &[Signal] = &[Signal::SIGUSR1, Signal::SIGUSR2, Signal::SIGCHLD];
@@ -68,17 +68,17 @@ pub(crate) struct Received {
 
 impl Signals {
     /// Starts catching the signals needed to run commands. Call it before spawning any thread.
-    pub(crate) fn catch() -> Result<&'static Self, Problem> {
+    pub(crate) fn catch() -> Result<&'static Self, CliError> {
         // If our caller ignores SIGCHLD, so do we, and the kernel discards our children's exit
         // codes. Any handler ends that. As with flock(1), commands start with the default action.
         signal_hook::flag::register(Signal::SIGCHLD as i32, Arc::default()).map_err(|error| {
-            Problem::broken(Errno::from_raw(error.raw_os_error().unwrap_or(0)), "signals")
+            CliError::broken(Errno::from_raw(error.raw_os_error().unwrap_or(0)), "signals")
         })?;
         // A blocked signal arrives even if it is ignored, so we have to know those.
         let muted = ignored() | *INHERITED;
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
         let fd = caught().thread_block().and_then(|()| SignalFd::with_flags(&caught(), flags));
-        let fd = fd.map_err(|errno| Problem::broken(errno, "signals"))?;
+        let fd = fd.map_err(|errno| CliError::broken(errno, "signals"))?;
         Ok(SIGNALS.get_or_init(|| Self { fd, muted, seen: Mutex::default() }))
     }
 

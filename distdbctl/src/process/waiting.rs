@@ -8,7 +8,7 @@ use distdb_client::raw::poll_timeout;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use crate::term::problem::{OwnCode, Problem};
+use crate::term::problem::{CliError, OwnCode};
 
 /// Waits until one of them can be read, or has ended.
 pub(crate) fn until_readable<'a>(fds: impl IntoIterator<Item = BorrowedFd<'a>>) {
@@ -26,7 +26,10 @@ pub(crate) fn until_readable_by<'a>(
 }
 
 /// The same, for as long as somebody reads our output.
-pub(crate) fn for_reader(fds: &[BorrowedFd<'_>], deadline: Option<Instant>) -> Result<(), Problem> {
+pub(crate) fn for_reader(
+    fds: &[BorrowedFd<'_>],
+    deadline: Option<Instant>,
+) -> Result<(), CliError> {
     let stdout = io::stdout();
     // Without a wish, `poll` still tells that the other end of a pipe is gone.
     let output = PollFd::new(stdout.as_fd(), PollFlags::empty());
@@ -36,7 +39,7 @@ pub(crate) fn for_reader(fds: &[BorrowedFd<'_>], deadline: Option<Instant>) -> R
     let (output, others) = watched.split_first().expect("it has just been put there");
     let has_come = others.iter().any(|fd| fd.any() == Some(true));
     if output.any() == Some(true) && !has_come {
-        return Err(Problem::new(OwnCode::ClosedPipe, "stdout was closed"));
+        return Err(CliError::new(OwnCode::ClosedPipe, "stdout was closed"));
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use common::ops::reply::Item;
 use serde::Serialize;
 
 use crate::term::exit::Exit;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// A table cell, or a dash if there is no value.
 pub(crate) fn or_dash(cell: Option<impl ToString>) -> String {
@@ -15,7 +15,7 @@ pub(crate) fn or_dash(cell: Option<impl ToString>) -> String {
 /// An answer. As JSON it is an object, as serde has it; as text it is what each type says.
 pub(crate) trait Answer: Object {
     /// For people, and for scripts.
-    fn text(&self) -> Result<Text, Problem>;
+    fn text(&self) -> Result<Text, CliError>;
 
     /// An object, or several, a line each.
     fn json(&self, lines: &mut Vec<u8>) {
@@ -94,19 +94,19 @@ impl Text {
 pub(crate) fn value(
     text: &Option<TextBytes>,
     base64: &Option<Base64Bytes>,
-) -> Result<Option<Vec<u8>>, Problem> {
+) -> Result<Option<Vec<u8>>, CliError> {
     let value = bytes::join(text.clone(), base64.clone())?;
     Ok(value.map(|value| value.as_bytes().to_vec()))
 }
 
 /// The value of an item.
-pub(crate) fn of(item: &Item) -> Result<Vec<u8>, Problem> {
+pub(crate) fn of(item: &Item) -> Result<Vec<u8>, CliError> {
     value(&item.value, &item.value_b64).map(Option::unwrap_or_default)
 }
 
 /// An answer, or several of a kind, of which a text is told that is known already.
 #[derive(Debug, Serialize)]
-pub(crate) struct Said<R> {
+pub(crate) struct CommandOutput<R> {
     replies: Vec<R>,
     #[serde(skip)]
     text: Text,
@@ -116,7 +116,7 @@ pub(crate) struct Said<R> {
     warning: Option<String>,
 }
 
-impl<R: Serialize> Said<R> {
+impl<R: Serialize> CommandOutput<R> {
     pub(crate) fn new(text: Text, reply: R) -> Self {
         Self::each(text, vec![reply])
     }
@@ -141,8 +141,8 @@ impl<R: Serialize> Said<R> {
     }
 }
 
-impl<R: Serialize> Answer for Said<R> {
-    fn text(&self) -> Result<Text, Problem> {
+impl<R: Serialize> Answer for CommandOutput<R> {
+    fn text(&self) -> Result<Text, CliError> {
         Ok(self.text.clone())
     }
 

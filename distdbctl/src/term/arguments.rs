@@ -7,7 +7,7 @@ use common::key::{Key, KeyError, check_prefix};
 use common::ops::failure::{ErrorCode, Failure};
 use distdb_input::duration;
 
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// The host in a URL or in HOST:PORT.
 pub(crate) fn host_of(endpoint: &str) -> &str {
@@ -20,18 +20,18 @@ pub(crate) fn host_of(endpoint: &str) -> &str {
 }
 
 /// A key of the command line.
-pub(crate) fn key(text: &OsStr) -> Result<Key, Problem> {
+pub(crate) fn key(text: &OsStr) -> Result<Key, CliError> {
     Ok(Key::try_from(utf8(text)?).map_err(|error| key_failure(&error))?)
 }
 
 /// A prefix of the command line.
-pub(crate) fn prefix(text: &OsStr) -> Result<String, Problem> {
+pub(crate) fn prefix(text: &OsStr) -> Result<String, CliError> {
     let text = utf8(text)?;
     check_prefix(text).map_err(|error| key_failure(&error))?;
     Ok(text.to_owned())
 }
 
-pub(crate) fn utf8(text: &OsStr) -> Result<&str, Problem> {
+pub(crate) fn utf8(text: &OsStr) -> Result<&str, CliError> {
     let wrong = || Failure::bad_request(format!("key {text:?} is not UTF-8")).into();
     text.to_str().ok_or_else(wrong)
 }

@@ -35,7 +35,7 @@ use crate::term::client::decode::{reply, result};
 use crate::term::client::route::Route;
 use crate::term::client::session::file::SessionFile;
 use crate::term::flags::Globals;
-use crate::term::problem::{Code, OwnCode, Problem};
+use crate::term::problem::{CliError, Code, OwnCode};
 
 /// What a client is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,7 +58,7 @@ pub(crate) struct Client {
 
 impl Client {
     /// For the one node that the command line and environment name.
-    pub(crate) fn new(globals: &Globals) -> Result<Self, Problem> {
+    pub(crate) fn new(globals: &Globals) -> Result<Self, CliError> {
         let path = globals.session.as_ref().filter(|path| !path.is_empty());
         let session = path.map(|path| SessionFile::new(path.into()));
         let sockets = sockets::one(globals).map(|socket| vec![socket]);
@@ -66,12 +66,12 @@ impl Client {
     }
 
     /// For a long-running command, which may use any of the named nodes.
-    pub(crate) fn lasting(globals: &Globals) -> Result<Self, Problem> {
+    pub(crate) fn lasting(globals: &Globals) -> Result<Self, CliError> {
         Ok(Self::of(globals.clone(), Purpose::Lasting, or_later(sockets::several(globals))?))
     }
 
     /// The same for a question that any node on this machine can answer, if none is named.
-    pub(crate) fn of_any(globals: &Globals) -> Result<Self, Problem> {
+    pub(crate) fn of_any(globals: &Globals) -> Result<Self, CliError> {
         Ok(Self::among(globals, sockets::named_or_all(globals)?, globals.timeout))
     }
 
@@ -126,17 +126,17 @@ impl Client {
     }
 
     /// Whether the problem is worth a retry, later or at another node, given `patience`.
-    pub(crate) fn may_pass(&self, problem: &Problem, patience: Patience) -> bool {
+    pub(crate) fn may_pass(&self, problem: &CliError, patience: Patience) -> bool {
         self.policy().may_pass(&problem.clone().into(), patience)
     }
 
     /// How long a long-running command pauses after a transient problem.
-    pub(crate) fn pause_after(&self, problem: &Problem) -> Duration {
+    pub(crate) fn pause_after(&self, problem: &CliError) -> Duration {
         self.policy().pause_after(Clock::Monotonic.now(), &problem.clone().into())
     }
 
     /// Sends a request, and retries until the timeout if that is safe and may help.
-    pub(crate) fn ask<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, Problem> {
+    pub(crate) fn ask<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, CliError> {
         result(&self.ask_line(request, None)?)
     }
 
@@ -144,8 +144,8 @@ impl Client {
     pub(crate) fn pages<R: DeserializeOwned>(
         &mut self,
         mut request: Request,
-        mut take: impl FnMut(&Header, R) -> Result<(), Problem>,
-    ) -> Result<(), Problem> {
+        mut take: impl FnMut(&Header, R) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
         loop {
             let line = self.ask_line(&request, None)?;
             let reply = reply(&line)?;
@@ -161,7 +161,7 @@ impl Client {
         &mut self,
         request: &Request,
         once: Option<&OnceId>,
-    ) -> Result<Vec<u8>, Problem> {
+    ) -> Result<Vec<u8>, CliError> {
         let mut call = Call { once: once.cloned(), ..Call::new(request.clone()) };
         let session = if concerns(&mut call.request) { self.session()? } else { None };
         if let Some((_, seen)) = &session {
@@ -170,7 +170,7 @@ impl Client {
         let outcome = self.link.run::<IgnoredAny>(self.link.attempts(call, self.deadline()));
         if let Some((file, before)) = session {
             let seen = outcome.as_ref().map_or_else(Seen::by, |(_, line)| Seen::of(line));
-            let seen = seen.map_err(Problem::from);
+            let seen = seen.map_err(CliError::from);
             let noted = seen.and_then(|seen| file.add(&seen.with_cluster_of(&before)));
             noted.map_err(|problem| unnoted(problem, request))?;
         }
@@ -178,7 +178,7 @@ impl Client {
     }
 
     /// Loads the session, if one is named, and checks that it belongs to this cluster.
-    pub(crate) fn session(&mut self) -> Result<Option<(SessionFile, Seen)>, Problem> {
+    pub(crate) fn session(&mut self) -> Result<Option<(SessionFile, Seen)>, CliError> {
         let Some(file) = self.session.clone() else { return Ok(None) };
         let seen = file.load()?;
         let attempts = self.link.attempts(Call::new(Request::Hello), self.deadline());
@@ -193,18 +193,22 @@ impl Client {
         &mut self,
         request: &Request,
         deadline: Deadline,
-    ) -> Result<ReplyLine<R>, Problem> {
+    ) -> Result<ReplyLine<R>, CliError> {
         Ok(self.link.run(self.link.attempts(Call::new(request.clone()), deadline))?.0)
     }
 
     /// Asks without retrying.
-    pub(crate) fn ask_once(&mut self, call: &Call, deadline: Deadline) -> Result<Vec<u8>, Problem> {
+    pub(crate) fn ask_once(
+        &mut self,
+        call: &Call,
+        deadline: Deadline,
+    ) -> Result<Vec<u8>, CliError> {
         let call = Call { timeout: Some(deadline.remaining()), ..call.clone() };
         Ok(self.link.ask_once(&call, deadline)?)
     }
 
     /// The same for requests that are in flight together. The replies are in their order.
-    pub(crate) fn ask_all(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>, Problem> {
+    pub(crate) fn ask_all(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>, CliError> {
         let timeout = Some(self.timeout());
         let calls = requests.iter().map(|it| Call { timeout, ..Call::new(it.clone()) });
         Ok(self.link.ask_all(calls.collect())?)
@@ -214,8 +218,8 @@ impl Client {
     pub(crate) fn answer(
         &mut self,
         id: u64,
-        before_waiting: impl FnOnce() -> Result<(), Problem>,
-    ) -> Result<Vec<u8>, Problem> {
+        before_waiting: impl FnOnce() -> Result<(), CliError>,
+    ) -> Result<Vec<u8>, CliError> {
         if let Some(line) = self.link.answer_buffered(id)? {
             return Ok(line);
         }
@@ -228,7 +232,7 @@ impl Client {
         &mut self,
         machine: &mut M,
         until: Instant,
-    ) -> Result<Option<M::Event>, Problem> {
+    ) -> Result<Option<M::Event>, CliError> {
         Ok(self.link.next_event(machine, until)?)
     }
 
@@ -237,7 +241,7 @@ impl Client {
         &mut self,
         machine: &mut M,
         clock: Clock,
-    ) -> Result<Option<M::Event>, Problem> {
+    ) -> Result<Option<M::Event>, CliError> {
         Ok(self.link.turn(machine, clock)?)
     }
 
@@ -246,12 +250,12 @@ impl Client {
         &mut self,
         awaits: Awaits,
         deadline: Deadline,
-    ) -> Result<&mut Connection, Problem> {
+    ) -> Result<&mut Connection, CliError> {
         Ok(self.link.connect(awaits, deadline)?)
     }
 
     /// Sends a question whose answer is fetched later.
-    pub(crate) fn send(&mut self, call: &Call, deadline: Deadline) -> Result<(), Problem> {
+    pub(crate) fn send(&mut self, call: &Call, deadline: Deadline) -> Result<(), CliError> {
         Ok(self.link.send(call, deadline)?)
     }
 
@@ -261,17 +265,17 @@ impl Client {
         line: &[u8],
         may_change: bool,
         deadline: Deadline,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), CliError> {
         Ok(self.link.send_line(line, may_change, deadline)?)
     }
 
     /// The answer to what was sent, as it comes.
-    pub(crate) fn receive(&mut self, deadline: Deadline) -> Result<Vec<u8>, Problem> {
+    pub(crate) fn receive(&mut self, deadline: Deadline) -> Result<Vec<u8>, CliError> {
         Ok(self.link.receive(deadline)?)
     }
 
     /// The next line, if it is there.
-    pub(crate) fn receive_ready(&mut self) -> Result<Option<Vec<u8>>, Problem> {
+    pub(crate) fn receive_ready(&mut self) -> Result<Option<Vec<u8>>, CliError> {
         Ok(self.link.receive_ready()?)
     }
 
@@ -287,7 +291,7 @@ impl Client {
 }
 
 /// A missing socket is not an error yet: it may still appear.
-fn or_later(found: Result<Vec<PathBuf>, Problem>) -> Result<Vec<PathBuf>, Problem> {
+fn or_later(found: Result<Vec<PathBuf>, CliError>) -> Result<Vec<PathBuf>, CliError> {
     match found {
         Err(problem) if problem.code == Code::Own(OwnCode::NoDaemon) => Ok(Vec::new()),
         found => found,
@@ -301,7 +305,7 @@ pub(crate) fn ask_each<R: DeserializeOwned>(
     sockets: &[PathBuf],
     request: &Request,
     timeout: Duration,
-) -> Vec<Result<R, Problem>> {
+) -> Vec<Result<R, CliError>> {
     let deadline = Deadline::after(timeout);
     let ask = |path: &PathBuf| {
         let mut client = Client::at(globals, path, timeout);
@@ -313,8 +317,8 @@ pub(crate) fn ask_each<R: DeserializeOwned>(
 }
 
 /// The request was answered, but the session file could not be updated.
-fn unnoted(problem: Problem, request: &Request) -> Problem {
+fn unnoted(problem: CliError, request: &Request) -> CliError {
     let message = format!("the node answered, but {problem}");
     let applied = request.may_change().then_some(Applied::Yes);
-    Problem { message, applied, ..problem }
+    CliError { message, applied, ..problem }
 }

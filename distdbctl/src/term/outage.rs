@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::{Code, OwnCode, Problem};
+use crate::term::problem::{CliError, Code, OwnCode};
 
 /// A period in which a long-running command has no working node.
 #[derive(Debug, Default)]
@@ -18,11 +18,11 @@ impl Outage {
     /// `--timeout`, it fails then instead. `then` completes "waiting ...".
     pub(crate) fn bear(
         &mut self,
-        problem: Problem,
+        problem: CliError,
         then: &str,
         globals: &Globals,
         output: &Output,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), CliError> {
         let Some((since, is_long)) = &mut self.lost else {
             self.lost = Some((Instant::now(), false));
             let is_gone =

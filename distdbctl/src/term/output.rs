@@ -14,7 +14,7 @@ use crate::term::exit::Exit;
 use crate::term::flags::{Format, Globals};
 use crate::term::manual::markdown::Block;
 use crate::term::manual::render::Terminal;
-use crate::term::problem::{Code, OwnCode, Problem};
+use crate::term::problem::{CliError, Code, OwnCode};
 
 /// What is written at once.
 const WRITE_BYTES: usize = 64 * 1024;
@@ -32,20 +32,20 @@ pub(crate) struct Output {
 
 /// How messages are said.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Voice {
+pub(crate) struct MessageStyle {
     format: Format,
     is_quiet: bool,
 }
 
 impl Output {
     /// That of a process that another of ours has started.
-    pub(crate) fn speaking(voice: Voice) -> Self {
-        let Voice { format, is_quiet } = voice;
+    pub(crate) fn speaking(voice: MessageStyle) -> Self {
+        let MessageStyle { format, is_quiet } = voice;
         Self::new(&Globals { output: format, quiet: is_quiet, ..Globals::default() })
     }
 
-    pub(crate) fn voice(&self) -> Voice {
-        Voice { format: self.format, is_quiet: self.is_quiet }
+    pub(crate) fn voice(&self) -> MessageStyle {
+        MessageStyle { format: self.format, is_quiet: self.is_quiet }
     }
 
     pub(crate) fn new(globals: &Globals) -> Self {
@@ -91,7 +91,7 @@ impl Output {
     }
 
     /// Bytes as they are, unless a terminal would obey them.
-    pub(crate) fn bytes(&mut self, bytes: &[u8]) -> Result<(), Problem> {
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) -> Result<(), CliError> {
         if self.is_terminal {
             return self.styled(&visible(bytes));
         }
@@ -99,24 +99,24 @@ impl Output {
     }
 
     /// Text with our own escape sequences. Any other text in it must be [`visible`] already.
-    pub(crate) fn styled(&mut self, text: &str) -> Result<(), Problem> {
+    pub(crate) fn styled(&mut self, text: &str) -> Result<(), CliError> {
         self.stdout.write_all(text.as_bytes()).map_err(|error| unwritable(&error))
     }
 
     /// Like `bytes`, and a newline.
-    pub(crate) fn line(&mut self, bytes: &[u8]) -> Result<(), Problem> {
+    pub(crate) fn line(&mut self, bytes: &[u8]) -> Result<(), CliError> {
         self.bytes(bytes)?;
         self.bytes(b"\n")
     }
 
     /// A JSON object.
-    pub(crate) fn json(&mut self, object: &impl Serialize) -> Result<(), Problem> {
+    pub(crate) fn json(&mut self, object: &impl Serialize) -> Result<(), CliError> {
         let line = serde_json::to_vec(object).expect("strings and numbers serialize");
         self.line(&line)
     }
 
     /// A line of cells, escaped unless bytes are wanted as they are.
-    pub(crate) fn cells(&mut self, cells: &[impl AsRef<[u8]>]) -> Result<(), Problem> {
+    pub(crate) fn cells(&mut self, cells: &[impl AsRef<[u8]>]) -> Result<(), CliError> {
         let mut line = Vec::new();
         for (at, cell) in cells.iter().map(AsRef::as_ref).enumerate() {
             if at > 0 {
@@ -134,7 +134,7 @@ impl Output {
     }
 
     /// What a command has to say, in the way that is wanted; the exit code tells the same.
-    pub(crate) fn answer(&mut self, answer: &dyn Answer) -> Result<Exit, Problem> {
+    pub(crate) fn answer(&mut self, answer: &dyn Answer) -> Result<Exit, CliError> {
         answer.warning().into_iter().for_each(|warning| self.note(warning));
         if self.format == Format::Json {
             let mut lines = Vec::new();
@@ -172,7 +172,7 @@ impl Output {
     }
 
     /// With borders on a terminal, else lines of cells, the first of which names them.
-    fn table(&mut self, header: &[&str], rows: &[Vec<String>]) -> Result<(), Problem> {
+    fn table(&mut self, header: &[&str], rows: &[Vec<String>]) -> Result<(), CliError> {
         if self.is_for_people() {
             let width = terminal_size::terminal_size().map(|(width, _)| width.0);
             // Escapes widen the text, so they come before the layout.
@@ -185,7 +185,7 @@ impl Output {
     }
 
     /// Lets readers have what was printed.
-    pub(crate) fn flush(&mut self) -> Result<(), Problem> {
+    pub(crate) fn flush(&mut self) -> Result<(), CliError> {
         self.stdout.flush().map_err(|error| unwritable(&error))
     }
 
@@ -197,7 +197,7 @@ impl Output {
     }
 
     /// Why the command failed.
-    pub(crate) fn fail(&mut self, problem: &Problem) -> Exit {
+    pub(crate) fn fail(&mut self, problem: &CliError) -> Exit {
         // What was found before the failure is still data; if it can't be printed, one reason
         // is enough.
         let _ = self.flush();
@@ -246,7 +246,7 @@ pub(crate) fn complain(help: &[Block]) {
 }
 
 /// Prints a problem on stderr.
-pub(crate) fn tell(problem: &Problem, is_json: bool, is_quiet: bool) {
+pub(crate) fn tell(problem: &CliError, is_json: bool, is_quiet: bool) {
     let is_expected = problem.code == Code::Own(OwnCode::ClosedPipe) && !problem.may_be_applied();
     if is_quiet || is_expected {
         return;
@@ -295,9 +295,9 @@ pub(crate) fn never_block() {
     distdb_process::stderr::never_block(report);
 }
 
-fn unwritable(error: &io::Error) -> Problem {
+fn unwritable(error: &io::Error) -> CliError {
     if error.kind() == io::ErrorKind::BrokenPipe {
-        return Problem::new(OwnCode::ClosedPipe, "stdout was closed");
+        return CliError::new(OwnCode::ClosedPipe, "stdout was closed");
     }
-    Problem::new(OwnCode::Output, format!("can't write the output: {error}"))
+    CliError::new(OwnCode::Output, format!("can't write the output: {error}"))
 }

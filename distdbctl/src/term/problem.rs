@@ -14,7 +14,7 @@ use crate::term::exit::Exit;
 /// A command that failed. As JSON it is an error object like a node's.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
 #[error("{message}")]
-pub(crate) struct Problem {
+pub(crate) struct CliError {
     pub(crate) code: Code,
     /// Whether a write took effect.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -96,7 +96,7 @@ pub(crate) enum OwnCode {
     CommandNotFound,
 }
 
-impl Problem {
+impl CliError {
     pub(crate) fn new(code: OwnCode, message: impl Into<String>) -> Self {
         let message = message.into();
         let code = Code::Own(code);
@@ -190,7 +190,7 @@ impl Problem {
     }
 }
 
-impl From<Failure> for Problem {
+impl From<Failure> for CliError {
     fn from(failure: Failure) -> Self {
         let Failure { code, applied, acks, context, floor, message, retry_after_ms, hint } =
             failure;
@@ -210,7 +210,7 @@ const KINDS: [(ErrorKind, OwnCode); 7] = [
     (ErrorKind::Interrupted, OwnCode::Interrupted),
 ];
 
-impl From<Error> for Problem {
+impl From<Error> for CliError {
     fn from(error: Error) -> Self {
         let (kind, revision, details) = error.into_parts();
         let own = KINDS.iter().find(|(known, _)| *known == kind);
@@ -220,9 +220,9 @@ impl From<Error> for Problem {
 }
 
 /// What the library has no kind for becomes one that is never retried.
-impl From<Problem> for Error {
-    fn from(problem: Problem) -> Self {
-        let Problem {
+impl From<CliError> for Error {
+    fn from(problem: CliError) -> Self {
+        let CliError {
             code,
             applied,
             acks,
@@ -256,12 +256,12 @@ mod tests {
         let failure = Failure::new(ErrorCode::NotReady, "it syncs").with_hint("wait synced");
         let failure = Failure { acks: Some(vec!["node1".parse().unwrap()]), ..failure };
         let json = serde_json::to_string(&failure).unwrap();
-        assert_eq!(serde_json::to_string(&Problem::from(failure)).unwrap(), json);
+        assert_eq!(serde_json::to_string(&CliError::from(failure)).unwrap(), json);
     }
 
     #[test]
     fn only_an_unknown_outcome_gets_the_warning() {
-        let late = Problem::from(Failure::new(ErrorCode::Timeout, "late").with_hint("see why"));
+        let late = CliError::from(Failure::new(ErrorCode::Timeout, "late").with_hint("see why"));
         let hint = |applied| late.clone().applied(applied).with_warning().hint.unwrap();
         let warned = "it may have been applied; check before repeating; see why";
         assert_eq!(&*hint(Applied::Unknown), warned);
@@ -274,7 +274,7 @@ mod tests {
         for (code, exit) in
             [(OwnCode::Disconnected, Exit::UNAVAILABLE), (OwnCode::NoDaemon, Exit::NO_DAEMON)]
         {
-            let lost = Problem::new(code, "gone");
+            let lost = CliError::new(code, "gone");
             assert_eq!(lost.exit(), exit);
             assert_eq!(lost.applied(Applied::Unknown).exit(), Exit::OUTCOME_UNKNOWN);
         }

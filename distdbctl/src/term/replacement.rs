@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
-use crate::term::problem::{OwnCode, Problem};
+use crate::term::problem::{CliError, OwnCode};
 use crate::term::replacement::destination::{Destination, directory_of};
 use crate::term::replacement::rights::{Owner, Rights, copy_attributes};
 
@@ -40,12 +40,12 @@ pub(crate) struct Replacement {
 }
 
 impl Replacement {
-    pub(crate) fn begin(path: &Path) -> Result<Self, Problem> {
+    pub(crate) fn begin(path: &Path) -> Result<Self, CliError> {
         Self::begin_as("", path)
     }
 
     /// The same, with a `prefix` for the name that it has until it is whole.
-    pub(crate) fn begin_as(prefix: &str, path: &Path) -> Result<Self, Problem> {
+    pub(crate) fn begin_as(prefix: &str, path: &Path) -> Result<Self, CliError> {
         let (mut path, mut unfinished) = (path.to_owned(), None);
         // A descriptor shares its offset with its copy, and a socket can't be opened by name.
         let copy = |fd: BorrowedFd<'_>| fd.try_clone_to_owned().map(File::from);
@@ -67,7 +67,7 @@ impl Replacement {
         Ok(Self { path, unfinished, file, unsynced: 0, folder: None })
     }
 
-    pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), Problem> {
+    pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), CliError> {
         self.unsynced += bytes.len();
         let mut written = self.file.write_all(bytes);
         if self.unfinished.is_some() && self.unsynced >= SYNC_BYTES {
@@ -78,7 +78,7 @@ impl Replacement {
 
     /// Gives it the owner, the mode and the ACL of the file that it replaces, except for what is
     /// `wanted` instead. If there is no such file, it gets `mode`.
-    pub(crate) fn keep_rights(&self, wanted: Rights, mode: u32) -> Result<(), Problem> {
+    pub(crate) fn keep_rights(&self, wanted: Rights, mode: u32) -> Result<(), CliError> {
         if self.unfinished.is_none() {
             return Ok(());
         }
@@ -102,7 +102,7 @@ impl Replacement {
     /// Gives the unfinished file a hidden name that ends in `name`, for programs that tell its
     /// format by that. It stays in its directory, where they look for the files that it includes.
     /// The whole name of a systemd unit has a meaning, so that gets a hidden folder instead.
-    pub(crate) fn end_name_in(&mut self, name: &OsStr) -> Result<&Path, Problem> {
+    pub(crate) fn end_name_in(&mut self, name: &OsStr) -> Result<&Path, CliError> {
         let old = self.unfinished.as_mut();
         let old = old.ok_or_else(|| unwritable(&self.path, &"it is not a regular file"))?;
         let ending = Path::new(name).extension().unwrap_or_default();
@@ -121,13 +121,13 @@ impl Replacement {
     }
 
     /// Makes it durable, and gives it its name.
-    pub(crate) fn finish(self) -> Result<(), Problem> {
+    pub(crate) fn finish(self) -> Result<(), CliError> {
         self.rename().map_err(|error| unwritable(&self.path, &error))
     }
 
     /// The same, but a file that is a mount point, as in a container, is overwritten: it can't be
     /// replaced. That is not atomic, so it is only for a content that can be made again.
-    pub(crate) fn finish_or_overwrite(self, wanted: Rights) -> Result<(), Problem> {
+    pub(crate) fn finish_or_overwrite(self, wanted: Rights) -> Result<(), CliError> {
         let finished = match (self.rename(), &self.unfinished) {
             (Err(error), Some(unfinished)) if error.kind() == ErrorKind::ResourceBusy => {
                 overwrite(unfinished, &self.path, wanted)
@@ -196,6 +196,6 @@ pub(crate) fn sync_name(path: &Path) -> io::Result<()> {
     }
 }
 
-pub(crate) fn unwritable(path: &Path, why: &impl Display) -> Problem {
-    Problem::new(OwnCode::Output, format!("can't write {}: {why}", path.display()))
+pub(crate) fn unwritable(path: &Path, why: &impl Display) -> CliError {
+    CliError::new(OwnCode::Output, format!("can't write {}: {why}", path.display()))
 }

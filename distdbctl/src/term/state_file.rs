@@ -17,7 +17,7 @@ use common::text::Decoder;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::term::problem::{OwnCode, Problem};
+use crate::term::problem::{CliError, OwnCode};
 use crate::term::replacement::rights::copy_attributes;
 
 /// Far more than a valid file needs.
@@ -81,7 +81,7 @@ impl StateFile {
     }
 
     /// The content; `None` if the file is empty.
-    pub(crate) fn read<T: DeserializeOwned>(&self, file: &File) -> Result<Option<T>, Problem> {
+    pub(crate) fn read<T: DeserializeOwned>(&self, file: &File) -> Result<Option<T>, CliError> {
         let is_file = file.metadata().map_err(|error| self.unreadable(&error))?.is_file();
         if !is_file {
             return Err(self.foreign("it is not a regular file"));
@@ -150,20 +150,20 @@ impl StateFile {
         Ok(file)
     }
 
-    pub(crate) fn unreadable(&self, error: &io::Error) -> Problem {
+    pub(crate) fn unreadable(&self, error: &io::Error) -> CliError {
         let message = format!("can't read {} file {}: {error}", self.name, self.path.display());
-        Problem::new(OwnCode::Input, message)
+        CliError::new(OwnCode::Input, message)
     }
 
-    pub(crate) fn unwritable(&self, error: &io::Error) -> Problem {
+    pub(crate) fn unwritable(&self, error: &io::Error) -> CliError {
         let message = format!("can't write {} file {}: {error}", self.name, self.path.display());
-        Problem::new(OwnCode::Output, message)
+        CliError::new(OwnCode::Output, message)
             .with_hint("its directory must be writable: the file is replaced atomically")
     }
 
-    pub(crate) fn foreign(&self, why: &str) -> Problem {
+    pub(crate) fn foreign(&self, why: &str) -> CliError {
         let message = format!("{} is not a usable {}: {why}", self.path.display(), self.purpose);
-        Problem::from(Failure::bad_request(message))
+        CliError::from(Failure::bad_request(message))
             .with_hint("use another file, or remove it to start over")
     }
 }

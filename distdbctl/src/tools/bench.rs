@@ -20,12 +20,12 @@ use common::time::millis;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
-use crate::term::answer::{Said, Text};
+use crate::term::answer::{CommandOutput, Text};
 use crate::term::client::{Client, sockets};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 use crate::tools::bench::engine::{Engine, Limits};
 use crate::tools::bench::flags::{Bench, Operation};
 use crate::tools::bench::load::Load;
@@ -40,7 +40,7 @@ pub(crate) fn bench(
     globals: &Globals,
     bench: &Bench,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let sockets = sockets::several(globals)?;
     let nodes = sockets.len();
     if bench.op == Operation::Watch {
@@ -93,15 +93,15 @@ pub(crate) fn bench(
     Ok(Exit::DONE)
 }
 
-fn print(report: &(impl Serialize + fmt::Display), output: &mut Output) -> Result<(), Problem> {
-    output.answer(&Said::new(Text::plain(report), report)).map(drop)
+fn print(report: &(impl Serialize + fmt::Display), output: &mut Output) -> Result<(), CliError> {
+    output.answer(&CommandOutput::new(Text::plain(report), report)).map(drop)
 }
 
 /// The error for a run with failed requests, based on the first of them.
-fn refused(tally: &Tally) -> Option<Problem> {
+fn refused(tally: &Tally) -> Option<CliError> {
     let problem = tally.first_failure.clone()?;
     let message = format!("{} requests failed; first error: {problem}", tally.failed());
-    Some(Problem { message, ..problem })
+    Some(CliError { message, ..problem })
 }
 
 fn progress(duration: Duration, output: &Output) -> ProgressBar {

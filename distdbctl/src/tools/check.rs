@@ -28,7 +28,7 @@ use crate::process::signals;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 use crate::tools::check::flags::Check;
 use crate::tools::check::report::Report;
 use crate::tools::check::run::Run;
@@ -37,7 +37,7 @@ pub(crate) fn check(
     globals: &Globals,
     check: &Check,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let (Check::Linearizable { load, .. }
     | Check::Causal { load }
     | Check::Converge { load }

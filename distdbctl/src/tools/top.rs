@@ -24,14 +24,14 @@ use serde::Deserialize;
 
 use crate::process::signals::{End, Signals};
 use crate::process::waiting;
-use crate::term::answer::{Said, Text};
+use crate::term::answer::{CommandOutput, Text};
 use crate::term::arguments::duration;
 use crate::term::client::{Client, decode};
 use crate::term::escape::visible;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::{self, Output};
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Top {
@@ -49,7 +49,7 @@ const LATE: Duration = Duration::from_secs(2);
 /// Each update costs each member a handshake.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-pub(crate) fn top(globals: &Globals, top: &Top, output: &mut Output) -> Result<Exit, Problem> {
+pub(crate) fn top(globals: &Globals, top: &Top, output: &mut Output) -> Result<Exit, CliError> {
     let client = Client::of_any(globals)?;
     let mut source = Source { client, others: BTreeMap::new(), before: BTreeMap::new() };
     let (first, interval) = (source.fetch()?, top.interval.max(INTERVAL_MIN));
@@ -57,7 +57,8 @@ pub(crate) fn top(globals: &Globals, top: &Top, output: &mut Output) -> Result<E
         thread::sleep(interval);
         let cluster = source.fetch()?;
         let lines = page::lines(&cluster, (output::terminal().width, 24));
-        return output.answer(&Said::each(Text::Plain(lines.join("\n")), page::rows(&cluster)));
+        return output
+            .answer(&CommandOutput::each(Text::Plain(lines.join("\n")), page::rows(&cluster)));
     }
     // Keys must work while a node hangs.
     let (signals, (tell, updates)) = (Signals::catch()?, mpsc::sync_channel(0));
@@ -72,11 +73,11 @@ pub(crate) fn top(globals: &Globals, top: &Top, output: &mut Output) -> Result<E
 
 fn live(
     mut cluster: Cluster,
-    updates: &Receiver<Result<Cluster, Problem>>,
+    updates: &Receiver<Result<Cluster, CliError>>,
     interval: Duration,
     signals: &Signals,
     output: &mut Output,
-) -> Result<End, Problem> {
+) -> Result<End, CliError> {
     let (screen, stdin) = (Screen::enter(), io::stdin());
     let keyboard = screen.before.is_some().then(|| stdin.as_fd());
     let (mut first, mut is_paused, mut drawn) = (0, false, String::new());
@@ -206,7 +207,7 @@ struct Source {
 }
 
 impl Source {
-    fn fetch(&mut self) -> Result<Cluster, Problem> {
+    fn fetch(&mut self) -> Result<Cluster, CliError> {
         let inspect = |member| Request::Inspect(Inspect { member, keys: true, activity: true });
         let mut known = std::mem::take(&mut self.others);
         let own = self.client.ask::<Inspected>(&inspect(None))?.report;

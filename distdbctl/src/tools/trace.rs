@@ -16,13 +16,13 @@ use common::ops::trace;
 use event::{Event, Names};
 use serde_json::Value;
 
-use crate::term::answer::{Said, Text};
+use crate::term::answer::{CommandOutput, Text};
 use crate::term::arguments::duration;
 use crate::term::client::{self, sockets};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::{OwnCode, Problem};
+use crate::term::problem::{CliError, OwnCode};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Trace {
@@ -44,7 +44,7 @@ pub(crate) fn trace(
     globals: &Globals,
     trace: &Trace,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let (mut events, all_told) = if trace.files.is_empty() {
         of_nodes(globals, trace, output)?
     } else {
@@ -79,7 +79,7 @@ pub(crate) fn trace(
     } else {
         Text::Cells(told.iter().map(|event| cells(event, say(event))).collect())
     };
-    output.answer(&Said::each(text, told.iter().map(|event| &event.line).collect()))?;
+    output.answer(&CommandOutput::each(text, told.iter().map(|event| &event.line).collect()))?;
     Ok(if all_told { Exit::DONE } else { Exit::FOUND_SOMETHING })
 }
 
@@ -93,7 +93,7 @@ fn of_nodes(
     globals: &Globals,
     trace: &Trace,
     output: &Output,
-) -> Result<(Vec<Event>, bool), Problem> {
+) -> Result<(Vec<Event>, bool), CliError> {
     let sockets = sockets::named_or_all(globals)?;
     let request = Request::Trace(Recent { last: Some(trace.last), limit: None });
     let answers = client::ask_each::<trace::Trace>(globals, &sockets, &request, globals.timeout);
@@ -117,16 +117,16 @@ fn of_nodes(
     }
 }
 
-fn unreadable() -> Problem {
-    Problem::new(OwnCode::Protocol, "the node sent an event that this distdbctl can't parse")
+fn unreadable() -> CliError {
+    CliError::new(OwnCode::Protocol, "the node sent an event that this distdbctl can't parse")
 }
 
 /// Those that `distdbd --trace` has written, or this command with `--output json`.
-fn of_files(files: &[PathBuf]) -> Result<Vec<Event>, Problem> {
+fn of_files(files: &[PathBuf]) -> Result<Vec<Event>, CliError> {
     let mut events = Vec::new();
     for file in files {
         let name = file.display();
-        let wrong = |what| Problem::new(OwnCode::Input, format!("{name}: {what}"));
+        let wrong = |what| CliError::new(OwnCode::Input, format!("{name}: {what}"));
         let text = File::open(file).and_then(|file| common::text::read_to_string(file, u64::MAX));
         let text = text.map_err(|error| wrong(error.to_string()))?;
         // A process that was killed may have left half a line.

@@ -22,7 +22,7 @@ use common::cluster::joining::Refusal;
 use common::cluster::members::Member;
 use common::identity::InvitationId;
 use common::invitation::Denial;
-use common::kv::agents::{Agents, Enrolment, Rejection, Secret, Visit};
+use common::kv::agents::{Agents, EnrolRequest, Enrolment, Rejection, Secret};
 use common::node::Node;
 use common::peer::frame::Kind;
 use common::raft::Raft;
@@ -115,7 +115,7 @@ impl Host {
         let enrolled = enrolled.filter(|(its, _)| *its == cluster).map(|(_, index)| index);
         let (key, binding) = (channel.peer, channel.tls.binding(channel.peer)?);
         let secret = Secret(rand::random());
-        let visit = Visit { name: name.clone(), key, invitation: None, secret, absence_ms };
+        let visit = EnrolRequest { name: name.clone(), key, invitation: None, secret, absence_ms };
         let admitted = self.admit(&visit, enrolled, claim.as_ref(), &binding).await;
         let admitted = admitted.and_then(|it| {
             let (role, gone) = (it.role.clone(), CancellationToken::new());
@@ -159,7 +159,7 @@ impl Host {
     /// agent names, so a stale member never says that an agent is revoked.
     async fn admit(
         &self,
-        visit: &Visit,
+        visit: &EnrolRequest,
         enrolled: Option<u64>,
         claim: Option<&Claim>,
         binding: &[u8; 32],
@@ -169,7 +169,7 @@ impl Host {
         let (begun, mut is_proposed) = (Instant::now(), false);
         while begun.elapsed() < DECISION_TIME_MAX {
             let invitation = claim.and_then(|it| self.prove(it, binding).map(|_| it.invitation));
-            let visit = Visit { invitation, ..visit.clone() };
+            let visit = EnrolRequest { invitation, ..visit.clone() };
             {
                 let registry = self.registry.borrow();
                 if registry.is_leaving {
@@ -193,7 +193,7 @@ impl Host {
     fn check_new(
         &self,
         registry: &Registry,
-        visit: &Visit,
+        visit: &EnrolRequest,
         claim: Option<&Claim>,
     ) -> Result<(), String> {
         if let Some(claim) = claim.filter(|_| visit.invitation.is_none()) {
@@ -210,8 +210,8 @@ impl Host {
     }
 
     /// Returns whether the driver had space for it.
-    fn propose(&self, visit: Visit) -> bool {
-        self.shared.inputs.try_send(PeerInput::Visit(Box::new(visit))).is_ok()
+    fn propose(&self, visit: EnrolRequest) -> bool {
+        self.shared.inputs.try_send(PeerInput::Enrol(Box::new(visit))).is_ok()
     }
 
     /// Runs a link while the enrolment of the entry at `index` lasts. Returns why it has ended.
@@ -219,7 +219,7 @@ impl Host {
         mut self,
         mut tunnel: Tunnel,
         agent: &Arc<Agent>,
-        visit: Visit,
+        visit: EnrolRequest,
         index: u64,
     ) -> io::Error {
         let (mut beats, mut told, mut received) = (interval(BEAT_INTERVAL), None, None);
@@ -253,7 +253,7 @@ impl Host {
             }
             // An agent that has not got its new secret must not lose the previous one.
             if received == Some(roster.1) && enrolment.is_due(now, visit.absence_ms) {
-                self.propose(Visit { secret: Secret(rand::random()), ..visit.clone() });
+                self.propose(EnrolRequest { secret: Secret(rand::random()), ..visit.clone() });
             }
         }
     }

@@ -34,7 +34,7 @@ impl Model {
                 Ok(Outcome::Ticked)
             }
             Command::AdoptSecret(_) => unreachable!("no modelled node has a secret"),
-            Command::ForgetValues(_) | Command::Visit(_) | Command::Redeem { .. } => {
+            Command::ForgetValues(_) | Command::Enrol(_) | Command::Redeem { .. } => {
                 Ok(Outcome::Ticked)
             }
             Command::Agreed { change } => {

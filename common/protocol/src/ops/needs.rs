@@ -9,7 +9,7 @@ use crate::ops::keys::Selection;
 pub use crate::ops::need::Need;
 use crate::ops::request::Request;
 use crate::ops::urls::URLS_RIGHT;
-use crate::ops::view::{Action, Keys, Touch};
+use crate::ops::view::{Action, KeyAccess, Keys};
 
 /// A user whom the rules limit.
 #[derive(Debug, Clone, Copy)]
@@ -79,7 +79,7 @@ impl Limited<'_> {
         matches!(request, Request::AccessCheck(it) if self.user.names.contains(&it.who))
     }
 
-    fn check_touch(self, touch: Touch<'_>) -> Result<(), Failure> {
+    fn check_touch(self, touch: KeyAccess<'_>) -> Result<(), Failure> {
         if touch.writes() {
             self.require(Right::Write, touch.keys)?;
         }
@@ -134,7 +134,8 @@ impl Request {
 
     /// Whether it changes the cluster, or many keys at once: the daemon logs who asked.
     pub fn administers(&self) -> bool {
-        let removes_many = |it: Touch<'_>| it.action == Action::Remove && it.keys.key().is_none();
+        let removes_many =
+            |it: KeyAccess<'_>| it.action == Action::Remove && it.keys.key().is_none();
         matches!(self.need(), Need::Admin | Need::Urls) && self.may_change()
             || self.view().any(removes_many)
     }

@@ -9,7 +9,7 @@ use crate::ops::acks::Acks;
 use crate::ops::keys::{Delete, Get, Put, Read, Selection};
 use crate::ops::request::{Kind, Request};
 use crate::ops::span::Span;
-use crate::ops::view::{Action, Answer, Effect, Keys, Server, Touch};
+use crate::ops::view::{Action, Answer, Effect, KeyAccess, Keys, Server};
 use crate::sizes::VALUE_BYTES_MAX;
 use crate::value::Value;
 
@@ -140,7 +140,7 @@ impl Request {
 
     /// The value that it writes.
     pub fn value(&self) -> Option<&Value> {
-        self.view().only().filter(Touch::writes)?.value
+        self.view().only().filter(KeyAccess::writes)?.value
     }
 
     /// Distinguishes writes with the same tag by their effect and keys. Timeout and context do not

@@ -11,7 +11,7 @@ use crate::value::Value;
 
 /// A request, or one of its conditions or steps, acts on some keys.
 #[derive(Debug, Clone, Copy)]
-pub struct Touch<'a> {
+pub struct KeyAccess<'a> {
     pub keys: Keys<'a>,
     pub action: Action,
     /// Whether the answer contains the keys or their values.
@@ -52,7 +52,7 @@ pub enum Action {
     Name,
 }
 
-impl<'a> Touch<'a> {
+impl<'a> KeyAccess<'a> {
     pub(super) fn new(action: Action, keys: impl Into<Keys<'a>>) -> Self {
         let (returns, reveals) = match action {
             Action::Read => (true, true),

@@ -15,7 +15,7 @@ use crate::ops::keys::{Delete, Put};
 use crate::ops::locks::{Claimant, Leader, Lock, Unlock};
 use crate::ops::put_many::PlainPut;
 use crate::ops::request::Request;
-pub use crate::ops::touch::{Action, Keys, Touch};
+pub use crate::ops::touch::{Action, KeyAccess, Keys};
 use crate::ops::transaction::Transaction;
 use crate::ops::txn::Txn;
 
@@ -35,7 +35,7 @@ pub struct View<'a> {
 #[derive(Debug, Clone, Copy)]
 enum Parts<'a> {
     None,
-    One(Touch<'a>),
+    One(KeyAccess<'a>),
     Puts(&'a [PlainPut]),
     Txn(&'a Txn),
     Transaction(&'a Transaction, &'a [KeyCount]),
@@ -97,14 +97,14 @@ impl Request {
             Self::OfEtcdUser(_) => unreachable!("a request is wrapped only once"),
             Self::Put(it) => View::put(it),
             Self::Delete(it) => View::delete(it),
-            Self::Incr(it) => View::of(Touch::count(&it.key)),
-            Self::Add(it) => View::of(Touch::store(&it.key, Some(&it.value), None)),
-            Self::Resolve(it) => View::of(Touch::store(&it.key, Some(&it.value), None)),
+            Self::Incr(it) => View::of(KeyAccess::count(&it.key)),
+            Self::Add(it) => View::of(KeyAccess::store(&it.key, Some(&it.value), None)),
+            Self::Resolve(it) => View::of(KeyAccess::store(&it.key, Some(&it.value), None)),
             Self::Remove(it) => {
-                View::of(Touch { value: Some(&it.value), ..Touch::new(Remove, &it.key) })
+                View::of(KeyAccess { value: Some(&it.value), ..KeyAccess::new(Remove, &it.key) })
             }
             Self::DeleteRange(it) => {
-                View::of(Touch::new(Remove, &it.span).returning(it.previous)).in_raft()
+                View::of(KeyAccess::new(Remove, &it.span).returning(it.previous)).in_raft()
             }
             Self::PutMany(it) => View::many(Parts::Puts(&it.puts)).growing(),
             // It is logged even if it only reads.
@@ -113,7 +113,7 @@ impl Request {
             Self::TransactFenced(it) => View::many(Parts::Transaction(&it.transaction, &it.counts)),
             Self::Get(it) => asks(Long).on(Read, &it.key).in_raft_if(it.at.is_some()),
             Self::List(it) => asks(List).on(Read, Prefix(&it.prefix)).in_raft_if(it.at.is_some()),
-            Self::Scan(it) => View::of(Touch::scan(it)).in_raft(),
+            Self::Scan(it) => View::of(KeyAccess::scan(it)).in_raft(),
             Self::History(it) => asks(List).on(Read, &it.key).in_raft(),
             Self::Diff(it) => asks(List).on(Read, Prefix(&it.prefix)).in_raft(),
             Self::Conflicts(it) => asks(List).on(Read, Prefix(&it.prefix)),
@@ -163,13 +163,16 @@ impl Request {
 impl<'a> View<'a> {
     /// The touch of a request that has no conditions or steps with keys of their own.
     #[inline]
-    pub fn only(&self) -> Option<Touch<'a>> {
+    pub fn only(&self) -> Option<KeyAccess<'a>> {
         if let Parts::One(touch) = self.parts { Some(touch) } else { None }
     }
 
     /// Visits all touches, in all branches: first the conditions, then the steps.
     #[inline]
-    pub fn try_each<E>(&self, mut visit: impl FnMut(Touch<'a>) -> Result<(), E>) -> Result<(), E> {
+    pub fn try_each<E>(
+        &self,
+        mut visit: impl FnMut(KeyAccess<'a>) -> Result<(), E>,
+    ) -> Result<(), E> {
         if let Some(touch) = self.only() {
             return visit(touch);
         }
@@ -183,7 +186,7 @@ impl<'a> View<'a> {
 
     /// The same, for a visit that can't fail.
     #[inline]
-    pub fn each(&self, mut visit: impl FnMut(Touch<'a>)) {
+    pub fn each(&self, mut visit: impl FnMut(KeyAccess<'a>)) {
         let Ok(()) = self.try_each::<Infallible>(|touch| {
             visit(touch);
             Ok(())
@@ -192,14 +195,14 @@ impl<'a> View<'a> {
 
     /// Whether any touch is such.
     #[inline]
-    pub fn any(&self, is_such: impl Fn(Touch<'a>) -> bool) -> bool {
+    pub fn any(&self, is_such: impl Fn(KeyAccess<'a>) -> bool) -> bool {
         self.try_each(|touch| if is_such(touch) { Err(()) } else { Ok(()) }).is_err()
     }
 
     /// Whether it may have this effect, or a greater one.
     #[inline]
     pub fn may_cause(&self, effect: Effect) -> bool {
-        let of = |touch: Touch<'_>| match touch.action {
+        let of = |touch: KeyAccess<'_>| match touch.action {
             Action::Store => Effect::Growth,
             Action::Remove => Effect::Change,
             Action::Read | Action::Compare | Action::Await | Action::Name => Effect::None,
@@ -231,7 +234,7 @@ impl<'a> View<'a> {
         Self { parts: Parts::None, effect: Effect::None, answer, server: Server::Any, lease: None }
     }
 
-    fn of(touch: Touch<'a>) -> Self {
+    fn of(touch: KeyAccess<'a>) -> Self {
         Self { parts: Parts::One(touch), ..Self::asks(Answer::Short) }
     }
 
@@ -240,7 +243,7 @@ impl<'a> View<'a> {
     }
 
     fn on(self, action: Action, keys: impl Into<Keys<'a>>) -> Self {
-        Self { parts: Parts::One(Touch::new(action, keys)), ..self }
+        Self { parts: Parts::One(KeyAccess::new(action, keys)), ..self }
     }
 
     fn changing(self, changes: bool) -> Self {
@@ -265,17 +268,17 @@ impl<'a> View<'a> {
 
     #[inline]
     fn put(it: &'a Put) -> Self {
-        let touch = Touch::store(&it.key, Some(&it.value), it.lease).only_if(&it.conditions);
+        let touch = KeyAccess::store(&it.key, Some(&it.value), it.lease).only_if(&it.conditions);
         Self::of(touch.returning(it.previous)).in_raft_if(it.takes_consensus())
     }
 
     fn delete(it: &'a Delete) -> Self {
-        let touch = Touch::new(Action::Remove, &it.selection).only_if(&it.conditions);
+        let touch = KeyAccess::new(Action::Remove, &it.selection).only_if(&it.conditions);
         Self::of(touch.returning(it.previous)).in_raft_if(it.takes_consensus())
     }
 
     fn lock(it: &'a Lock) -> Self {
-        let touch = Touch { value: Some(&it.value), ..Touch::new(Action::Name, &it.name) };
+        let touch = KeyAccess { value: Some(&it.value), ..KeyAccess::new(Action::Name, &it.name) };
         let answer = if it.no_wait { Answer::Short } else { Answer::Awaited };
         Self { answer, ..Self::of(touch) }.growing().using(it.lease)
     }
@@ -285,7 +288,7 @@ impl<'a> View<'a> {
             Claimant::Lease(lease) => LeaseUse::Id(lease),
             Claimant::Token(token) => LeaseUse::Claim(name, token),
         });
-        Self { lease, ..Self::of(Touch::new(Action::Name, name)) }.changing(true).in_raft()
+        Self { lease, ..Self::of(KeyAccess::new(Action::Name, name)) }.changing(true).in_raft()
     }
 
     fn leader(it: &'a Leader) -> Self {
@@ -301,21 +304,21 @@ impl<'a> View<'a> {
 
 impl<'a> Parts<'a> {
     /// Visits the touches until a visit returns `false`. Returns whether none did.
-    fn all(self, visit: &mut dyn FnMut(Touch<'a>) -> bool) -> bool {
+    fn all(self, visit: &mut dyn FnMut(KeyAccess<'a>) -> bool) -> bool {
         match self {
             Self::None => true,
             Self::One(touch) => visit(touch),
             Self::Puts(puts) => {
-                puts.iter().all(|it| visit(Touch::store(&it.key, Some(&it.value), it.lease)))
+                puts.iter().all(|it| visit(KeyAccess::store(&it.key, Some(&it.value), it.lease)))
             }
             Self::Txn(txn) => {
-                txn.compares.iter().all(|it| visit(Touch::compare(&it.key, &it.target)))
+                txn.compares.iter().all(|it| visit(KeyAccess::compare(&it.key, &it.target)))
                     && txn.ops().all(|op| op.view().parts.all(visit))
             }
             Self::Transaction(it, counts) => {
-                counts.iter().all(|it| visit(Touch::new(Action::Compare, &it.span)))
-                    && it.comparisons().all(|it| visit(Touch::compare(&it.span, &it.target)))
-                    && it.steps().filter_map(Touch::of_step).all(visit)
+                counts.iter().all(|it| visit(KeyAccess::new(Action::Compare, &it.span)))
+                    && it.comparisons().all(|it| visit(KeyAccess::compare(&it.span, &it.target)))
+                    && it.steps().filter_map(KeyAccess::of_step).all(visit)
             }
         }
     }

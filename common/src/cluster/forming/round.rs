@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::cluster::capacity::MEMBERS_MAX;
-use crate::cluster::forming::{Acceptance, Card, Contact, Intent, Obstacle, Standing, Verdict};
+use crate::cluster::forming::{
+    Acceptance, Contact, Intent, NodeInfo, Standing, Verdict, WaitReason,
+};
 
 /// The most addresses of a round. A machine may have several.
 const ADDRESSES_MAX: usize = 4 * MEMBERS_MAX;
@@ -13,9 +15,9 @@ const ADDRESSES_MAX: usize = 4 * MEMBERS_MAX;
 /// Invariant: an address that has not answered counts as unreachable.
 #[derive(Debug)]
 pub struct Round {
-    own: Card,
+    own: NodeInfo,
     intent: Intent,
-    sightings: BTreeMap<String, (Source, Sighting)>,
+    sightings: BTreeMap<String, (Source, ProbeResult)>,
     unasked: Vec<String>,
 }
 
@@ -29,9 +31,9 @@ enum Source {
 
 /// What was found at an address.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Sighting {
+pub enum ProbeResult {
     /// Another node that has proved the secret.
-    Node(Card, Vec<Contact>),
+    Node(NodeInfo, Vec<Contact>),
     Itself,
     /// A node that does not know the secret.
     Stranger {
@@ -43,7 +45,7 @@ pub enum Sighting {
 
 impl Round {
     pub(super) fn new<'a>(
-        own: Card,
+        own: NodeInfo,
         intent: Intent,
         contacts: impl Iterator<Item = &'a Contact>,
     ) -> Self {
@@ -53,7 +55,7 @@ impl Round {
     }
 
     /// The card that this node asks with.
-    pub fn card(&self) -> &Card {
+    pub fn card(&self) -> &NodeInfo {
         &self.own
     }
 
@@ -69,7 +71,7 @@ impl Round {
 
     /// Adds a name of `--join` that has no addresses.
     pub fn add_unresolved(&mut self, name: String, reason: String) {
-        self.sightings.entry(name).or_insert((Source::Seed, Sighting::Unreachable(reason)));
+        self.sightings.entry(name).or_insert((Source::Seed, ProbeResult::Unreachable(reason)));
     }
 
     /// The next address to ask. Answers may add more.
@@ -78,8 +80,8 @@ impl Round {
     }
 
     /// An address has answered, or failed to.
-    pub fn record(&mut self, address: &str, mut sighting: Sighting) {
-        if let Sighting::Node(_, contacts) = &mut sighting {
+    pub fn record(&mut self, address: &str, mut sighting: ProbeResult) {
+        if let ProbeResult::Node(_, contacts) = &mut sighting {
             std::mem::take(contacts).into_iter().for_each(|contact| self.add_contact(contact));
         }
         if let Some((_, known)) = self.sightings.get_mut(address) {
@@ -92,9 +94,9 @@ impl Round {
     }
 
     /// The other nodes, with the addresses at which they were asked.
-    pub(super) fn cards(&self) -> impl Iterator<Item = (&String, &Card)> {
+    pub(super) fn cards(&self) -> impl Iterator<Item = (&String, &NodeInfo)> {
         self.sightings.iter().filter_map(|(address, (_, sighting))| {
-            if let Sighting::Node(card, _) = sighting { Some((address, card)) } else { None }
+            if let ProbeResult::Node(card, _) = sighting { Some((address, card)) } else { None }
         })
     }
 
@@ -108,16 +110,16 @@ impl Round {
             is_removed |= acceptance == Acceptance::Removed;
         }
         let Some(&cluster) = clusters.keys().next() else {
-            let foreign = Sighting::Stranger { has_cluster: true };
+            let foreign = ProbeResult::Stranger { has_cluster: true };
             let (address, _) = self.sightings.iter().find(|(_, (_, it))| *it == foreign)?;
-            return Some(Verdict::Wait(Obstacle::WrongSecret(address.clone())));
+            return Some(Verdict::Wait(WaitReason::WrongSecret(address.clone())));
         };
         Some(Verdict::Wait(if clusters.len() > 1 {
-            Obstacle::Clusters(clusters.into_values().collect::<Vec<_>>().join(", "))
+            WaitReason::Clusters(clusters.into_values().collect::<Vec<_>>().join(", "))
         } else if is_removed {
-            Obstacle::RemovedSecret
+            WaitReason::RemovedSecret
         } else if accepting.is_empty() {
-            Obstacle::UnknownSecret(cluster)
+            WaitReason::UnknownSecret(cluster)
         } else {
             return Some(Verdict::Join(cluster, accepting));
         }))
@@ -137,9 +139,9 @@ impl Round {
     fn silent(&self, least: Source) -> Option<String> {
         let needed = self.sightings.iter().filter(|(_, (source, _))| *source >= least);
         let described = needed.filter_map(|(address, (_, sighting))| match sighting {
-            Sighting::Node(..) | Sighting::Itself => None,
-            Sighting::Stranger { .. } => Some((0, format!("{address} has a different secret"))),
-            Sighting::Unreachable(why) => Some((1, format!("{address} is unreachable: {why}"))),
+            ProbeResult::Node(..) | ProbeResult::Itself => None,
+            ProbeResult::Stranger { .. } => Some((0, format!("{address} has a different secret"))),
+            ProbeResult::Unreachable(why) => Some((1, format!("{address} is unreachable: {why}"))),
         });
         described.min().map(|(_, text)| text)
     }
@@ -157,11 +159,11 @@ impl Round {
         if let Some((known, _)) = self.sightings.get_mut(&address) {
             *known = source.max(*known);
         } else if self.sightings.len() < ADDRESSES_MAX {
-            let unanswered = Sighting::Unreachable("it has not answered".to_owned());
+            let unanswered = ProbeResult::Unreachable("it has not answered".to_owned());
             self.sightings.insert(address.clone(), (source, unanswered));
             self.unasked.push(address);
         } else {
-            let skipped = Sighting::Unreachable(format!("only {ADDRESSES_MAX} are asked"));
+            let skipped = ProbeResult::Unreachable(format!("only {ADDRESSES_MAX} are asked"));
             self.sightings.insert("a further address".to_owned(), (Source::Candidate, skipped));
         }
     }

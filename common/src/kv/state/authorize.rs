@@ -15,7 +15,7 @@ use crate::ops::etcd_auth::{AuthQuestion, AuthRefusal, EtcdAccess, EtcdUser, ROO
 use crate::ops::needs::Need;
 use crate::ops::request::Request;
 use crate::ops::span::Span;
-use crate::ops::view::{Keys, LeaseUse, Touch};
+use crate::ops::view::{KeyAccess, Keys, LeaseUse};
 
 /// No key is below this one, so it stands for the start of a range without one.
 const FIRST_KEY: &[u8] = b"\0";
@@ -83,7 +83,7 @@ impl Permissions<'_> {
         }
     }
 
-    fn allow(&self, touch: Touch<'_>) -> bool {
+    fn allow(&self, touch: KeyAccess<'_>) -> bool {
         (!touch.writes() || self.cover(EtcdAccess::Write, touch.keys))
             && (!touch.reveals || self.cover(EtcdAccess::Read, touch.keys))
             && touch.lease.is_none_or(|lease| self.cover_lease(EtcdAccess::Write, lease))

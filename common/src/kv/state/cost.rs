@@ -12,7 +12,7 @@ use crate::ops::keys::Compact;
 use crate::ops::request::Request;
 use crate::ops::scan::{Scan, Sort};
 use crate::ops::span::Span;
-use crate::ops::view::{Action, Keys, Touch};
+use crate::ops::view::{Action, KeyAccess, Keys};
 use crate::sizes::RAFT_VALUE_BYTES_MAX;
 use crate::term::Stamp;
 
@@ -93,7 +93,7 @@ impl State {
         looks + PAST * changed as u64
     }
 
-    fn cost_of_touch(&self, touch: Touch<'_>) -> u64 {
+    fn cost_of_touch(&self, touch: KeyAccess<'_>) -> u64 {
         if let Some(scan) = touch.scan {
             return self.cost_of_scan(scan);
         }

@@ -15,9 +15,9 @@ use crate::cmd::apply::{check_size, in_file};
 use crate::cmd::kv;
 use crate::cmd::pipeline::unreadable;
 use crate::term::arguments;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
-pub(super) fn read(root: &Path, prefix: &str) -> Result<BTreeMap<Key, Value>, Problem> {
+pub(super) fn read(root: &Path, prefix: &str) -> Result<BTreeMap<Key, Value>, CliError> {
     let root = root.canonicalize().map_err(|error| in_file(root, unreadable(&error)))?;
     let (mut values, mut bytes, mut folders) = (BTreeMap::new(), 0, vec![root.clone()]);
     while let Some(folder) = folders.pop() {
@@ -41,7 +41,7 @@ pub(super) fn read(root: &Path, prefix: &str) -> Result<BTreeMap<Key, Value>, Pr
     Ok(values)
 }
 
-fn file(root: &Path, path: &Path, prefix: &str) -> Result<(Key, Value), Problem> {
+fn file(root: &Path, path: &Path, prefix: &str) -> Result<(Key, Value), CliError> {
     // Whoever can commit a link must not get other files of this machine into the keys.
     let real = path.canonicalize().map_err(|error| unreadable(&error))?;
     if !real.is_file() || !real.strip_prefix(root).is_ok_and(|it| !it.iter().any(is_of_git)) {

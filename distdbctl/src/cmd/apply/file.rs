@@ -18,7 +18,7 @@ use crate::cmd::import::env;
 use crate::cmd::pipeline;
 use crate::cmd::tree::{self, Shape, Tree};
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(super) enum Format {
@@ -42,10 +42,10 @@ pub(super) fn read(
     format: Option<Format>,
     prefix: &str,
     output: &Output,
-) -> Result<BTreeMap<Key, Value>, Problem> {
+) -> Result<BTreeMap<Key, Value>, CliError> {
     let input = pipeline::open(Some(path))?;
     let format = format.or_else(|| Format::of(path)).ok_or_else(|| {
-        Problem::usage(format!("the name {} does not tell the format", path.display()))
+        CliError::usage(format!("the name {} does not tell the format", path.display()))
             .with_hint("add --from yaml, toml, json or env")
     })?;
     let (mut entries, mut values) = (Entries::new(prefix.to_owned(), false), BTreeMap::new());
@@ -59,7 +59,7 @@ pub(super) fn read(
     Ok(values)
 }
 
-fn parse(input: impl Read, format: Format, entries: &mut Entries) -> Result<(), Problem> {
+fn parse(input: impl Read, format: Format, entries: &mut Entries) -> Result<(), CliError> {
     let mut text = Vec::new();
     let read = input.take(SOURCE_BYTES_MAX as u64 + 1).read_to_end(&mut text);
     check_size(read.map_err(|error| pipeline::unreadable(&error))?)?;
@@ -84,7 +84,7 @@ fn parse(input: impl Read, format: Format, entries: &mut Entries) -> Result<(), 
     }
 }
 
-fn flatten(fields: &[(Tree, Tree)], above: &str, entries: &mut Entries) -> Result<(), Problem> {
+fn flatten(fields: &[(Tree, Tree)], above: &str, entries: &mut Entries) -> Result<(), CliError> {
     for (name, value) in fields {
         let own = name.as_scalar().filter(|it| !it.is_empty());
         let key = format!("{above}{}", own.ok_or_else(|| wrong(name.line, "a name is empty"))?);

@@ -18,7 +18,7 @@ use std::ffi::{OsStr, OsString};
 
 use crate::cmd::args::habits::line::{Line, Syntax};
 use crate::cmd::args::{parse, problem};
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// The page of the manual that has the table for people.
 pub(crate) const TOPIC: &str = "etcdctl";
@@ -29,13 +29,13 @@ enum Untranslated {
     /// It is no habit that we know, and the parser's own message is the best.
     Unknown,
     /// No single command of distdbctl does that.
-    Lacking(Problem),
+    Lacking(CliError),
 }
 
 type Translated = Result<(), Untranslated>;
 
 fn lacking(message: impl Into<String>, hint: impl Into<String>) -> Translated {
-    Err(Untranslated::Lacking(Problem::usage(message).with_hint(hint)))
+    Err(Untranslated::Lacking(CliError::usage(message).with_hint(hint)))
 }
 
 /// The words of a command elsewhere, those of the closest command here, and what else must change.
@@ -130,7 +130,7 @@ pub(super) fn has_false_help(words: &[OsString]) -> bool {
 
 /// The words to run in place of those that were refused, or what to tell the user. `None` if the
 /// line has no habit of another tool. The words lack the program's name.
-pub(super) fn translate(words: &[OsString]) -> Option<Result<Vec<OsString>, Problem>> {
+pub(super) fn translate(words: &[OsString]) -> Option<Result<Vec<OsString>, CliError>> {
     let leading = Line::leading(words);
     let is_typed = |(theirs, ..): &&Habit| {
         (0..).zip(theirs.split(' ')).all(|(at, word)| leading.get(at).is_some_and(|it| it == word))
@@ -166,21 +166,21 @@ fn check_value(line: &mut Line, words: &[OsString]) {
     }
 }
 
-fn conclude(line: &Line) -> Result<Vec<OsString>, Problem> {
+fn conclude(line: &Line) -> Result<Vec<OsString>, CliError> {
     let Some(reason) = line.reason() else { return Ok(line.words()) };
     check(line)?;
-    Err(Problem::usage(reason).with_hint(format!("use: {line}")))
+    Err(CliError::usage(reason).with_hint(format!("use: {line}")))
 }
 
 /// Whether our own definition accepts it.
-fn check(line: &Line) -> Result<(), Problem> {
+fn check(line: &Line) -> Result<(), CliError> {
     let whole: Vec<_> = ["distdbctl".into()].into_iter().chain(line.words()).collect();
     parse(&whole).map(drop).map_err(|error| problem(&error))
 }
 
 /// A command of another tool, with operands that fit neither tool.
-fn misused(line: &Line) -> Problem {
-    Problem::usage(format!("wrong arguments for a command that distdbctl calls {}", line.command))
+fn misused(line: &Line) -> CliError {
+    CliError::usage(format!("wrong arguments for a command that distdbctl calls {}", line.command))
         .with_hint(format!("see distdbctl {} -h, and distdbctl help {TOPIC}", line.command))
 }
 

@@ -14,14 +14,14 @@ use crate::cmd::export::{Line, Trailer};
 use crate::cmd::kv;
 use crate::term::exit::Exit;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 pub(super) fn export(
     path: &Path,
     at: Option<Moment>,
     prefix: &str,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let Contents { state, causal, broadcast, .. } = read(path, at, output)?;
     let (mut rows, mut conflicts) = (Vec::new(), 0_u64);
     for (key, item) in state.store.range(prefix, None) {
@@ -58,7 +58,7 @@ pub(super) fn export(
     Ok(Exit::DONE)
 }
 
-fn read(path: &Path, at: Option<Moment>, output: &Output) -> Result<Contents, Problem> {
+fn read(path: &Path, at: Option<Moment>, output: &Output) -> Result<Contents, CliError> {
     if !path.is_dir() {
         let restored = open(path).map_err(Into::into).and_then(|it| restore(it, io::empty(), at));
         return Ok(restored.map_err(|error| unreadable(path, &error))?.contents);

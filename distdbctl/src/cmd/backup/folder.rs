@@ -9,7 +9,7 @@ use common::backup::directory::Chain;
 use common::backup::follow::Folder;
 use common::ops::failure::{ErrorCode, Failure};
 
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 use crate::term::replacement::{SYNC_BYTES, UNFINISHED, sync_name, unwritable};
 
 /// A directory that only this process writes to.
@@ -32,7 +32,7 @@ struct Written {
 
 impl Directory {
     /// Creates and locks the directory, and removes what a crash has left.
-    pub(super) fn take(path: &Path) -> Result<Self, Problem> {
+    pub(super) fn take(path: &Path) -> Result<Self, CliError> {
         let failed = |error: io::Error| unwritable(path, &error);
         create(path).map_err(failed)?;
         let lock = File::open(path).map_err(failed)?;

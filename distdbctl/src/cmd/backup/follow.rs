@@ -18,7 +18,7 @@ use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::{Code, OwnCode, Problem};
+use crate::term::problem::{CliError, Code, OwnCode};
 use crate::term::replacement::unwritable;
 
 /// The pause between two sections: what is written within it is lost if all nodes are.
@@ -33,7 +33,7 @@ pub(super) fn follow(
     asked: &Backup,
     keep: &Keep,
     output: &Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let folder = Directory::take(directory)?;
     let mut client = Client::lasting(globals)?;
     let failed = |error| unwritable(directory, &error);
@@ -73,7 +73,7 @@ pub(super) fn follow(
     }
 }
 
-fn ask(client: &mut Client, asked: &Backup, request: Request) -> Result<Answer, Problem> {
+fn ask(client: &mut Client, asked: &Backup, request: Request) -> Result<Answer, CliError> {
     match piece(client, request) {
         Err(it) if it.code == Code::Node(ErrorCode::Compacted) => Ok(Answer::Compacted),
         Err(it) if it.code == Code::Node(ErrorCode::Behind) && asked.is_linearizable() => {
@@ -87,12 +87,12 @@ fn ask(client: &mut Client, asked: &Backup, request: Request) -> Result<Answer, 
     }
 }
 
-fn is_temporary(problem: &Problem, client: &Client) -> bool {
+fn is_temporary(problem: &CliError, client: &Client) -> bool {
     let is_over = problem.code == Code::Node(ErrorCode::NotFound);
     is_over || client.may_pass(problem, Patience::Lasting)
 }
 
-fn explain(error: FollowError<Problem>, directory: &Path) -> Problem {
+fn explain(error: FollowError<CliError>, directory: &Path) -> CliError {
     match error {
         FollowError::Node(problem) => problem,
         FollowError::Disk(error) => unwritable(directory, &error),
@@ -104,7 +104,7 @@ fn explain(error: FollowError<Problem>, directory: &Path) -> Problem {
                 directory.display(),
             );
             let hint = "if it is a new cluster, restore the backup, or use another directory";
-            Problem::new(OwnCode::Configuration, message).with_hint(hint)
+            CliError::new(OwnCode::Configuration, message).with_hint(hint)
         }
     }
 }

@@ -53,7 +53,7 @@ use crate::cmd::backup::format2::changes::{Changes, Noted};
 use crate::cmd::backup::format2::locks::{Names, data_directory, lock_names};
 use crate::term::client::{Client, decode};
 use crate::term::interrupt;
-use crate::term::problem::{Code, OwnCode, Problem};
+use crate::term::problem::{CliError, Code, OwnCode};
 
 /// How often the copy is begun: a failover, a change of modes or a compaction spoils one.
 const ATTEMPTS_MAX: usize = 8;
@@ -76,7 +76,11 @@ pub(super) struct Migrated {
 }
 
 /// Copies all that the daemon shows. `locks` are names to look for, beside those that are found.
-pub(super) fn migrate(client: &Client, asked: &Backup, locks: &[Key]) -> Result<Migrated, Problem> {
+pub(super) fn migrate(
+    client: &Client,
+    asked: &Backup,
+    locks: &[Key],
+) -> Result<Migrated, CliError> {
     let read = asked.read.filter(|read| *read != Read::Linearizable).map(|_| Read::Stale);
     let attempt = || Migration::begin(client, read)?.run(!asked.no_history, locks);
     let mut attempts = 1;
@@ -99,7 +103,7 @@ pub(super) fn migrate(client: &Client, asked: &Backup, locks: &[Key]) -> Result<
         {
             return Err(problem);
         }
-        interrupt::pause(PAUSE).map_err(|_| Problem::new(OwnCode::Interrupted, "interrupted"))?;
+        interrupt::pause(PAUSE).map_err(|_| CliError::new(OwnCode::Interrupted, "interrupted"))?;
         attempts += 1;
     }
 }
@@ -122,7 +126,7 @@ struct Migration {
 }
 
 impl Migration {
-    fn begin(client: &Client, read: Option<Read>) -> Result<Self, Problem> {
+    fn begin(client: &Client, read: Option<Read>) -> Result<Self, CliError> {
         let mut daemon = Bulk::open(client)?;
         // A node that has just started or joined must catch up before its status means anything.
         daemon.ask::<List>(Request::List(Range { limit: Some(1), read, ..Range::new() }))?;
@@ -135,7 +139,7 @@ impl Migration {
         Ok(Self { daemon, read, has_leases: true, status, modes, keys, items, notes })
     }
 
-    fn run(mut self, has_history: bool, locks: &[Key]) -> Result<Migrated, Problem> {
+    fn run(mut self, has_history: bool, locks: &[Key]) -> Result<Migrated, CliError> {
         let floor = self.status.raft.as_ref().map(|raft| raft.floor).filter(|_| has_history);
         let first = self.status.revision + 1;
         let mut changes = Changes::begin(&self.daemon, &self.modes, floor.unwrap_or(first))?;
@@ -206,7 +210,7 @@ impl Migration {
     }
 
     /// The logical clocks of causal and broadcast mode, which move with each write.
-    fn clocks(&mut self) -> Result<(Option<String>, u64), Problem> {
+    fn clocks(&mut self) -> Result<(Option<String>, u64), CliError> {
         let status: Status = self.daemon.ask(Request::Status)?;
         let rows = self.modes.rows().iter().filter(|(_, rule)| rule.mode() == Mode::Broadcast);
         let broadcast =
@@ -218,7 +222,7 @@ impl Migration {
         Ok((status.causal.map(|causal| causal.clock), broadcast))
     }
 
-    fn copy_keys(&mut self, changes: &mut Changes) -> Result<(), Problem> {
+    fn copy_keys(&mut self, changes: &mut Changes) -> Result<(), CliError> {
         let (read, mut start, mut cut, mut resolved) = (self.read, None, Vec::new(), Vec::new());
         loop {
             let page: List =
@@ -252,7 +256,7 @@ impl Migration {
     }
 
     /// Returns the revision of the backup: that of the leases, if the daemon lists them.
-    fn copy_leases_and_locks(&mut self, named: &[Key]) -> Result<u64, Problem> {
+    fn copy_leases_and_locks(&mut self, named: &[Key]) -> Result<u64, CliError> {
         if self.read.is_some() && !self.has_majority()? {
             return self.forgo_leases_and_locks();
         }
@@ -299,7 +303,7 @@ impl Migration {
     }
 
     /// Whether the daemon can list its leases. It has no stale read for them.
-    fn has_majority(&self) -> Result<bool, Problem> {
+    fn has_majority(&self) -> Result<bool, CliError> {
         use ErrorCode::{LeaderLost, NoLeader, NoQuorum, Timeout};
         if self.status.leader.is_none() {
             return Ok(false);
@@ -318,7 +322,7 @@ impl Migration {
     }
 
     /// Names what a node without a majority can't show. Returns its revision.
-    fn forgo_leases_and_locks(&mut self) -> Result<u64, Problem> {
+    fn forgo_leases_and_locks(&mut self) -> Result<u64, CliError> {
         let Status { revision, raft, .. } = self.daemon.ask(Request::Status)?;
         self.note(format!(
             "not kept: writes in raft mode after revision {revision}, if any; this node has no \
@@ -340,7 +344,7 @@ impl Migration {
         names: Names,
         leases: &BTreeSet<LeaseId>,
         revision: u64,
-    ) -> Result<BTreeMap<Key, u64>, Problem> {
+    ) -> Result<BTreeMap<Key, u64>, CliError> {
         let asked = names.keys().map(|name| Request::Leader(Leader::new(name.clone())));
         let holders = self.daemon.ask_all::<Holder>(asked.collect())?;
         let (mut held, mut crowded, mut unsure) = (BTreeMap::new(), Vec::new(), Vec::new());
@@ -384,7 +388,7 @@ impl Migration {
         }
     }
 
-    fn claims(&mut self) -> Result<u64, Problem> {
+    fn claims(&mut self) -> Result<u64, CliError> {
         Ok(self.daemon.ask::<Status>(Request::Status)?.raft.map_or(0, |raft| raft.claims))
     }
 
@@ -393,7 +397,7 @@ impl Migration {
         &mut self,
         changed: &BTreeMap<Key, Vec<Noted>>,
         revision: u64,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), CliError> {
         let mut stale = Vec::new();
         for (key, last) in changed.iter().filter_map(|(key, all)| Some((key, all.last()?))) {
             if last.kind != EventKind::Put {
@@ -410,7 +414,7 @@ impl Migration {
     }
 
     /// Adds the versions of all changed keys. Returns the revision from which on they are complete.
-    fn copy_history(&mut self, changes: &Changes, revision: u64) -> Result<u64, Problem> {
+    fn copy_history(&mut self, changes: &Changes, revision: u64) -> Result<u64, CliError> {
         let is_raft = |key: &&Key| self.modes.mode_of(key.as_str()) == Mode::Raft;
         let (keys, moved): (Vec<_>, Vec<_>) = changes.of_keys.keys().partition(is_raft);
         let (mut floor, mut all) = (changes.floor, Vec::new());
@@ -471,7 +475,7 @@ impl Migration {
         keys: &[&Key],
         floor: u64,
         revision: u64,
-    ) -> Result<Vec<Vec<(u64, Item)>>, Problem> {
+    ) -> Result<Vec<Vec<(u64, Item)>>, CliError> {
         let firsts = keys.iter().map(|key| read_at(key, floor)).collect();
         let firsts = self.daemon.ask_all::<Get>(firsts)?;
         let pages =
@@ -506,7 +510,7 @@ impl Migration {
         Ok(all)
     }
 
-    fn finish(mut self, mut source: Source) -> Result<Migrated, Problem> {
+    fn finish(mut self, mut source: Source) -> Result<Migrated, CliError> {
         let status: Status = self.daemon.ask(Request::Status)?;
         if (status.cluster, &status.modes) != (self.status.cluster, &self.status.modes) {
             return Err(Failure::new(ErrorCode::Busy, "the modes changed during the copy").into());
@@ -528,7 +532,10 @@ impl Migration {
         let mut builder = Builder::new(source);
         builder.extend(self.items.into_iter().chain(self.keys.into_values().map(Item::Value)));
         let contents = builder.finish().map_err(|error| {
-            Problem::new(OwnCode::Protocol, format!("the node's answers are inconsistent: {error}"))
+            CliError::new(
+                OwnCode::Protocol,
+                format!("the node's answers are inconsistent: {error}"),
+            )
         })?;
         Ok(Migrated { contents, notes: self.notes })
     }
@@ -560,7 +567,7 @@ fn history(key: &Key, from: u64) -> Request {
     Request::History(keys::History { from, read, ..keys::History::new(key.clone()) })
 }
 
-fn entry(item: reply::Item) -> Result<Entry, Problem> {
+fn entry(item: reply::Item) -> Result<Entry, CliError> {
     let value = bytes::join(item.value, item.value_b64)?.ok_or_else(decode::contradictory)?;
     let mut entry = Entry::new(item.key, value, item.mod_revision);
     (entry.create_revision, entry.version, entry.lease) =
@@ -569,7 +576,7 @@ fn entry(item: reply::Item) -> Result<Entry, Problem> {
 }
 
 /// `None` if the key was deleted meanwhile. It is added to `cut` if the answer omits values.
-fn causal_item(got: Get, cut: &mut Vec<Key>) -> Result<Option<Item>, Problem> {
+fn causal_item(got: Get, cut: &mut Vec<Key>) -> Result<Option<Item>, CliError> {
     let Some(item) = got.item else { return Ok(None) };
     let (count, mut siblings) = (got.siblings.len(), Vec::new());
     for sibling in got.siblings {
@@ -603,7 +610,7 @@ fn chain(
     key: &Key,
     first: Option<Entry>,
     versions: Vec<Version>,
-) -> Result<Vec<(u64, Item)>, Problem> {
+) -> Result<Vec<(u64, Item)>, CliError> {
     let node = "unknown".parse().expect("a valid name");
     let mut create_revision = first.as_ref().map(|it| it.create_revision);
     let mut items: Vec<_> =

@@ -15,10 +15,10 @@ use serde::Serialize;
 
 use crate::cmd::backup::folder::names;
 use crate::cmd::backup::spans::{note_replaced, show_chains, show_spans};
-use crate::term::answer::{Said, Text};
+use crate::term::answer::{CommandOutput, Text};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
-use crate::term::problem::{OwnCode, Problem};
+use crate::term::problem::{CliError, OwnCode};
 
 /// What a backup holds.
 #[derive(Debug, Serialize)]
@@ -33,7 +33,7 @@ struct Summary {
     counts: Counts,
 }
 
-pub(super) fn show(path: &Path, as_spans: bool, output: &mut Output) -> Result<Exit, Problem> {
+pub(super) fn show(path: &Path, as_spans: bool, output: &mut Output) -> Result<Exit, CliError> {
     if !path.is_dir() {
         let only = open(path).map_err(Into::into).and_then(|file| Reader::new(file).only());
         return summarize(only.map_err(|error| unreadable(path, &error))?.head, output);
@@ -49,7 +49,7 @@ pub(super) fn show(path: &Path, as_spans: bool, output: &mut Output) -> Result<E
 }
 
 /// Each chain of a directory is restored.
-pub(super) fn verify(path: &Path, output: &mut Output) -> Result<Exit, Problem> {
+pub(super) fn verify(path: &Path, output: &mut Output) -> Result<Exit, CliError> {
     if !path.is_dir() {
         let restored = open(path).map_err(Into::into).and_then(|it| restore(it, io::empty(), None));
         let contents = restored.map_err(|error| unreadable(path, &error))?.contents;
@@ -86,19 +86,19 @@ struct Survey {
 }
 
 impl Survey {
-    fn of(path: &Path) -> Result<Self, Problem> {
+    fn of(path: &Path) -> Result<Self, CliError> {
         let names = names(path).map_err(|error| unreadable(path, &error.into()))?;
         let (scans, spans) = survey(&Chain::traces_among(&names), |file| open(&path.join(file)));
         if scans.is_empty() { Err(no_backup(path)) } else { Ok(Self { names, scans, spans }) }
     }
 }
 
-fn no_backup(path: &Path) -> Problem {
+fn no_backup(path: &Path) -> CliError {
     unreadable(path, &BackupError::Missing("it contains no backup".to_owned()))
 }
 
 /// Names each damaged file; the last one as the error.
-fn report(directory: &Path, mut damages: Vec<Damage>, output: &Output) -> Result<(), Problem> {
+fn report(directory: &Path, mut damages: Vec<Damage>, output: &Output) -> Result<(), CliError> {
     let problem = |it: &Damage| unreadable(&directory.join(&it.file), &it.error);
     let last = damages.pop();
     damages.iter().for_each(|damage| output.note(&problem(damage).to_string()));
@@ -118,7 +118,7 @@ fn orphans(names: &[String]) -> Vec<Damage> {
     names.iter().filter(is_orphan).map(damage).collect()
 }
 
-fn summarize(head: Head, output: &mut Output) -> Result<Exit, Problem> {
+fn summarize(head: Head, output: &mut Output) -> Result<Exit, CliError> {
     let Head { cluster, node, mode, unix_ms, revision, hash, counts, .. } = head;
     let (time, hash) = (show_unix_ms(unix_ms), format!("{hash:016x}"));
     let Counts { raft_keys, causal_keys, broadcast_keys, changes, leases, claims, modes, rules } =
@@ -137,7 +137,10 @@ fn summarize(head: Head, output: &mut Output) -> Result<Exit, Problem> {
         ),
     ];
     let text = Text::Cells(lines.map(|(name, is)| vec![name.into(), is.into_bytes()]).into());
-    output.answer(&Said::new(text, Summary { cluster, node, mode, time, revision, hash, counts }))
+    output.answer(&CommandOutput::new(
+        text,
+        Summary { cluster, node, mode, time, revision, hash, counts },
+    ))
 }
 
 pub(super) fn open(path: &Path) -> io::Result<Box<dyn Read>> {
@@ -147,8 +150,8 @@ pub(super) fn open(path: &Path) -> io::Result<Box<dyn Read>> {
     Ok(Box::new(BufReader::new(File::open(path)?)))
 }
 
-pub(super) fn unreadable(path: &Path, error: &BackupError) -> Problem {
+pub(super) fn unreadable(path: &Path, error: &BackupError) -> CliError {
     let is_missing = matches!(error, BackupError::Io(_) | BackupError::Missing(_));
     let code = if is_missing { OwnCode::Input } else { OwnCode::Damaged };
-    Problem::new(code, format!("{}: {error}", path.display()))
+    CliError::new(code, format!("{}: {error}", path.display()))
 }

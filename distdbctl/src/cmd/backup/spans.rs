@@ -6,10 +6,10 @@ use common::backup::timeline::{Cover, Scan, Span};
 use common::time::show_unix_ms;
 use serde::Serialize;
 
-use crate::term::answer::{Said, Text};
+use crate::term::answer::{CommandOutput, Text};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// A span, or the moments of a chain.
 #[derive(Debug, Serialize)]
@@ -31,7 +31,7 @@ enum Last {
 }
 
 /// Prints a row for each span.
-pub(super) fn show_spans(spans: &[Span], output: &mut Output) -> Result<Exit, Problem> {
+pub(super) fn show_spans(spans: &[Span], output: &mut Output) -> Result<Exit, CliError> {
     let row = |Span { cover, from, to }: &Span| Row {
         from: show_unix_ms(from.unix_ms),
         to: show_unix_ms(to.unix_ms),
@@ -56,7 +56,7 @@ pub(super) fn show_chains(
     scans: &[Scan],
     spans: &[Span],
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let row = |Scan { chain, ends, .. }: &Scan| {
         ends.as_ref().map(|(_, last)| Row {
             from: show_unix_ms(chain.unix_ms),
@@ -94,7 +94,7 @@ fn print(
     header: &'static [&'static str],
     rows: Vec<Row>,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let cells = |it: &Row| {
         let [first, last] = [it.first_revision, it.last_revision].map(|it| it.to_string());
         let end = match &it.last {
@@ -103,7 +103,7 @@ fn print(
         };
         vec![it.from.clone(), it.to.clone(), first, last, end]
     };
-    output.answer(&Said::each(Text::Table(header, rows.iter().map(cells).collect()), rows))
+    output.answer(&CommandOutput::each(Text::Table(header, rows.iter().map(cells).collect()), rows))
 }
 
 /// Its name in output, and its meaning.

@@ -19,7 +19,7 @@ use crate::term::client::decode;
 use crate::term::exit::Exit;
 use crate::term::flags::Format;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// How the answer is printed. A request for a list is kept, to find out whether that was cut.
 pub(super) enum Told {
@@ -30,7 +30,7 @@ pub(super) enum Told {
 }
 
 /// A request of the protocol, with our id in place of its own.
-pub(super) fn request(line: &[u8], id: u64) -> Result<(Asked, Told), Problem> {
+pub(super) fn request(line: &[u8], id: u64) -> Result<(Asked, Told), CliError> {
     let members: Result<Map<String, Value>, _> = serde_json::from_slice(line);
     let mut members = members.map_err(|error| wrong(format!("not a JSON object: {error}")))?;
     let own_id = members.insert("id".to_owned(), Value::from(id));
@@ -50,7 +50,7 @@ pub(super) fn request(line: &[u8], id: u64) -> Result<(Asked, Told), Problem> {
 pub(super) fn command(
     reader: &mut CommandReader,
     words: Vec<Vec<u8>>,
-) -> Result<(Asked, Told), Problem> {
+) -> Result<(Asked, Told), CliError> {
     let words = words.into_iter().map(OsString::from_vec).collect();
     let Ask { request, once, view, warnings, .. } = reader.read(words)?.into_ask()?;
     let list = request.lists().then(|| Box::new(request.clone()));
@@ -58,7 +58,7 @@ pub(super) fn command(
     Ok((Asked::Command(Box::new(call)), Told::Command(view, warnings, list)))
 }
 
-fn wrong(message: String) -> Problem {
+fn wrong(message: String) -> CliError {
     Failure::bad_request(message).into()
 }
 
@@ -70,7 +70,7 @@ struct Verdict {
 
 impl Told {
     /// Prints the result of the line that `reply` answers.
-    pub(super) fn print(self, reply: &[u8], output: &mut Output) -> Result<Exit, Problem> {
+    pub(super) fn print(self, reply: &[u8], output: &mut Output) -> Result<Exit, CliError> {
         let (exit, id) = match self {
             Self::Command(view, mut warnings, list) => {
                 let outcome = view(reply);
@@ -106,7 +106,7 @@ fn verdict(reply: &[u8]) -> Exit {
     }
 }
 
-fn print_text(answer: &dyn Answer, output: &mut Output) -> Result<Exit, Problem> {
+fn print_text(answer: &dyn Answer, output: &mut Output) -> Result<Exit, CliError> {
     let exit = answer.exit();
     let verdict = match exit {
         Exit::DONE => "ok",
@@ -122,15 +122,15 @@ fn print_text(answer: &dyn Answer, output: &mut Output) -> Result<Exit, Problem>
 #[derive(Serialize)]
 struct Refusal {
     ok: bool,
-    error: Problem,
+    error: CliError,
 }
 
 /// Prints the result of a line that was not sent, or failed.
 pub(super) fn print_refusal(
-    problem: Problem,
+    problem: CliError,
     is_json: bool,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let exit = problem.exit();
     if is_json || output.format() == Format::Json {
         output.json(&Refusal { ok: false, error: problem })?;
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
     use crate::cmd::batch::words::Words;
 
-    fn read(line: &str) -> Result<Call, Problem> {
+    fn read(line: &str) -> Result<Call, CliError> {
         let mut words = Words::default();
         assert_eq!(words.read(line.as_bytes()), Ok(true));
         match command(&mut CommandReader::new(), words.finish(false))?.0 {

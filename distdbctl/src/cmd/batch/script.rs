@@ -15,8 +15,8 @@ use crate::cmd::batch::line::{self, Told};
 use crate::cmd::batch::words::Words;
 use crate::cmd::nesting::Nesting;
 use crate::cmd::pipeline::{self, Input, Next, Refused, Source};
-use crate::term::output::{Output, Voice};
-use crate::term::problem::Problem;
+use crate::term::output::{MessageStyle, Output};
+use crate::term::problem::CliError;
 
 /// A value and its `--if-value`, where quoting takes up to five bytes for one, plus a margin.
 const COMMAND_BYTES_MAX: usize = 16 * VALUE_BYTES_MAX;
@@ -25,7 +25,7 @@ const COMMAND_BYTES_MAX: usize = 16 * VALUE_BYTES_MAX;
 pub(super) struct Script {
     input: Input,
     reader: CommandReader,
-    voice: Voice,
+    voice: MessageStyle,
     /// The number of lines that were read.
     lines: u64,
     /// Whether the last command ended with CRLF.
@@ -72,7 +72,7 @@ impl Source for Script {
 }
 
 impl Script {
-    pub(super) fn new(input: Input, voice: Voice) -> Self {
+    pub(super) fn new(input: Input, voice: MessageStyle) -> Self {
         Self { input, reader: CommandReader::new(), voice, lines: 0, is_crlf: false, open: None }
     }
 
@@ -138,7 +138,7 @@ impl Script {
             Err(problem) if is_in_doubt => {
                 let line = open.first_line;
                 let message = format!("line {line}: {problem}; a quote may need a backslash");
-                let problem = Problem { message, ..problem };
+                let problem = CliError { message, ..problem };
                 Next::Refused(Refused { problem, is_json, is_last: true })
             }
             Err(problem) => Next::Refused(Refused { problem, is_json, is_last: false }),
@@ -156,7 +156,7 @@ impl Open {
     }
 
     /// Takes a line, and tells whether it is the last.
-    fn read(&mut self, line: &[u8], number: u64) -> Result<bool, Problem> {
+    fn read(&mut self, line: &[u8], number: u64) -> Result<bool, CliError> {
         self.bytes += line.len();
         self.foreign_line = self.foreign_line.or(str::from_utf8(line).err().map(|_| number));
         match &mut self.form {
@@ -185,7 +185,7 @@ impl Open {
         self.last(at_line(self.first_line, &why))
     }
 
-    fn last(&self, problem: Problem) -> Next<Told> {
+    fn last(&self, problem: CliError) -> Next<Told> {
         let is_json = matches!(self.form, Form::Request(..));
         Next::Refused(Refused { problem, is_json, is_last: true })
     }
@@ -199,6 +199,6 @@ fn is_too_long(asked: &Asked) -> bool {
     }
 }
 
-fn at_line(line: u64, why: &str) -> Problem {
+fn at_line(line: u64, why: &str) -> CliError {
     Failure::bad_request(format!("line {line}: {why}")).into()
 }

@@ -15,8 +15,8 @@ use crate::cmd::changes::Changes;
 use crate::cmd::snapshot::Snapshot;
 use crate::term::client::Client;
 use crate::term::flags::Globals;
-use crate::term::output::{Output, Voice};
-use crate::term::problem::Problem;
+use crate::term::output::{MessageStyle, Output};
+use crate::term::problem::CliError;
 
 /// Changes within this time cause only one restart.
 const SETTLE: Duration = Duration::from_millis(300);
@@ -25,7 +25,7 @@ const SETTLE: Duration = Duration::from_millis(300);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// All keys with the prefix; those in raft mode at one revision.
-pub(super) fn read(mut client: Client, prefix: &str) -> Result<Snapshot, Problem> {
+pub(super) fn read(mut client: Client, prefix: &str) -> Result<Snapshot, CliError> {
     let hello = client.ask(&Request::Hello)?;
     let mut snapshot = Snapshot::new(client, &hello);
     snapshot.read(&Selection::Prefix(prefix.to_owned()))?;
@@ -45,11 +45,11 @@ impl Updates {
         globals: &Globals,
         prefix: String,
         mut known: BTreeMap<Key, Vec<u8>>,
-        voice: Voice,
-    ) -> Result<Self, Problem> {
+        voice: MessageStyle,
+    ) -> Result<Self, CliError> {
         let mut changes = Changes::new(globals, vec![Selection::Prefix(prefix.clone())])?;
         let bell = EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK);
-        let bell = bell.map_err(|errno| Problem::broken(errno, "the watch"))?;
+        let bell = bell.map_err(|errno| CliError::broken(errno, "the watch"))?;
         let shared = Arc::new(Shared { newest: Mutex::default(), bell });
         let updates = Self(Arc::clone(&shared));
         thread::spawn(move || {

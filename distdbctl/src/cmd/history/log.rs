@@ -18,11 +18,11 @@ use serde::Serialize;
 
 use crate::cmd::history::{History, cells};
 use crate::cmd::{binary, export, kv, plan};
-use crate::term::answer::{Said, Text};
+use crate::term::answer::{CommandOutput, Text};
 use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// How often a read follows the start of history, which moves while the cluster is written to.
 const ATTEMPTS_MAX: usize = 10;
@@ -46,7 +46,7 @@ pub(in crate::cmd) fn print(
     client: &mut Client,
     asked: &History,
     output: &mut Output,
-) -> Result<Exit, Problem> {
+) -> Result<Exit, CliError> {
     let limit = asked.limit.and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX);
     let (floor, rows) = match &asked.key {
         Some(key) => of_key(client, &asked.binary.key(key)?, limit)?,
@@ -69,7 +69,7 @@ pub(in crate::cmd) fn print(
     for row in shown {
         let mut line = cells(&row.version)?;
         line.splice(4..4, row.key.as_ref().map(|key| key.as_str().into()));
-        output.answer(&Said::new(Text::Cells(vec![line]), row))?;
+        output.answer(&CommandOutput::new(Text::Cells(vec![line]), row))?;
     }
     Ok(Exit::DONE)
 }
@@ -80,7 +80,7 @@ pub(super) fn cut_at(floor: u64) -> Option<String> {
 }
 
 /// The first kept revision, and at least the last `limit` rows.
-fn of_key(client: &mut Client, key: &Key, limit: usize) -> Result<(u64, Vec<Row>), Problem> {
+fn of_key(client: &mut Client, key: &Key, limit: usize) -> Result<(u64, Vec<Row>), CliError> {
     let (mut floor, mut versions) = versions(client, key, limit)?;
     if floor > 1 && versions.len() < limit {
         let oldest;
@@ -94,7 +94,7 @@ fn of_key(client: &mut Client, key: &Key, limit: usize) -> Result<(u64, Vec<Row>
     Ok((floor, versions.into_iter().map(|version| Row { key: None, version }).collect()))
 }
 
-fn of_prefix(client: &mut Client, prefix: &str, limit: usize) -> Result<(u64, Vec<Row>), Problem> {
+fn of_prefix(client: &mut Client, prefix: &str, limit: usize) -> Result<(u64, Vec<Row>), CliError> {
     let modes = export::modes(client)?;
     if !modes.may_have(prefix, Mode::Raft) {
         return Err(plan::needs_raft(prefix, modes.mode_of(prefix)));
@@ -120,7 +120,7 @@ fn of_prefix(client: &mut Client, prefix: &str, limit: usize) -> Result<(u64, Ve
 }
 
 /// The time of each revision. A watch does not tell it, but the history of any of its keys does.
-fn times(client: &mut Client, events: &[WatchEvent]) -> Result<BTreeMap<u64, u64>, Problem> {
+fn times(client: &mut Client, events: &[WatchEvent]) -> Result<BTreeMap<u64, u64>, CliError> {
     let request = |changes: &[WatchEvent]| {
         let (key, from) = (changes[0].key.clone(), Some(changes[0].revision));
         Request::History(keys::History { from, limit: Some(1), ..keys::History::new(key) })
@@ -131,7 +131,7 @@ fn times(client: &mut Client, events: &[WatchEvent]) -> Result<BTreeMap<u64, u64
         for line in client.ask_all(&Vec::from_iter(batch.iter().copied().map(request)))? {
             match decode::result::<reply::History>(&line) {
                 // It was compacted meanwhile.
-                Err(Problem { floor: Some(_), .. }) => {}
+                Err(CliError { floor: Some(_), .. }) => {}
                 page => times
                     .extend(page?.versions.first().and_then(|it| Some((it.revision, it.unix_ms?)))),
             }
@@ -146,7 +146,7 @@ fn events(
     prefix: &str,
     (first, last): (u64, u64),
     limit: usize,
-) -> Result<(u64, Vec<WatchEvent>), Problem> {
+) -> Result<(u64, Vec<WatchEvent>), CliError> {
     let mut watch = WatchRange::new(Span::prefix(prefix));
     (watch.from, watch.progress) = (Some(first), Some(PROGRESS));
     let requests = vec![Request::WatchRange(watch)];
@@ -176,7 +176,7 @@ fn versions(
     client: &mut Client,
     key: &Key,
     limit: usize,
-) -> Result<(u64, VecDeque<Version>), Problem> {
+) -> Result<(u64, VecDeque<Version>), CliError> {
     let (mut floor, mut latest) = (None, VecDeque::new());
     client.pages(
         Request::History(keys::History::new(key.clone())),
@@ -193,11 +193,11 @@ fn versions(
 /// Reads at `revision`, or else at the first later one that is kept, which it also returns.
 pub(in crate::cmd) fn at_oldest<T>(
     mut revision: u64,
-    mut read: impl FnMut(Moment) -> Result<T, Problem>,
-) -> Result<(u64, T), Problem> {
+    mut read: impl FnMut(Moment) -> Result<T, CliError>,
+) -> Result<(u64, T), CliError> {
     for _ in 1..ATTEMPTS_MAX {
         match read(Moment::Revision(revision)) {
-            Err(Problem { floor: Some(floor), .. }) => revision = floor.get(),
+            Err(CliError { floor: Some(floor), .. }) => revision = floor.get(),
             outcome => return Ok((revision, outcome?)),
         }
     }
@@ -208,7 +208,7 @@ pub(in crate::cmd) fn item_at(
     client: &mut Client,
     key: &Key,
     at: Moment,
-) -> Result<Option<Item>, Problem> {
+) -> Result<Option<Item>, CliError> {
     let get = Request::Get(Get { at: Some(at), ..Get::new(key.clone()) });
     client.ask(&get).map(|reply: reply::Get| reply.item)
 }

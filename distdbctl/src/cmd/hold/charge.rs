@@ -26,8 +26,8 @@ use crate::process::helper::{Setup, not_run, offspring, pid_of};
 use crate::process::signals::{Received, Signals};
 use crate::process::{terminal, waiting};
 use crate::term::exit::Exit;
-use crate::term::output::Voice;
-use crate::term::problem::Problem;
+use crate::term::output::MessageStyle;
+use crate::term::problem::CliError;
 
 /// A guard that has not reported the command's end by then is stopped or hung.
 const GUARD_LATE: Duration = Duration::from_millis(200);
@@ -63,7 +63,7 @@ pub(crate) enum Ending {
 
 impl Ending {
     /// The command's exit code, or why it was ended. `name` is what was held.
-    pub(crate) fn exit(self, name: &Key) -> Result<Exit, Problem> {
+    pub(crate) fn exit(self, name: &Key) -> Result<Exit, CliError> {
         match self {
             Self::Ended(exit) => Ok(exit),
             Self::Lost(why) => Err(held_lease::lost(name, &why)),
@@ -82,8 +82,8 @@ impl Charge {
         variables: &[(&str, String)],
         input: Option<&[u8]>,
         deadlines: Deadlines,
-        voice: Voice,
-    ) -> Result<Self, Problem> {
+        voice: MessageStyle,
+    ) -> Result<Self, CliError> {
         Self::spawn(words, variables, input, deadlines, voice)
             .map_err(|error| not_run(&words[0], &error))
     }
@@ -93,7 +93,7 @@ impl Charge {
         variables: &[(&str, String)],
         input: Option<&[u8]>,
         deadlines: Deadlines,
-        voice: Voice,
+        voice: MessageStyle,
     ) -> io::Result<Self> {
         // Should the guard be killed, its children become ours.
         prctl::set_child_subreaper(true)?;
@@ -124,7 +124,7 @@ impl Charge {
         mut self,
         held_lease: &mut HeldLease,
         signals: &Signals,
-    ) -> Result<Ending, Problem> {
+    ) -> Result<Ending, CliError> {
         let alarm = Alarm::new()?;
         loop {
             // Before anything else: we may have been stopped for long.

@@ -16,7 +16,7 @@ use crate::process::signals::Signals;
 use crate::process::waiting;
 use crate::term::client::Client;
 use crate::term::output::Output;
-use crate::term::problem::{Code, Problem};
+use crate::term::problem::{CliError, Code};
 
 /// A shorter wait is not worth a message.
 const NOTE_AFTER: Duration = Duration::from_millis(300);
@@ -62,7 +62,7 @@ impl<'a> Claim<'a> {
     }
 
     /// Waits until the lock is granted and enough of the lease is left to start a command.
-    pub(super) fn wait(mut self, output: &Output) -> Result<Outcome, Problem> {
+    pub(super) fn wait(mut self, output: &Output) -> Result<Outcome, CliError> {
         let alarm = Alarm::new()?;
         let (mut token, mut renew_by, mut was_overdue) = (None, None, false);
         let is_watched = !self.no_wait && output.has_spectator();
@@ -113,7 +113,7 @@ impl<'a> Claim<'a> {
     }
 
     /// Asks where that is due, and looks for the answer.
-    fn turn(&mut self) -> Result<Option<u64>, Problem> {
+    fn turn(&mut self) -> Result<Option<u64>, CliError> {
         if self.reconnects != self.held_lease.reconnects() {
             (self.client, self.reconnects) =
                 (self.held_lease.another_client(), self.held_lease.reconnects());
@@ -134,6 +134,6 @@ impl<'a> Claim<'a> {
 }
 
 /// An ended lease is an ordinary outcome; any other problem is an error.
-fn lapsed(problem: Problem) -> Result<Outcome, Problem> {
+fn lapsed(problem: CliError) -> Result<Outcome, CliError> {
     if problem.is_lease_over() { Ok(Outcome::Lapsed) } else { Err(problem) }
 }

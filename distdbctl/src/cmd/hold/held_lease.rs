@@ -20,7 +20,7 @@ use crate::process::helper::guard::Deadlines;
 use crate::process::signals::Signals;
 use crate::process::waiting;
 use crate::term::client::{Client, Deadline};
-use crate::term::problem::{Code, OwnCode, Problem};
+use crate::term::problem::{CliError, Code, OwnCode};
 
 /// A live node accepts a connection at once.
 const CONNECT_MAX: Duration = Duration::from_millis(100);
@@ -38,7 +38,7 @@ pub(crate) struct HeldLease {
 
 impl HeldLease {
     /// Begins a lease.
-    pub(crate) fn begin(mut client: Client, ttl: Duration) -> Result<Self, Problem> {
+    pub(crate) fn begin(mut client: Client, ttl: Duration) -> Result<Self, CliError> {
         let deadline = client.deadline();
         let (lease, keep_alive) = grant(&mut client, ttl, deadline)?;
         Ok(Self { client, id: lease, keep_alive })
@@ -50,7 +50,7 @@ impl HeldLease {
         ttl: Duration,
         give_up_at: Option<BootTime>,
         signals: Option<&Signals>,
-    ) -> Result<Self, Problem> {
+    ) -> Result<Self, CliError> {
         let left = || give_up_at.map_or(Duration::MAX, BootTime::remaining);
         loop {
             // In rounds, because the lease counts from the start of the request that gets it.
@@ -61,7 +61,7 @@ impl HeldLease {
                 Err(problem) if problem.code == Code::Node(ErrorCode::LeaderLost) => {
                     Failure::new(ErrorCode::NoLeader, "the cluster has lost its leader").into()
                 }
-                Err(problem) => Problem { applied: None, ..problem },
+                Err(problem) => CliError { applied: None, ..problem },
             };
             let pause = client.pause_after(&problem);
             let is_mistyped = problem.code == Code::Own(OwnCode::UnknownNode);
@@ -88,7 +88,7 @@ impl HeldLease {
     }
 
     /// Renews it until there is enough left to begin something: a request may have taken long.
-    pub(crate) fn freshen(&mut self) -> Result<(), Problem> {
+    pub(crate) fn freshen(&mut self) -> Result<(), CliError> {
         let deadline = self.client.deadline();
         while self.turn().map(|_| !self.is_fresh())? {
             if deadline.remaining().is_zero() {
@@ -101,7 +101,7 @@ impl HeldLease {
     }
 
     /// Stores the result of the work. This is tried for a TTL at least, or the work is done twice.
-    pub(crate) fn conclude<R: DeserializeOwned>(&self, request: &Request) -> Result<R, Problem> {
+    pub(crate) fn conclude<R: DeserializeOwned>(&self, request: &Request) -> Result<R, CliError> {
         let reply = self.client.another().ask_until(request, self.patience())?;
         Ok(reply.result.expect("it is good news"))
     }
@@ -132,7 +132,7 @@ impl HeldLease {
     }
 
     /// Sends and receives keep-alives. Returns whether one was confirmed; fails if the lease ended.
-    pub(crate) fn turn(&mut self) -> Result<bool, Problem> {
+    pub(crate) fn turn(&mut self) -> Result<bool, CliError> {
         let mut is_renewed = false;
         while self.client.turn(&mut self.keep_alive, Clock::Boot)?.is_some() {
             is_renewed = true;
@@ -141,7 +141,7 @@ impl HeldLease {
     }
 
     /// Releases the claim, if any, and revokes the lease. If that times out, expiry does both.
-    pub(crate) fn end(self, claim: Option<(&Key, u64)>) -> Result<(), Problem> {
+    pub(crate) fn end(self, claim: Option<(&Key, u64)>) -> Result<(), CliError> {
         // On a new connection: on the old one there may be an answer that nobody waits for.
         let mut client = self.client.another();
         let last = self.deadlines().kill_at.remaining();
@@ -170,7 +170,7 @@ fn grant(
     client: &mut Client,
     ttl: Duration,
     deadline: Deadline,
-) -> Result<(LeaseId, KeepAlive), Problem> {
+) -> Result<(LeaseId, KeepAlive), CliError> {
     let request = Request::LeaseGrant(LeaseGrant::new(millis(ttl)));
     // Of several tries the last was heard; what is counted from the first is safe.
     let sent = Clock::Boot.now();
@@ -179,14 +179,14 @@ fn grant(
 }
 
 /// The error for a lock that was lost while held.
-pub(crate) fn lost(name: &Key, why: &str) -> Problem {
+pub(crate) fn lost(name: &Key, why: &str) -> CliError {
     let message = format!("{} was lost: {why}", name.as_str());
-    Problem::from(Failure::new(ErrorCode::LeaseLost, message))
+    CliError::from(Failure::new(ErrorCode::LeaseLost, message))
         .with_hint("another client may already hold it")
 }
 
 /// No keep-alive was confirmed within a third of the TTL.
-pub(super) fn not_renewed() -> Problem {
+pub(super) fn not_renewed() -> CliError {
     let message = "the lease could not be renewed in time; the command was not started";
     let hint = "choose a longer --ttl; distdbctl explain shows slow disks and links";
     Failure::new(ErrorCode::LeaseLost, message).with_hint(hint).into()

@@ -8,7 +8,7 @@ use common::text::MARK;
 use crate::cmd::import::entries::wrong;
 use crate::cmd::nesting::Nesting;
 use crate::cmd::pipeline::{self, Input};
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// A document is in memory as a whole, and so are its keys. Lines of JSON have no limit in all.
 const DOCUMENT_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -52,7 +52,7 @@ impl Documents {
     }
 
     /// Waits for the input once at most. A document that is cut off is left to its parser.
-    pub(super) fn next(&mut self) -> Result<Piece, Problem> {
+    pub(super) fn next(&mut self) -> Result<Piece, CliError> {
         let text = self.input.fill_buf().map_err(|error| pipeline::unreadable(&error))?;
         if text.is_empty() {
             return Ok(self.open.take().map_or(Piece::End, Piece::Document));
@@ -101,7 +101,7 @@ fn blanks(text: &[u8], is_json: bool) -> usize {
     text.len() - rest.len() + rest.iter().take_while(|byte| is_blank(byte)).count()
 }
 
-fn too_long(line: u64) -> Problem {
+fn too_long(line: u64) -> CliError {
     wrong(line, "the object, array or .env file is longer than the limit of 256 MiB").with_hint(
         "pass one entry per line: jq -c '.kvs[]' for etcd, jq -c '.[]' for an array; or export it \
          in parts",

@@ -8,7 +8,7 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::value::Value;
 
 use crate::cmd::import::remarks::{Remark, Remarks, shown};
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// A key with its value, or with one element of its set.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl Entries {
         line: u64,
         key: &str,
         value: Vec<u8>,
-    ) -> Result<&mut Entry, Problem> {
+    ) -> Result<&mut Entry, CliError> {
         let whole = if self.prefix.is_empty() || key.is_empty() {
             Key::try_from(key)
         } else {
@@ -61,7 +61,7 @@ impl Entries {
         line: u64,
         key: &[u8],
         value: Vec<u8>,
-    ) -> Result<&mut Entry, Problem> {
+    ) -> Result<&mut Entry, CliError> {
         let prefix = if key.is_empty() { "" } else { &self.prefix };
         let whole = Key::from_bytes(&[prefix.as_bytes(), key].concat());
         self.push(line, &String::from_utf8_lossy(key), whole, value)
@@ -73,9 +73,9 @@ impl Entries {
         key: &str,
         whole: Result<Key, KeyError>,
         value: Vec<u8>,
-    ) -> Result<&mut Entry, Problem> {
+    ) -> Result<&mut Entry, CliError> {
         let wrong = |code, why: String| {
-            Problem::from(Failure::new(code, format!("line {line}, key {}: {why}", shown(key))))
+            CliError::from(Failure::new(code, format!("line {line}, key {}: {why}", shown(key))))
         };
         let value =
             Value::try_from(value).map_err(|it| wrong(ErrorCode::TooLarge, it.to_string()))?;
@@ -100,7 +100,7 @@ impl Entries {
         line: u64,
         key: &[u8],
         value: Vec<u8>,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), CliError> {
         let added = self.add_bytes(line, key, value).map(drop);
         if added.is_err() && self.is_partial {
             self.remarks.add(Remark::Unfit, &String::from_utf8_lossy(key));
@@ -137,6 +137,6 @@ impl Entries {
 }
 
 /// A fault of the input.
-pub(crate) fn wrong(line: u64, why: &str) -> Problem {
+pub(crate) fn wrong(line: u64, why: &str) -> CliError {
     Failure::bad_request(format!("line {line}: {why}")).into()
 }

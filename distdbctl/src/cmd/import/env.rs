@@ -11,14 +11,14 @@ use crate::cmd::dollar_quote;
 use crate::cmd::import::documents::Document;
 use crate::cmd::import::entries::{Entries, wrong};
 use crate::cmd::import::remarks::{Remark, shown};
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// What is wrong with a value, and what to type instead.
 type Fault = (&'static str, &'static str);
 
 const SINGLE_QUOTES: &str = "put the exact value in single quotes";
 
-pub(crate) fn read(document: &Document, entries: &mut Entries) -> Result<(), Problem> {
+pub(crate) fn read(document: &Document, entries: &mut Entries) -> Result<(), CliError> {
     let text = with_newlines(&document.text);
     let (mut rest, mut line, mut count) = (text.as_slice(), document.line, 0);
     while !rest.is_empty() {
@@ -35,7 +35,7 @@ pub(crate) fn read(document: &Document, entries: &mut Entries) -> Result<(), Pro
 }
 
 /// Reads up to the last line of an assignment, and tells whether it had a value.
-fn assignment(rest: &mut &[u8], line: u64, entries: &mut Entries) -> Result<bool, Problem> {
+fn assignment(rest: &mut &[u8], line: u64, entries: &mut Entries) -> Result<bool, CliError> {
     let exported = [&b"export "[..], b"export\t", b"declare -x "]
         .iter()
         .find_map(|word| rest.strip_prefix(*word).map(skip_blanks))
@@ -202,7 +202,7 @@ impl<'a> Value<'a> {
 const UNCLOSED: Fault = ("has no closing quote", "add it where the value ends");
 
 /// The input is in none of the formats. Names the likely ones.
-fn unknown_format(text: &[u8], line: u64) -> Problem {
+fn unknown_format(text: &[u8], line: u64) -> CliError {
     let hint = if text.starts_with(&MAGIC[..]) {
         "this is a backup; distdbd --restore reads it"
     } else if text.starts_with(b"\x1f\x8b") {

@@ -12,7 +12,7 @@ use common::ops::scan::{Page, Scan};
 use common::ops::span::Span;
 
 use crate::term::client::Client;
-use crate::term::problem::{Code, Problem};
+use crate::term::problem::{CliError, Code};
 
 /// The keys with a prefix. Only the pages that the import touches are read.
 pub(super) struct Existing {
@@ -30,7 +30,7 @@ impl Existing {
     }
 
     /// Adds a key, and returns whether it is new.
-    pub(super) fn insert(&mut self, client: &mut Client, key: &Key) -> Result<bool, Problem> {
+    pub(super) fn insert(&mut self, client: &mut Client, key: &Key) -> Result<bool, CliError> {
         if key.is_binary() && !std::mem::replace(&mut self.is_binary, true) {
             self.pages.clear();
         }
@@ -44,7 +44,7 @@ impl Existing {
         Ok(self.keys.insert(key.clone()))
     }
 
-    fn read(&mut self, client: &mut Client, first: Option<Key>) -> Result<(), Problem> {
+    fn read(&mut self, client: &mut Client, first: Option<Key>) -> Result<(), CliError> {
         let (items, next) = match self.page(client, first.as_ref()) {
             Err(problem) if problem.code == Code::Node(ErrorCode::Denied) => Default::default(),
             page => page?,
@@ -59,7 +59,7 @@ impl Existing {
         &self,
         client: &mut Client,
         first: Option<&Key>,
-    ) -> Result<(Vec<Item>, Option<Key>), Problem> {
+    ) -> Result<(Vec<Item>, Option<Key>), CliError> {
         if self.is_binary {
             let mut scan =
                 Scan::new(Span::bytes(self.prefix.as_bytes(), first.map(Key::as_bytes), None));

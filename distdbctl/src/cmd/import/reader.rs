@@ -15,7 +15,7 @@ use crate::cmd::import::flags::Origin;
 use crate::cmd::import::object::{self, Object};
 use crate::cmd::import::record::{Dialect, Record};
 use crate::cmd::import::remarks::{Remark, shown};
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// What the documents so far have shown.
 pub(super) struct Reader {
@@ -42,7 +42,7 @@ impl Reader {
     }
 
     /// After an error, no entry may be taken.
-    pub(super) fn read(&mut self, document: &Document) -> Result<(), Problem> {
+    pub(super) fn read(&mut self, document: &Document) -> Result<(), CliError> {
         self.documents += 1;
         if let Some(line) = self.flat_line {
             return Err(no_record(line));
@@ -88,7 +88,7 @@ impl Reader {
         (self.unfinished > 0).then_some("it is truncated, or lines are missing").or(more)
     }
 
-    fn json(&mut self, document: &Document) -> Result<(), Problem> {
+    fn json(&mut self, document: &Document) -> Result<(), CliError> {
         let text = str::from_utf8(&document.text).map_err(|error| {
             let line = document.line + newlines(&document.text[..error.valid_up_to()]);
             wrong(line, "it is not UTF-8").with_hint(CONVERT_HINT)
@@ -110,7 +110,7 @@ impl Reader {
         Ok(())
     }
 
-    fn object(&mut self, text: &str, object: Object, lines: &mut Lines) -> Result<(), Problem> {
+    fn object(&mut self, text: &str, object: Object, lines: &mut Lines) -> Result<(), CliError> {
         let (has_key, has_value) =
             (object.has_any(&["key", "key_b64"]), object.has_any(&["value", "value_b64"]));
         let (line, from) = (lines.line, self.from);
@@ -146,7 +146,7 @@ impl Reader {
         trailer.is_some()
     }
 
-    fn record(&mut self, record: &Record, is_in_array: bool) -> Result<(), Problem> {
+    fn record(&mut self, record: &Record, is_in_array: bool) -> Result<(), CliError> {
         let (dialect, guess) = match (self.from, record.shape()) {
             (Some(Origin::Etcd), _) => (Dialect::Etcd, None),
             (Some(Origin::Consul), _) => (Dialect::Consul, None),
@@ -186,7 +186,7 @@ impl Reader {
     }
 
     /// An answer to a range request. It leaves out what is empty, zero or false.
-    fn etcd(&mut self, answer: &Object, lines: &mut Lines) -> Result<(), Problem> {
+    fn etcd(&mut self, answer: &Object, lines: &mut Lines) -> Result<(), CliError> {
         let kvs: Vec<&RawValue> = match answer.get("kvs") {
             Some(kvs) => parse(kvs.get(), lines.of(kvs))?,
             None => Vec::new(),
@@ -208,7 +208,7 @@ impl Reader {
         Ok(())
     }
 
-    fn flat(&mut self, object: &Object, lines: &mut Lines) -> Result<(), Problem> {
+    fn flat(&mut self, object: &Object, lines: &mut Lines) -> Result<(), CliError> {
         for (name, value) in object.fields() {
             let line = lines.of(value);
             let text = match object::text(value) {
@@ -248,7 +248,7 @@ impl Lines<'_> {
         self.line
     }
 
-    fn object<'a>(&mut self, part: &'a RawValue) -> Result<(Object<'a>, u64), Problem> {
+    fn object<'a>(&mut self, part: &'a RawValue) -> Result<(Object<'a>, u64), CliError> {
         let line = self.of(part);
         if !part.get().starts_with('{') {
             return Err(wrong(line, "expected an object with `key` and `value` in the array"));
@@ -262,7 +262,7 @@ fn newlines(text: &[u8]) -> u64 {
 }
 
 /// `text` begins in this line of the input.
-fn parse<'a, T: Deserialize<'a>>(text: &'a str, line: u64) -> Result<T, Problem> {
+fn parse<'a, T: Deserialize<'a>>(text: &'a str, line: u64) -> Result<T, CliError> {
     serde_json::from_str(text).map_err(|error| {
         if error.is_eof() {
             return wrong(line, "the JSON that begins here is truncated");
@@ -289,7 +289,7 @@ fn is_of_etcd(object: &Object) -> bool {
     !object.has_any(&["key"]) && (has_kvs || header.is_some_and(|it| it.has_any(&["cluster_id"])))
 }
 
-fn no_record(line: u64) -> Problem {
+fn no_record(line: u64) -> CliError {
     wrong(line, "expected an object with `key` and `value`")
         .with_hint("if each field is a key, add --from flat")
 }

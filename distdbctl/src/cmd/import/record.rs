@@ -16,7 +16,7 @@ use serde_json::value::RawValue;
 use crate::cmd::import::entries::{Entries, wrong};
 use crate::cmd::import::object::{self, Object, decoded};
 use crate::cmd::import::remarks::{Remark, shown};
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// The fields that are read.
 const OWN_FIELDS: [&str; 8] =
@@ -77,7 +77,7 @@ impl<'a> Record<'a> {
     }
 
     /// Whether a record of this shape is in base64; `None` if it makes no difference.
-    pub(super) fn is_encoded(&self, shape: Dialect) -> Result<Option<bool>, Problem> {
+    pub(super) fn is_encoded(&self, shape: Dialect) -> Result<Option<bool>, CliError> {
         let (key, value) = (self.object.get("key").and_then(decoded), self.object.get("value"));
         let Some(bytes) = value.map_or(Some(Vec::new()), decoded) else { return Ok(Some(false)) };
         let is_in_order = self.begins_with(["key", "create_revision"]);
@@ -103,7 +103,7 @@ impl<'a> Record<'a> {
     }
 
     /// Adds its entry, and returns its key.
-    pub(super) fn read(&self, dialect: Dialect, entries: &mut Entries) -> Result<String, Problem> {
+    pub(super) fn read(&self, dialect: Dialect, entries: &mut Entries) -> Result<String, CliError> {
         let encoded = self.object.get("key_b64").filter(|_| dialect == Dialect::Plain);
         let Some(key) = self.object.get("key").or(encoded) else {
             return Err(wrong(self.line, "expected an object with `key` and `value`"));
@@ -144,7 +144,7 @@ impl<'a> Record<'a> {
         self.object.get("value").is_some()
     }
 
-    fn plain(&self, key: &RawValue, entries: &mut Entries) -> Result<String, Problem> {
+    fn plain(&self, key: &RawValue, entries: &mut Entries) -> Result<String, CliError> {
         let binary = self.binary_key()?;
         let key = match &binary {
             Some(bytes) => bytes.escape_ascii().to_string(),
@@ -174,7 +174,7 @@ impl<'a> Record<'a> {
         Ok(key)
     }
 
-    fn consul(&self, key: String, entries: &mut Entries) -> Result<String, Problem> {
+    fn consul(&self, key: String, entries: &mut Entries) -> Result<String, CliError> {
         let value = self.base64("value")?;
         if key.ends_with('/') && value.is_empty() {
             entries.remarks.add(Remark::Folder, &key);
@@ -190,18 +190,18 @@ impl<'a> Record<'a> {
         Ok(key)
     }
 
-    fn etcd(&self, entries: &mut Entries) -> Result<String, Problem> {
+    fn etcd(&self, entries: &mut Entries) -> Result<String, CliError> {
         let key = self.base64("key")?;
         entries.add_foreign(self.line, &key, self.base64("value")?)?;
         Ok(String::from_utf8_lossy(&key).into_owned())
     }
 
-    fn key(&self, key: &RawValue) -> Result<String, Problem> {
+    fn key(&self, key: &RawValue) -> Result<String, CliError> {
         object::text(key).map_err(|why| wrong(self.line, &format!("the key {why}")))
     }
 
     /// `export` writes it as `key_b64`, and `list --binary` as an object.
-    fn binary_key(&self) -> Result<Option<Vec<u8>>, Problem> {
+    fn binary_key(&self) -> Result<Option<Vec<u8>>, CliError> {
         let wrong = |why| wrong(self.line, why);
         match (self.object.get("key"), self.object.get("key_b64")) {
             (Some(_), Some(_)) => Err(wrong("the entry has both `key` and `key_b64`")),
@@ -217,7 +217,7 @@ impl<'a> Record<'a> {
     }
 
     /// etcd leaves out an empty value, and Consul's HTTP API writes null.
-    fn base64(&self, name: &str) -> Result<Vec<u8>, Problem> {
+    fn base64(&self, name: &str) -> Result<Vec<u8>, CliError> {
         self.object.get(name).map_or(Some(Vec::new()), decoded).ok_or_else(|| {
             let key = shown(self.object.get("key").map_or("", RawValue::get));
             wrong(self.line, &format!("the {name} of the entry {key} is not base64"))
@@ -226,13 +226,13 @@ impl<'a> Record<'a> {
     }
 
     /// Spreadsheets and other programs also write "5000" and 5000.0.
-    fn ttl_ms(&self) -> Result<Option<u64>, Problem> {
+    fn ttl_ms(&self) -> Result<Option<u64>, CliError> {
         let text = self.object.get("ttl_ms").and_then(|value| object::text(value).ok());
         let whole = text.and_then(|text| text.strip_suffix(".0").unwrap_or(&text).parse().ok());
         if whole.is_some() { Ok(whole) } else { self.field("ttl_ms") }
     }
 
-    fn field<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Problem> {
+    fn field<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, CliError> {
         let Some(value) = self.object.get(name) else { return Ok(None) };
         serde_json::from_str(value.get()).map_err(|error| {
             let why = error.to_string();

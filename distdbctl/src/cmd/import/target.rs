@@ -18,7 +18,7 @@ use crate::cmd::import::entries::Entry;
 use crate::cmd::import::existing::Existing;
 use crate::cmd::import::flags::OnConflict;
 use crate::term::client::{Client, decode};
-use crate::term::problem::{Code, Problem};
+use crate::term::problem::{CliError, Code};
 
 /// The cluster that takes the keys.
 pub(super) struct Target {
@@ -45,7 +45,7 @@ impl Target {
         mut client: Client,
         on_conflict: OnConflict,
         prefix: String,
-    ) -> Result<Self, Problem> {
+    ) -> Result<Self, CliError> {
         client.connect(Awaits::Known, client.deadline())?;
         let status: Status = client.ask(&Request::Status)?;
         let (modes, mut there) =
@@ -79,7 +79,7 @@ impl Target {
     }
 
     /// Whether a conflict is known before the request is sent.
-    fn is_conflict(&mut self, key: &Key, mode: Mode) -> Result<bool, Problem> {
+    fn is_conflict(&mut self, key: &Key, mode: Mode) -> Result<bool, CliError> {
         if mode != Mode::Raft {
             return Ok(self.there.contains(key));
         }
@@ -87,7 +87,7 @@ impl Target {
     }
 
     /// `None` if the entry is skipped.
-    pub(super) fn request(&mut self, entry: Entry) -> Result<Option<(Asked, Pending)>, Problem> {
+    pub(super) fn request(&mut self, entry: Entry) -> Result<Option<(Asked, Pending)>, CliError> {
         let Entry { line, key, value, mode, element, ttl_ms } = entry;
         let rule = self.modes.rule_of(key.as_str());
         let request = if element {

@@ -11,7 +11,7 @@ use distdb_client::raw::Writer;
 
 use crate::cmd::pipeline::source::{Next, Refused, Source};
 use crate::term::client::session::running::Running;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// A line of input, on its way from the sender to the receiver.
 pub(super) enum Pending<T> {
@@ -23,7 +23,7 @@ pub(super) enum Pending<T> {
     },
     Refused(Refused),
     /// The input can't be read any further.
-    Unreadable(Problem),
+    Unreadable(CliError),
 }
 
 impl<T> Pending<T> {

@@ -2,7 +2,7 @@
 
 use common::client::pipeline::Asked;
 
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// Where the requests come from.
 pub(crate) trait Source: Send + 'static {
@@ -23,13 +23,13 @@ pub(crate) enum Next<T> {
     Nothing,
     Refused(Refused),
     /// The input can't be read any further.
-    Broken(Problem),
+    Broken(CliError),
     End,
 }
 
 /// A line that is not a valid request.
 pub(crate) struct Refused {
-    pub(crate) problem: Problem,
+    pub(crate) problem: CliError,
     pub(crate) is_json: bool,
     /// Whether the rest of the input is left out.
     pub(crate) is_last: bool,

@@ -19,7 +19,7 @@ use crate::process::signals::Signals;
 use crate::term::client::{Client, Deadline};
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::{Code, Problem};
+use crate::term::problem::{CliError, Code};
 
 /// A key that stays behind delays one item by a second or two; that is worth no longer wait.
 const LEAVE_MAX: Duration = Duration::from_secs(1);
@@ -39,7 +39,7 @@ pub(super) struct Idle {
 
 impl Idle {
     /// Fails if there is no daemon.
-    pub(super) fn new(globals: &Globals, queue: &Queue) -> Result<Self, Problem> {
+    pub(super) fn new(globals: &Globals, queue: &Queue) -> Result<Self, CliError> {
         let key = queue.key("sleep/", &format!("{:016x}", rand::random::<u64>()));
         let queue = Changes::new(globals, vec![Selection::Prefix(queue.prefix.clone())])?;
         Ok(Self { key, position: None, queue, ahead: None })
@@ -59,7 +59,7 @@ impl Idle {
     }
 
     /// Joins the line, unless it is in it. Returns whether that has changed the line.
-    pub(super) fn join(&mut self, client: &mut Client, view: &View) -> Result<bool, Problem> {
+    pub(super) fn join(&mut self, client: &mut Client, view: &View) -> Result<bool, CliError> {
         if self.position.is_some() && view.sleepers.contains(&self.key) {
             return Ok(false);
         }
@@ -98,7 +98,7 @@ impl Idle {
         self.ahead = None;
     }
 
-    pub(super) fn watch_ahead(&mut self, key: Key, until: Instant) -> Result<(), Problem> {
+    pub(super) fn watch_ahead(&mut self, key: Key, until: Instant) -> Result<(), CliError> {
         let changes = match self.ahead.take() {
             Some((before, changes, _)) if before == key => changes,
             Some(_) | None => {
@@ -111,7 +111,7 @@ impl Idle {
     }
 
     /// Waits until the queue is worth another look.
-    pub(super) fn wait(&mut self, signals: &Signals, output: &Output) -> Result<Woke, Problem> {
+    pub(super) fn wait(&mut self, signals: &Signals, output: &Output) -> Result<Woke, CliError> {
         match &mut self.ahead {
             Some((_, changes, until)) => changes.wait(Some(*until), signals, output),
             None => self.queue.wait(None, signals, output),
@@ -119,7 +119,7 @@ impl Idle {
     }
 
     /// Makes the next wait a pause if the problem may pass.
-    pub(super) fn bear(&mut self, problem: Problem, output: &Output) -> Result<(), Problem> {
+    pub(super) fn bear(&mut self, problem: CliError, output: &Output) -> Result<(), CliError> {
         self.watch_queue();
         self.queue.bear(problem, output)
     }

@@ -22,7 +22,7 @@ use crate::term::answer;
 use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// A delay stops growing here, so that an item with many tries is not put off for years.
 const DELAY_MAX: Duration = Duration::from_secs(3_600);
@@ -45,7 +45,7 @@ impl<'a> Job<'a> {
         take: &'a Take,
         item: &Key,
         held_lease: &HeldLease,
-    ) -> Result<Option<Self>, Problem> {
+    ) -> Result<Option<Self>, CliError> {
         // Not in the txn, whose answer the cluster would have to remember.
         let read: Get = client.ask(&Request::get(item.clone(), None))?;
         let Some(item) = &read.item else { return Ok(None) };
@@ -78,7 +78,7 @@ impl<'a> Job<'a> {
         held_lease: &mut HeldLease,
         signals: &Signals,
         output: &Output,
-    ) -> Result<Exit, Problem> {
+    ) -> Result<Exit, CliError> {
         let exit = match signals.ending() {
             Some(signal) => Exit::of_signal(signal as i32),
             None => self.run(held_lease, signals, output)?,
@@ -96,7 +96,7 @@ impl<'a> Job<'a> {
     }
 
     /// Moves the item to the queue of failed ones.
-    pub(super) fn give_up(&self, held_lease: &HeldLease, output: &Output) -> Result<(), Problem> {
+    pub(super) fn give_up(&self, held_lease: &HeldLease, output: &Output) -> Result<(), CliError> {
         let name = format!("{}.failed", self.take.name);
         let failed = Queue::named(&name);
         let key = failed.key("items/", &failed.next_id(&mut held_lease.another_client())?);
@@ -111,7 +111,7 @@ impl<'a> Job<'a> {
         held_lease: &mut HeldLease,
         signals: &Signals,
         output: &Output,
-    ) -> Result<Exit, Problem> {
+    ) -> Result<Exit, CliError> {
         let variables = [("DISTDB_ITEM", self.id.clone()), ("DISTDB_TRY", self.count.to_string())];
         let (deadlines, voice) = (held_lease.deadlines(), output.voice());
         let charge =
@@ -124,7 +124,7 @@ impl<'a> Job<'a> {
         exit: Exit,
         held_lease: &HeldLease,
         output: &Output,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), CliError> {
         let (id, count, tries, code) = (&self.id, self.count, self.take.tries, exit.code());
         let failed =
             format!("item {id} failed with exit code {code}, in attempt {count} of {tries}");
@@ -161,7 +161,7 @@ impl<'a> Job<'a> {
     }
 
     /// Does that unless somebody has taken the item after us.
-    fn if_still_ours(&self, held_lease: &HeldLease, then: Vec<Request>) -> Result<(), Problem> {
+    fn if_still_ours(&self, held_lease: &HeldLease, then: Vec<Request>) -> Result<(), CliError> {
         let compares = vec![is(self.key("tries/"), Target::Mod(self.revision))];
         let done: TxnDone =
             held_lease.conclude(&Request::Txn(Txn { compares, then, ..Txn::new() }))?;

@@ -16,7 +16,7 @@ use common::ops::request::Request;
 
 use crate::cmd::queue::Queue;
 use crate::term::client::Client;
-use crate::term::problem::{Code, Problem};
+use crate::term::problem::{CliError, Code};
 
 /// Each list has the oldest first.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ pub(super) struct View {
 }
 
 impl View {
-    pub(super) fn read(client: &mut Client, queue: &Queue) -> Result<Self, Problem> {
+    pub(super) fn read(client: &mut Client, queue: &Queue) -> Result<Self, CliError> {
         // From `ready/` to `taken/`.
         let (start, end) = (queue.range("ready/").prefix, queue.range("tries/").prefix);
         let range = Range { start: Some(start), end: Some(end), ..queue.range("") };
@@ -61,7 +61,7 @@ impl View {
 }
 
 /// The keys in a range, and the revision at which they were read.
-fn keys(client: &mut Client, range: Range) -> Result<(Vec<Item>, Option<Moment>), Problem> {
+fn keys(client: &mut Client, range: Range) -> Result<(Vec<Item>, Option<Moment>), CliError> {
     let (mut items, mut revision) = (Vec::new(), None);
     client.pages(Request::List(Range { keys_only: true, ..range }), |header, page: List| {
         revision = revision.or(header.revision.filter(|_| header.mode == Some(Mode::Raft)));

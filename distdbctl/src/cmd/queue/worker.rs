@@ -23,13 +23,13 @@ use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// How long a loop without `--retry-after` keeps an item that has failed, so that a short trouble
 /// does not use up its tries.
 const PAUSE: Duration = Duration::from_secs(1);
 
-pub(super) fn take(globals: &Globals, take: &Take, output: &Output) -> Result<Exit, Problem> {
+pub(super) fn take(globals: &Globals, take: &Take, output: &Output) -> Result<Exit, CliError> {
     child::close_inherited();
     child::check(&take.command[0])?;
     let queue = Queue::named(&take.name);
@@ -61,7 +61,7 @@ enum Step<'a> {
 }
 
 impl<'a> Worker<'a> {
-    fn serve(&mut self) -> Result<End, Problem> {
+    fn serve(&mut self) -> Result<End, CliError> {
         let (take, output, mut when_empty) = (self.take, self.output, None);
         loop {
             let claimed = self.claim();
@@ -92,7 +92,7 @@ impl<'a> Worker<'a> {
     }
 
     /// An item that is ready to be worked on; none after a terminating signal.
-    fn claim(&mut self) -> Result<Option<Job<'a>>, Problem> {
+    fn claim(&mut self) -> Result<Option<Job<'a>>, CliError> {
         let mut unmoved = None;
         while self.signals.ending().is_none() {
             match self.step(&mut unmoved) {
@@ -107,7 +107,7 @@ impl<'a> Worker<'a> {
     }
 
     /// `unmoved` is why an item without tries left could not be moved. It must not block the next.
-    fn step(&mut self, unmoved: &mut Option<Problem>) -> Result<Step<'a>, Problem> {
+    fn step(&mut self, unmoved: &mut Option<CliError>) -> Result<Step<'a>, CliError> {
         let view = View::read(&mut self.client, &self.queue)?;
         let ticket = self.held_lease.as_ref().map(|it| self.queue.ticket(it.id));
         let rank = view.tickets.iter().position(|it| Some(it) == ticket.as_ref());
@@ -135,7 +135,7 @@ impl<'a> Worker<'a> {
         }
     }
 
-    fn draw_ticket(&mut self, overtaken: Vec<Key>) -> Result<(), Problem> {
+    fn draw_ticket(&mut self, overtaken: Vec<Key>) -> Result<(), CliError> {
         let held_lease = match &mut self.held_lease {
             Some(held_lease) => held_lease,
             none => none.insert(HeldLease::begin(self.client.another(), self.take.ttl)?),
@@ -153,7 +153,7 @@ impl<'a> Worker<'a> {
         &mut self,
         view: &View,
         ahead: Option<(Key, Instant)>,
-    ) -> Result<Step<'a>, Problem> {
+    ) -> Result<Step<'a>, CliError> {
         self.release();
         if self.idle.join(&mut self.client, view)? {
             return Ok(Step::LookAgain);
@@ -165,7 +165,7 @@ impl<'a> Worker<'a> {
         Ok(Step::NoneFree)
     }
 
-    fn work(&mut self, job: &Job<'_>) -> Result<Exit, Problem> {
+    fn work(&mut self, job: &Job<'_>) -> Result<Exit, CliError> {
         let held_lease = self.held_lease.as_mut().expect("an item is claimed under a lease");
         let outcome = job.work(held_lease, self.signals, self.output);
         if outcome == Ok(Exit::DONE) {

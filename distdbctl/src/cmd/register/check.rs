@@ -12,7 +12,7 @@ use crate::process::child;
 use crate::process::helper::Setup;
 use crate::process::helper::guard::{Deadlines, Settings};
 use crate::term::exit::Exit;
-use crate::term::output::{Output, Voice};
+use crate::term::output::{MessageStyle, Output};
 
 pub(super) struct Check {
     pub(super) line: String,
@@ -20,7 +20,7 @@ pub(super) struct Check {
     pub(super) timeout: Duration,
     /// So many failures in a row make a healthy service unhealthy.
     pub(super) failures: u32,
-    pub(super) voice: Voice,
+    pub(super) voice: MessageStyle,
 }
 
 impl Check {

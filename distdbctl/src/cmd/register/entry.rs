@@ -30,7 +30,7 @@ use crate::term::answer;
 use crate::term::client::{Client, Deadline};
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::{Code, Problem};
+use crate::term::problem::{CliError, Code};
 
 /// The pause before the entry is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -99,7 +99,7 @@ impl Entry {
     }
 
     /// Fails before the service starts if the entry could never be made, as for lack of rights.
-    pub(super) fn begin(&mut self, is_healthy: bool) -> Result<(), Problem> {
+    pub(super) fn begin(&mut self, is_healthy: bool) -> Result<(), CliError> {
         let outcome = if is_healthy { self.keep() } else { self.clear() };
         match outcome {
             Err(problem)
@@ -166,7 +166,7 @@ impl Entry {
     }
 
     /// Renews the lease, and puts the key if it is missing.
-    fn keep(&mut self) -> Result<(), Problem> {
+    fn keep(&mut self) -> Result<(), CliError> {
         let renewed = self.on_lease(Request::LeaseKeepAlive)?;
         let Lease { lease, keys_count, .. } = match renewed {
             Some(lease) => lease,
@@ -182,7 +182,7 @@ impl Entry {
         Ok(())
     }
 
-    fn put(&mut self) -> Result<(), Problem> {
+    fn put(&mut self) -> Result<(), CliError> {
         let old = if self.was_put { None } else { self.read()? };
         if let Some((old, lease)) = old.as_ref().and_then(|it| Some((it, self.owner_of(it)?))) {
             if Instant::now() < self.trial_ends_at {
@@ -195,7 +195,7 @@ impl Entry {
         let put =
             Put { conditions, lease: self.lease, ..Put::new(self.key.clone(), self.value.clone()) };
         self.ask::<IgnoredAny>(&Request::Put(put)).map_err(|problem| match problem.code {
-            TAKEN => Problem { message: COLLISION.to_owned(), ..problem },
+            TAKEN => CliError { message: COLLISION.to_owned(), ..problem },
             Code::Node(_) | Code::Own(_) => problem,
         })?;
         self.was_put = true;
@@ -203,14 +203,14 @@ impl Entry {
     }
 
     /// Deletes what a killed predecessor has left.
-    fn clear(&mut self) -> Result<(), Problem> {
+    fn clear(&mut self) -> Result<(), CliError> {
         if self.read()?.is_some_and(|old| self.owner_of(&old).is_some()) {
             return Ok(());
         }
         self.ask::<IgnoredAny>(&Request::delete(Selection::Key(self.key.clone()))).map(drop)
     }
 
-    fn remove(&mut self) -> Result<(), Problem> {
+    fn remove(&mut self) -> Result<(), CliError> {
         self.put_back();
         self.on_lease::<IgnoredAny>(Request::LeaseRevoke)?;
         (self.lease, self.presence) = (None, None);
@@ -228,7 +228,7 @@ impl Entry {
         let _ = self.ask::<IgnoredAny>(&Request::Txn(Txn { compares, then, ..Txn::new() }));
     }
 
-    fn read(&mut self) -> Result<Option<Item>, Problem> {
+    fn read(&mut self) -> Result<Option<Item>, CliError> {
         Ok(self.ask::<Get>(&Request::get(self.key.clone(), None))?.item)
     }
 
@@ -241,7 +241,7 @@ impl Entry {
     fn on_lease<R: DeserializeOwned>(
         &mut self,
         request: fn(NamedLease) -> Request,
-    ) -> Result<Option<R>, Problem> {
+    ) -> Result<Option<R>, CliError> {
         match self.lease.map(|lease| self.ask(&request(NamedLease { lease }))).transpose() {
             Err(problem) if problem.is_lease_over() => Ok(None),
             outcome => outcome,
@@ -249,7 +249,7 @@ impl Entry {
     }
 
     /// Keeps the lease unlogged if the cluster can, so that an idle service writes nothing.
-    fn ask<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, Problem> {
+    fn ask<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, CliError> {
         if let Some(unlogged) =
             request.to_unlogged().filter(|_| Instant::now() >= self.unlogged_from)
         {
@@ -264,7 +264,7 @@ impl Entry {
     }
 
     /// Gives up in time to try another node.
-    fn send<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, Problem> {
+    fn send<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, CliError> {
         let deadline = Deadline::after(self.patience());
         Ok(self.client.ask_until(request, deadline)?.result.expect("it is good news"))
     }

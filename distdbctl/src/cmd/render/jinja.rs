@@ -45,7 +45,7 @@ use crate::cmd::render::jinja::program::Program;
 use crate::cmd::render::source::Unfilled;
 use crate::cmd::snapshot::Snapshot;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// Limits time and memory: a step is an instruction, or 64 bytes that are created. It is enough for
 /// a few lines for each of 100,000 keys. Unlike a timeout, it is the same on all machines.
@@ -80,7 +80,7 @@ impl From<Error> for Mistake {
 }
 
 impl Jinja {
-    pub(super) fn parse(name: &str, text: Vec<u8>, output: &Output) -> Result<Self, Problem> {
+    pub(super) fn parse(name: &str, text: Vec<u8>, output: &Output) -> Result<Self, CliError> {
         let source = String::from_utf8(text).map_err(|error| {
             let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
             let line = valid.split(|byte| *byte == b'\n').count();
@@ -147,7 +147,7 @@ impl Jinja {
         let line = error.line().map(|line| line + self.lines_skipped);
         let line = line.map(|line| format!(", line {line}")).unwrap_or_default();
         let locate = |why: &str| format!("{}{line}: {why}", self.name);
-        let located = |it: &Problem| Problem { message: locate(&it.message), ..it.clone() };
+        let located = |it: &CliError| CliError { message: locate(&it.message), ..it.clone() };
         let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
         match causes.find_map(|cause| cause.downcast_ref::<Unfilled>()) {
             Some(Unfilled::Read(problem)) => return Unfilled::Read(problem.clone()),
@@ -164,7 +164,7 @@ impl Jinja {
             }
             _ => (ErrorCode::BadRequest, describe(error)),
         };
-        let problem = Problem::from(Failure::new(code, locate(&why)));
+        let problem = CliError::from(Failure::new(code, locate(&why)));
         match error.kind() {
             ErrorKind::UnknownFilter
             | ErrorKind::UnknownFunction

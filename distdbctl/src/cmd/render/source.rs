@@ -15,7 +15,7 @@ use crate::cmd::render::jinja::Jinja;
 use crate::cmd::render::template::Template;
 use crate::cmd::snapshot::Snapshot;
 use crate::term::output::Output;
-use crate::term::problem::{OwnCode, Problem};
+use crate::term::problem::{CliError, OwnCode};
 
 /// A template that was read and parsed.
 #[derive(Debug)]
@@ -38,33 +38,33 @@ enum Language {
 pub(super) enum Unfilled {
     /// The keys could not be read.
     #[error("{0}")]
-    Read(Problem),
+    Read(CliError),
     /// A key is missing, or its value does not fit. A change of the keys may help.
     #[error("{0}")]
-    Data(Problem),
+    Data(CliError),
     /// The template is wrong, whatever the keys hold.
     #[error("{0}")]
-    Template(Problem),
+    Template(CliError),
 }
 
 impl Unfilled {
-    pub(super) fn into_problem(self) -> Problem {
+    pub(super) fn into_problem(self) -> CliError {
         let (Self::Read(problem) | Self::Data(problem) | Self::Template(problem)) = self;
         problem
     }
 }
 
 impl Source {
-    pub(super) fn load(asked: &Render, output: &Output) -> Result<Self, Problem> {
+    pub(super) fn load(asked: &Render, output: &Output) -> Result<Self, CliError> {
         let name = asked.template.display().to_string();
         let unreadable =
-            |error: io::Error| Problem::new(OwnCode::Input, format!("can't read {name}: {error}"));
+            |error: io::Error| CliError::new(OwnCode::Input, format!("can't read {name}: {error}"));
         let file = File::open(&asked.template).map_err(unreadable)?;
         let own = file.metadata().map_err(unreadable)?;
         let text = common::text::read(&file, u64::MAX).map_err(unreadable)?;
         let target = asked.file.metadata();
         if own.is_file() && target.is_ok_and(|it| (it.dev(), it.ino()) == (own.dev(), own.ino())) {
-            return Err(Problem::usage("FILE is the template itself"));
+            return Err(CliError::usage("FILE is the template itself"));
         }
         let language = if asked.jinja {
             Language::Jinja(Jinja::parse(&name, text, output)?)
@@ -75,10 +75,10 @@ impl Source {
     }
 
     /// After a failure, it is as it was.
-    pub(super) fn load_again(&mut self, asked: &Render, output: &Output) -> Result<(), Problem> {
+    pub(super) fn load_again(&mut self, asked: &Render, output: &Output) -> Result<(), CliError> {
         if !self.is_file {
             let message = format!("can't read {} again: it is not a regular file", self.name);
-            return Err(Problem::new(OwnCode::Input, message));
+            return Err(CliError::new(OwnCode::Input, message));
         }
         *self = Self::load(asked, output)?;
         Ok(())
@@ -112,7 +112,7 @@ impl Source {
     }
 }
 
-fn parse_plain(name: &str, text: &[u8], output: &Output) -> Result<Template, Problem> {
+fn parse_plain(name: &str, text: &[u8], output: &Output) -> Result<Template, CliError> {
     if let Some(line) = foreign::jinja_statement(text) {
         let what = "this Jinja statement is copied literally; add --jinja to evaluate it";
         output.note(&format!("warning: {name}, line {line}: {what}"));
@@ -146,7 +146,7 @@ fn fill_plain(
     template.fill(values).map_err(Unfilled::Data)
 }
 
-fn refusal(name: &str, why: &str) -> Problem {
+fn refusal(name: &str, why: &str) -> CliError {
     let hint = "for conditions, defaults and more, use --jinja: see distdbctl help render";
     Failure::bad_request(format!("{name}, {why}")).with_hint(hint).into()
 }

@@ -10,7 +10,7 @@ use crate::cmd::render::flags::Render;
 use crate::process::child::{self, Runner};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 use crate::term::replacement::destination::Destination;
 use crate::term::replacement::rights::{Owner, Rights};
 use crate::term::replacement::{Replacement, sync_name, unwritable};
@@ -49,7 +49,7 @@ pub(super) enum Outcome {
 
 impl<'a> Target<'a> {
     /// Closes the inherited descriptors, unless FILE is one.
-    pub(super) fn new(asked: &'a Render) -> Result<Self, Problem> {
+    pub(super) fn new(asked: &'a Render) -> Result<Self, CliError> {
         let path = &asked.file;
         let destination =
             if path == Path::new("-") { Ok(Destination::Stdout) } else { Destination::of(path) };
@@ -60,7 +60,7 @@ impl<'a> Target<'a> {
             Destination::Special => return Err(unwritable(path, &"it is not a regular file")),
         };
         if kind != Kind::File && asked.rights() != Rights::default() {
-            return Err(Problem::usage("--mode and --owner need a regular file as FILE"));
+            return Err(CliError::usage("--mode and --owner need a regular file as FILE"));
         }
         if kind != Kind::Stream {
             child::close_inherited();
@@ -90,7 +90,7 @@ impl<'a> Target<'a> {
         mode: u32,
         runner: &Runner<'_>,
         output: &mut Output,
-    ) -> Result<Outcome, Problem> {
+    ) -> Result<Outcome, CliError> {
         let verdict = match self.kind {
             Kind::File => self.replace(&text, mode, runner)?,
             Kind::Stdout | Kind::Stream => self.print(&text, runner, output)?,
@@ -136,7 +136,7 @@ impl<'a> Target<'a> {
     }
 
     /// Returns the exit code of the reload, if there was one.
-    pub(super) fn reload_if_due(&mut self, runner: &Runner<'_>) -> Result<Exit, Problem> {
+    pub(super) fn reload_if_due(&mut self, runner: &Runner<'_>) -> Result<Exit, CliError> {
         let mark = (self.kind == Kind::File).then(|| mark_of(&self.asked.file));
         let is_due = mark.as_deref().map_or(self.is_reload_due, Path::exists);
         let (Some(line), true) = (&self.asked.reload, is_due) else { return Ok(Exit::DONE) };
@@ -149,7 +149,7 @@ impl<'a> Target<'a> {
     }
 
     /// Returns the exit code of the check.
-    fn replace(&self, text: &[u8], mode: u32, runner: &Runner<'_>) -> Result<Exit, Problem> {
+    fn replace(&self, text: &[u8], mode: u32, runner: &Runner<'_>) -> Result<Exit, CliError> {
         let path = &self.asked.file;
         let fits = path.metadata().is_ok_and(|it| it.is_file() && self.asked.rights().hold(&it));
         if fits && fs::read(path).is_ok_and(|old| old == text) {
@@ -169,7 +169,7 @@ impl<'a> Target<'a> {
         text: &[u8],
         runner: &Runner<'_>,
         output: &mut Output,
-    ) -> Result<Exit, Problem> {
+    ) -> Result<Exit, CliError> {
         if self.written.as_deref() == Some(text) {
             return Ok(Exit::DONE);
         }
@@ -192,7 +192,7 @@ impl<'a> Target<'a> {
     }
 
     /// The new file, beside the old one.
-    fn prepare(&self, text: &[u8], mode: u32) -> Result<Replacement, Problem> {
+    fn prepare(&self, text: &[u8], mode: u32) -> Result<Replacement, CliError> {
         // Hidden, because the reader may take all files of the directory.
         let mut file = Replacement::begin_as(".", &self.asked.file)?;
         // First, since a write may clear the setuid bit.
@@ -202,7 +202,7 @@ impl<'a> Target<'a> {
         Ok(file)
     }
 
-    fn check(&self, new: &mut Replacement, runner: &Runner<'_>) -> Result<Exit, Problem> {
+    fn check(&self, new: &mut Replacement, runner: &Runner<'_>) -> Result<Exit, CliError> {
         let Some(line) = &self.asked.check else { return Ok(Exit::DONE) };
         let Render { template, file, .. } = self.asked;
         let endings = ["j2", "jinja", "jinja2", "tmpl", "tpl", "template", "hbs", "in"];
@@ -218,7 +218,7 @@ impl<'a> Target<'a> {
         run(&format!("exec >&2; {line}"), path, runner)
     }
 
-    fn install(&self, file: Replacement) -> Result<(), Problem> {
+    fn install(&self, file: Replacement) -> Result<(), CliError> {
         let mark = &mark_of(&self.asked.file);
         if self.asked.reload.is_some() && !mark.exists() {
             let made = File::create_new(mark).and_then(|_| sync_name(mark));
@@ -229,7 +229,7 @@ impl<'a> Target<'a> {
 }
 
 /// Runs a line of the shell with `DISTDB_FILE`.
-fn run(line: &str, file: &Path, runner: &Runner<'_>) -> Result<Exit, Problem> {
+fn run(line: &str, file: &Path, runner: &Runner<'_>) -> Result<Exit, CliError> {
     // To nginx, for one, a relative path begins in its own directory.
     let absolute = path::absolute(file).ok().filter(|_| file != Path::new("-"));
     let variables = [("DISTDB_FILE", absolute.as_deref().unwrap_or(file))];

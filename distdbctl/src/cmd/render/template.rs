@@ -10,7 +10,7 @@ use common::ops::keys::Selection;
 use common::text::CONVERT_HINT;
 
 use crate::cmd::render::foreign;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// The most missing keys that a message names.
 const MISSING_MAX: usize = 5;
@@ -136,7 +136,7 @@ impl Template {
     }
 
     /// The text, or `not_found` with the keys that are missing.
-    pub(super) fn fill(&self, values: &BTreeMap<Key, Vec<u8>>) -> Result<Vec<u8>, Problem> {
+    pub(super) fn fill(&self, values: &BTreeMap<Key, Vec<u8>>) -> Result<Vec<u8>, CliError> {
         let (mut text, mut missing) = (Vec::new(), BTreeSet::new());
         for (prefix, parts) in &self.runs {
             let turns: Vec<(&str, &[u8])> = match prefix {

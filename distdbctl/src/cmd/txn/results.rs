@@ -8,10 +8,10 @@ use common::ops::transaction::{Step, StepDone, Transacted};
 use serde::Serialize;
 
 use crate::cmd::{cut, ranges};
-use crate::term::answer::{Answer, Said, Text};
+use crate::term::answer::{Answer, CommandOutput, Text};
 use crate::term::client::decode;
 use crate::term::exit::Exit;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// JSON output has the form of the operation that was sent.
 #[derive(Serialize)]
@@ -21,7 +21,7 @@ enum Json {
     General(Transacted),
 }
 
-pub(super) fn answer(request: &Request, line: &[u8]) -> Result<Box<dyn Answer>, Problem> {
+pub(super) fn answer(request: &Request, line: &[u8]) -> Result<Box<dyn Answer>, CliError> {
     let json = match matches!(request, Request::Txn(_)) {
         true => Json::Simple(decode::result(line)?),
         false => Json::General(decode::result(line)?),
@@ -32,12 +32,17 @@ pub(super) fn answer(request: &Request, line: &[u8]) -> Result<Box<dyn Answer>, 
     let warning = cut::in_results(&done.results);
     // Released scripts get a success for the first keys of a list in a `txn`.
     let is_well = warning.is_none() || matches!(json, Json::Simple(_));
-    let said = Said::new(Text::Cells(lines), json).or(done.succeeded, Exit::CONDITION_FAILED);
+    let said =
+        CommandOutput::new(Text::Cells(lines), json).or(done.succeeded, Exit::CONDITION_FAILED);
     Ok(Box::new(said.or(is_well, Exit::BAD_DATA).with_warning(warning)))
 }
 
 /// A line for each step: the name of its command, and what that would print.
-fn add(steps: &[Step], results: &[StepDone], lines: &mut Vec<Vec<Vec<u8>>>) -> Result<(), Problem> {
+fn add(
+    steps: &[Step],
+    results: &[StepDone],
+    lines: &mut Vec<Vec<Vec<u8>>>,
+) -> Result<(), CliError> {
     for (step, result) in steps.iter().zip(results) {
         let is_of_key = step.span().is_some_and(|span| span.key().is_some());
         let (name, told, page) = match result {

@@ -14,7 +14,7 @@ use common::ops::status::Hello;
 use serde::{Deserialize, Serialize};
 
 use crate::term::client::Client;
-use crate::term::problem::{Code, OwnCode, Problem};
+use crate::term::problem::{CliError, Code, OwnCode};
 use crate::term::state_file::StateFile;
 
 /// How often an idle watch saves its position, so that compaction does not overtake it.
@@ -45,7 +45,7 @@ struct Stored {
 
 impl Cursor {
     /// Opens the file, or makes one, for the cluster that answers.
-    pub(super) fn open(path: &Path, client: &mut Client) -> Result<Self, Problem> {
+    pub(super) fn open(path: &Path, client: &mut Client) -> Result<Self, CliError> {
         let hello = client.ask::<Hello>(&Request::Hello)?;
         let unfounded =
             || Failure::new(ErrorCode::NotReady, "the node has not joined a cluster yet");
@@ -53,18 +53,18 @@ impl Cursor {
         Self::open_for(path, &cluster.to_string())
     }
 
-    fn open_for(path: &Path, cluster: &str) -> Result<Self, Problem> {
+    fn open_for(path: &Path, cluster: &str) -> Result<Self, CliError> {
         let state_file =
             StateFile { path: path.into(), name: "cursor", purpose: "cursor file for this watch" };
         let file = state_file.lock(Duration::ZERO).map_err(|error| {
             if error.kind() == ErrorKind::TimedOut {
                 let message = format!("{} is in use by another watch", path.display());
-                let problem = Problem::from(Failure::new(ErrorCode::Busy, message));
+                let problem = CliError::from(Failure::new(ErrorCode::Busy, message));
                 return problem.with_hint("stop that watch, or use another file");
             }
             let problem = state_file.unwritable(&error);
             let is_missing = error.kind() == ErrorKind::NotFound;
-            Problem {
+            CliError {
                 code: if is_missing { Code::Own(OwnCode::Input) } else { problem.code },
                 ..problem
             }
@@ -92,7 +92,7 @@ impl Cursor {
     }
 
     /// Notes that all up to `revision` is handled, and the next one up to `last`.
-    pub(super) fn advance(&mut self, revision: u64, last: Option<Key>) -> Result<(), Problem> {
+    pub(super) fn advance(&mut self, revision: u64, last: Option<Key>) -> Result<(), CliError> {
         let is_news = revision > self.stored.revision
             || revision == self.stored.revision && last.is_some() && last != self.stored.last;
         if !is_news && !self.is_new {
@@ -106,7 +106,7 @@ impl Cursor {
     }
 
     /// Like `advance`, but at most once per [`QUIET`].
-    pub(super) fn advance_now_and_then(&mut self, revision: u64) -> Result<(), Problem> {
+    pub(super) fn advance_now_and_then(&mut self, revision: u64) -> Result<(), CliError> {
         if self.written_at.elapsed() >= QUIET { self.advance(revision, None) } else { Ok(()) }
     }
 }

@@ -12,10 +12,10 @@ use crate::cmd::watch::flags::{Deliver, OnError, Watch};
 use crate::process::child::Runner;
 use crate::process::signals::{End, Signals};
 use crate::process::waiting;
-use crate::term::answer::{self, Answer, Said, Text};
+use crate::term::answer::{self, Answer, CommandOutput, Text};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// The pause before rerunning a failed command; it doubles after each failure.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -72,7 +72,7 @@ pub(super) struct Hand<'a> {
 }
 
 impl<'a> Hand<'a> {
-    pub(super) fn new(watch: &'a Watch, output: &Output) -> Result<Self, Problem> {
+    pub(super) fn new(watch: &'a Watch, output: &Output) -> Result<Self, CliError> {
         let words = watch.command.as_slice();
         let is_run = !words.is_empty();
         let runner = is_run.then(|| Runner::new(words, output.voice())).transpose()?;
@@ -89,7 +89,11 @@ impl<'a> Hand<'a> {
         self.left == Some(0)
     }
 
-    pub(super) fn take(&mut self, mut batch: Batch, output: &mut Output) -> Result<Taken, Problem> {
+    pub(super) fn take(
+        &mut self,
+        mut batch: Batch,
+        output: &mut Output,
+    ) -> Result<Taken, CliError> {
         if let Some(left) = self.left.filter(|_| !self.is_whole) {
             batch.truncate(usize::try_from(left).unwrap_or(usize::MAX));
         }
@@ -135,7 +139,7 @@ struct Handler<'a> {
 
 impl Handler<'_> {
     /// If the watch must stop, returns how, and how many changes were handled.
-    fn handle(&self, batch: Batch) -> Result<Option<(End, usize)>, Problem> {
+    fn handle(&self, batch: Batch) -> Result<Option<(End, usize)>, CliError> {
         let revisions: Vec<u64> = batch.events.iter().map(|event| event.revision).collect();
         let all = revisions.len();
         let events = match self.watch.deliver {
@@ -167,7 +171,7 @@ impl Handler<'_> {
         Ok(None)
     }
 
-    fn run_for(&self, event: WatchEvent) -> Result<Option<Stop>, Problem> {
+    fn run_for(&self, event: WatchEvent) -> Result<Option<Stop>, CliError> {
         let variables = [
             ("DISTDB_EVENT", event.kind.as_str().to_owned()),
             ("DISTDB_KEY", event.key.as_str().to_owned()),
@@ -177,7 +181,7 @@ impl Handler<'_> {
         self.run(&variables, &value)
     }
 
-    fn run_for_all(&self, batch: &Batch) -> Result<Option<Stop>, Problem> {
+    fn run_for_all(&self, batch: &Batch) -> Result<Option<Stop>, CliError> {
         let variables = [
             ("DISTDB_COUNT", batch.events.len().to_string()),
             ("DISTDB_REVISION", batch.revision.to_string()),
@@ -191,7 +195,7 @@ impl Handler<'_> {
     }
 
     /// Runs the command, and reruns it after failures if that was asked for.
-    fn run(&self, variables: &[(&str, String)], input: &[u8]) -> Result<Option<Stop>, Problem> {
+    fn run(&self, variables: &[(&str, String)], input: &[u8]) -> Result<Option<Stop>, CliError> {
         let mut pause = PAUSE_MIN;
         loop {
             let exit = self.runner.run(variables, input.to_vec())?;
@@ -246,13 +250,13 @@ fn last_of_each_key(events: Vec<WatchEvent>) -> Vec<WatchEvent> {
     last
 }
 
-fn print(events: &[WatchEvent], output: &mut Output) -> Result<(), Problem> {
+fn print(events: &[WatchEvent], output: &mut Output) -> Result<(), CliError> {
     events.iter().try_for_each(|event| output.answer(event).map(drop))?;
     output.flush()
 }
 
 impl Answer for WatchEvent {
-    fn text(&self) -> Result<Text, Problem> {
+    fn text(&self) -> Result<Text, CliError> {
         let value = answer::value(&self.value, &self.value_b64)?;
         let previous = answer::value(&self.previous, &self.previous_b64)?;
         let name = [self.kind.as_str().as_bytes(), self.key.as_bytes()].map(<[u8]>::to_vec);
@@ -268,9 +272,9 @@ struct Progress {
     progress: u64,
 }
 
-pub(super) fn print_progress(progress: u64, output: &mut Output) -> Result<(), Problem> {
+pub(super) fn print_progress(progress: u64, output: &mut Output) -> Result<(), CliError> {
     let text = Text::Cells(vec![vec![b"progress".to_vec(), progress.to_string().into_bytes()]]);
-    output.answer(&Said::new(text, Progress { progress }))?;
+    output.answer(&CommandOutput::new(text, Progress { progress }))?;
     output.flush()
 }
 

@@ -11,7 +11,7 @@ use common::ops::watching::{EventKind, WatchEvent};
 use serde::Deserialize;
 
 use crate::term::client::{Client, decode};
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// A list of what is there.
 pub(super) struct Initial {
@@ -46,7 +46,10 @@ impl Initial {
     }
 
     /// The next page, as changes to what was empty before.
-    pub(super) fn page(&mut self, client: &mut Client) -> Result<Option<Vec<WatchEvent>>, Problem> {
+    pub(super) fn page(
+        &mut self,
+        client: &mut Client,
+    ) -> Result<Option<Vec<WatchEvent>>, CliError> {
         let Some(mut request) = self.next.take() else { return Ok(None) };
         let line = client.ask_line(&request, None)?;
         let ReplyLine { header, result, .. } = decode::reply::<Found>(&line)?;

@@ -15,7 +15,7 @@ use crate::cmd::watch::Wish;
 use crate::term::client::{Client, Deadline};
 use crate::term::outage::Outage;
 use crate::term::output::Output;
-use crate::term::problem::{Code, OwnCode, Problem};
+use crate::term::problem::{CliError, Code, OwnCode};
 
 /// An element of the stream.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ impl Stream {
         mut client: Client,
         wish: Wish,
         from: Option<u64>,
-    ) -> Result<(Self, WatchBegun), Problem> {
+    ) -> Result<(Self, WatchBegun), CliError> {
         let request = wish.request(from);
         let begun: WatchBegun = client.ask(&request).map_err(|it| missed(it, from, &wish))?;
         let watches = Watches::begun(Clock::Monotonic.now(), request, &begun, client.policy());
@@ -71,7 +71,7 @@ impl Stream {
     }
 
     /// The next item, without blocking.
-    pub(super) fn ready(&mut self, output: &Output) -> Result<Option<Item>, Problem> {
+    pub(super) fn ready(&mut self, output: &Output) -> Result<Option<Item>, CliError> {
         loop {
             let event = self.client.turn(&mut self.watches, Clock::Monotonic);
             match event.map_err(|problem| self.missed(problem))? {
@@ -109,7 +109,7 @@ impl Stream {
         }
     }
 
-    fn on_silence(&self, output: &Output) -> Result<(), Problem> {
+    fn on_silence(&self, output: &Output) -> Result<(), CliError> {
         let seconds = SILENCE_MAX.as_secs();
         let message = format!(
             "no sign of life from the node for {seconds} s; it may be partitioned from the cluster \
@@ -123,7 +123,7 @@ impl Stream {
     }
 
     /// A revision of this cluster means nothing in the one that has replaced it.
-    fn missed(&self, problem: Problem) -> Problem {
+    fn missed(&self, problem: CliError) -> CliError {
         let is_futile = matches!(
             problem.code,
             Code::Node(ErrorCode::BadRequest) | Code::Own(OwnCode::Protocol)
@@ -140,7 +140,7 @@ pub(super) fn as_it_is(state: &[Mode]) -> Option<String> {
 }
 
 /// Adds a hint on how to resume a watch that ended early.
-fn missed(problem: Problem, resume: Option<u64>, wish: &Wish) -> Problem {
+fn missed(problem: CliError, resume: Option<u64>, wish: &Wish) -> CliError {
     let Some(resume) = resume else { return problem };
     let go_on = if problem.code == Code::Node(ErrorCode::Compacted) {
         let floor = problem.floor.map_or_else(String::new, |floor| format!(" to {floor}"));

@@ -49,7 +49,7 @@ use crate::process::helper::{self, GUARD, Launch, Launched, Setup, offspring, ta
 use crate::process::signals::Signals;
 use crate::process::waiting;
 use crate::term::exit::Exit;
-use crate::term::output::{Output, Voice};
+use crate::term::output::{MessageStyle, Output};
 
 /// How long the command's leftover processes get to exit.
 const GRACE: Duration = Duration::from_secs(1);
@@ -141,7 +141,7 @@ struct Guard {
     deadlines: Deadlines,
     command: Launched,
     may_begin: bool,
-    voice: Voice,
+    voice: MessageStyle,
     /// Whether the command was asked to end because its time was over.
     is_late: bool,
 }

@@ -19,7 +19,7 @@ use crate::term::client::connection::probe::Probe;
 use crate::term::client::connection::remote::Ssh;
 use crate::term::client::sockets;
 use crate::term::flags::Globals;
-use crate::term::problem::{Code, OwnCode, Problem};
+use crate::term::problem::{CliError, Code, OwnCode};
 
 /// Makes a descriptor that ends each wait once it is readable.
 type Interrupter = fn() -> io::Result<OwnedFd>;
@@ -37,7 +37,11 @@ pub(crate) struct Connection {
 
 impl Connection {
     /// Connects, or says why nobody can be asked.
-    pub(crate) fn open(globals: &Globals, path: &Path, deadline: Instant) -> Result<Self, Problem> {
+    pub(crate) fn open(
+        globals: &Globals,
+        path: &Path,
+        deadline: Instant,
+    ) -> Result<Self, CliError> {
         let (inner, ssh) = if let Some(host) = &globals.host {
             remote::open(host, globals, deadline).map(|(inner, ssh)| (inner, Some(ssh)))?
         } else {
@@ -145,7 +149,7 @@ impl Channel for Connection {
 }
 
 /// Adds the flags and the other nodes that may have been meant.
-fn not_open(error: OpenError, path: &Path, globals: &Globals) -> Problem {
+fn not_open(error: OpenError, path: &Path, globals: &Globals) -> CliError {
     match &error {
         OpenError::Other(_) => error.into_error(path).into(),
         OpenError::Stranger(name) => {
@@ -156,7 +160,7 @@ fn not_open(error: OpenError, path: &Path, globals: &Globals) -> Problem {
     }
 }
 
-fn absent(problem: Problem, path: &Path, globals: &Globals) -> Problem {
+fn absent(problem: CliError, path: &Path, globals: &Globals) -> CliError {
     let neighbours = sockets::neighbours(path);
     let has_directory = path.parent().is_some_and(Path::exists);
     let is_known = has_directory || neighbours.is_empty();
@@ -170,5 +174,5 @@ fn absent(problem: Problem, path: &Path, globals: &Globals) -> Problem {
         hint += if neighbours.is_empty() { " " } else { "; " };
         hint += &sockets::elsewhere(node);
     }
-    Problem { code, ..problem }.with_hint(hint)
+    CliError { code, ..problem }.with_hint(hint)
 }

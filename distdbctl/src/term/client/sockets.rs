@@ -15,22 +15,22 @@ use distdb_client::raw::discovery::{self, SOCKET, sockets_in};
 
 use crate::term::arguments;
 use crate::term::flags::Globals;
-use crate::term::problem::{OwnCode, Problem};
+use crate::term::problem::{CliError, OwnCode};
 use crate::term::quoting::quoted;
 
 /// The one socket that the command is for.
-pub(crate) fn one(globals: &Globals) -> Result<PathBuf, Problem> {
+pub(crate) fn one(globals: &Globals) -> Result<PathBuf, CliError> {
     let mut sockets = several(globals)?;
     match (sockets.pop(), sockets.is_empty()) {
         (Some(socket), true) => Ok(socket),
         (None, _) | (Some(_), false) => {
-            Err(Problem::usage("several nodes were given, but this command accepts only one"))
+            Err(CliError::usage("several nodes were given, but this command accepts only one"))
         }
     }
 }
 
 /// The sockets that the command is for, one at least.
-pub(crate) fn several(globals: &Globals) -> Result<Vec<PathBuf>, Problem> {
+pub(crate) fn several(globals: &Globals) -> Result<Vec<PathBuf>, CliError> {
     if let Some(host) = &globals.host {
         return Ok(vec![host.into()]); // The socket is chosen there.
     }
@@ -46,15 +46,15 @@ pub(crate) fn several(globals: &Globals) -> Result<Vec<PathBuf>, Problem> {
     let path_of = |name: &String| match name.parse::<NodeName>() {
         Ok(name) => Ok(runtime_dir.join(name.as_str()).join(SOCKET)),
         // An address, or a login.
-        Err(error) if name.contains(['@', ':']) => Err(Problem::usage(format!("--node: {error}"))
+        Err(error) if name.contains(['@', ':']) => Err(CliError::usage(format!("--node: {error}"))
             .with_hint(elsewhere(arguments::host_of(name)))),
-        Err(error) => Err(Problem::usage(format!("--node: {error}"))),
+        Err(error) => Err(CliError::usage(format!("--node: {error}"))),
     };
     names.into_iter().map(path_of).collect()
 }
 
 /// The sockets of the nodes that are named; where none is, all in the runtime directory.
-pub(crate) fn named_or_all(globals: &Globals) -> Result<Vec<PathBuf>, Problem> {
+pub(crate) fn named_or_all(globals: &Globals) -> Result<Vec<PathBuf>, CliError> {
     let is_named = globals.socket.iter().any(|path| !path.is_empty())
         || globals.node.iter().any(|name| !name.is_empty());
     if is_named || globals.host.is_some() {
@@ -64,9 +64,9 @@ pub(crate) fn named_or_all(globals: &Globals) -> Result<Vec<PathBuf>, Problem> {
 }
 
 /// All sockets in the runtime directory, with their nodes' names, in the order of these.
-pub(crate) fn all(globals: &Globals) -> Result<Vec<(NodeName, PathBuf)>, Problem> {
+pub(crate) fn all(globals: &Globals) -> Result<Vec<(NodeName, PathBuf)>, CliError> {
     if globals.host.is_some() {
-        return Err(Problem::usage("--host reaches a single node, not all"));
+        return Err(CliError::usage("--host reaches a single node, not all"));
     }
     let runtime_dir = runtime_dir(globals)?;
     let found = sockets_in(&runtime_dir);
@@ -94,7 +94,7 @@ pub(crate) fn elsewhere(host: &str) -> String {
     format!("--node selects a node on this machine; for another machine, use --host {host}")
 }
 
-fn only(runtime_dir: &Path) -> Result<PathBuf, Problem> {
+fn only(runtime_dir: &Path) -> Result<PathBuf, CliError> {
     let mut found = sockets_in(runtime_dir);
     match (found.pop(), found.is_empty()) {
         (None, _) => Err(no_socket(runtime_dir)),
@@ -105,12 +105,12 @@ fn only(runtime_dir: &Path) -> Result<PathBuf, Problem> {
             let dir = runtime_dir.display();
             let message = format!("{dir} has several sockets: {}", names.join(", "));
             let hint = format!("choose one with --node {} or DISTDB_NODE={}", names[0], names[0]);
-            Err(Problem::new(OwnCode::Ambiguous, message).with_hint(hint))
+            Err(CliError::new(OwnCode::Ambiguous, message).with_hint(hint))
         }
     }
 }
 
-fn no_socket(runtime_dir: &Path) -> Problem {
+fn no_socket(runtime_dir: &Path) -> CliError {
     let is_denied = |dir: &Path| {
         dir.join(SOCKET)
             .symlink_metadata()
@@ -123,12 +123,12 @@ fn no_socket(runtime_dir: &Path) -> Problem {
         return Failure::new(ErrorCode::Denied, message).with_hint(hint).into();
     }
     let message = format!("no daemon: no socket was found in {}", runtime_dir.display());
-    Problem::new(OwnCode::NoDaemon, message).with_hint(
+    CliError::new(OwnCode::NoDaemon, message).with_hint(
         "start distdbd, or point to it with --socket or --runtime-dir (systemd: /run/distdb)",
     )
 }
 
-fn runtime_dir(globals: &Globals) -> Result<PathBuf, Problem> {
+fn runtime_dir(globals: &Globals) -> Result<PathBuf, CliError> {
     let is_root = nix::unistd::geteuid().is_root();
     let of_session = std::env::var_os("XDG_RUNTIME_DIR");
     runtime_dir_of(globals.runtime_dir.clone(), is_root, of_session)
@@ -139,10 +139,10 @@ fn runtime_dir_of(
     given: Option<OsString>,
     is_root: bool,
     of_session: Option<OsString>,
-) -> Result<PathBuf, Problem> {
+) -> Result<PathBuf, CliError> {
     discovery::runtime_dir(given, is_root, of_session).ok_or_else(|| {
         let message = "no runtime directory: neither DISTDB_RUNTIME_DIR nor XDG_RUNTIME_DIR is set";
-        Problem::new(OwnCode::Ambiguous, message)
+        CliError::new(OwnCode::Ambiguous, message)
             .with_hint("set one, or use --runtime-dir (systemd: /run/distdb)")
     })
 }

@@ -76,7 +76,7 @@ fn request() -> Request {
     Request::put(key, Value::try_from(b"v".to_vec()).unwrap())
 }
 
-fn put(path: &std::path::Path, timeout_ms: u64) -> Result<reply::Written, Problem> {
+fn put(path: &std::path::Path, timeout_ms: u64) -> Result<reply::Written, CliError> {
     Client::at(&Globals::default(), path, Duration::from_millis(timeout_ms)).ask(&request())
 }
 
@@ -225,7 +225,7 @@ fn a_refusal_for_good_is_not_asked_again() {
 #[test]
 fn a_change_of_the_members_waits_for_a_leader_alone() {
     let request = || Request::MemberRemove(OfMember::new("n2".to_owned()));
-    let ask = |path: &std::path::Path| -> Result<cluster::MemberChanged, Problem> {
+    let ask = |path: &std::path::Path| -> Result<cluster::MemberChanged, CliError> {
         Client::at(&Globals::default(), path, Duration::from_secs(60)).ask(&request())
     };
     let passing = ["no_leader", "not_ready", "busy"].map(|code| failure(code, "no", 1));

@@ -12,7 +12,7 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 
 use crate::term::client::connection::Connection;
 use crate::term::flags::Globals;
-use crate::term::problem::{OwnCode, Problem};
+use crate::term::problem::{CliError, OwnCode};
 use crate::tools::bench::load::Load;
 use crate::tools::bench::tally::Tally;
 
@@ -100,7 +100,7 @@ impl Engine {
         sockets: Vec<PathBuf>,
         clients: usize,
         globals: &Globals,
-    ) -> Result<Self, Problem> {
+    ) -> Result<Self, CliError> {
         let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(broken)?;
         let clients = (0..clients).map(|at| Client::new(at % sockets.len())).collect();
         let (resting, buffer) = (VecDeque::new(), vec![0; READ_BYTES]);
@@ -112,7 +112,7 @@ impl Engine {
         Ok(engine)
     }
 
-    fn open(&mut self, at: usize, timeout: Duration) -> Result<(), Problem> {
+    fn open(&mut self, at: usize, timeout: Duration) -> Result<(), CliError> {
         let client = &mut self.clients[at];
         let (path, deadline) = (&self.sockets[client.socket], Instant::now() + timeout);
         let stream = Connection::open(&self.globals, path, deadline)?.into_stream();
@@ -126,7 +126,7 @@ impl Engine {
         load: &mut Load,
         limits: &Limits,
         mut show: impl FnMut(Instant, u64),
-    ) -> Result<Tally, Problem> {
+    ) -> Result<Tally, CliError> {
         let started = Instant::now();
         let mut run = Run { load, limits, tally: Tally::new(started), busy: self.clients.len() };
         for at in 0..self.clients.len() {
@@ -152,7 +152,7 @@ impl Engine {
         Ok(run.tally.finish(Instant::now()))
     }
 
-    fn wait(&self, events: &mut [EpollEvent]) -> Result<usize, Problem> {
+    fn wait(&self, events: &mut [EpollEvent]) -> Result<usize, CliError> {
         let pause = if self.resting.is_empty() { TICK } else { REST };
         let pause = u16::try_from(pause.as_millis()).expect("a tick is short");
         match self.epoll.wait(events, pause) {
@@ -162,7 +162,7 @@ impl Engine {
     }
 
     /// Lets a client ask what comes next, or end.
-    fn begin(&mut self, at: usize, now: Instant, run: &mut Run<'_>) -> Result<(), Problem> {
+    fn begin(&mut self, at: usize, now: Instant, run: &mut Run<'_>) -> Result<(), CliError> {
         let client = &mut self.clients[at];
         if run.is_over(now) || !run.load.next(&mut client.request) {
             run.busy -= 1;
@@ -181,7 +181,7 @@ impl Engine {
         Ok(())
     }
 
-    fn listen(&self, at: usize, events: EpollFlags) -> Result<(), Problem> {
+    fn listen(&self, at: usize, events: EpollFlags) -> Result<(), CliError> {
         let connection = self.clients[at].connection.as_ref().expect("it was written to");
         self.epoll.modify(connection, &mut EpollEvent::new(events, at as u64)).map_err(broken)
     }
@@ -191,7 +191,7 @@ impl Engine {
         at: usize,
         events: EpollFlags,
         run: &mut Run<'_>,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), CliError> {
         let client = &mut self.clients[at];
         // A client that rests or has ended hears only that the node closes the connection.
         client.connection.take_if(|connection| connection.unanswered() == 0);
@@ -225,7 +225,7 @@ impl Engine {
     fn on_lost(&mut self, at: usize, run: &mut Run<'_>) {
         let path = self.sockets[self.clients[at].socket].display();
         let message = format!("{path} closed the connection");
-        self.leave(at, Problem::new(OwnCode::Disconnected, message), run);
+        self.leave(at, CliError::new(OwnCode::Disconnected, message), run);
     }
 
     fn leave_silent(&mut self, now: Instant, run: &mut Run<'_>) {
@@ -241,7 +241,7 @@ impl Engine {
     }
 
     /// Gives a node up, and soon tries the next.
-    fn leave(&mut self, at: usize, problem: Problem, run: &mut Run<'_>) {
+    fn leave(&mut self, at: usize, problem: CliError, run: &mut Run<'_>) {
         run.tally.fail(problem.applied(run.limits.applied));
         let client = &mut self.clients[at];
         client.connection = None;
@@ -250,7 +250,7 @@ impl Engine {
     }
 
     /// Resumes the clients whose pause is over.
-    fn wake(&mut self, now: Instant, run: &mut Run<'_>) -> Result<(), Problem> {
+    fn wake(&mut self, now: Instant, run: &mut Run<'_>) -> Result<(), CliError> {
         while let Some(&(until, at)) = self.resting.front()
             && until <= now
         {
@@ -268,8 +268,8 @@ impl Engine {
     }
 }
 
-fn broken(errno: Errno) -> Problem {
-    Problem::new(OwnCode::Configuration, format!("a system call failed: {}", errno.desc()))
+fn broken(errno: Errno) -> CliError {
+    CliError::new(OwnCode::Configuration, format!("a system call failed: {}", errno.desc()))
 }
 
 #[cfg(test)]

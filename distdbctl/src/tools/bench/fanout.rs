@@ -22,7 +22,7 @@ use serde::de::IgnoredAny;
 use crate::term::client::connection::Connection;
 use crate::term::client::decode;
 use crate::term::flags::Globals;
-use crate::term::problem::{OwnCode, Problem};
+use crate::term::problem::{CliError, OwnCode};
 use crate::tools::bench::flags::Bench;
 
 /// The size of a read; usually enough for many changes.
@@ -86,7 +86,7 @@ pub(super) fn run(
     bench: &Bench,
     sockets: &[PathBuf],
     globals: &Globals,
-) -> Result<Report, Problem> {
+) -> Result<Report, CliError> {
     let mut fanout = Fanout::connect(bench, sockets, globals)?;
     let started = Instant::now();
     fanout.write_until(started + bench.duration)?;
@@ -109,7 +109,7 @@ pub(super) fn run(
 }
 
 impl<'a> Fanout<'a> {
-    fn connect(bench: &'a Bench, sockets: &[PathBuf], globals: &Globals) -> Result<Self, Problem> {
+    fn connect(bench: &'a Bench, sockets: &[PathBuf], globals: &Globals) -> Result<Self, CliError> {
         let key = watched(bench);
         let bytes: Vec<u8> = (b'a'..=b'z').cycle().take(bench.value_size).collect();
         let value = Value::try_from(bytes).expect("the command line bounds the size");
@@ -141,7 +141,7 @@ impl<'a> Fanout<'a> {
         Ok(fanout)
     }
 
-    fn add(&mut self, stream: UnixStream) -> Result<(), Problem> {
+    fn add(&mut self, stream: UnixStream) -> Result<(), CliError> {
         let event = EpollEvent::new(EpollFlags::EPOLLIN, self.connections.len() as u64);
         self.epoll.add(&stream, event).map_err(broken)?;
         self.connections.push(Counting::new(stream));
@@ -149,7 +149,7 @@ impl<'a> Fanout<'a> {
     }
 
     /// Puts until `end`, and reads until all has come or nothing more does.
-    fn write_until(&mut self, end: Instant) -> Result<(), Problem> {
+    fn write_until(&mut self, end: Instant) -> Result<(), CliError> {
         let mut events = [EpollEvent::empty(); 64];
         loop {
             let now = Instant::now();
@@ -169,7 +169,7 @@ impl<'a> Fanout<'a> {
     }
 
     /// Waits up to a tick. A put that is partly sent has no answer that could end the wait.
-    fn wait(&mut self, events: &mut [EpollEvent], is_writing: bool) -> Result<usize, Problem> {
+    fn wait(&mut self, events: &mut [EpollEvent], is_writing: bool) -> Result<usize, CliError> {
         let is_blocked = is_writing && !self.connections[0].is_sent();
         if std::mem::replace(&mut self.awaits_writable, is_blocked) != is_blocked {
             let writable = if is_blocked { EpollFlags::EPOLLOUT } else { EpollFlags::empty() };
@@ -188,7 +188,7 @@ impl<'a> Fanout<'a> {
     }
 
     /// Keeps as many puts outstanding as there are to be clients, unless the watchers fall behind.
-    fn write(&mut self) -> Result<(), Problem> {
+    fn write(&mut self) -> Result<(), CliError> {
         let clients = u64::from(self.bench.clients);
         let lag = self.puts.saturating_sub(self.events / u64::from(self.bench.watchers));
         let writer = &mut self.connections[0];
@@ -203,13 +203,13 @@ impl<'a> Fanout<'a> {
     }
 
     /// Any failure is an error.
-    fn read_answers(&mut self) -> Result<(), Problem> {
+    fn read_answers(&mut self) -> Result<(), CliError> {
         let replies = self.connections[0].replies(&mut self.buffer).map_err(|_| gone())?;
         self.puts += replies.successes;
         replies.failures.into_iter().next().map_or(Ok(()), |failure| Err(failure.into()))
     }
 
-    fn read_events(&mut self, at: usize) -> Result<(), Problem> {
+    fn read_events(&mut self, at: usize) -> Result<(), CliError> {
         let lines = self.connections[at].watch_lines(&mut self.buffer).map_err(|_| gone())?;
         self.events += lines.changes;
         self.ended += lines.ends;
@@ -232,7 +232,7 @@ fn watch(
     key: &Key,
     count: u32,
     deadline: Instant,
-) -> Result<UnixStream, Problem> {
+) -> Result<UnixStream, CliError> {
     for id in 0..count {
         let selection = Selection::Key(key.clone());
         let request = Request::Watch(Watch::new(selection));
@@ -244,12 +244,12 @@ fn watch(
     Ok(connection.into_stream())
 }
 
-fn gone() -> Problem {
-    Problem::new(OwnCode::Disconnected, "a node closed the connection or stopped responding")
+fn gone() -> CliError {
+    CliError::new(OwnCode::Disconnected, "a node closed the connection or stopped responding")
 }
 
-fn broken(errno: Errno) -> Problem {
-    Problem::new(OwnCode::Configuration, format!("epoll: {}", errno.desc()))
+fn broken(errno: Errno) -> CliError {
+    CliError::new(OwnCode::Configuration, format!("epoll: {}", errno.desc()))
 }
 
 impl fmt::Display for Report {

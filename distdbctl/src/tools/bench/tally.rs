@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// An hour: a longer latency counts as that.
 const LATENCY_NS_MAX: u64 = 3_600_000_000_000;
@@ -18,7 +18,7 @@ pub(super) struct Tally {
     pub(super) failures: BTreeMap<String, u64>,
     /// Writes among them that may have been applied.
     pub(super) unknown: u64,
-    pub(super) first_failure: Option<Problem>,
+    pub(super) first_failure: Option<CliError>,
     /// Of the successes, in nanoseconds.
     pub(super) latencies: Histogram<u64>,
     /// The longest time without a success: how long a failover took, if there was one.
@@ -55,7 +55,7 @@ impl Tally {
     }
 
     /// Counts a request that failed, or had no answer.
-    pub(super) fn fail(&mut self, problem: Problem) {
+    pub(super) fn fail(&mut self, problem: CliError) {
         self.unknown += u64::from(problem.may_be_applied());
         *self.failures.entry(problem.code.to_string()).or_default() += 1;
         self.first_failure.get_or_insert(problem);
@@ -84,7 +84,7 @@ mod tests {
     fn failures_are_counted_by_their_code_and_fill_no_gap() {
         let started = Instant::now();
         let at = |ms| started + Duration::from_millis(ms);
-        let failure = |code, applied| Problem::from(Failure::new(code, "m")).applied(applied);
+        let failure = |code, applied| CliError::from(Failure::new(code, "m")).applied(applied);
         let mut tally = Tally::new(started);
         tally.succeed(Duration::from_millis(1), at(10));
         tally.fail(failure(ErrorCode::LeaderLost, Applied::Unknown));

@@ -16,7 +16,7 @@ use common::ops::keys::{self, Read, Selection};
 use common::ops::reply::{self, Delete, Get};
 use common::ops::request::Request;
 
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 use crate::tools::check::converge::{self, State};
 use crate::tools::check::diagram::{Shown, ms};
 use crate::tools::check::nodes::{Asked, Wire};
@@ -32,13 +32,13 @@ const PUTS: usize = 42;
 /// The interval for polling the nodes.
 const LOOK: Duration = Duration::from_millis(100);
 
-pub(super) fn check(run: &Run) -> Result<Findings, Problem> {
+pub(super) fn check(run: &Run) -> Result<Findings, CliError> {
     run.require(Mode::Causal)?;
     if run.rule != Rule::Causal(Resolver::Siblings) {
         let message = format!("{} has a resolver that hides concurrent values", run.prefix);
         let hint = "use a prefix with --resolver siblings; see distdbctl mode list";
         let failure = Failure::new(ErrorCode::ModeMismatch, message);
-        return Err(Problem::from(failure).with_hint(hint));
+        return Err(CliError::from(failure).with_hint(hint));
     }
     let began = Instant::now();
     let Gathered { counts, noted: events, made, ran } = run.gather(|number, pace| {

@@ -12,7 +12,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rand::random_range;
 
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 use crate::tools::check::flags::Kind;
 use crate::tools::check::nodes::{Node, Wire};
 
@@ -45,13 +45,13 @@ impl Made {
 }
 
 /// Fails if the nodes don't allow these faults.
-pub(super) fn may_be_made(kinds: &[Kind], nodes: &[Node]) -> Result<(), Problem> {
+pub(super) fn may_be_made(kinds: &[Kind], nodes: &[Node]) -> Result<(), CliError> {
     let Some(node) = nodes.iter().find(|node| !kinds.is_empty() && !node.has_faults) else {
         return Ok(());
     };
     let message = format!("{} was started without --enable-faults", node.name);
     let hint = "omit --faults; it is meant for test clusters only";
-    Err(Problem::from(Failure::new(ErrorCode::Denied, message)).with_hint(hint))
+    Err(CliError::from(Failure::new(ErrorCode::Denied, message)).with_hint(hint))
 }
 
 /// Makes one fault after the other until `is_over`. `timeout` is that of a request.

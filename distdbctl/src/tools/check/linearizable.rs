@@ -17,7 +17,7 @@ use common::ops::request::Request;
 use serde::de::DeserializeOwned;
 
 use crate::term::exit::Exit;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 use crate::tools::check::diagram::Shown;
 use crate::tools::check::nodes::{Asked, Wire};
 use crate::tools::check::report::{Findings, Verdict, Violation};
@@ -28,7 +28,7 @@ const PUTS: usize = 30;
 const GETS: usize = 45;
 const SWAPS: usize = 15;
 
-pub(super) fn check(run: &Run, read: Option<Read>) -> Result<Findings, Problem> {
+pub(super) fn check(run: &Run, read: Option<Read>) -> Result<Findings, CliError> {
     run.require(Mode::Raft)?;
     let log = Log::start();
     let (made, ran) = run.load(|number, pace| {

@@ -17,7 +17,7 @@ use crate::term::client::connection::Connection;
 use crate::term::client::{Client, decode, sockets};
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::{Code, OwnCode, Problem};
+use crate::term::problem::{CliError, Code, OwnCode};
 
 /// A node that is asked.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub(super) struct Node {
 }
 
 /// Those that are named, or else all that answer in the runtime directory.
-pub(super) fn find(globals: &Globals, output: &Output) -> Result<Vec<Node>, Problem> {
+pub(super) fn find(globals: &Globals, output: &Output) -> Result<Vec<Node>, CliError> {
     let mut nodes = Vec::new();
     let mut clusters = Vec::new();
     let mut silent = None;
@@ -53,7 +53,7 @@ pub(super) fn find(globals: &Globals, output: &Output) -> Result<Vec<Node>, Prob
         Some(problem) if nodes.is_empty() => Err(problem),
         Some(_) | None if clusters.len() > 1 => {
             let hint = "select the nodes of one cluster: --node node1,node2";
-            Err(Problem::usage("the nodes belong to several clusters").with_hint(hint))
+            Err(CliError::usage("the nodes belong to several clusters").with_hint(hint))
         }
         Some(_) | None => Ok(nodes),
     }
@@ -82,7 +82,7 @@ pub(super) enum Asked<R> {
     /// It was answered.
     Answered(Header, R),
     /// It surely took no effect.
-    Refused(Problem),
+    Refused(CliError),
     /// It may have taken effect, or may still do so.
     Unknown,
 }
@@ -125,7 +125,7 @@ impl Wire {
     }
 }
 
-fn understood<R: DeserializeOwned>(line: Result<Vec<u8>, Problem>, is_write: bool) -> Asked<R> {
+fn understood<R: DeserializeOwned>(line: Result<Vec<u8>, CliError>, is_write: bool) -> Asked<R> {
     match line.and_then(|line| decode::reply(&line)) {
         Ok(reply) => Asked::Answered(reply.header, reply.result.expect("it is good news")),
         Err(problem) if is_write && !is_surely_not_applied(&problem) => Asked::Unknown,
@@ -134,7 +134,7 @@ fn understood<R: DeserializeOwned>(line: Result<Vec<u8>, Problem>, is_write: boo
 }
 
 /// Without `applied`, only a failed condition or a request that was never sent is sure.
-fn is_surely_not_applied(problem: &Problem) -> bool {
+fn is_surely_not_applied(problem: &CliError) -> bool {
     match (problem.applied, problem.code) {
         (Some(applied), _) => applied == Applied::No,
         (None, Code::Node(code)) => code == ErrorCode::ConditionFailed,

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::term::answer::{Answer, Text};
 use crate::term::exit::Exit;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 use crate::tools::check::diagram::{self, Shown};
 use crate::tools::check::faults::Made;
 use crate::tools::check::run::{Counts, Run};
@@ -105,7 +105,7 @@ impl<'a> Report<'a> {
 }
 
 impl Answer for Report<'_> {
-    fn text(&self) -> Result<Text, Problem> {
+    fn text(&self) -> Result<Text, CliError> {
         let Self { check, keys, clients, operations, .. } = self;
         let mut told = format!("{} {check}", self.verdict.to_uppercase());
         if let Some(reason) = self.reason {

@@ -22,7 +22,7 @@ use crate::process::signals::Signals;
 use crate::process::waiting;
 use crate::term::arguments;
 use crate::term::flags::Globals;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 use crate::tools::check::faults::{self, Made};
 use crate::tools::check::flags::{Kind, Load};
 use crate::tools::check::nodes::{Node, Wire};
@@ -69,11 +69,11 @@ pub(super) struct Run {
 
 impl Run {
     /// Nothing is written yet.
-    pub(super) fn new(globals: &Globals, load: &Load, nodes: Vec<Node>) -> Result<Self, Problem> {
+    pub(super) fn new(globals: &Globals, load: &Load, nodes: Vec<Node>) -> Result<Self, CliError> {
         let prefix = format!("{}{:08x}/", arguments::prefix(&load.prefix)?, rand::random::<u32>());
         let key = |number| {
             let key = Key::try_from(format!("{prefix}{number}").as_str());
-            key.map_err(|error| Problem::usage(error.to_string()))
+            key.map_err(|error| CliError::usage(error.to_string()))
         };
         let keys = (0..load.keys).map(key).collect::<Result<_, _>>()?;
         let mut kinds = load.faults.clone();
@@ -99,7 +99,7 @@ impl Run {
     }
 
     /// Fails unless the keys are in `mode`.
-    pub(super) fn require(&self, mode: Mode) -> Result<(), Problem> {
+    pub(super) fn require(&self, mode: Mode) -> Result<(), CliError> {
         if self.rule.mode() == mode {
             return Ok(());
         }
@@ -108,7 +108,7 @@ impl Run {
             format!("{} is in {is} mode, but this check needs {wanted} mode", self.prefix);
         let hint =
             format!("choose a prefix in {wanted} mode with --prefix; see distdbctl mode list");
-        Err(Problem::from(Failure::new(ErrorCode::ModeMismatch, message)).with_hint(hint))
+        Err(CliError::from(Failure::new(ErrorCode::ModeMismatch, message)).with_hint(hint))
     }
 
     /// What the nodes are called.
@@ -251,7 +251,7 @@ pub(super) struct Gathered<T> {
 }
 
 /// The mode of all keys with a prefix.
-fn rule_of(prefix: &str, nodes: &[Node], timeout: Duration) -> Result<Rule, Problem> {
+fn rule_of(prefix: &str, nodes: &[Node], timeout: Duration) -> Result<Rule, CliError> {
     let status: Status = nodes[0].client(timeout).ask(&Request::Status)?;
     let known = retry::modes_of(&status).map(|table| table.rule_of(prefix));
     known.ok_or_else(|| Failure::new(ErrorCode::NotReady, status.reason).into())
@@ -309,7 +309,7 @@ pub(super) struct Stop {
 }
 
 impl Stop {
-    fn new() -> Result<Self, Problem> {
+    fn new() -> Result<Self, CliError> {
         Ok(Self { signals: Signals::catch()?, is_over: AtomicBool::new(false) })
     }
 

@@ -22,7 +22,7 @@ use judge::Known;
 
 use crate::process::waiting;
 use crate::term::client::Client;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 use crate::tools::check::nodes::Asked;
 use crate::tools::check::report::{Findings, Verdict};
 use crate::tools::check::run::{self, Gathered, Run};
@@ -34,7 +34,7 @@ const PROGRESS: Duration = Duration::from_millis(200);
 /// Between two attempts, and between two looks at whether the run is over.
 const PAUSE: Duration = Duration::from_millis(50);
 
-pub(super) fn check(run: &Run) -> Result<Findings, Problem> {
+pub(super) fn check(run: &Run) -> Result<Findings, CliError> {
     run.require(Mode::Raft)?;
     let Some(from) = revision(run) else {
         return Ok(nothing("no node serves reads; there may be no quorum"));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use common::cluster::capacity::MEMBERS_MAX;
-use common::cluster::forming::{Card, Contact, Sighting};
+use common::cluster::forming::{Contact, NodeInfo, ProbeResult};
 use common::cluster::greeting::ProcessId;
 use common::cluster::hello::{ADDRESS_BYTES_MAX, Hello, HelloError, Purpose};
 use common::identity::InvitationId;
@@ -26,40 +26,45 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 #[derive(Serialize, Deserialize)]
 pub(in crate::peers) struct Inquiry {
     hello: Hello,
-    card: Card,
+    card: NodeInfo,
     secret: InvitationId,
     proof: [u8; 32],
 }
 
 #[derive(Serialize, Deserialize)]
 struct Answer {
-    card: Card,
+    card: NodeInfo,
     contacts: Vec<Contact>,
     process: ProcessId,
     proof: [u8; 32],
 }
 
-pub(super) async fn ask(address: &str, card: Card, secret: Secret, shared: &Shared) -> Sighting {
+pub(super) async fn ask(
+    address: &str,
+    card: NodeInfo,
+    secret: Secret,
+    shared: &Shared,
+) -> ProbeResult {
     let own = card.node;
     match exchange(address, card, secret, shared).await {
-        Ok(answer) if answer.process == *twin::PROCESS => Sighting::Itself,
-        Ok(answer) if answer.card.node == own => Sighting::Unreachable(
+        Ok(answer) if answer.process == *twin::PROCESS => ProbeResult::Itself,
+        Ok(answer) if answer.card.node == own => ProbeResult::Unreachable(
             "it has this node's key, so empty the data directory that was copied".to_owned(),
         ),
-        Ok(answer) => Sighting::Node(answer.card, answer.contacts),
+        Ok(answer) => ProbeResult::Node(answer.card, answer.contacts),
         Err(HandshakeError::RefusedBy(it)) => {
-            Sighting::Stranger { has_cluster: it.reason != HelloError::NoCluster.to_string() }
+            ProbeResult::Stranger { has_cluster: it.reason != HelloError::NoCluster.to_string() }
         }
         Err(HandshakeError::Unproven | HandshakeError::Twin { .. }) => {
-            Sighting::Unreachable("it can't prove the secret".to_owned())
+            ProbeResult::Unreachable("it can't prove the secret".to_owned())
         }
-        Err(error) => Sighting::Unreachable(error.to_string()),
+        Err(error) => ProbeResult::Unreachable(error.to_string()),
     }
 }
 
 async fn exchange(
     address: &str,
-    card: Card,
+    card: NodeInfo,
     Secret(secret): Secret,
     shared: &Shared,
 ) -> Result<Answer, HandshakeError> {

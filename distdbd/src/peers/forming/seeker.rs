@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use common::cluster::forming::{Intent, Obstacle, Round, Step, Verdict};
+use common::cluster::forming::{Intent, Round, Step, Verdict, WaitReason};
 use common::identity::ClusterId;
 use common::invitation::secret::Secret;
 use common::invitation::token::Token;
@@ -41,7 +41,7 @@ const OFFER_PAUSE_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct InitRequest {
     pub(crate) intent: Intent,
     pub(crate) since: Instant,
-    pub(crate) answer: oneshot::Sender<Result<Initialized, Obstacle>>,
+    pub(crate) answer: oneshot::Sender<Result<Initialized, WaitReason>>,
 }
 
 /// Starts the task, if the node has a secret. Returns where `init` goes, if the task seeks a cluster.
@@ -80,7 +80,7 @@ impl Seeker {
     /// Runs rounds until the node has a cluster.
     async fn seek(&mut self) -> ClusterId {
         let mut pause = Duration::ZERO;
-        let _ = self.shared.inputs.send(waiting(&Obstacle::Init(None))).await;
+        let _ = self.shared.inputs.send(waiting(&WaitReason::Init(None))).await;
         loop {
             if let Some(cluster) = self.shared.view().hello.cluster {
                 return cluster;
@@ -146,8 +146,8 @@ impl Seeker {
         }
     }
 
-    async fn wait(&mut self, obstacle: &Obstacle) {
-        if let Obstacle::UnknownSecret(cluster) = obstacle {
+    async fn wait(&mut self, obstacle: &WaitReason) {
+        if let WaitReason::UnknownSecret(cluster) = obstacle {
             self.report(*cluster, false);
         }
         for request in self.requests.extract_if(.., |it| it.since.elapsed() >= INIT_PATIENCE) {

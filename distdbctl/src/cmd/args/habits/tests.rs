@@ -142,7 +142,7 @@ fn an_unambiguous_habit_is_run_as_our_command() {
 #[test]
 fn any_other_habit_is_refused_with_a_valid_command() {
     for (theirs, ours) in rows(SUGGESTED) {
-        let Problem { hint, message, .. } = refusal(theirs);
+        let CliError { hint, message, .. } = refusal(theirs);
         let hint = hint.unwrap_or_default();
         assert_eq!(hint.split_once("use: ").map(|(_, it)| it), Some(ours), "{theirs}: {message}");
         assert!(!message.contains("secret"), "{message}");
@@ -242,7 +242,7 @@ fn words(line: &str) -> Vec<OsString> {
     words.into_iter().map(OsString::from).collect()
 }
 
-fn refusal(line: &str) -> Problem {
+fn refusal(line: &str) -> CliError {
     match read_or_translate(&mut words(line)).expect_err(line) {
         Refusal::Habit(problem) => problem,
         Refusal::Parser(error) => problem(&error),

@@ -6,13 +6,13 @@ use serde::de::DeserializeOwned;
 
 use crate::term::client::{Client, decode};
 use crate::term::interrupt;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// The most requests that are sent at once. The node holds their answers in memory.
 pub(crate) const BATCH_MAX: usize = 128;
 
 /// A result, with the revision in its header.
-pub(crate) type Answer<R> = Result<(R, u64), Problem>;
+pub(crate) type Answer<R> = Result<(R, u64), CliError>;
 
 /// A connection of its own for many reads. It uses no session, and repeats nothing: after an error
 /// the caller begins again.
@@ -23,7 +23,7 @@ pub(crate) struct Bulk {
 
 impl Bulk {
     /// Connects to the node of `client`, and catches Ctrl-C.
-    pub(crate) fn open(client: &Client) -> Result<Self, Problem> {
+    pub(crate) fn open(client: &Client) -> Result<Self, CliError> {
         let mut client = client.another();
         let connection = client.connect(Awaits::Known, client.deadline())?;
         connection.accept_long_lines();
@@ -31,7 +31,7 @@ impl Bulk {
         Ok(Self { client })
     }
 
-    pub(crate) fn ask<R: DeserializeOwned>(&mut self, request: Request) -> Result<R, Problem> {
+    pub(crate) fn ask<R: DeserializeOwned>(&mut self, request: Request) -> Result<R, CliError> {
         self.ask_at(request).map(|(result, _)| result)
     }
 
@@ -43,7 +43,7 @@ impl Bulk {
     pub(crate) fn ask_all<R: DeserializeOwned>(
         &mut self,
         requests: Vec<Request>,
-    ) -> Result<Vec<Answer<R>>, Problem> {
+    ) -> Result<Vec<Answer<R>>, CliError> {
         let mut answers = Vec::with_capacity(requests.len());
         for batch in requests.chunks(BATCH_MAX) {
             answers.extend(self.client.ask_all(batch)?.into_iter().map(|line| {

@@ -13,7 +13,7 @@ use common::ops::watching::{EventKind, WatchEvent};
 use distdb_client::raw::Clock;
 
 use crate::cmd::backup::format2::bulk::Bulk;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// A change of a key in raft mode.
 pub(super) struct Noted {
@@ -40,7 +40,7 @@ impl Changes {
     const QUIET: Duration = Duration::from_millis(50);
 
     /// A watch gets the changes of raft mode only if its prefix is in that mode, and then all.
-    pub(super) fn begin(other: &Bulk, modes: &ModeTable, floor: u64) -> Result<Self, Problem> {
+    pub(super) fn begin(other: &Bulk, modes: &ModeTable, floor: u64) -> Result<Self, CliError> {
         let mut prefixes: Vec<String> = Vec::new();
         for (prefix, _) in modes.rows().iter().filter(|(_, rule)| rule.mode() == Mode::Raft) {
             if !prefixes.last().is_some_and(|last| prefix.starts_with(last)) {
@@ -57,14 +57,14 @@ impl Changes {
     }
 
     /// Takes the changes that have come, but not for long: under load they never end.
-    pub(super) fn take_ready(&mut self) -> Result<(), Problem> {
+    pub(super) fn take_ready(&mut self) -> Result<(), CliError> {
         let until = Instant::now() + Self::QUIET;
         while self.take(Instant::now())? && Instant::now() < until {}
         Ok(())
     }
 
     /// Takes all changes up to a revision, and forgets later ones.
-    pub(super) fn end_at(&mut self, last: u64) -> Result<(), Problem> {
+    pub(super) fn end_at(&mut self, last: u64) -> Result<(), CliError> {
         self.last = last;
         let mut quiet_at = Instant::now() + Self::QUIET;
         while !self.watches.has_delivered(last) {
@@ -87,7 +87,7 @@ impl Changes {
     }
 
     /// Takes the next event of the watches. Returns whether there was one `until` then.
-    fn take(&mut self, until: Instant) -> Result<bool, Problem> {
+    fn take(&mut self, until: Instant) -> Result<bool, CliError> {
         let event = self.daemon.client.next_event(&mut self.watches, until)?;
         self.floor = self.floor.max(self.watches.skipped_to());
         let Some(event) = event else { return Ok(false) };

@@ -182,7 +182,7 @@ fn read(input: &str, from: Option<Origin>) -> String {
                 Ok(true)
             }
         });
-        if let Err(Problem { message, hint, .. }) = is_over {
+        if let Err(CliError { message, hint, .. }) = is_over {
             parts.push(format!("{message}; {}", hint.unwrap_or_default()));
             return parts.join("|");
         }

@@ -54,13 +54,13 @@ fn end(code: &str, resume: u64) -> Value {
     json!({ "end": true, "resume": resume, "error": { "code": code, "message": code } })
 }
 
-fn begin(directory: &TempDir, from: Option<u64>) -> Result<Stream, Problem> {
+fn begin(directory: &TempDir, from: Option<u64>) -> Result<Stream, CliError> {
     let socket = vec![directory.path().join("s").into_os_string()];
     let timeout = Duration::from_secs(5);
     begin_by(&Globals { socket, timeout, ..Globals::default() }, from)
 }
 
-fn begin_by(globals: &Globals, from: Option<u64>) -> Result<Stream, Problem> {
+fn begin_by(globals: &Globals, from: Option<u64>) -> Result<Stream, CliError> {
     let client = Client::lasting(globals).unwrap();
     let wish = Wish {
         span: None,
@@ -74,7 +74,7 @@ fn begin_by(globals: &Globals, from: Option<u64>) -> Result<Stream, Problem> {
 }
 
 /// The revisions of the next changes.
-fn next(stream: &mut Stream, count: usize) -> Result<Vec<u64>, Problem> {
+fn next(stream: &mut Stream, count: usize) -> Result<Vec<u64>, CliError> {
     let output = Output::new(&Globals { quiet: true, ..Globals::default() });
     let mut revisions = Vec::new();
     while revisions.len() < count {

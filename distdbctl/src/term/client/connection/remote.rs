@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::term::flags::Globals;
 use crate::term::logins::Logins;
-use crate::term::problem::{OwnCode, Problem};
+use crate::term::problem::{CliError, OwnCode};
 
 /// The first line of the bridge.
 #[derive(Serialize, Deserialize)]
@@ -84,12 +84,12 @@ pub(super) fn open(
     host: &str,
     globals: &Globals,
     deadline: Instant,
-) -> Result<(Connection, Ssh), Problem> {
+) -> Result<(Connection, Ssh), CliError> {
     let logins = Arc::clone(&globals.logins);
     let login = logins.lock().pending.take();
     let (mut connection, mut ssh, begun) = login
         .map_or_else(|| start(host, globals), Ok)
-        .map_err(|error| Problem::new(OwnCode::Ambiguous, format!("can't run ssh: {error}")))?;
+        .map_err(|error| CliError::new(OwnCode::Ambiguous, format!("can't run ssh: {error}")))?;
     let hangs = logins.lock().hangs;
     let deadline = if hangs > 0 { deadline.min(begun + LOGIN_TIME_MAX) } else { deadline };
     // A login script may print something first.
@@ -105,7 +105,7 @@ pub(super) fn open(
     logins.lock().has_worked |= greeting.is_ok();
     if has_worked && matches!(greeting, Err(Lost::TimedOut)) && begun.elapsed() < LOGIN_TIME_MAX {
         logins.lock().pending = Some((connection, ssh, begun));
-        return Err(Problem::new(OwnCode::NoDaemon, format!("ssh has not reached {host} yet")));
+        return Err(CliError::new(OwnCode::NoDaemon, format!("ssh has not reached {host} yet")));
     }
     if greeting.is_err() {
         let _ = ssh.kill(); // It may have ended by itself.
@@ -114,13 +114,13 @@ pub(super) fn open(
     let there = |message| format!("on {host}: {message}");
     Err(match greeting {
         Ok(Greeting::Connected) => return Ok((connection, ssh)),
-        Ok(Greeting::Absent(it)) => Problem::new(OwnCode::NoDaemon, there(it)),
-        Ok(Greeting::Failed(it)) => Problem::new(OwnCode::Ambiguous, there(it)),
+        Ok(Greeting::Absent(it)) => CliError::new(OwnCode::NoDaemon, there(it)),
+        Ok(Greeting::Failed(it)) => CliError::new(OwnCode::Ambiguous, there(it)),
         Ok(Greeting::Denied(it)) => Failure::new(ErrorCode::Denied, there(it)).into(),
         Err(lost) => {
             let code = if has_worked { OwnCode::NoDaemon } else { OwnCode::Ambiguous };
             let late = if lost == Lost::TimedOut { " within --timeout" } else { "" };
-            Problem::new(code, format!("can't reach distdbctl on {host}{late}"))
+            CliError::new(code, format!("can't reach distdbctl on {host}{late}"))
                 .with_hint(format!("try: ssh {host} distdbctl version"))
         }
     })

@@ -11,7 +11,7 @@ use common::identity::ClusterId;
 use nix::unistd::{AccessFlags, access};
 use serde::{Deserialize, Serialize};
 
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 use crate::term::state_file::StateFile;
 
 /// A process that holds the lock for longer is stopped, or its disk hangs.
@@ -36,7 +36,7 @@ impl SessionFile {
     }
 
     /// Loads the session. Fails now, before any request, if it could not be saved later.
-    pub(crate) fn load(&self) -> Result<Seen, Problem> {
+    pub(crate) fn load(&self) -> Result<Seen, CliError> {
         let seen = match self.0.open(false) {
             Ok(file) => self.read(&file)?,
             Err(error) if error.kind() == ErrorKind::NotFound => Seen::default(),
@@ -47,7 +47,7 @@ impl SessionFile {
     }
 
     /// What was seen, if that was in the cluster that answers.
-    pub(crate) fn check(&self, seen: Seen, cluster: Option<ClusterId>) -> Result<Seen, Problem> {
+    pub(crate) fn check(&self, seen: Seen, cluster: Option<ClusterId>) -> Result<Seen, CliError> {
         match (seen.cluster, cluster) {
             (Some(theirs), Some(cluster)) if theirs != cluster => Err(self
                 .0
@@ -57,7 +57,7 @@ impl SessionFile {
     }
 
     /// Merges `seen` into the file.
-    pub(crate) fn add(&self, seen: &Seen) -> Result<(), Problem> {
+    pub(crate) fn add(&self, seen: &Seen) -> Result<(), CliError> {
         if seen.is_empty() {
             return Ok(());
         }
@@ -71,7 +71,7 @@ impl SessionFile {
         Ok(())
     }
 
-    fn read(&self, file: &fs::File) -> Result<Seen, Problem> {
+    fn read(&self, file: &fs::File) -> Result<Seen, CliError> {
         let Some(Stored { cluster, context, revision }) = self.0.read(file)? else {
             return Ok(Seen::default());
         };
@@ -80,7 +80,7 @@ impl SessionFile {
         Ok(Seen::new(cluster, context, revision))
     }
 
-    fn check_writable(&self) -> Result<(), Problem> {
+    fn check_writable(&self) -> Result<(), CliError> {
         let path = fs::canonicalize(&self.0.path).unwrap_or_else(|_| self.0.path.clone());
         let directory = match path.parent() {
             Some(parent) if parent != Path::new("") => parent,

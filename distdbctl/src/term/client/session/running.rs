@@ -7,7 +7,7 @@ use common::client::session::Seen;
 use common::ops::request::Request;
 
 use crate::term::client::session::file::SessionFile;
-use crate::term::problem::Problem;
+use crate::term::problem::CliError;
 
 /// A session in memory, which may be ahead of its file.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ impl Running {
     }
 
     /// Takes note of an answer.
-    pub(crate) fn note(&self, line: &[u8]) -> Result<(), Problem> {
+    pub(crate) fn note(&self, line: &[u8]) -> Result<(), CliError> {
         let seen = Seen::of(line)?;
         let mut state = self.state();
         if state.seen.merge(&seen) {
@@ -46,7 +46,7 @@ impl Running {
     }
 
     /// Writes unsaved updates to the file.
-    pub(crate) fn save(&self) -> Result<(), Problem> {
+    pub(crate) fn save(&self) -> Result<(), CliError> {
         let mut state = self.state();
         if !state.is_saved {
             self.file.add(&state.seen)?;
