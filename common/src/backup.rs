@@ -24,11 +24,11 @@ mod changes;
 pub mod directory;
 pub mod follow;
 pub mod format;
-mod parts;
+mod assembly;
 mod restore;
 mod section;
 mod seek;
-mod spans;
+mod time_spans;
 #[cfg(test)]
 mod tests;
 pub mod timeline;

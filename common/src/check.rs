@@ -6,8 +6,8 @@
 pub mod linearizability;
 pub mod revisions;
 #[cfg(test)]
-mod sample;
-mod table;
+mod test_histories;
+mod operation_table;
 
 use std::fmt;
 

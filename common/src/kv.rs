@@ -7,7 +7,7 @@ pub mod accounts;
 pub mod agents;
 pub(crate) mod bytes_shared;
 pub mod command;
-mod difference;
+mod map_diff;
 pub mod history;
 pub mod journal;
 pub mod lease;

@@ -9,23 +9,23 @@
 //! ([`crate::cluster::membership`]), so addresses may change without a majority. Where Raft runs,
 //! it alone decides who is a member; nodes that it removed are forgotten here as well.
 
-mod advice;
+mod recovery_advice;
 mod agents;
 mod backup;
-mod delegation;
+mod delegated_replies;
 mod explain;
 pub mod files;
-mod forming;
+mod secret_bootstrap;
 mod free_space;
-mod gathering;
-mod guard;
-mod host;
-mod inviting;
-mod joining;
-mod knowledge;
-mod mismatch;
-mod mixed;
-mod nested;
+mod group_commit;
+mod access_control;
+mod host_facts;
+mod gossip_invitations;
+mod member_admission;
+mod member_survey;
+mod mode_mismatch;
+mod multi_mode_lists;
+mod subprotocols;
 mod probing;
 mod replay;
 mod report;
@@ -35,8 +35,8 @@ mod wait;
 mod watching;
 mod zones;
 
-pub use advice::Findings;
-pub use host::HostFacts;
+pub use recovery_advice::Findings;
+pub use host_facts::HostFacts;
 pub use replay::ReplayError;
 pub use syncing::Submitted;
 
@@ -54,7 +54,7 @@ use crate::config::{Config, Policy};
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::kv::watch::Watches;
 use crate::modes::Mode;
-use crate::node::guard::Guard;
+use crate::node::access_control::Guard;
 use crate::node::probing::Probing;
 use crate::node::syncing::Syncing;
 use crate::node::wait::Waits;

@@ -4,14 +4,14 @@
 
 mod broadcast;
 mod causal;
-mod line;
-mod news;
+mod trace_line;
+mod classification;
 mod raft;
 mod readiness;
 
 pub use broadcast::BroadcastEvent;
 pub use causal::{Arrival, Basis, CausalDetail, CausalEvent, KeyDots, Made, Redone};
-pub use line::{Line, Observed};
+pub use trace_line::{Line, Observed};
 pub use raft::{Held, RaftEvent};
 pub use readiness::Readiness;
 

@@ -9,11 +9,11 @@ mod frame;
 pub(crate) mod header;
 #[cfg(test)]
 pub(crate) mod memory;
-mod needed;
+mod needed_files;
 pub mod snapshot;
 pub(crate) mod wal;
 
-pub use needed::Needed;
+pub use needed_files::Needed;
 
 use std::io::{self, Read};
 

@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use crate::backup::Contents;
 use crate::backup::directory::{Chain, Note};
 use crate::backup::format::{BackupError, Reader};
-use crate::backup::parts::Parts;
+use crate::backup::assembly::Parts;
 use crate::backup::section::Section;
 use crate::backup::seek::{Doubt, Seek};
 use crate::backup::timeline::{ABSENT, Cover, Damage, Scan, Walk, is_absent};

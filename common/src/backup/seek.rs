@@ -5,7 +5,7 @@
 //! entry that is not later, as it does for `get --at`.
 
 use crate::backup::format::BackupError;
-use crate::backup::spans::is_leap;
+use crate::backup::time_spans::is_leap;
 use crate::backup::timeline::{Cover, Point, Stop};
 use crate::key::Key;
 use crate::ops::keys::Moment;

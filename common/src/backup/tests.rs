@@ -1,8 +1,8 @@
 #![expect(clippy::cast_possible_truncation, reason = "the numbers are small")]
 
 mod following;
-mod life;
-mod world;
+mod random_histories;
+mod fixture;
 
 use std::time::Duration;
 
@@ -147,7 +147,7 @@ fn every_revision_and_every_second_can_be_restored() {
 
 #[test]
 fn a_time_that_came_twice_is_refused() {
-    let mut world = world::World::new("1h:1h");
+    let mut world = fixture::World::new("1h:1h");
     for offset_ms in [0, 5_000, 0] {
         world.offset_ms = offset_ms;
         world.put("k", "v");

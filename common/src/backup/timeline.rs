@@ -13,7 +13,7 @@ pub use crate::backup::section::Cover;
 use crate::backup::directory::{Chain, Note};
 use crate::backup::format::{BackupError, Detail, Head, Reader, Summary};
 use crate::backup::section::Section;
-use crate::backup::spans::Spans;
+use crate::backup::time_spans::Spans;
 use crate::causal::hybrid::SKEW_MS_MAX;
 
 /// A file that can't be used, or not completely.

@@ -10,7 +10,7 @@
 //!    Kroening 2015, "Faster Linearizability Checking via P-Compositionality"). So each key is
 //!    checked alone.
 //! 2. An operation without an answer may still have happened: it may take effect at any time after
-//!    its invocation. `puzzle.rs` decides which of these matter.
+//!    its invocation. `reduction.rs` decides which of these matter.
 //! 3. `search.rs` looks for an order, and `explain.rs` shows why there is none.
 //!
 //! Two operations count as concurrent if one returns at exactly the time when the other begins:
@@ -22,7 +22,7 @@
 //!   across keys.
 
 mod explain;
-mod puzzle;
+mod reduction;
 mod search;
 
 #[cfg(test)]
@@ -37,7 +37,7 @@ use crate::history::{History, Operation};
 pub use explain::{Explanation, Row};
 
 use explain::explain;
-use puzzle::Puzzle;
+use reduction::Puzzle;
 use search::{Found, search};
 
 /// More than enough steps for a key: an order usually takes hardly more steps than there are

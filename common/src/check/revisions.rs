@@ -21,7 +21,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::check::Violation;
-use crate::check::table::table;
+use crate::check::operation_table::table;
 use crate::history::{History, Observed, Operation, Outcome};
 
 /// Checks a history whose answers have revisions.
@@ -199,7 +199,7 @@ fn told(what: &str, operations: &[&Operation]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::sample::{delete, get, history, put, unknown_put};
+    use crate::check::test_histories::{delete, get, history, put, unknown_put};
 
     use super::*;
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use crate::kv::accounts::role::Reach;
 use crate::kv::accounts::role::Role;
-use crate::kv::difference::difference;
+use crate::kv::map_diff::difference;
 use crate::ops::etcd_auth::{AuthChange, AuthFacts, AuthQuestion, AuthRefusal, Binary};
 use crate::ops::etcd_auth::{EtcdAccess, EtcdPermission, EtcdUser};
 use crate::ops::etcd_auth::{HASH_BYTES, NAME_BYTES_MAX, ROOT, SECRET_BYTES};

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::LeaseId;
 use crate::key::Key;
-use crate::kv::difference::difference;
+use crate::kv::map_diff::difference;
 use crate::ops::locks::Sharing;
 use crate::value::Value;
 

@@ -4,7 +4,7 @@
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use crate::kv::difference::difference;
+use crate::kv::map_diff::difference;
 use crate::kv::outcome::{Outcome, Remembered};
 use crate::kv::session::Known;
 use crate::ops::request::OnceId;

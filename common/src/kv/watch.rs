@@ -18,7 +18,7 @@
 mod groups;
 mod lagging;
 pub mod newest;
-mod route;
+mod catch_up_plan;
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +29,7 @@ use crate::kv::store::Item;
 pub use crate::kv::watch::groups::LIVE_BYTES_MAX;
 use crate::kv::watch::groups::{Groups, Shape, Teller};
 use crate::kv::watch::newest::{Notes, Unread};
-use crate::kv::watch::route::{Position, Route};
+use crate::kv::watch::catch_up_plan::{Position, Route};
 use crate::modes::Mode;
 use crate::ops::Id;
 use crate::ops::access::By;

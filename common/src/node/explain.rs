@@ -4,8 +4,8 @@
 use crate::causal::Causal;
 use crate::cluster::survey::Survey;
 use crate::modes::Mode;
-use crate::node::advice::{Advice, Findings};
-use crate::node::host::HostFacts;
+use crate::node::recovery_advice::{Advice, Findings};
+use crate::node::host_facts::HostFacts;
 use crate::node::syncing::hang;
 use crate::node::{Node, zones};
 use crate::ops::admin::{self, Purpose};

@@ -33,7 +33,7 @@
 
 mod commit;
 mod opening;
-mod record;
+mod identity_record;
 mod saving;
 #[cfg(test)]
 mod tests;

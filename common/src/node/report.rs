@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::causal::Causal;
 use crate::identity::NodeId;
 use crate::modes::Mode;
-use crate::node::host::HostFacts;
+use crate::node::host_facts::HostFacts;
 use crate::node::syncing::hang;
 use crate::node::{Node, zones};
 use crate::ops::admin::Explain;

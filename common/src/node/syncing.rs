@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use crate::causal::Causal;
 use crate::identity::NodeName;
-use crate::node::gathering::Gathering;
+use crate::node::group_commit::Gathering;
 use crate::node::{Node, Record};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::status::Check;

@@ -11,7 +11,7 @@
 //! may only be in memory: its sync may have failed, or the process may have died before it.
 
 #[cfg(test)]
-mod history;
+mod random_crashes;
 mod recovery;
 #[cfg(test)]
 mod tests;

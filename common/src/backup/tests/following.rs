@@ -1,6 +1,6 @@
 //! Regression tests for situations in which a continuous backup could lose or invent data.
 
-use super::world::World;
+use super::fixture::World;
 use crate::backup::follow::Folder;
 use crate::backup::timeline::{Cover, Span};
 use crate::backup::{Contents, Doubt};

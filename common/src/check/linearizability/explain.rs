@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use crate::check::table::table;
+use crate::check::operation_table::table;
 use crate::history::{Action, Operation, Outcome};
 
 use super::judge;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 
-use crate::check::sample::history;
+use crate::check::test_histories::history;
 use crate::history::{Action, Answer, Observed, Outcome};
 
 use super::*;

@@ -17,7 +17,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::puzzle::{Kind, Puzzle};
+use super::reduction::{Kind, Puzzle};
 
 /// The result of a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

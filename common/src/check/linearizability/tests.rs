@@ -1,4 +1,4 @@
-use crate::check::sample::{
+use crate::check::test_histories::{
     delete, failed_put, get, history, put, swap, unknown_delete, unknown_put, unknown_swap,
 };
 

@@ -1,6 +1,6 @@
 mod adapter;
 mod oracle;
-mod past;
+mod past_reads;
 mod ranges;
 mod scenarios;
 

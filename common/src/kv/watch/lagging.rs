@@ -6,7 +6,7 @@ use std::ops::Range;
 use crate::kv::history::History;
 use crate::kv::state::State;
 use crate::kv::watch::newest::Notes;
-use crate::kv::watch::route::{Position, Route};
+use crate::kv::watch::catch_up_plan::{Position, Route};
 use crate::kv::watch::{Follower, Watches, metas_of};
 use crate::modes::Mode;
 use crate::ops::watching::Piece;

@@ -1,5 +1,5 @@
 mod random;
-mod turns;
+mod time_slices;
 
 use super::*;
 use crate::key::Key;

@@ -5,7 +5,7 @@ use std::io::{self, BufReader, Read};
 use crate::broadcast::store::Store;
 use crate::identity::NodeName;
 use crate::node::files::commit::Commit;
-use crate::node::files::{Held, RECORD, Storage, record};
+use crate::node::files::{Held, RECORD, Storage, identity_record};
 use crate::node::{Found, Identity};
 use crate::storage::extent::Marks;
 use crate::storage::snapshot::{Content, Kind, SnapshotError};
@@ -30,7 +30,7 @@ pub struct Scanned {
 
 /// The name of the node that wrote these bytes to [`RECORD`]; `None` if they are damaged.
 pub fn name_in_record(bytes: &[u8]) -> Option<NodeName> {
-    record::read::<Held>(bytes).ok().map(|(_, held)| held.identity.broadcast.name)
+    identity_record::read::<Held>(bytes).ok().map(|(_, held)| held.identity.broadcast.name)
 }
 
 /// The content of a frame of the log.
@@ -138,10 +138,10 @@ impl<D: Disk> Storage<D> {
     fn read_record(&mut self, files: &[String]) -> Result<Option<Held>, StorageError> {
         if files.iter().any(|file| file == RECORD) {
             let bytes = read(&self.disk, RECORD).map_err(StorageError::of(RECORD))?;
-            let read = record::read::<Held>(&bytes);
+            let read = identity_record::read::<Held>(&bytes);
             let (version, mut held) = read.map_err(|wrong| wrong.at(RECORD, 0))?;
             held.identity.broadcast.members.raise_version(version);
-            self.record_slot = Some(record::slot_bytes(bytes.len()));
+            self.record_slot = Some(identity_record::slot_bytes(bytes.len()));
             return Ok(Some(held));
         }
         if files.iter().any(|file| wal::number_of(file).is_some()) {

@@ -3,7 +3,7 @@
 use std::io;
 
 use crate::node::files::commit::Commit;
-use crate::node::files::{Held, RECORD, Storage, record};
+use crate::node::files::{Held, RECORD, Storage, identity_record};
 use crate::node::{Identity, Record};
 use crate::storage::snapshot::Kind;
 use crate::storage::wal::{self, Wal};
@@ -78,11 +78,11 @@ impl<D: Disk> Storage<D> {
 
     fn write_record(&mut self, identity: &Identity, has_log: bool) -> io::Result<()> {
         let held = Held { identity: identity.clone(), has_log };
-        let copy = record::encode(&held, identity.broadcast.members.version());
+        let copy = identity_record::encode(&held, identity.broadcast.members.version());
         let Some(slot) = self.record_slot.filter(|slot| copy.len() <= *slot) else {
-            let file = record::file(&copy);
+            let file = identity_record::file(&copy);
             self.disk.replace(RECORD, &file)?;
-            self.record_slot = Some(record::slot_bytes(file.len()));
+            self.record_slot = Some(identity_record::slot_bytes(file.len()));
             return Ok(());
         };
         for offset in [0, slot as u64] {

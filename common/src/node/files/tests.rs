@@ -1,5 +1,5 @@
-mod both;
-mod growth;
+mod shared_log;
+mod log_growth;
 
 use super::*;
 use crate::broadcast;
@@ -117,7 +117,7 @@ fn a_node_in_broadcast_mode_has_no_log() {
 fn d1_an_interrupted_first_start_is_finished() {
     let whole = with_entries(0).disk;
     let Record::Identity(identity) = identity(Mode::Raft) else { unreachable!() };
-    let held = record::file(&record::encode(&Held { identity: *identity, has_log: false }, 1));
+    let held = identity_record::file(&identity_record::encode(&Held { identity: *identity, has_log: false }, 1));
     let wal = whole.files().expect("names").into_iter().find(|file| file != RECORD);
     let wal = wal.expect("a segment");
     for state in 0..3 {

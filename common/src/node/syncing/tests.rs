@@ -1,7 +1,7 @@
 use super::*;
 use crate::access::{Actor, User};
 use crate::modes::Mode;
-use crate::node::mismatch::tests::{Void, founder};
+use crate::node::mode_mismatch::tests::{Void, founder};
 use crate::ops::reply::Reply;
 use crate::ops::request::Call;
 use crate::protocol::{Answer, ReplyFacts, RequestId};

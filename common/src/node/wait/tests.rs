@@ -1,7 +1,7 @@
 use std::cell::Cell;
 
 use super::*;
-use crate::node::mismatch::tests::{Void, founder};
+use crate::node::mode_mismatch::tests::{Void, founder};
 use crate::ops::request::Call;
 use crate::protocol::{Input, Protocol};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::kv::watch::newest::UNREAD_LINES_MAX;
-use crate::node::mismatch::tests::{Void, founder};
+use crate::node::mode_mismatch::tests::{Void, founder};
 use crate::ops::request::Call;
 use crate::ops::scan::Page;
 use crate::ops::watching::{EventKind, WatchLine};

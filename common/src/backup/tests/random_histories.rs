@@ -1,10 +1,10 @@
 //! Compares random histories of a continuous backup with a model: the list of all states that the
-//! cluster had. `TEST_SEEDS=1000 cargo test -p common backup::tests::life` runs more seeds.
+//! cluster had. `TEST_SEEDS=1000 cargo test -p common random_histories` runs more seeds.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-use super::world::World;
+use super::fixture::World;
 use super::write_elsewhere;
 use crate::backup::follow::Folder;
 use crate::backup::timeline::{Cover, Span};

@@ -7,7 +7,7 @@ use crate::cluster::members::Member;
 use crate::cluster::recovery::prospect::{Elector, Prospect};
 use crate::cluster::survey::{Knowledge, Response, Survey, listed};
 use crate::identity::{NodeId, NodeName};
-use crate::node::host::HostFacts;
+use crate::node::host_facts::HostFacts;
 use crate::ops::cluster::Fact;
 use crate::ops::status::{PeerState, PeerStatus, Status};
 
