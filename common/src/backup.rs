@@ -19,18 +19,18 @@
 //! - Keys in causal and broadcast mode have no history. Within a section, they keep their values
 //!   from the end of the previous one.
 
+mod assembly;
 pub mod builder;
 mod changes;
 pub mod directory;
 pub mod follow;
 pub mod format;
-mod assembly;
 mod restore;
 mod section;
 mod seek;
-mod time_spans;
 #[cfg(test)]
 mod tests;
+mod time_spans;
 pub mod timeline;
 
 pub use changes::Source;
@@ -43,7 +43,9 @@ use std::io::{self, Write};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::backup::format::{Counts, Detail, Fingerprint, Head, Item, Writer};
+use crate::backup::format::{
+    Counts, Head, KeysFingerprint, SectionDetail, SectionItem, SectionWriter,
+};
 use crate::identity::{ClusterId, NodeName};
 use crate::key::Key;
 use crate::kv::journal;
@@ -90,10 +92,10 @@ impl Contents {
     /// # Errors
     ///
     /// `compacted` if only a full backup will do; `behind` if this node has yet to get there.
-    pub fn check(&self, asked: &Backup) -> Result<(), Failure> {
-        let Some(since) = asked.since else { return Ok(()) };
+    pub fn check(&self, options: &Backup) -> Result<(), Failure> {
+        let Some(since) = options.since else { return Ok(()) };
         let floor = self.state.history.floor();
-        if asked.cluster.is_some_and(|it| it != self.cluster) || since.saturating_add(1) < floor {
+        if options.cluster.is_some_and(|it| it != self.cluster) || since.saturating_add(1) < floor {
             return Err(compacted(floor));
         }
         if since > self.state.revision {
@@ -113,16 +115,21 @@ impl Contents {
         self.write_full(has_history, &self.detail(), out)
     }
 
-    fn write_full(&self, has_history: bool, detail: &Detail, out: impl Write) -> io::Result<()> {
+    fn write_full(
+        &self,
+        has_history: bool,
+        detail: &SectionDetail,
+        out: impl Write,
+    ) -> io::Result<()> {
         let mut head = self.head(None, true);
         if !has_history {
             (head.history.0, head.counts.changes) = (head.revision + 1, 0);
         }
-        let mut writer = Writer::begin(&head, detail, out)?;
+        let mut writer = SectionWriter::begin(&head, detail, out)?;
         let keys = self.state.store.iter().map(|(key, item)| Part::Key(key.clone(), item.clone()));
         let history = has_history.then(|| self.state.history.kept().map(Part::Change));
-        writer.add(keys.chain(history.into_iter().flatten()).map(Item::Part))?;
-        writer.add(self.state.tables().map(Item::Part))?;
+        writer.add(keys.chain(history.into_iter().flatten()).map(SectionItem::Part))?;
+        writer.add(self.state.tables().map(SectionItem::Part))?;
         self.write_other_modes(None, &mut writer)?;
         writer.end()
     }
@@ -147,25 +154,25 @@ impl Contents {
     fn write_other_modes(
         &self,
         then: Option<&Self>,
-        writer: &mut Writer<impl Write>,
+        writer: &mut SectionWriter<impl Write>,
     ) -> io::Result<()> {
         let Some(then) = then else {
             writer.add(self.causal.store.iter().flat_map(|(key, _)| self.versions(key)))?;
             let keys = self.broadcast.entries_after(None);
             return writer.add(keys.filter_map(|(key, _)| self.entry(key)));
         };
-        let anew = |key: &Key| std::iter::once(Item::Unset(key.clone()));
+        let anew = |key: &Key| std::iter::once(SectionItem::Unset(key.clone()));
         let causal = self.causal.store.changed_since(&then.causal.store);
         writer.add(causal.flat_map(|key| anew(key).chain(self.versions(key))))?;
         writer.add(self.broadcast.changed_since(&then.broadcast).filter_map(|key| self.entry(key)))
     }
 
     /// The details of a full section.
-    fn detail(&self) -> Detail {
+    fn detail(&self) -> SectionDetail {
         let State { store, history, revision, .. } = &self.state;
         let others = postcard::to_stdvec(&(self.other_hashes(), &self.causal.clock));
-        Detail {
-            end: Fingerprint { keys: store.hash(), changed_ms: history.time_at(*revision) },
+        SectionDetail {
+            end: KeysFingerprint { keys: store.hash(), changed_ms: history.time_at(*revision) },
             start: None,
             tables: self.tables_hash(),
             others: xxh3_64(&others.expect("a clock has no unsized part")),
@@ -175,13 +182,13 @@ impl Contents {
         }
     }
 
-    fn versions(&self, key: &Key) -> impl Iterator<Item = Item> {
-        self.causal.store.get(key).iter().map(|it| Item::Version(key.clone(), it.clone()))
+    fn versions(&self, key: &Key) -> impl Iterator<Item = SectionItem> {
+        self.causal.store.get(key).iter().map(|it| SectionItem::Version(key.clone(), it.clone()))
     }
 
-    fn entry(&self, key: &Key) -> Option<Item> {
+    fn entry(&self, key: &Key) -> Option<SectionItem> {
         let entry = self.broadcast.entry(key)?.clone();
-        Some(Item::Broadcast(broadcast::store::Write { key: key.clone(), entry }))
+        Some(SectionItem::Broadcast(broadcast::store::Write { key: key.clone(), entry }))
     }
 
     /// What a section says of itself.

@@ -4,10 +4,10 @@
 //! inside. `distdbctl check` uses them on a live cluster.
 
 pub mod linearizability;
+mod operation_table;
 pub mod revisions;
 #[cfg(test)]
 mod test_histories;
-mod operation_table;
 
 use std::fmt;
 

@@ -8,7 +8,7 @@
 
 mod summary;
 
-pub(crate) use summary::{Bounds, Summarized, Summary};
+pub(crate) use summary::{KeyBounds, SubtreeSummary, Summarized};
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,22 +28,22 @@ const SEARCH_STEP: usize = 4;
 /// Values by their keys, in the order of bytes. A clone takes no time.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyMap<V> {
-    root: Arc<Node<V>>,
+    root: Arc<TreeNode<V>>,
 }
 
 #[derive(Debug, Clone)]
-struct Node<V> {
+struct TreeNode<V> {
     /// Of all values below it.
-    summary: Summary,
-    rows: Rows<V>,
+    summary: SubtreeSummary,
+    rows: NodeRows<V>,
 }
 
 /// Invariants: only a leaf at the root may be empty. A child has the keys from that of its row up
 /// to that of the next; the first child also has all smaller ones.
 #[derive(Debug, Clone)]
-enum Rows<V> {
+enum NodeRows<V> {
     Leaf(Vec<(Key, V)>),
-    Branch(Vec<(Key, Arc<Node<V>>)>),
+    Branch(Vec<(Key, Arc<TreeNode<V>>)>),
 }
 
 impl<V: Summarized> KeyMap<V> {
@@ -63,12 +63,12 @@ impl<V: Summarized> KeyMap<V> {
         next: impl FnOnce(Option<&V>) -> Option<V>,
     ) -> Option<V> {
         let root = Arc::make_mut(&mut self.root);
-        let before = root.set(key, next, &mut Summary::default());
+        let before = root.set(key, next, &mut SubtreeSummary::default());
         if let Some(right) = root.split() {
             let left = (key.clone(), Arc::clone(&self.root));
-            self.root = Arc::new(Node::of(Rows::Branch(vec![left, right])));
+            self.root = Arc::new(TreeNode::of(NodeRows::Branch(vec![left, right])));
         }
-        while let Rows::Branch(rows) = &self.root.rows
+        while let NodeRows::Branch(rows) = &self.root.rows
             && let [(_, only)] = rows.as_slice()
         {
             self.root = Arc::clone(only);
@@ -97,8 +97,8 @@ impl<V: Summarized> KeyMap<V> {
         let (mut node, mut next) = (&*self.root, None);
         loop {
             match &node.rows {
-                Rows::Leaf(rows) => return (rows, next),
-                Rows::Branch(rows) => {
+                NodeRows::Leaf(rows) => return (rows, next),
+                NodeRows::Branch(rows) => {
                     let at = child(rows, key);
                     (node, next) = (&rows[at].1, rows.get(at + 1).map(|(key, _)| key).or(next));
                 }
@@ -112,21 +112,21 @@ impl<V: PartialEq> KeyMap<V> {
     /// skipped, so between clones it takes as long as there are changes.
     pub(crate) fn differing<'a>(&'a self, other: &'a Self) -> BTreeSet<&'a Key> {
         let mut sides = [vec![&*self.root], vec![&*other.root]];
-        while sides.iter().flatten().any(|node| matches!(node.rows, Rows::Branch(_))) {
-            let below = |node: &'a Node<V>| match &node.rows {
-                Rows::Leaf(_) => vec![node],
-                Rows::Branch(rows) => rows.iter().map(|(_, child)| &**child).collect(),
+        while sides.iter().flatten().any(|node| matches!(node.rows, NodeRows::Branch(_))) {
+            let below = |node: &'a TreeNode<V>| match &node.rows {
+                NodeRows::Leaf(_) => vec![node],
+                NodeRows::Branch(rows) => rows.iter().map(|(_, child)| &**child).collect(),
             };
             sides = sides.map(|side| side.into_iter().flat_map(below).collect());
-            let [ours, theirs]: [BTreeSet<*const Node<V>>; 2] = sides
+            let [ours, theirs]: [BTreeSet<*const TreeNode<V>>; 2] = sides
                 .each_ref()
                 .map(|side| side.iter().map(|it| std::ptr::from_ref(*it)).collect());
             let is_shared = |node| ours.contains(&node) && theirs.contains(&node);
             sides.iter_mut().for_each(|side| side.retain(|it| !is_shared(std::ptr::from_ref(*it))));
         }
-        let rows = |node: &'a Node<V>| match &node.rows {
-            Rows::Leaf(rows) => rows.as_slice(),
-            Rows::Branch(_) => &[],
+        let rows = |node: &'a TreeNode<V>| match &node.rows {
+            NodeRows::Leaf(rows) => rows.as_slice(),
+            NodeRows::Branch(_) => &[],
         };
         let [ours, theirs]: [BTreeMap<&Key, &V>; 2] =
             sides.map(|side| side.into_iter().flat_map(rows).map(|(key, it)| (key, it)).collect());
@@ -137,7 +137,12 @@ impl<V: PartialEq> KeyMap<V> {
 
 impl<V> Default for KeyMap<V> {
     fn default() -> Self {
-        Self { root: Arc::new(Node { summary: Summary::default(), rows: Rows::Leaf(Vec::new()) }) }
+        Self {
+            root: Arc::new(TreeNode {
+                summary: SubtreeSummary::default(),
+                rows: NodeRows::Leaf(Vec::new()),
+            }),
+        }
     }
 }
 
@@ -149,11 +154,13 @@ impl<V: Summarized + PartialEq> PartialEq for KeyMap<V> {
 
 impl<V: Summarized + Eq> Eq for KeyMap<V> {}
 
-impl<V: Summarized> Node<V> {
-    fn of(rows: Rows<V>) -> Self {
+impl<V: Summarized> TreeNode<V> {
+    fn of(rows: NodeRows<V>) -> Self {
         let summary = match &rows {
-            Rows::Leaf(rows) => rows.iter().map(|(key, value)| Summary::of(key, value)).sum(),
-            Rows::Branch(rows) => rows.iter().map(|(_, child)| child.summary).sum(),
+            NodeRows::Leaf(rows) => {
+                rows.iter().map(|(key, value)| SubtreeSummary::of(key, value)).sum()
+            }
+            NodeRows::Branch(rows) => rows.iter().map(|(_, child)| child.summary).sum(),
         };
         Self { summary, rows }
     }
@@ -163,13 +170,13 @@ impl<V: Summarized> Node<V> {
         &mut self,
         key: &Key,
         next: impl FnOnce(Option<&V>) -> Option<V>,
-        added: &mut Summary,
+        added: &mut SubtreeSummary,
     ) -> Option<V> {
         let before = match &mut self.rows {
-            Rows::Leaf(rows) => {
+            NodeRows::Leaf(rows) => {
                 let found = find(rows, key.as_bytes());
                 let after = next(found.ok().map(|at| &rows[at].1));
-                match (found, after.inspect(|after| *added = Summary::of(key, after))) {
+                match (found, after.inspect(|after| *added = SubtreeSummary::of(key, after))) {
                     (Ok(at), Some(after)) => Some(std::mem::replace(&mut rows[at].1, after)),
                     (Ok(at), None) => Some(remove(rows, at)),
                     (Err(at), after) => {
@@ -178,7 +185,7 @@ impl<V: Summarized> Node<V> {
                     }
                 }
             }
-            Rows::Branch(rows) => {
+            NodeRows::Branch(rows) => {
                 let at = child(rows, key.as_bytes());
                 let child = Arc::make_mut(&mut rows[at].1);
                 let before = child.set(key, next, added);
@@ -190,7 +197,7 @@ impl<V: Summarized> Node<V> {
                 before
             }
         };
-        let removed = before.as_ref().map(|it| Summary::of(key, it)).unwrap_or_default();
+        let removed = before.as_ref().map(|it| SubtreeSummary::of(key, it)).unwrap_or_default();
         self.summary = self.summary.with(*added).without(removed);
         before
     }
@@ -207,8 +214,8 @@ impl<V: Summarized> Node<V> {
             Some((right[0].0.clone(), kind(right)))
         }
         let (first, right) = match &mut self.rows {
-            Rows::Leaf(rows) => half(rows, Rows::Leaf),
-            Rows::Branch(rows) => half(rows, Rows::Branch),
+            NodeRows::Leaf(rows) => half(rows, NodeRows::Leaf),
+            NodeRows::Branch(rows) => half(rows, NodeRows::Branch),
         }?;
         let right = Self::of(right);
         self.summary = self.summary.without(right.summary);
@@ -274,8 +281,12 @@ mod tests {
     use super::*;
 
     impl Summarized for u8 {
-        fn summary(&self) -> Summary {
-            Summary { bytes: u64::from(*self), modified: u64::from(*self), ..Summary::ONE }
+        fn summary(&self) -> SubtreeSummary {
+            SubtreeSummary {
+                bytes: u64::from(*self),
+                modified: u64::from(*self),
+                ..SubtreeSummary::ONE
+            }
         }
     }
 
@@ -317,7 +328,7 @@ mod tests {
                 prop_assert!(map.len() == model.len() && map.range("", None).eq(&model));
                 let expected = model.range(start.clone()..).filter(|(it, _)| it.as_str().starts_with("01"));
                 prop_assert!(map.range("01", Some(start.as_str())).eq(expected));
-                let bounds = Bounds { start: Some(start.as_bytes()), end: Some(b"025"), is_text_only: true };
+                let bounds = KeyBounds { start: Some(start.as_bytes()), end: Some(b"025"), is_text_only: true };
                 let within = || model.range(start.clone()..).filter(|(it, _)| it.as_str() < "025");
                 prop_assert!(map.walk(bounds, true).eq(within().rev()));
                 let newer = map.walk_where(bounds, false, |it| it.modified > 99);

@@ -9,34 +9,34 @@
 //! ([`crate::cluster::membership`]), so addresses may change without a majority. Where Raft runs,
 //! it alone decides who is a member; nodes that it removed are forgotten here as well.
 
-mod recovery_advice;
+mod access_control;
 mod agents;
 mod backup;
 mod delegated_replies;
 mod explain;
 pub mod files;
-mod secret_bootstrap;
 mod free_space;
-mod group_commit;
-mod access_control;
-mod host_facts;
 mod gossip_invitations;
+mod group_commit;
+mod host_facts;
 mod member_admission;
 mod member_survey;
 mod mode_mismatch;
 mod multi_mode_lists;
-mod subprotocols;
 mod probing;
+mod recovery_advice;
 mod replay;
 mod report;
 mod routing;
+mod secret_bootstrap;
+mod subprotocols;
 mod syncing;
 mod wait;
 mod watching;
 mod zones;
 
-pub use recovery_advice::Findings;
 pub use host_facts::HostFacts;
+pub use recovery_advice::Findings;
 pub use replay::ReplayError;
 pub use syncing::Submitted;
 
@@ -54,10 +54,10 @@ use crate::config::{Config, Policy};
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::kv::watch::Watches;
 use crate::modes::Mode;
-use crate::node::access_control::Guard;
-use crate::node::probing::Probing;
-use crate::node::syncing::Syncing;
-use crate::node::wait::Waits;
+use crate::node::access_control::AccessGuard;
+use crate::node::probing::ProbeDriver;
+use crate::node::syncing::DiskSyncState;
+use crate::node::wait::ConditionWaits;
 use crate::ops::backup::LastBackup;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::Header;
@@ -178,7 +178,7 @@ pub struct Node {
     replace_after: Duration,
     membership: Membership,
     /// `None` while all pairs exchange heartbeats.
-    probing: Option<Probing>,
+    probing: Option<ProbeDriver>,
     broadcast: Replica,
     /// `None` in a cluster founded in broadcast mode, or before the node has joined one.
     raft_mode: Option<RaftMode>,
@@ -191,12 +191,12 @@ pub struct Node {
     watches: Watches,
     /// The digest of the mode table when the watches were last compared with it.
     modes_watched: u64,
-    waits: Waits,
+    waits: ConditionWaits,
     /// See [`Self::delegate_replies`].
     delegates: bool,
     /// The replies for the driver since the last commit.
     delegated: Vec<(Needs, Delegated)>,
-    guard: Guard,
+    guard: AccessGuard,
     /// Lamport's: counts steps, and is above that of every message received.
     clock: u64,
     /// The free disk space that was last reported to the protocols.
@@ -205,11 +205,11 @@ pub struct Node {
     lacked: usize,
     /// The most bytes for log and next snapshots, and when the disk was last asked.
     capacity: Option<(Time, Capacity)>,
-    syncing: Syncing,
+    syncing: DiskSyncState,
     /// A change of modes for which this node has no keys, and causal mode's position at that time.
     emptied: Option<(u64, u64)>,
     /// The configuration whose members causal mode has.
-    members_told: Option<EntryId>,
+    applied_configuration: Option<EntryId>,
     /// It waits here until the node has a log.
     policy: Option<Policy>,
 }
@@ -240,7 +240,7 @@ impl Protocol for Node {
                 raft_mode.release_history(now, &self.watches);
             }
             self.with_raft_mode(effects, |raft_mode, inner| raft_mode.flush(now, inner));
-            self.tell_members();
+            self.propagate_members();
             self.with_causal(effects, |causal, inner| causal.flush(now, inner));
             self.lacked = effects.allowance.lacked;
             self.note_state(now);
@@ -253,8 +253,8 @@ impl Protocol for Node {
         let raft_mode = self.raft_mode.as_ref().and_then(RaftMode::deadline);
         let causal = self.causal.as_ref().and_then(Causal::deadline);
         let own =
-            [self.watches.deadline(), self.waits.deadline(), self.syncing.gathering.deadline()];
-        let links = self.probing.as_ref().map(Probing::deadline).or(self.membership.deadline());
+            [self.watches.deadline(), self.waits.deadline(), self.syncing.group_commit.deadline()];
+        let links = self.probing.as_ref().map(ProbeDriver::deadline).or(self.membership.deadline());
         own.into_iter().chain([raft_mode, causal, links, self.broadcast.deadline()]).flatten().min()
     }
 }
@@ -362,14 +362,14 @@ impl Node {
             waits,
             delegates: false,
             delegated,
-            guard: Guard::default(),
+            guard: AccessGuard::default(),
             clock,
             free_space: FreeSpace::Free,
             lacked: 0,
             capacity: None,
-            syncing: Syncing::default(),
+            syncing: DiskSyncState::default(),
             emptied: None,
-            members_told: None,
+            applied_configuration: None,
             policy: None,
         };
         node.note_position();
@@ -484,7 +484,7 @@ impl Node {
         self.step_raft_mode(now, protocol::Input::Tick, effects);
         self.answer_change(effects);
         self.step_causal(now, protocol::Input::Tick, effects);
-        self.tell_progress(now, effects);
+        self.send_watch_progress(now, effects);
     }
 
     fn on_peer_up(
@@ -526,7 +526,7 @@ impl Node {
     }
 
     fn on_stop(&mut self, now: Time, effects: &mut Effects<Self>) {
-        self.syncing.gathering.stop();
+        self.syncing.group_commit.stop();
         let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
         for watch in self.watches.requests() {
             self.end_watch(watch, Some(failure.clone()), effects);

@@ -4,16 +4,16 @@
 
 mod broadcast;
 mod causal;
-mod trace_line;
 mod classification;
 mod raft;
 mod readiness;
+mod trace_line;
 
 pub use broadcast::BroadcastEvent;
 pub use causal::{Arrival, Basis, CausalDetail, CausalEvent, KeyDots, Made, Redone};
-pub use trace_line::{Line, Observed};
 pub use raft::{Held, RaftEvent};
 pub use readiness::Readiness;
+pub use trace_line::{Line, Observed};
 
 use serde::Serialize;
 

@@ -125,14 +125,14 @@ impl StorageError {
 
 /// What is wrong with some bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wrong {
+pub(crate) enum DataDefect {
     /// They belong to another node, or a later version.
     Foreign(&'static str),
     /// They are damaged.
     Damaged(&'static str),
 }
 
-impl Wrong {
+impl DataDefect {
     pub(crate) fn at(self, file: &str, offset: u64) -> StorageError {
         let file = file.to_owned();
         match self {

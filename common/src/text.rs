@@ -9,7 +9,7 @@ mod encoding;
 
 use std::io::{self, BufRead, ErrorKind, Read};
 
-use crate::text::encoding::Encoding;
+use crate::text::encoding::TextEncoding;
 
 /// The byte order mark, as UTF-8.
 pub const MARK: &str = "\u{feff}";
@@ -22,7 +22,7 @@ const READ_BYTES: usize = 64 * 1024;
 pub struct Decoder<R> {
     input: R,
     /// `None` until the first bytes have shown it.
-    encoding: Option<Encoding>,
+    encoding: Option<TextEncoding>,
     /// The buffer of a read.
     received: Vec<u8>,
     /// Read, but not decoded yet.
@@ -47,7 +47,7 @@ impl<R: Read> Decoder<R> {
 
     fn decode(&mut self) -> io::Result<()> {
         if self.encoding.is_none()
-            && let Some((encoding, mark_bytes)) = Encoding::detect(&self.raw, self.is_over)
+            && let Some((encoding, mark_bytes)) = TextEncoding::detect(&self.raw, self.is_over)
         {
             self.raw.drain(..mark_bytes);
             self.encoding = Some(encoding);
@@ -163,7 +163,7 @@ mod tests {
             piece in 1..9_usize,
         ) {
             for bytes in [saved(&text), saved(&format!("{MARK}{text}"))].concat() {
-                let read = read_to_string(Pieces(bytes.chunks(piece)), 999).expect("valid");
+                let read = read_to_string(ChunkedReader(bytes.chunks(piece)), 999).expect("valid");
                 prop_assert_eq!(&read, &text);
             }
         }
@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn a_line_is_delivered_without_waiting_for_the_next() {
         for bytes in saved("x\n") {
-            let mut pieces = Pieces([&*bytes, b"later"].into_iter());
+            let mut pieces = ChunkedReader([&*bytes, b"later"].into_iter());
             let mut line = String::new();
             Decoder::new(&mut pieces).read_line(&mut line).unwrap();
             assert_eq!((&*line, pieces.0.len()), ("x\n", 1));
@@ -222,9 +222,9 @@ mod tests {
     }
 
     /// Delivers one piece for each read.
-    struct Pieces<I>(I);
+    struct ChunkedReader<I>(I);
 
-    impl<'a, I: Iterator<Item = &'a [u8]>> Read for Pieces<I> {
+    impl<'a, I: Iterator<Item = &'a [u8]>> Read for ChunkedReader<I> {
         fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
             self.0.next().unwrap_or_default().read(buffer)
         }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 
-use crate::backup::format::{BackupError, Change, Head, Item, Reader, Summary};
-use crate::backup::section::{Section, Step};
+use crate::backup::format::{BackupError, Head, Reader, SavedKeyChange, SectionItem, Summary};
+use crate::backup::section::{IncrementalSection, RestoreStep};
 use crate::backup::seek::Doubt;
 use crate::backup::{Contents, hash_of, id_of};
 use crate::identity::LeaseId;
@@ -25,7 +25,7 @@ const MISFIT: BackupError = BackupError::Damaged("its parts are inconsistent");
 /// The contents so far.
 ///
 /// Invariant: unless `is_partial`, their hash is that of `summary`.
-pub(super) struct Parts {
+pub(super) struct RestoreAssembler {
     summary: Summary,
     store: Store,
     history: History,
@@ -42,7 +42,7 @@ pub(super) struct Parts {
     is_sound: bool,
 }
 
-impl Parts {
+impl RestoreAssembler {
     pub(super) fn read(mut full: Reader<impl Read>) -> Result<Self, BackupError> {
         let summary = full.summary()?.ok_or(BackupError::Truncated)?;
         if summary.head.since.is_some() {
@@ -78,10 +78,10 @@ impl Parts {
     /// Adds the first `count` steps of a section; if that is more than it has, all of it.
     pub(super) fn add_section(
         &mut self,
-        section: Section,
+        section: IncrementalSection,
         count: usize,
     ) -> Result<(), BackupError> {
-        let Section { summary, first, steps, rest, .. } = section;
+        let IncrementalSection { summary, first, steps, rest, .. } = section;
         let (is_marked, before) = (first.is_some(), self.summary.head.revision);
         self.is_partial = count <= steps.len();
         if let Some(first) = first {
@@ -90,7 +90,8 @@ impl Parts {
         }
         let changed = self.add_steps(steps.into_iter().take(count));
         if self.is_partial && self.are_in_raft_mode(&changed) {
-            let lease = |item| if let Item::Part(Part::Lease(it)) = item { Some(it) } else { None };
+            let lease =
+                |item| if let SectionItem::Part(Part::Lease(it)) = item { Some(it) } else { None };
             self.later_leases = rest.into_iter().filter_map(lease).collect();
             return Ok(());
         }
@@ -118,13 +119,13 @@ impl Parts {
     }
 
     /// Returns the keys that a partial section has changed.
-    fn add_steps(&mut self, steps: impl Iterator<Item = Step>) -> Vec<Key> {
+    fn add_steps(&mut self, steps: impl Iterator<Item = RestoreStep>) -> Vec<Key> {
         let mut changed = Vec::new();
-        for Step { revision, unix_ms, log_ms, items } in steps {
+        for RestoreStep { revision, unix_ms, log_ms, items } in steps {
             let head = &mut self.summary.head;
             (head.revision, head.unix_ms, head.log_ms) = (revision, unix_ms, log_ms);
             for item in items {
-                if let (Item::Change(change), true) = (&item, self.is_partial) {
+                if let (SectionItem::Change(change), true) = (&item, self.is_partial) {
                     changed.push(change.key.clone());
                 }
                 self.add(item);
@@ -150,34 +151,37 @@ impl Parts {
         modes.is_none_or(|modes| keys.all(|key| modes.mode_of(key.as_str()) == Mode::Raft))
     }
 
-    fn add(&mut self, item: Item) {
+    fn add(&mut self, item: SectionItem) {
         match item {
-            Item::Part(Part::Key(key, item)) if self.store.get(&key).is_none() => {
+            SectionItem::Part(Part::Key(key, item)) if self.store.get(&key).is_none() => {
                 self.store.load(key, item);
             }
-            Item::Part(Part::Change(kept)) => self.kept.push(kept),
-            Item::Part(row) => {
+            SectionItem::Part(Part::Change(kept)) => self.kept.push(kept),
+            SectionItem::Part(row) => {
                 let id = id_of(&row);
                 self.tables_hash = self.tables_hash.wrapping_add(id);
                 self.is_sound &= self.tables.insert(id, row).is_none();
             }
-            Item::Gone(id) => {
+            SectionItem::Gone(id) => {
                 self.tables_hash = self.tables_hash.wrapping_sub(id);
                 self.is_sound &= self.tables.remove(&id).is_some();
             }
-            Item::Change(change) => self.change(change),
-            Item::Unset(key) => drop(self.causal.load(key, Vec::new())),
-            Item::Version(key, version) => {
+            SectionItem::Change(change) => self.change(change),
+            SectionItem::Unset(key) => drop(self.causal.load(key, Vec::new())),
+            SectionItem::Version(key, version) => {
                 self.is_sound &= version.is_plausible() && !key.is_binary();
                 let versions = self.causal.get(&key).iter().cloned().chain([version]).collect();
                 self.causal.load(key, versions);
             }
-            Item::Broadcast(write) if write.key.is_binary() => self.is_sound = false,
-            Item::Broadcast(write) => drop(self.broadcast.merge(write)),
+            SectionItem::Broadcast(write) if write.key.is_binary() => self.is_sound = false,
+            SectionItem::Broadcast(write) => drop(self.broadcast.merge(write)),
         }
     }
 
-    fn change(&mut self, Change { key, kind, revision, author, log_ms, after }: Change) {
+    fn change(
+        &mut self,
+        SavedKeyChange { key, kind, revision, author, log_ms, after }: SavedKeyChange,
+    ) {
         let before = self.store.remove(&key);
         after.iter().for_each(|item| self.store.load(key.clone(), item.clone()));
         self.history.push(key, kind, revision, (author, log_ms), (before, after));
@@ -192,7 +196,7 @@ impl Parts {
                 row => rows.push(row),
             }
         }
-        let doubt = self.is_partial.then(|| self.complete(&mut leases)).flatten();
+        let warning = self.is_partial.then(|| self.complete(&mut leases)).flatten();
         rows.sort_by_key(|row| match row {
             Part::Lock(lock::Row::Valid(_, token)) => Some(*token),
             _ => None,
@@ -222,7 +226,7 @@ impl Parts {
         } else if contents.hash() != head.hash {
             return Err(MISFIT);
         }
-        Ok((contents, doubt))
+        Ok((contents, warning))
     }
 
     /// Adds the leases that keys need, and those that were renewed, from later in the section.

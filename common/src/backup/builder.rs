@@ -139,7 +139,7 @@ pub struct Builder {
 }
 
 /// A change of a key in raft mode.
-struct Change {
+struct ImportedChange {
     key: Key,
     kind: EventKind,
     revision: u64,
@@ -191,13 +191,13 @@ impl Builder {
             match item {
                 Item::Mode { .. } => {}
                 Item::Value(entry) => match contents.state.modes.mode_of(entry.key.as_str()) {
-                    Mode::Raft => changes.push(Change::put(entry)),
+                    Mode::Raft => changes.push(ImportedChange::put(entry)),
                     Mode::Causal => add_causal(&mut contents, entry, Vec::new())?,
                     Mode::Broadcast => add_broadcast(&mut contents.broadcast, entry)?,
                 },
                 Item::Removal { key, revision, is_expired, author } => {
                     let kind = if is_expired { EventKind::Expire } else { EventKind::Delete };
-                    changes.push(Change { key, kind, revision, author, after: None });
+                    changes.push(ImportedChange { key, kind, revision, author, after: None });
                 }
                 Item::Siblings(entry, siblings) => add_causal(&mut contents, entry, siblings)?,
                 Item::Lease { .. } if !contents.mode.has_log() => return Err(BuildError::NoLog),
@@ -240,7 +240,7 @@ impl Extend<Item> for Builder {
     }
 }
 
-impl Change {
+impl ImportedChange {
     fn put(entry: Entry) -> Self {
         let Entry { key, value, create_revision, mod_revision, version, lease, author } = entry;
         let head = store::Head { create_revision, mod_revision, version, lease };
@@ -253,13 +253,17 @@ impl Change {
 ///
 /// History ages by the log's clock. That clock starts at the oldest known time, so each change is
 /// as old after a restore as it was in the source.
-fn replay(state: &mut State, mut changes: Vec<Change>, source: &Source) -> Result<(), BuildError> {
+fn replay(
+    state: &mut State,
+    mut changes: Vec<ImportedChange>,
+    source: &Source,
+) -> Result<(), BuildError> {
     let floor = source.floor.unwrap_or(u64::MAX).min(state.revision + 1);
     let times = changes.iter().map(|change| change.author.unix_ms).filter(|ms| *ms > 0);
     let start_ms = times.min().unwrap_or(u64::MAX).min(source.unix_ms);
     changes.sort_by_key(|change| change.revision);
     let (mut last, mut keys_of_last) = (0, BTreeSet::new());
-    for Change { key, kind, revision, author, after } in changes {
+    for ImportedChange { key, kind, revision, author, after } in changes {
         if state.modes.mode_of(key.as_str()) != Mode::Raft {
             return Err(BuildError::WrongMode(key));
         }

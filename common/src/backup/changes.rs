@@ -12,9 +12,11 @@ use std::io::{self, Write};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::backup::format::{Change, Detail, Fingerprint, Item, Writer};
+use crate::backup::format::{
+    KeysFingerprint, SavedKeyChange, SectionDetail, SectionItem, SectionWriter,
+};
 use crate::backup::{Contents, id_of};
-use crate::kv::journal::{Journal, Mark, Step};
+use crate::kv::journal::{Journal, JournalMark, JournalStep};
 use crate::kv::state::part::Part;
 use crate::ops::backup::Backup;
 use crate::ops::failure::{ErrorCode, Failure};
@@ -35,10 +37,10 @@ impl Source {
     /// # Errors
     ///
     /// Those of [`Contents::check`].
-    pub fn check(&self, asked: &Backup) -> Result<(), Failure> {
-        let is_kept = asked.cluster.is_none_or(|it| it == self.contents.cluster)
-            && asked.since.is_some_and(|since| self.journal.changes_after(since).is_some());
-        match self.contents.check(asked) {
+    pub fn check(&self, options: &Backup) -> Result<(), Failure> {
+        let is_kept = options.cluster.is_none_or(|it| it == self.contents.cluster)
+            && options.since.is_some_and(|since| self.journal.changes_after(since).is_some());
+        match self.contents.check(options) {
             Err(failure) if failure.code == ErrorCode::Compacted && is_kept => Ok(()),
             outcome => outcome,
         }
@@ -50,16 +52,16 @@ impl Source {
     /// # Errors
     ///
     /// Those of `out`.
-    pub fn write(&self, asked: &Backup, then: Option<&Self>, out: impl Write) -> io::Result<()> {
+    pub fn write(&self, options: &Backup, then: Option<&Self>, out: impl Write) -> io::Result<()> {
         let Self { contents, journal, now } = self;
-        let is_stale = contents.mode.has_log() && !asked.is_linearizable();
+        let is_stale = contents.mode.has_log() && !options.is_linearizable();
         let interval_ms = then.map(|then| millis(now.since(then.now)));
-        let detail = Detail { is_stale, interval_ms, ..contents.detail() };
-        match asked.since {
+        let detail = SectionDetail { is_stale, interval_ms, ..contents.detail() };
+        match options.since {
             Some(since) => {
                 write(contents, Some(journal), since, then.map(|it| &it.contents), detail, out)
             }
-            None => contents.write_full(!asked.no_history, &detail, out),
+            None => contents.write_full(!options.no_history, &detail, out),
         }
     }
 }
@@ -70,12 +72,12 @@ pub(super) fn write(
     journal: Option<&Journal>,
     since: u64,
     then: Option<&Contents>,
-    detail: Detail,
+    detail: SectionDetail,
     out: impl Write,
 ) -> io::Result<()> {
     let looked = then.filter(|then| then.state.revision == since);
     let then = looked.filter(|then| now.broadcast.has_all_of(&then.broadcast));
-    let is_new = |it: &Mark| then.map_or(it.revision >= since, |then| it.index > then.index);
+    let is_new = |it: &JournalMark| then.map_or(it.revision >= since, |then| it.index > then.index);
     let (origin, steps) = journal.map(|journal| journal.newest(is_new)).unzip();
     let steps = steps.unwrap_or_default();
     let head = now.head(Some(since), then.is_none());
@@ -83,23 +85,23 @@ pub(super) fn write(
         return Ok(());
     }
     let first = first_rows(now, &steps, then);
-    let origin = origin.map(|origin| Mark { items: first.len() as u64, ..origin });
-    let detail = Detail {
+    let origin = origin.map(|origin| JournalMark { items: first.len() as u64, ..origin });
+    let detail = SectionDetail {
         start: looked.map(|then| then.detail().end).or_else(|| fingerprint_at(now, since)),
         interval_ms: detail.interval_ms.filter(|_| looked.is_some()),
         marks: origin.into_iter().chain(steps.iter().map(|step| step.mark)).collect(),
         ..detail
     };
-    let mut writer = Writer::begin(&head, &detail, out)?;
+    let mut writer = SectionWriter::begin(&head, &detail, out)?;
     writer.add(first.into_iter())?;
     let mut changes = changes_after(now, journal, since).peekable();
-    for Step { mark, removed, added } in steps {
+    for JournalStep { mark, removed, added } in steps {
         let earlier = std::iter::from_fn(|| changes.next_if(|it| it.revision <= mark.revision));
-        writer.add(earlier.map(Item::Change))?;
-        writer.add(removed.iter().map(|row| Item::Gone(xxh3_64(row))))?;
-        writer.add(added.iter().map(|row| Item::Part(decode(row))))?;
+        writer.add(earlier.map(SectionItem::Change))?;
+        writer.add(removed.iter().map(|row| SectionItem::Gone(xxh3_64(row))))?;
+        writer.add(added.iter().map(|row| SectionItem::Part(decode(row))))?;
     }
-    writer.add(changes.map(Item::Change))?;
+    writer.add(changes.map(SectionItem::Change))?;
     now.write_other_modes(then, &mut writer)?;
     writer.end()
 }
@@ -108,41 +110,41 @@ fn changes_after<'a>(
     now: &'a Contents,
     journal: Option<&'a Journal>,
     since: u64,
-) -> Box<dyn Iterator<Item = Change> + 'a> {
+) -> Box<dyn Iterator<Item = SavedKeyChange> + 'a> {
     match journal.and_then(|journal| journal.changes_after(since)) {
-        Some(changes) => Box::new(changes.map(Change::of)),
-        None => Box::new(now.state.history.since(since + 1).map(Change::of)),
+        Some(changes) => Box::new(changes.map(SavedKeyChange::of)),
+        None => Box::new(now.state.history.since(since + 1).map(SavedKeyChange::of)),
     }
 }
 
 /// The items that lead from the tables of `then`, or from none, to those before the first step.
-fn first_rows(now: &Contents, steps: &[&Step], then: Option<&Contents>) -> Vec<Item> {
+fn first_rows(now: &Contents, steps: &[&JournalStep], then: Option<&Contents>) -> Vec<SectionItem> {
     // For each row that a step touches: its bytes if it existed before the first step.
-    let mut touched: BTreeMap<u64, Option<&[u8]>> = BTreeMap::new();
+    let mut changed: BTreeMap<u64, Option<&[u8]>> = BTreeMap::new();
     for step in steps.iter().rev() {
-        touched.extend(step.added.iter().map(|row| (xxh3_64(row), None)));
-        touched.extend(step.removed.iter().map(|row| (xxh3_64(row), Some(&**row))));
+        changed.extend(step.added.iter().map(|row| (xxh3_64(row), None)));
+        changed.extend(step.removed.iter().map(|row| (xxh3_64(row), Some(&**row))));
     }
     let rows = now.state.tables().map(|row| (id_of(&row), row));
-    let rows = rows.filter(|(id, _)| !touched.contains_key(id));
-    let rows = rows.chain(touched.iter().filter_map(|(id, row)| Some((*id, decode((*row)?)))));
+    let rows = rows.filter(|(id, _)| !changed.contains_key(id));
+    let rows = rows.chain(changed.iter().filter_map(|(id, row)| Some((*id, decode((*row)?)))));
     let old = then.into_iter().flat_map(|then| then.state.tables());
     let mut old: BTreeSet<u64> = old.map(|row| id_of(&row)).collect();
-    let added = rows.filter(|(id, _)| !old.remove(id)).map(|(_, row)| Item::Part(row));
+    let added = rows.filter(|(id, _)| !old.remove(id)).map(|(_, row)| SectionItem::Part(row));
     let mut items: Vec<_> = added.collect();
-    items.extend(old.into_iter().map(Item::Gone));
+    items.extend(old.into_iter().map(SectionItem::Gone));
     items
 }
 
 /// The keys in raft mode as they were at a revision, if history has their old values.
-fn fingerprint_at(now: &Contents, revision: u64) -> Option<Fingerprint> {
+fn fingerprint_at(now: &Contents, revision: u64) -> Option<KeysFingerprint> {
     let history = Some(&now.state.history).filter(|history| revision >= history.floor())?;
     let (mut store, mut undone) = (now.state.store.clone(), BTreeSet::new());
     for event in history.since(revision + 1).filter(|event| undone.insert(&event.key)) {
         store.remove(&event.key);
         event.before.iter().for_each(|item| store.load(event.key.clone(), item.clone()));
     }
-    Some(Fingerprint { keys: store.hash(), changed_ms: history.time_at(revision) })
+    Some(KeysFingerprint { keys: store.hash(), changed_ms: history.time_at(revision) })
 }
 
 fn decode(row: &[u8]) -> Part {

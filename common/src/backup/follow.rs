@@ -8,7 +8,7 @@
 
 use std::io::{self, Read};
 
-use crate::backup::directory::{Chain, Keep, Note};
+use crate::backup::directory::{Chain, ChainProgress, Keep};
 use crate::backup::format::{BackupError, Reader, Summary};
 use crate::backup::restore::{may_succeed, restore};
 use crate::backup::timeline::{Damage, Scan, survey};
@@ -98,10 +98,10 @@ pub type Ask<'a, E> = &'a mut dyn FnMut(Request) -> Result<Answer, E>;
 #[derive(Debug)]
 pub struct Follower<F> {
     folder: F,
-    asked: Backup,
+    options: Backup,
     keep: Keep,
     /// The newest chain, if it can be continued.
-    end: Option<End>,
+    end: Option<ChainEnd>,
     /// Whether the cluster has left the history of the newest chain.
     is_replaced: bool,
     /// The cluster's time in the last section, and when that was asked for.
@@ -112,7 +112,7 @@ pub struct Follower<F> {
 }
 
 #[derive(Debug)]
-struct End {
+struct ChainEnd {
     chain: Chain,
     began_ms: u64,
     last: Summary,
@@ -127,11 +127,11 @@ impl<F: Folder> Follower<F> {
     /// # Errors
     ///
     /// Those of the disk.
-    pub fn open(folder: F, asked: Backup, keep: Keep, unix_ms: u64) -> io::Result<Self> {
+    pub fn open(folder: F, options: Backup, keep: Keep, unix_ms: u64) -> io::Result<Self> {
         let (end, is_replaced, clock, notices) = Default::default();
         let mut follower = Self {
             folder,
-            asked,
+            options,
             keep,
             end,
             is_replaced,
@@ -144,7 +144,7 @@ impl<F: Folder> Follower<F> {
                 follower.notices.push(Notice::Damaged(damage));
             }
             Some(Scan { chain, ends: Some((first, last)), bytes, .. }) => {
-                follower.end = Some(End { chain, began_ms: first.head.unix_ms, last, bytes });
+                follower.end = Some(ChainEnd { chain, began_ms: first.head.unix_ms, last, bytes });
             }
             Some(_) | None => {}
         }
@@ -161,22 +161,22 @@ impl<F: Folder> Follower<F> {
     /// # Errors
     ///
     /// [`FollowError`]
-    pub fn step<E>(&mut self, now: Time, ask: Ask<'_, E>) -> Result<(), FollowError<E>> {
+    pub fn step<E>(&mut self, now: Time, send: Ask<'_, E>) -> Result<(), FollowError<E>> {
         self.started.1.get_or_insert(now);
-        let is_gone = |end: &mut End| self.folder.open(&end.chain.full()).is_err();
+        let is_gone = |end: &mut ChainEnd| self.folder.open(&end.chain.full()).is_err();
         self.end.take_if(is_gone);
-        if let Some(notice) = self.add_changes(now, ask)? {
+        if let Some(notice) = self.add_changes(now, send)? {
             self.is_replaced = matches!(notice, Notice::Replaced(_));
             self.notices.push(notice);
             self.end = None;
         }
         let Some(end) = &self.end else {
-            return self.add_full(Request::Backup(self.asked.clone()), now, ask);
+            return self.add_full(Request::Backup(self.options.clone()), now, send);
         };
         let now_ms = self.clock.map_or(end.began_ms, |(at, ms)| ms + millis(now.since(at)));
         if end.bytes > 0 && now_ms.abs_diff(end.began_ms) >= millis(self.keep.step()) {
             // Of the same moment as the last changes, so that no revision is missing.
-            self.add_full(Request::BackupMore(BackupMore { full: true }), now, ask)?;
+            self.add_full(Request::BackupMore(BackupMore { full: true }), now, send)?;
         }
         Ok(())
     }
@@ -188,22 +188,22 @@ impl<F: Folder> Follower<F> {
     ///
     /// Those of the disk.
     pub fn confirm(&mut self, until_ms: u64) -> io::Result<()> {
-        let Some(End { chain, bytes, .. }) = self.end else { return Ok(()) };
-        self.write_note(chain, Note { bytes, until_ms, is_replaced: false })
+        let Some(ChainEnd { chain, bytes, .. }) = self.end else { return Ok(()) };
+        self.write_note(chain, ChainProgress { bytes, until_ms, is_replaced: false })
     }
 
     /// Returns why the chain can't be continued, if so.
     fn add_changes<E>(
         &mut self,
         now: Time,
-        ask: Ask<'_, E>,
+        send: Ask<'_, E>,
     ) -> Result<Option<Notice>, FollowError<E>> {
         let Self { folder, end: Some(end), .. } = self else { return Ok(None) };
         let (revision, cluster) = (end.last.head.revision, Some(end.last.head.cluster));
-        let asked = Backup { since: Some(revision), cluster, ..self.asked.clone() };
-        let mut pieces = match ask(Request::Backup(asked)).map_err(FollowError::Node)? {
+        let options = Backup { since: Some(revision), cluster, ..self.options.clone() };
+        let mut pieces = match send(Request::Backup(options)).map_err(FollowError::Node)? {
             Answer::Piece(piece) if piece.data_b64.as_bytes().is_empty() => return Ok(None),
-            Answer::Piece(piece) => Pieces::new(piece, ask),
+            Answer::Piece(piece) => SectionDownload::new(piece, send),
             Answer::Compacted => return Ok(Some(Notice::Compacted(revision))),
             Answer::Behind => return Ok(Some(Notice::Replaced(revision))),
         };
@@ -225,9 +225,9 @@ impl<F: Folder> Follower<F> {
         &mut self,
         request: Request,
         now: Time,
-        ask: Ask<'_, E>,
+        send: Ask<'_, E>,
     ) -> Result<(), FollowError<E>> {
-        let mut pieces = Pieces::new(piece(ask, request)?, ask);
+        let mut pieces = SectionDownload::new(piece(send, request)?, send);
         let stored = pieces.store(&mut self.folder, UNFINISHED, 0);
         // It must not keep a full disk full.
         stored.inspect_err(|_| drop(self.folder.remove(UNFINISHED)))?;
@@ -237,11 +237,11 @@ impl<F: Folder> Follower<F> {
         // Among chains of one revision the time decides, and a clock may have been set back.
         let equal = self.chains()?.into_iter().rfind(|chain| chain.revision == revision);
         let chain = Chain { revision, unix_ms: began_ms.max(equal.map_or(0, |it| it.unix_ms + 1)) };
-        let made_way = self.make_way(chain, &last);
-        made_way.inspect_err(|_| drop(self.folder.remove(UNFINISHED)))?;
+        let moved = self.move_newer_chains_aside(chain, &last);
+        moved.inspect_err(|_| drop(self.folder.remove(UNFINISHED)))?;
         self.folder.rename(UNFINISHED, &chain.full())?;
         (self.end, self.clock) =
-            (Some(End { chain, began_ms, last, bytes: 0 }), Some((now, began_ms)));
+            (Some(ChainEnd { chain, began_ms, last, bytes: 0 }), Some((now, began_ms)));
         self.is_replaced = false;
         // One clock that jumps ahead must not make backups look old.
         let own_ms = self.started.0 + millis(now.since(self.started.1.unwrap_or(now)));
@@ -250,13 +250,17 @@ impl<F: Folder> Follower<F> {
 
     /// Checks that the directory belongs to this cluster, and moves chains out of the way that
     /// would count as newer than a new one. A torn tail must not outlast the newest chain.
-    fn make_way<E>(&mut self, new: Chain, full: &Summary) -> Result<(), FollowError<E>> {
+    fn move_newer_chains_aside<E>(
+        &mut self,
+        new: Chain,
+        full: &Summary,
+    ) -> Result<(), FollowError<E>> {
         let Some(newest) = self.scan_newest()? else { return Ok(()) };
         let head = newest.ends.as_ref().map(|(_, last)| &last.head);
         let revision = head.map_or(newest.chain.revision, |head| head.revision);
         let other = head.map(|head| head.cluster).filter(|it| *it != full.head.cluster);
         let is_back = revision > new.revision;
-        let is_certain = self.asked.is_linearizable();
+        let is_certain = self.options.is_linearizable();
         let is_foreign = match other {
             Some(other) => is_back || !may_succeed(full.head.cluster, new.revision, other),
             None => is_back && !(is_certain && head.is_some()),
@@ -283,10 +287,10 @@ impl<F: Folder> Follower<F> {
         let is_replaced = self.is_replaced || scan.note.is_replaced;
         let until_ms = if scan.note.bytes == scan.bytes { scan.note.until_ms } else { 0 };
         let until_ms = if scan.leads_to(next) { next.head.unix_ms } else { until_ms };
-        self.write_note(scan.chain, Note { bytes: scan.bytes, until_ms, is_replaced })
+        self.write_note(scan.chain, ChainProgress { bytes: scan.bytes, until_ms, is_replaced })
     }
 
-    fn write_note(&mut self, chain: Chain, note: Note) -> io::Result<()> {
+    fn write_note(&mut self, chain: Chain, note: ChainProgress) -> io::Result<()> {
         self.folder.write(UNFINISHED_NOTE, 0, &note.to_bytes())?;
         self.folder.sync()?;
         self.folder.rename(UNFINISHED_NOTE, &chain.note())
@@ -317,7 +321,7 @@ impl<F: Folder> Follower<F> {
 
 /// Whether a chain can be restored with one more section. That takes as much memory as a node, and
 /// is needed only if version 0.2.0 wrote one of them, or history has just been compacted.
-fn restores(folder: &impl Folder, end: &End, section: &[u8]) -> io::Result<bool> {
+fn restores(folder: &impl Folder, end: &ChainEnd, section: &[u8]) -> io::Result<bool> {
     let changes = match end.bytes {
         0 => Box::new(io::empty()),
         _ => folder.open(&end.chain.changes())?,
@@ -328,28 +332,28 @@ fn restores(folder: &impl Folder, end: &End, section: &[u8]) -> io::Result<bool>
     }
 }
 
-fn piece<E>(ask: Ask<'_, E>, request: Request) -> Result<BackupPiece, FollowError<E>> {
-    match ask(request).map_err(FollowError::Node)? {
+fn piece<E>(send: Ask<'_, E>, request: Request) -> Result<BackupPiece, FollowError<E>> {
+    match send(request).map_err(FollowError::Node)? {
         Answer::Piece(piece) => Ok(piece),
         Answer::Compacted | Answer::Behind => Err(FollowError::Unreadable(BackupError::Truncated)),
     }
 }
 
 /// A section that is being fetched.
-struct Pieces<'a, E> {
+struct SectionDownload<'a, E> {
     /// What has arrived, and was not passed on.
     bytes: Vec<u8>,
     has_more: bool,
-    ask: Ask<'a, E>,
+    send: Ask<'a, E>,
 }
 
-impl<'a, E> Pieces<'a, E> {
-    fn new(first: BackupPiece, ask: Ask<'a, E>) -> Self {
-        Self { bytes: first.data_b64.as_bytes().to_vec(), has_more: first.more, ask }
+impl<'a, E> SectionDownload<'a, E> {
+    fn new(first: BackupPiece, send: Ask<'a, E>) -> Self {
+        Self { bytes: first.data_b64.as_bytes().to_vec(), has_more: first.more, send }
     }
 
     fn fetch(&mut self) -> Result<(), FollowError<E>> {
-        let piece = piece(self.ask, Request::BackupMore(BackupMore::new()))?;
+        let piece = piece(self.send, Request::BackupMore(BackupMore::new()))?;
         self.bytes.extend(piece.data_b64.as_bytes());
         self.has_more = piece.more;
         Ok(())

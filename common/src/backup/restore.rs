@@ -3,12 +3,12 @@
 use std::io::{self, Read};
 
 use crate::backup::Contents;
-use crate::backup::directory::{Chain, Note};
+use crate::backup::assembly::RestoreAssembler;
+use crate::backup::directory::{Chain, ChainProgress};
 use crate::backup::format::{BackupError, Reader};
-use crate::backup::assembly::Parts;
-use crate::backup::section::Section;
-use crate::backup::seek::{Doubt, Seek};
-use crate::backup::timeline::{ABSENT, Cover, Damage, Scan, Walk, is_absent};
+use crate::backup::section::IncrementalSection;
+use crate::backup::seek::{Doubt, RestorePointSearch};
+use crate::backup::timeline::{ABSENT, Cover, Damage, RestorePointWalk, Scan, is_absent};
 use crate::identity::ClusterId;
 use crate::ops::keys::Moment;
 
@@ -41,13 +41,13 @@ pub fn restore(
     mut changes: impl Read,
     until: Option<Moment>,
 ) -> Result<Restored, BackupError> {
-    let parts = Parts::read(Reader::new(full))?;
+    let parts = RestoreAssembler::read(Reader::new(full))?;
     let Some(until) = until else { return Ok(replay(parts, changes, None)?.0) };
     let mut bytes = Vec::new();
     changes.read_to_end(&mut bytes)?;
-    let (mut seek, mut last) = (Seek::new(until), parts.summary().clone());
+    let (mut seek, mut last) = (RestorePointSearch::new(until), parts.summary().clone());
     let mut scan = Scan::new(Chain { revision: last.head.revision, unix_ms: last.head.unix_ms });
-    let mut walk = Walk::new(|stop| seek.add(stop));
+    let mut walk = RestorePointWalk::new(|stop| seek.add(stop));
     walk.start(&last, Cover::Gap);
     let walked = walk.changes(&*bytes, &mut last, &mut scan);
     if let (Err(error), Some(_)) = (walked, seek.open_end()) {
@@ -100,8 +100,8 @@ fn seek_and_replay<R: Read>(
     is_thorough: bool,
     open: &impl Fn(&str) -> io::Result<R>,
 ) -> Result<(Restored, Vec<Doubt>), RestoreError> {
-    let mut seek = Seek::new(until);
-    let mut scans = Walk::new(|stop| seek.add(stop)).all(chains, is_thorough, open);
+    let mut seek = RestorePointSearch::new(until);
+    let mut scans = RestorePointWalk::new(|stop| seek.add(stop)).all(chains, is_thorough, open);
     let reused = seek.choose_history();
     let found = seek.finish();
     if let Some(end) = seek.open_end()
@@ -115,24 +115,24 @@ fn seek_and_replay<R: Read>(
     {
         damage.take().map_or(Ok(()), Err)?;
     }
-    let (stop, mut doubts) = found?;
+    let (stop, mut warnings) = found?;
     let chain = scans[stop.chain].chain;
     // Version 0.2.0 may have appended the section from another history. Only its end shows that.
-    if doubts.iter().any(|doubt| matches!(doubt, Doubt::Tables(_)))
+    if warnings.iter().any(|warning| matches!(warning, Doubt::Tables(_)))
         && let Err(damage) = verify_chain(chain, open)
         && matches!(damage.error, BackupError::After(good, _) if good < stop.point.revision)
     {
         return Err(damage.into());
     }
     let (mut restored, more) = replay_chain(chain, Some((stop.count, until)), open)?;
-    doubts.extend(more.into_iter().chain(reused));
+    warnings.extend(more.into_iter().chain(reused));
     if matches!(until, Moment::Revision(_)) && scans[stop.chain..].iter().any(is_replaced) {
-        doubts.push(Doubt::Replaced);
+        warnings.push(Doubt::Replaced);
     }
     let ends = scans.iter().filter_map(|scan| Some(scan.ends.as_ref()?.1.head.revision));
     restored.reached = ends.chain(chains.iter().map(|it| it.revision)).fold(0, u64::max);
-    restored.is_before_gap = doubts.iter().any(|doubt| matches!(doubt, Doubt::Gap(_)));
-    Ok((restored, doubts))
+    restored.is_before_gap = warnings.iter().any(|warning| matches!(warning, Doubt::Gap(_)));
+    Ok((restored, warnings))
 }
 
 fn is_replaced(scan: &Scan) -> bool {
@@ -163,9 +163,9 @@ fn replay_chain<R: Read>(
     open: &impl Fn(&str) -> io::Result<R>,
 ) -> Result<(Restored, Vec<Doubt>), Damage> {
     let full = open(&chain.full()).map_err(|it| if is_absent(&it) { ABSENT } else { it.into() });
-    let parts = full.and_then(|full| Parts::read(Reader::new(full)));
+    let parts = full.and_then(|full| RestoreAssembler::read(Reader::new(full)));
     let parts = parts.map_err(|error| Damage { file: chain.full(), error })?;
-    let (written, mut length) = (Note::of(chain, open).bytes, 0);
+    let (written, mut length) = (ChainProgress::of(chain, open).bytes, 0);
     let replayed = match open(&chain.changes()) {
         Ok(changes) => {
             let mut counted = changes.take(u64::MAX);
@@ -174,22 +174,22 @@ fn replay_chain<R: Read>(
         Err(error) if is_absent(&error) => replay(parts, io::empty(), stop),
         Err(error) => Err(error.into()),
     };
-    let (restored, mut doubts) =
+    let (restored, mut warnings) =
         replayed.map_err(|error| Damage { file: chain.changes(), error })?;
-    doubts.extend((stop.is_none() && length < written).then(|| Doubt::Short(chain.changes())));
-    Ok((restored, doubts))
+    warnings.extend((stop.is_none() && length < written).then(|| Doubt::Short(chain.changes())));
+    Ok((restored, warnings))
 }
 
 /// Adds all changes; or the steps and ends of sections up to the stop of a moment.
 fn replay(
-    mut parts: Parts,
+    mut parts: RestoreAssembler,
     changes: impl Read,
     stop: Option<(usize, Moment)>,
 ) -> Result<(Restored, Vec<Doubt>), BackupError> {
     let (mut changes, mut left) = (Reader::new(changes), stop.map_or(usize::MAX, |it| it.0));
     while left > 0 {
         let good = parts.summary().head.revision;
-        let section = Section::read(&mut changes, parts.summary());
+        let section = IncrementalSection::read(&mut changes, parts.summary());
         let Some(section) = section.map_err(|error| good_up_to(good, error))? else {
             // The file was cut or deleted after the search.
             stop.map_or(Ok(()), |_| Err(BackupError::Truncated))?;
@@ -200,7 +200,7 @@ fn replay(
         parts.add_section(section, count).map_err(|error| good_up_to(good, error))?;
     }
     let has_leaders_time = parts.summary().detail.is_some();
-    let (mut contents, doubt) = parts.assemble()?;
+    let (mut contents, warning) = parts.assemble()?;
     let state = &mut contents.state;
     match stop {
         // Not every revision changes a key.
@@ -216,7 +216,7 @@ fn replay(
         Some(_) | None => {}
     }
     let reached = state.revision;
-    Ok((Restored { contents, reached, is_before_gap: false }, doubt.into_iter().collect()))
+    Ok((Restored { contents, reached, is_before_gap: false }, warning.into_iter().collect()))
 }
 
 fn good_up_to(revision: u64, error: BackupError) -> BackupError {

@@ -6,7 +6,7 @@
 
 use crate::backup::format::BackupError;
 use crate::backup::time_spans::is_leap;
-use crate::backup::timeline::{Cover, Point, Stop};
+use crate::backup::timeline::{Cover, Point, RestorePoint};
 use crate::key::Key;
 use crate::ops::keys::Moment;
 use crate::time::show_unix_ms;
@@ -65,16 +65,16 @@ pub enum Doubt {
 
 /// The search for a moment.
 #[derive(Debug, Clone)]
-pub(super) struct Seek {
+pub(super) struct RestorePointSearch {
     until: Moment,
     first: Option<Point>,
     /// The last stop that is not after the moment, and the one after it.
-    found: Option<Stop>,
-    next: Option<Stop>,
+    found: Option<RestorePoint>,
+    next: Option<RestorePoint>,
     /// An earlier stop that fits the moment, too: by the times of entries, and by the estimated
     /// times since the last entry.
-    rival: Option<Stop>,
-    recent_rival: Option<Stop>,
+    rival: Option<RestorePoint>,
+    recent_rival: Option<RestorePoint>,
     has_passed_entry: bool,
     /// The time of the last complete section up to `found`.
     copied_ms: u64,
@@ -83,7 +83,7 @@ pub(super) struct Seek {
     abandoned: Option<Box<Self>>,
 }
 
-impl Seek {
+impl RestorePointSearch {
     pub(super) fn new(until: Moment) -> Self {
         let (first, found, next, rival, recent_rival, abandoned) = Default::default();
         let (has_passed_entry, copied_ms, entry_ms) = Default::default();
@@ -101,7 +101,7 @@ impl Seek {
         }
     }
 
-    pub(super) fn add(&mut self, stop: Stop) {
+    pub(super) fn add(&mut self, stop: RestorePoint) {
         self.first.get_or_insert(stop.point);
         let is_reached = match self.until {
             Moment::Revision(last) => stop.point.revision <= last,
@@ -110,7 +110,7 @@ impl Seek {
         if !is_reached {
             return self.pass(stop);
         }
-        let is_earlier = |it: Stop| stop.point.revision < it.point.revision;
+        let is_earlier = |it: RestorePoint| stop.point.revision < it.point.revision;
         if matches!(self.until, Moment::Revision(_))
             && self.next.or(self.found).is_some_and(is_earlier)
             && self.found.is_some()
@@ -135,7 +135,7 @@ impl Seek {
     }
 
     /// Handles a stop after the moment.
-    fn pass(&mut self, stop: Stop) {
+    fn pass(&mut self, stop: RestorePoint) {
         let next = self.next.get_or_insert(stop);
         let has_jumped = matches!(self.until, Moment::UnixMs(_))
             && self.found.is_some_and(|found| is_leap(found.point, next.point))
@@ -157,8 +157,8 @@ impl Seek {
     }
 
     /// The last stop before the moment, if the moment may lie beyond the end of its chain.
-    pub(super) fn open_end(&self) -> Option<Stop> {
-        let is_covered = |next: Stop| !next.cover.is_missing();
+    pub(super) fn open_end(&self) -> Option<RestorePoint> {
+        let is_covered = |next: RestorePoint| !next.cover.is_missing();
         self.found.filter(|found| !self.next.is_some_and(is_covered) && !self.is_at(found.point))
     }
 
@@ -167,7 +167,7 @@ impl Seek {
     }
 
     /// The stop to restore.
-    pub(super) fn finish(&self) -> Result<(Stop, Vec<Doubt>), BackupError> {
+    pub(super) fn finish(&self) -> Result<(RestorePoint, Vec<Doubt>), BackupError> {
         let missing = |why| Err(BackupError::Missing(why));
         let Some(found) = self.found else {
             let Some(first) = self.first else {
@@ -177,9 +177,9 @@ impl Seek {
             return missing(format!("it begins at revision {revision}, {time}"));
         };
         let Point { revision: last, unix_ms } = found.point;
-        let mut doubts = Vec::new();
+        let mut warnings = Vec::new();
         let rival = self.recent_rival.or(self.rival);
-        if let Some(Stop { chain, point: Point { revision: first, .. }, .. }) = rival {
+        if let Some(RestorePoint { chain, point: Point { revision: first, .. }, .. }) = rival {
             // Refusing more would make all later backups useless after one entry from the future.
             if chain == found.chain && first != last {
                 return missing(format!(
@@ -187,9 +187,9 @@ impl Seek {
                      a revision instead"
                 ));
             }
-            doubts.push(Doubt::Twice(first));
+            warnings.push(Doubt::Twice(first));
         }
-        doubts.extend(match (self.open_end(), self.until, self.next.map(|next| next.cover)) {
+        warnings.extend(match (self.open_end(), self.until, self.next.map(|next| next.cover)) {
             (Some(_), Moment::Revision(revision), _) => {
                 return missing(format!(
                     "it has no revision {revision}; the last one before it is {last}"
@@ -204,8 +204,8 @@ impl Seek {
         // A later entry proves that the node had all before it.
         let is_stale = self.next.unwrap_or(found).is_stale && !self.has_passed_entry;
         if is_stale && matches!(self.until, Moment::UnixMs(_)) {
-            doubts.push(Doubt::Stale(self.entry_ms));
+            warnings.push(Doubt::Stale(self.entry_ms));
         }
-        Ok((found, doubts))
+        Ok((found, warnings))
     }
 }

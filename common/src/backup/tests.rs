@@ -1,8 +1,8 @@
 #![expect(clippy::cast_possible_truncation, reason = "the numbers are small")]
 
+mod fixture;
 mod following;
 mod random_histories;
-mod fixture;
 
 use std::time::Duration;
 
@@ -147,7 +147,7 @@ fn every_revision_and_every_second_can_be_restored() {
 
 #[test]
 fn a_time_that_came_twice_is_refused() {
-    let mut world = fixture::World::new("1h:1h");
+    let mut world = fixture::BackupFixture::new("1h:1h");
     for offset_ms in [0, 5_000, 0] {
         world.offset_ms = offset_ms;
         world.put("k", "v");
@@ -206,9 +206,9 @@ fn changes_are_given_only_if_all_are_known() {
     let mut contents = moments().pop().unwrap();
     contents.state.history.compact(5);
     let code = |since, cluster| {
-        let asked =
+        let options =
             Backup { since: Some(since), cluster: Some(ClusterId(cluster)), ..Backup::new() };
-        contents.check(&asked).err().map(|failure| failure.code)
+        contents.check(&options).err().map(|failure| failure.code)
     };
     let (compacted, behind) = (Some(ErrorCode::Compacted), Some(ErrorCode::Behind));
     assert_eq!(

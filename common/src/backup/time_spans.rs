@@ -1,6 +1,6 @@
 //! Merges the restore points (stops) of a backup into time spans.
 
-use crate::backup::timeline::{Cover, Point, Span, Stop};
+use crate::backup::timeline::{Cover, Point, RestorePoint, Span};
 
 /// A longer time between two stops may have been idle, or the clock may have jumped ahead. If a
 /// later gap ends within it, the clock had jumped, and the gap begins with it.
@@ -13,7 +13,7 @@ pub(super) fn is_leap(from: Point, to: Point) -> bool {
 
 /// The spans so far.
 #[derive(Default)]
-pub(super) struct Spans {
+pub(super) struct RestorableSpans {
     all: Vec<Span>,
     /// The time of the last entry, and the position of the span that has it.
     entry: (u64, usize),
@@ -22,12 +22,12 @@ pub(super) struct Spans {
     last: Option<Point>,
 }
 
-impl Spans {
+impl RestorableSpans {
     pub(super) fn into_all(self) -> Vec<Span> {
         self.all
     }
 
-    pub(super) fn add(&mut self, Stop { point, is_entry, cover, .. }: Stop) {
+    pub(super) fn add(&mut self, RestorePoint { point, is_entry, cover, .. }: RestorePoint) {
         let leapt = |(from, to_ms): &&(Point, u64)| (from.unix_ms..*to_ms).contains(&point.unix_ms);
         let before =
             cover.is_missing().then(|| self.leaps.iter().rfind(leapt)).flatten().map(|it| it.0);

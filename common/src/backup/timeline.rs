@@ -10,10 +10,10 @@ use std::io::{self, Read};
 
 pub use crate::backup::section::Cover;
 
-use crate::backup::directory::{Chain, Note};
-use crate::backup::format::{BackupError, Detail, Head, Reader, Summary};
-use crate::backup::section::Section;
-use crate::backup::time_spans::Spans;
+use crate::backup::directory::{Chain, ChainProgress};
+use crate::backup::format::{BackupError, Head, Reader, SectionDetail, Summary};
+use crate::backup::section::IncrementalSection;
+use crate::backup::time_spans::RestorableSpans;
 use crate::causal::hybrid::SKEW_MS_MAX;
 
 /// A file that can't be used, or not completely.
@@ -36,7 +36,7 @@ pub struct Scan {
     pub damage: Option<Damage>,
     /// Whether a part of a section follows them.
     pub(super) is_torn: bool,
-    pub(super) note: Note,
+    pub(super) note: ChainProgress,
 }
 
 /// A revision and its time.
@@ -57,7 +57,7 @@ pub struct Span {
 
 /// A state that can be restored.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Stop {
+pub(super) struct RestorePoint {
     pub(super) point: Point,
     /// The position of its chain.
     pub(super) chain: usize,
@@ -76,13 +76,13 @@ pub fn survey<R: Read>(
     chains: &[Chain],
     open: impl Fn(&str) -> io::Result<R>,
 ) -> (Vec<Scan>, Vec<Span>) {
-    let mut spans = Spans::default();
-    let scans = Walk::new(|stop| spans.add(stop)).all(chains, true, &open);
+    let mut spans = RestorableSpans::default();
+    let scans = RestorePointWalk::new(|stop| spans.add(stop)).all(chains, true, &open);
     (scans, spans.into_all())
 }
 
 /// A pass over the stops of a directory.
-pub(super) struct Walk<F> {
+pub(super) struct RestorePointWalk<F> {
     each: F,
     /// The position of the current chain, and the number of its stops so far.
     chain: usize,
@@ -91,7 +91,7 @@ pub(super) struct Walk<F> {
     is_stale: bool,
 }
 
-impl<F: FnMut(Stop)> Walk<F> {
+impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
     pub(super) fn new(each: F) -> Self {
         Self { each, chain: 0, count: 0, entry_ms: 0, is_stale: false }
     }
@@ -145,7 +145,7 @@ impl<F: FnMut(Stop)> Walk<F> {
     /// Reports the end of a section. If it is far before the last entry, the leader's clock was set
     /// back; but version 0.2.0 dated it by another clock.
     fn end(&mut self, Summary { head, detail }: &Summary, cover: Cover) {
-        let is_leaders = |it: &Detail| head.since.is_none() || !it.marks.is_empty();
+        let is_leaders = |it: &SectionDetail| head.since.is_none() || !it.marks.is_empty();
         let went_back = detail.as_ref().is_some_and(is_leaders)
             && head.unix_ms < self.entry_ms.saturating_sub(SKEW_MS_MAX);
         self.stop(head.revision, head.unix_ms, went_back, cover);
@@ -160,7 +160,7 @@ impl<F: FnMut(Stop)> Walk<F> {
         let (chain, mut last) = (scan.chain, first.clone());
         let changes = open(&chain.changes()).map(|changes| self.changes(changes, &mut last, scan));
         // The note comes last, as a follower deletes it first.
-        scan.note = Note::of(chain, open);
+        scan.note = ChainProgress::of(chain, open);
         let outcome = match changes {
             Ok(outcome) => outcome,
             Err(error) if !is_absent(&error) => Err(error.into()),
@@ -168,7 +168,7 @@ impl<F: FnMut(Stop)> Walk<F> {
             Err(_) => Ok(()),
         };
         scan.damage = outcome.err().map(|error| Damage { file: chain.changes(), error });
-        let Note { bytes, until_ms, .. } = scan.note;
+        let ChainProgress { bytes, until_ms, .. } = scan.note;
         if bytes == scan.bytes && until_ms > last.head.unix_ms {
             self.stop(last.head.revision, until_ms, false, Cover::Exact);
         }
@@ -183,7 +183,9 @@ impl<F: FnMut(Stop)> Walk<F> {
         scan: &mut Scan,
     ) -> Result<(), BackupError> {
         let mut changes = Reader::new(changes);
-        while let Some(Section { summary, cover, steps, .. }) = Section::read(&mut changes, last)? {
+        while let Some(IncrementalSection { summary, cover, steps, .. }) =
+            IncrementalSection::read(&mut changes, last)?
+        {
             self.is_stale = summary.is_stale();
             for step in steps {
                 self.count += 1;
@@ -203,7 +205,7 @@ impl<F: FnMut(Stop)> Walk<F> {
         }
         let point = Point { revision, unix_ms: unix_ms.max(self.entry_ms) };
         let Self { chain, count, is_stale, .. } = *self;
-        (self.each)(Stop { point, chain, count, is_entry, is_stale, cover });
+        (self.each)(RestorePoint { point, chain, count, is_entry, is_stale, cover });
     }
 }
 
@@ -220,7 +222,14 @@ fn read_full(file: io::Result<impl Read>, is_thorough: bool) -> Result<Summary, 
 
 impl Scan {
     pub(super) fn new(chain: Chain) -> Self {
-        Self { chain, ends: None, bytes: 0, damage: None, is_torn: false, note: Note::default() }
+        Self {
+            chain,
+            ends: None,
+            bytes: 0,
+            damage: None,
+            is_torn: false,
+            note: ChainProgress::default(),
+        }
     }
 
     /// Whether it has fewer changes than the follower has written to it. For the newest chain that

@@ -34,11 +34,11 @@ use std::time::Duration;
 
 use crate::history::{History, Operation};
 
-pub use explain::{Explanation, Row};
+pub use explain::{Explanation, OperationRow};
 
 use explain::explain;
-use reduction::Puzzle;
-use search::{Found, search};
+use reduction::ReducedHistory;
+use search::{SearchResult, search};
 
 /// More than enough steps for a key: an order usually takes hardly more steps than there are
 /// operations, and a run has thousands.
@@ -61,12 +61,12 @@ pub fn check(history: &History, steps_max: u64) -> Verdict {
     for (key, operations) in history.by_key() {
         let believed = vec![true; operations.len()];
         match judge(&operations, &believed, Duration::ZERO, &mut steps_max.clone()) {
-            Found::Order => {}
-            Found::NoOrder => {
+            SearchResult::Order => {}
+            SearchResult::NoOrder => {
                 let explanation = explain(key, &operations, steps_max);
                 return Verdict::Violated(Box::new(explanation));
             }
-            Found::OutOfSteps => inconclusive.push(key.to_owned()),
+            SearchResult::OutOfSteps => inconclusive.push(key.to_owned()),
         }
     }
     if inconclusive.is_empty() {
@@ -76,13 +76,13 @@ pub fn check(history: &History, steps_max: u64) -> Verdict {
     }
 }
 
-/// Looks for an order of one key's operations that fits the `believed` answers; see [`Puzzle::of`].
+/// Looks for an order of one key's operations that fits the `believed` answers; see [`ReducedHistory::of`].
 fn judge(
     operations: &[&Operation],
     believed: &[bool],
     from: Duration,
     steps_left: &mut u64,
-) -> Found {
-    let puzzle = Puzzle::of(operations, believed, from);
-    puzzle.map_or(Found::NoOrder, |puzzle| search(&puzzle, steps_left))
+) -> SearchResult {
+    let reduced = ReducedHistory::of(operations, believed, from);
+    reduced.map_or(SearchResult::NoOrder, |reduced| search(&reduced, steps_left))
 }

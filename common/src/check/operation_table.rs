@@ -9,10 +9,10 @@ use crate::history::{Action, Observed, Operation, Outcome};
 const VALUE_CHARS: usize = 20;
 
 /// A row: the operation, and whether it is marked.
-pub(super) type Row<'a> = (&'a Operation, bool);
+pub(super) type OperationRow<'a> = (&'a Operation, bool);
 
 /// The operations in the order of invocation. Times are in milliseconds.
-pub(super) fn table(mut rows: Vec<Row<'_>>) -> String {
+pub(super) fn table(mut rows: Vec<OperationRow<'_>>) -> String {
     rows.sort_by_key(|(operation, _)| (operation.invoked, operation.client));
     let head = ["", "client", "key", "operation", "from ms", "to ms", "result"].map(str::to_owned);
     let cells = rows.into_iter().map(|(operation, is_marked)| cells(operation, is_marked));
@@ -36,7 +36,7 @@ pub(super) fn table(mut rows: Vec<Row<'_>>) -> String {
 }
 
 fn cells(operation: &Operation, is_marked: bool) -> [String; 7] {
-    let asked = match &operation.action {
+    let request = match &operation.action {
         Action::Put(value) => format!("put {value:.VALUE_CHARS$}"),
         Action::Get => "get".to_owned(),
         Action::Delete => "delete".to_owned(),
@@ -60,7 +60,7 @@ fn cells(operation: &Operation, is_marked: bool) -> [String; 7] {
         if is_marked { "*" } else { "" }.to_owned(),
         operation.client.to_string(),
         operation.key.clone(),
-        asked,
+        request,
         ms(operation.invoked),
         to,
         result,

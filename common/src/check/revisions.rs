@@ -31,7 +31,7 @@ use crate::history::{History, Observed, Operation, Outcome};
 /// The first contradiction found.
 pub fn check(history: &History) -> Result<(), Violation> {
     let judge = || {
-        let order = Order::of(history)?;
+        let order = RevisionOrder::of(history)?;
         order.replay()?;
         order.compare_with_real_time()
     };
@@ -40,28 +40,28 @@ pub fn check(history: &History) -> Result<(), Violation> {
 
 /// An operation with its revision: that of its own write, or of the put that it saw.
 #[derive(Debug, Clone, Copy)]
-struct AtRevision<'a> {
+struct OperationAtRevision<'a> {
     revision: u64,
     operation: &'a Operation,
 }
 
 /// A put that may have taken effect. Its revision is `None` until an answer tells it.
 #[derive(Debug, Clone, Copy)]
-struct Put<'a> {
+struct PossiblePut<'a> {
     revision: Option<u64>,
     operation: &'a Operation,
 }
 
 /// What is known of the order.
 #[derive(Debug, Default)]
-struct Order<'a> {
+struct RevisionOrder<'a> {
     writes: BTreeMap<u64, &'a Operation>,
-    gets: Vec<AtRevision<'a>>,
+    gets: Vec<OperationAtRevision<'a>>,
     /// By key and value.
-    puts: BTreeMap<(&'a str, &'a str), Put<'a>>,
+    puts: BTreeMap<(&'a str, &'a str), PossiblePut<'a>>,
 }
 
-impl<'a> Order<'a> {
+impl<'a> RevisionOrder<'a> {
     fn of(history: &'a History) -> Result<Self, String> {
         let mut order = Self::default();
         for operation in history.operations() {
@@ -80,7 +80,7 @@ impl<'a> Order<'a> {
         if let Some(value) = operation.action.value()
             && operation.outcome != Outcome::Failed
         {
-            self.puts.insert((&operation.key, value), Put { revision, operation });
+            self.puts.insert((&operation.key, value), PossiblePut { revision, operation });
         }
         let (Some(answer), Some(revision)) = (answer, revision) else {
             return Ok(());
@@ -88,22 +88,22 @@ impl<'a> Order<'a> {
         match &answer.observed {
             Observed::Stored | Observed::Deleted { existed: true } => {
                 if let Some(other) = self.writes.insert(revision, operation) {
-                    return Err(told("two writes share a revision", &[other, operation]));
+                    return Err(violation("two writes share a revision", &[other, operation]));
                 }
             }
-            Observed::Got(Some(_)) => self.gets.push(AtRevision { revision, operation }),
+            Observed::Got(Some(_)) => self.gets.push(OperationAtRevision { revision, operation }),
             Observed::Got(None) | Observed::Deleted { existed: false } => {}
         }
         Ok(())
     }
 
     /// Finds the put that a get saw. If that has no revision yet, it gets the get's.
-    fn meet(&mut self, get: AtRevision<'a>) -> Result<(), String> {
+    fn meet(&mut self, get: OperationAtRevision<'a>) -> Result<(), String> {
         let Some(value) = get.operation.value_seen() else {
             return Ok(());
         };
         let Some(put) = self.puts.get_mut(&(get.operation.key.as_str(), value)) else {
-            return Err(told(
+            return Err(violation(
                 "a get returned a value that no put can have stored",
                 &[get.operation],
             ));
@@ -111,12 +111,12 @@ impl<'a> Order<'a> {
         let revision = *put.revision.get_or_insert(get.revision);
         if revision != get.revision {
             let what = format!("a put is at revision {revision} and at {}", get.revision);
-            return Err(told(&what, &[put.operation, get.operation]));
+            return Err(violation(&what, &[put.operation, get.operation]));
         }
         let write = *self.writes.entry(revision).or_insert(put.operation);
         if !std::ptr::eq(write, put.operation) {
             let rows = [write, put.operation, get.operation];
-            return Err(told("a get returned the revision of another write", &rows));
+            return Err(violation("a get returned the revision of another write", &rows));
         }
         Ok(())
     }
@@ -133,7 +133,7 @@ impl<'a> Order<'a> {
             let is_fine = is_put(write) || before.is_some_and(is_put);
             if !is_fine && !undated.contains(write.key.as_str()) {
                 let rows: Vec<_> = before.into_iter().chain([*write]).collect();
-                return Err(told("a delete removed a key that did not exist", &rows));
+                return Err(violation("a delete removed a key that did not exist", &rows));
             }
         }
         Ok(())
@@ -141,23 +141,26 @@ impl<'a> Order<'a> {
 
     fn compare_with_real_time(&self) -> Result<(), String> {
         let writes = self.writes.iter();
-        let writes =
-            writes.map(|(revision, operation)| AtRevision { revision: *revision, operation });
+        let writes = writes
+            .map(|(revision, operation)| OperationAtRevision { revision: *revision, operation });
         let writes: Vec<_> = writes.collect();
         let all = [writes.as_slice(), &self.gets].concat();
         if let Some((one, other)) = overtaken(all.clone(), writes, |one, other| one < other) {
-            return Err(told(
+            return Err(violation(
                 "a write's revision is not above one returned earlier",
                 &[one, other],
             ));
         }
         let keys: BTreeSet<&str> = self.gets.iter().map(|get| get.operation.key.as_str()).collect();
         for key in keys {
-            let of_it = |stamped: &&AtRevision<'_>| stamped.operation.key == key;
+            let of_it = |stamped: &&OperationAtRevision<'_>| stamped.operation.key == key;
             let all = all.iter().filter(of_it).copied().collect();
             let gets = self.gets.iter().filter(of_it).copied().collect();
             if let Some((one, other)) = overtaken(all, gets, |one, other| one <= other) {
-                return Err(told("a get's revision is below one returned earlier", &[one, other]));
+                return Err(violation(
+                    "a get's revision is below one returned earlier",
+                    &[one, other],
+                ));
             }
         }
         Ok(())
@@ -167,17 +170,18 @@ impl<'a> Order<'a> {
 /// Finds one of `earlier`, and one of `later` that began after the first had returned, whose
 /// revisions are in the wrong order.
 fn overtaken<'a>(
-    mut earlier: Vec<AtRevision<'a>>,
-    mut later: Vec<AtRevision<'a>>,
+    mut earlier: Vec<OperationAtRevision<'a>>,
+    mut later: Vec<OperationAtRevision<'a>>,
     is_in_order: impl Fn(u64, u64) -> bool,
 ) -> Option<(&'a Operation, &'a Operation)> {
     earlier.sort_by_key(|stamped| stamped.operation.returned());
     later.sort_by_key(|stamped| stamped.operation.invoked);
     let mut earlier = earlier.into_iter().peekable();
-    let mut highest: Option<AtRevision<'a>> = None;
+    let mut highest: Option<OperationAtRevision<'a>> = None;
     for one in later {
-        let has_returned =
-            |stamped: &AtRevision<'_>| stamped.operation.returned() < one.operation.invoked;
+        let has_returned = |stamped: &OperationAtRevision<'_>| {
+            stamped.operation.returned() < one.operation.invoked
+        };
         while let Some(before) = earlier.next_if(has_returned) {
             if highest.is_none_or(|highest| highest.revision < before.revision) {
                 highest = Some(before);
@@ -192,7 +196,7 @@ fn overtaken<'a>(
     None
 }
 
-fn told(what: &str, operations: &[&Operation]) -> String {
+fn violation(what: &str, operations: &[&Operation]) -> String {
     let rows = operations.iter().map(|operation| (*operation, false)).collect();
     format!("{what}\n{}", table(rows))
 }

@@ -59,9 +59,9 @@ fn operation(action: Action, from: u64, outcome: Outcome) -> Operation {
 
 impl Operation {
     /// The same, with a revision.
-    pub(super) fn at(mut self, told: u64) -> Self {
+    pub(super) fn at(mut self, revision: u64) -> Self {
         if let Outcome::Known(answer) = &mut self.outcome {
-            answer.revision = Some(told);
+            answer.revision = Some(revision);
         }
         self
     }

@@ -4,12 +4,12 @@
 use std::iter::Sum;
 use std::sync::Arc;
 
-use super::{KeyMap, Node, Rows, child, find};
+use super::{KeyMap, NodeRows, TreeNode, child, find};
 use crate::key::Key;
 
 /// What is known of some values together.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Summary {
+pub(crate) struct SubtreeSummary {
     pub(crate) len: usize,
     /// How many of them have a binary key.
     pub(crate) binary: usize,
@@ -23,21 +23,21 @@ pub(crate) struct Summary {
 /// A value of a [`KeyMap`].
 pub(crate) trait Summarized: Clone {
     /// By default, values are only counted.
-    fn summary(&self) -> Summary {
-        Summary::ONE
+    fn summary(&self) -> SubtreeSummary {
+        SubtreeSummary::ONE
     }
 }
 
 /// The keys from `start` up to, and without, `end`.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Bounds<'a> {
+pub(crate) struct KeyBounds<'a> {
     pub(crate) start: Option<&'a [u8]>,
     pub(crate) end: Option<&'a [u8]>,
     /// Whether binary keys are left out.
     pub(crate) is_text_only: bool,
 }
 
-impl Summary {
+impl SubtreeSummary {
     pub(crate) const ONE: Self = Self { len: 1, binary: 0, bytes: 0, modified: 0, created: 0 };
 
     /// That of one row. Only a binary key can be so long that its bytes matter.
@@ -69,7 +69,7 @@ impl Summary {
     }
 }
 
-impl Sum for Summary {
+impl Sum for SubtreeSummary {
     fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
         all.fold(Self::default(), Self::with)
     }
@@ -77,10 +77,10 @@ impl Sum for Summary {
 
 impl<V: Summarized> KeyMap<V> {
     /// If binary keys are left out, its `bytes` and its revisions are only upper limits.
-    pub(crate) fn summary(&self, bounds: Bounds<'_>) -> Summary {
+    pub(crate) fn summary(&self, bounds: KeyBounds<'_>) -> SubtreeSummary {
         let all = self.root.summary_of(bounds);
         if bounds.is_text_only {
-            Summary { len: all.len - all.binary, binary: 0, ..all }
+            SubtreeSummary { len: all.len - all.binary, binary: 0, ..all }
         } else {
             all
         }
@@ -89,7 +89,7 @@ impl<V: Summarized> KeyMap<V> {
     /// The rows within the bounds, in either direction.
     pub(crate) fn walk<'a>(
         &'a self,
-        bounds: Bounds<'a>,
+        bounds: KeyBounds<'a>,
         descending: bool,
     ) -> impl Iterator<Item = (&'a Key, &'a V)> {
         self.walk_where(bounds, descending, |_| true)
@@ -98,45 +98,48 @@ impl<V: Summarized> KeyMap<V> {
     /// Those whose summary is wanted. If that of a value is, so must be that of any node above it.
     pub(crate) fn walk_where<'a>(
         &'a self,
-        bounds: Bounds<'a>,
+        bounds: KeyBounds<'a>,
         descending: bool,
-        is_wanted: impl Fn(Summary) -> bool + Copy + 'a,
+        is_wanted: impl Fn(SubtreeSummary) -> bool + Copy + 'a,
     ) -> impl Iterator<Item = (&'a Key, &'a V)> {
-        let is_wanted =
-            move |it: Summary| is_wanted(it) && !(bounds.is_text_only && it.binary == it.len);
+        let is_wanted = move |it: SubtreeSummary| {
+            is_wanted(it) && !(bounds.is_text_only && it.binary == it.len)
+        };
         let mut stack = vec![(&*self.root, bounds)];
         let leaves = std::iter::from_fn(move || {
             loop {
                 let (node, bounds) = stack.pop()?;
                 match &node.rows {
                     _ if !is_wanted(node.summary) => {}
-                    Rows::Leaf(rows) => return Some(bounds.rows(rows).iter()),
-                    Rows::Branch(rows) if descending => stack.extend(bounds.children(rows)),
-                    Rows::Branch(rows) => stack.extend(bounds.children(rows).rev()),
+                    NodeRows::Leaf(rows) => return Some(bounds.rows(rows).iter()),
+                    NodeRows::Branch(rows) if descending => stack.extend(bounds.children(rows)),
+                    NodeRows::Branch(rows) => stack.extend(bounds.children(rows).rev()),
                 }
             }
         });
         let rows = leaves.flat_map(move |mut rows| {
             std::iter::from_fn(move || if descending { rows.next_back() } else { rows.next() })
         });
-        rows.filter(move |(key, value)| is_wanted(Summary::of(key, value)))
+        rows.filter(move |(key, value)| is_wanted(SubtreeSummary::of(key, value)))
             .map(|(key, value)| (key, value))
     }
 }
 
-impl<V: Summarized> Node<V> {
-    fn summary_of(&self, bounds: Bounds<'_>) -> Summary {
+impl<V: Summarized> TreeNode<V> {
+    fn summary_of(&self, bounds: KeyBounds<'_>) -> SubtreeSummary {
         match &self.rows {
             _ if bounds.start.or(bounds.end).is_none() => self.summary,
-            Rows::Leaf(rows) => {
-                bounds.rows(rows).iter().map(|(key, it)| Summary::of(key, it)).sum()
+            NodeRows::Leaf(rows) => {
+                bounds.rows(rows).iter().map(|(key, it)| SubtreeSummary::of(key, it)).sum()
             }
-            Rows::Branch(rows) => bounds.children(rows).map(|(it, its)| it.summary_of(its)).sum(),
+            NodeRows::Branch(rows) => {
+                bounds.children(rows).map(|(it, its)| it.summary_of(its)).sum()
+            }
         }
     }
 }
 
-impl Bounds<'_> {
+impl KeyBounds<'_> {
     fn rows<V>(self, rows: &[(Key, V)]) -> &[(Key, V)] {
         let position = |key| find(rows, key).unwrap_or_else(|at| at);
         let (start, end) = (self.start.map_or(0, position), self.end.map_or(rows.len(), position));
@@ -148,8 +151,8 @@ impl Bounds<'_> {
     /// The children that may have such keys, each with the bounds that cut through it.
     fn children<V>(
         self,
-        rows: &[(Key, Arc<Node<V>>)],
-    ) -> impl DoubleEndedIterator<Item = (&Node<V>, Self)> {
+        rows: &[(Key, Arc<TreeNode<V>>)],
+    ) -> impl DoubleEndedIterator<Item = (&TreeNode<V>, Self)> {
         let first = self.start.map_or(0, |key| child(rows, key));
         let last = self.end.map_or(rows.len() - 1, |key| child(rows, key));
         (first..=last).map(move |at| {

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use crate::kv::accounts::role::Reach;
-use crate::kv::accounts::role::Role;
+use crate::kv::accounts::role::EtcdRole;
+pub(crate) use crate::kv::accounts::role::RangeEnd;
 use crate::kv::map_diff::difference;
 use crate::ops::etcd_auth::{AuthChange, AuthFacts, AuthQuestion, AuthRefusal, Binary};
 use crate::ops::etcd_auth::{EtcdAccess, EtcdPermission, EtcdUser};
@@ -32,15 +32,15 @@ const ROW_BYTES: usize = 128;
 /// `bytes` is the size of users and roles.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Accounts {
-    switch: Switch,
+    switch: AuthSwitch,
     users: OrdMap<String, Arc<Account>>,
-    roles: OrdMap<String, Arc<Role>>,
+    roles: OrdMap<String, Arc<EtcdRole>>,
     bytes: usize,
 }
 
 /// Whether authentication is enabled.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Switch {
+pub struct AuthSwitch {
     /// As in etcd, enabling does not count.
     changes: u64,
     /// The number of changes before it was enabled, and the key that signs tokens.
@@ -62,7 +62,7 @@ pub struct Account {
 /// An item of a snapshot or a backup. They may come in any order.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Row {
-    Switch(Switch),
+    Switch(AuthSwitch),
     User(String, Arc<Account>),
     Role(String, Vec<EtcdPermission>),
 }
@@ -98,7 +98,7 @@ impl Accounts {
             C::RevokeRole { user, role } => self.revoke_role(user, role)?,
             C::AddRole { role } => {
                 check_new(role, &self.roles, AuthRefusal::EmptyRole, AuthRefusal::RoleExists)?;
-                self.set_role(role, Some(Role::new(Vec::new())));
+                self.set_role(role, Some(EtcdRole::new(Vec::new())));
             }
             C::DeleteRole { role } => self.delete_role(role)?,
             C::GrantPermission { role, permission } => {
@@ -148,7 +148,12 @@ impl Accounts {
     }
 
     /// How far from `key` on one of a user's roles gives this access; `None` if none has the key.
-    pub(crate) fn reach(&self, user: &Account, access: EtcdAccess, key: &[u8]) -> Option<&Reach> {
+    pub(crate) fn reach(
+        &self,
+        user: &Account,
+        access: EtcdAccess,
+        key: &[u8],
+    ) -> Option<&RangeEnd> {
         user.roles.iter().filter_map(|name| self.roles.get(name)?.reach(access, key)).max()
     }
 
@@ -174,7 +179,7 @@ impl Accounts {
         match row {
             Row::Switch(switch) => std::mem::replace(&mut self.switch, switch).changes == 0,
             Row::User(name, account) => self.set_user(&name, Some(Arc::unwrap_or_clone(account))),
-            Row::Role(name, permissions) => self.set_role(&name, Some(Role::new(permissions))),
+            Row::Role(name, permissions) => self.set_role(&name, Some(EtcdRole::new(permissions))),
         }
     }
 
@@ -267,7 +272,7 @@ impl Accounts {
         self.users.get(name).map(Arc::as_ref).ok_or(AuthRefusal::NoUser)
     }
 
-    fn role(&self, name: &str) -> Result<&Role, AuthRefusal> {
+    fn role(&self, name: &str) -> Result<&EtcdRole, AuthRefusal> {
         self.roles.get(name).map(Arc::as_ref).ok_or(AuthRefusal::NoRole)
     }
 
@@ -276,8 +281,8 @@ impl Accounts {
         set(&mut self.users, name, user, &mut self.bytes, size)
     }
 
-    fn set_role(&mut self, name: &str, role: Option<Role>) -> bool {
-        set(&mut self.roles, name, role, &mut self.bytes, Role::bytes)
+    fn set_role(&mut self, name: &str, role: Option<EtcdRole>) -> bool {
+        set(&mut self.roles, name, role, &mut self.bytes, EtcdRole::bytes)
     }
 }
 

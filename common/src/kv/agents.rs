@@ -153,8 +153,12 @@ impl Agents {
     }
 
     /// Checks that a visit would enrol a new agent. Returns its invitation.
-    pub fn check(&self, visit: &EnrolRequest, now: Stamp) -> Result<InvitationId, Rejection> {
-        let EnrolRequest { name, key, invitation, .. } = visit;
+    pub fn check(
+        &self,
+        enrol_request: &EnrolRequest,
+        now: Stamp,
+    ) -> Result<InvitationId, Rejection> {
+        let EnrolRequest { name, key, invitation, .. } = enrol_request;
         let id = invitation.ok_or(Rejection::Revoked)?;
         let invitation = self.invitations.get(id).ok_or(Denial::Unknown)?;
         // The token is still in the settings of a revoked agent.
@@ -174,8 +178,14 @@ impl Agents {
     }
 
     /// Applies the entry at `index`. Several members may report the same visit.
-    pub(super) fn on_enrol_request(&mut self, visit: &EnrolRequest, index: u64, now: Stamp) {
-        let (&EnrolRequest { ref name, key, secret, absence_ms, .. }, renewed) = (visit, now);
+    pub(super) fn on_enrol_request(
+        &mut self,
+        enrol_request: &EnrolRequest,
+        index: u64,
+        now: Stamp,
+    ) {
+        let (&EnrolRequest { ref name, key, secret, absence_ms, .. }, renewed) =
+            (enrol_request, now);
         let absence_ms = absence_ms.min(ABSENCE_MS_MAX);
         if let Some(known) = self.get(name, key, now) {
             if known.is_due(now, absence_ms) {
@@ -183,7 +193,7 @@ impl Agents {
                 let next = Enrolment { secrets, renewed, absence_ms, ..known.clone() };
                 self.enrolled.insert(name.clone(), next);
             }
-        } else if let Ok(invitation) = self.check(visit, now) {
+        } else if let Ok(invitation) = self.check(enrol_request, now) {
             if self.enrolled.len().is_multiple_of(SWEEP_EVERY) {
                 self.drop_expired(now);
             }
@@ -294,21 +304,21 @@ mod tests {
     #[test]
     fn a_new_agent_frees_the_space_of_expired_ones() {
         let mut agents = fleet(256);
-        agents.on_enrol_request(&visit(7), 3, at(50_000));
-        agents.on_enrol_request(&visit(256), 4, at(100_000));
+        agents.on_enrol_request(&enrol_request(7), 3, at(50_000));
+        agents.on_enrol_request(&enrol_request(256), 4, at(100_000));
         let names: Vec<_> = agents.enrolled.keys().map(NodeName::as_str).collect();
         assert_eq!(names, ["a256", "a7"]);
     }
 
     fn fleet(count: u16) -> Agents {
-        let (mut agents, mut invite) = (Agents::default(), AgentInvite::new(visit(0).name));
+        let (mut agents, mut invite) = (Agents::default(), AgentInvite::new(enrol_request(0).name));
         invite.uses = u32::MAX;
         agents.invite(&invite, 1, at(0)).expect("a free slot");
-        (0..count).for_each(|number| agents.on_enrol_request(&visit(number), 2, at(0)));
+        (0..count).for_each(|number| agents.on_enrol_request(&enrol_request(number), 2, at(0)));
         agents
     }
 
-    fn visit(number: u16) -> EnrolRequest {
+    fn enrol_request(number: u16) -> EnrolRequest {
         let name = format!("a{number}").parse().expect("a name");
         let key = PublicKey(std::array::from_fn(|at| number.to_le_bytes()[at % 2]));
         let (invitation, secret) = (Some(InvitationId(0)), Secret([0; 32]));

@@ -31,8 +31,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::access::Actor;
 use crate::key::Key;
-use crate::key_map::{KeyMap, Summarized, Summary};
-use crate::kv::history::index::{KeyIndex, Place, SEARCHED_MAX, is_landmark};
+use crate::key_map::{KeyMap, SubtreeSummary, Summarized};
+use crate::kv::history::index::{ChangeLocation, KeyIndex, SEARCHED_MAX, is_landmark};
 use crate::kv::store::{Item, Store};
 use crate::ops::watching::EventKind;
 
@@ -67,16 +67,16 @@ pub struct Event {
     pub after: Option<Item>,
     /// The revision of the key's previous change; 0 if unknown.
     previous: u64,
-    place: Place,
+    location: ChangeLocation,
 }
 
 /// The revision at which a key was removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Deletion(u64);
+pub(super) struct DeletionRevision(u64);
 
-impl Summarized for Deletion {
-    fn summary(&self) -> Summary {
-        Summary { modified: self.0, ..Summary::ONE }
+impl Summarized for DeletionRevision {
+    fn summary(&self) -> SubtreeSummary {
+        SubtreeSummary { modified: self.0, ..SubtreeSummary::ONE }
     }
 }
 
@@ -88,7 +88,7 @@ impl Summarized for Deletion {
 #[derive(Debug, Clone)]
 pub struct History {
     events: Vector<Event>,
-    deleted: KeyMap<Deletion>,
+    deleted: KeyMap<DeletionRevision>,
     index: KeyIndex,
     /// Times of the leaders' clocks, each with the last revision that is not later. Both increase.
     /// The newest revision may be missing, with those before it that are not earlier.
@@ -148,9 +148,9 @@ impl History {
             |last: &&Event| last.revision < revision && last.author.unix_ms < author.unix_ms;
         last.filter(is_later).into_iter().for_each(|last| note(&mut self.times, last));
         let last = last.filter(|last| last.revision == revision);
-        let place = last.map(|last| last.place.next(key < last.key)).unwrap_or_default();
+        let location = last.map(|last| last.location.next(key < last.key)).unwrap_or_default();
         let mut event =
-            Event { key, kind, revision, author, log_ms, before, after, previous, place };
+            Event { key, kind, revision, author, log_ms, before, after, previous, location };
         event.enter(&mut self.index);
         self.bytes += event.weight();
         self.events.push_back(event);
@@ -163,14 +163,14 @@ impl History {
         let event = self.events.get_mut(at).expect("it was just seen");
         (event.kind, event.after) = (kind, after);
         // Its version may have jumped or begun again.
-        self.index.add(key, revision, &mut event.place);
+        self.index.add(key, revision, &mut event.location);
         if event.after.is_some() {
             return;
         }
         let previous = if event.before.is_some() { revision } else { event.previous };
         if event.before.is_none() {
             let nothing = self.events.remove(at);
-            self.index.remove(key, revision, nothing.place);
+            self.index.remove(key, revision, nothing.location);
             self.bytes -= nothing.weight();
         }
         if previous != 0 {
@@ -180,7 +180,7 @@ impl History {
 
     /// Returns the revision of the deletion that it replaces.
     fn set_deleted(&mut self, key: &Key, revision: Option<u64>) -> Option<u64> {
-        self.deleted.set(key, |_| revision.map(Deletion)).map(|it| it.0)
+        self.deleted.set(key, |_| revision.map(DeletionRevision)).map(|it| it.0)
     }
 
     /// The first revision that can be read.
@@ -220,8 +220,8 @@ impl History {
             }
             let event = self.events.pop_front().expect("it was just seen");
             self.bytes -= event.weight();
-            self.index.remove(&event.key, event.revision, event.place);
-            if self.deleted.get(&event.key) == Some(&Deletion(event.revision)) {
+            self.index.remove(&event.key, event.revision, event.location);
+            if self.deleted.get(&event.key) == Some(&DeletionRevision(event.revision)) {
                 self.set_deleted(&event.key, None);
             }
             let first = self.events.front().map_or(0, |event| event.revision);
@@ -361,7 +361,7 @@ impl History {
         self.deleted.range(prefix, start).map(|(key, _)| key)
     }
 
-    pub(super) fn deletions(&self) -> &KeyMap<Deletion> {
+    pub(super) fn deletions(&self) -> &KeyMap<DeletionRevision> {
         &self.deleted
     }
 
@@ -402,7 +402,7 @@ impl History {
             return Some(first + passed);
         }
         let wanted = (revision, self.index.run_of(key, revision), key);
-        let at = partition(&self.events, |it| (it.revision, it.place.run, &it.key) < wanted);
+        let at = partition(&self.events, |it| (it.revision, it.location.run, &it.key) < wanted);
         self.events.get(at).is_some_and(is_it).then_some(at)
     }
 
@@ -436,8 +436,8 @@ impl Event {
     fn enter(&mut self, index: &mut KeyIndex) {
         let [before, after] =
             [&self.before, &self.after].map(|it| it.as_ref().map(|it| it.version));
-        if self.place.is_hard_to_find() || self.previous != 0 && is_landmark(before, after) {
-            index.add(&self.key, self.revision, &mut self.place);
+        if self.location.is_hard_to_find() || self.previous != 0 && is_landmark(before, after) {
+            index.add(&self.key, self.revision, &mut self.location);
         }
     }
 
@@ -494,9 +494,9 @@ mod tests {
                     true => history.push(key, EventKind::Delete, revision, by, (item, None)),
                     false => kept.push((unix_ms, revision)),
                 }
-                for asked in 0..8 {
-                    let behind = kept.iter().rev().take_while(|(time, _)| *time > asked).last();
-                    prop_assert_eq!(history.first_behind(asked), behind.map(|it| it.1));
+                for limit in 0..8 {
+                    let behind = kept.iter().rev().take_while(|(time, _)| *time > limit).last();
+                    prop_assert_eq!(history.first_behind(limit), behind.map(|it| it.1));
                 }
             }
         }

@@ -66,20 +66,20 @@ pub struct Leases {
     all: OrdMap<LeaseId, Lease>,
     by_end: OrdSet<(u64, LeaseId)>,
     members: u64,
-    replaced: Replaced,
+    replaced: ReplacedLeases,
 }
 
 /// The rows that the last entry has replaced. They are not part of the state.
 #[derive(Debug, Clone, Default)]
-struct Replaced(BTreeMap<LeaseId, Option<Row>>);
+struct ReplacedLeases(BTreeMap<LeaseId, Option<Row>>);
 
-impl PartialEq for Replaced {
+impl PartialEq for ReplacedLeases {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Replaced {}
+impl Eq for ReplacedLeases {}
 
 /// A lease in a snapshot. Its keys and claims name it themselves.
 #[derive(Debug, Clone, Serialize, Deserialize)]

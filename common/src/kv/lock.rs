@@ -40,7 +40,7 @@ pub struct Claim {
 
 /// The claims to a lock.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Queue {
+struct LockQueue {
     /// By token, which is the order in which they were made.
     claims: OrdMap<u64, Claim>,
     /// The tokens of the granted claims: always the first ones.
@@ -78,7 +78,7 @@ pub struct Held<'a> {
 /// each by its first valid token; `claims` and `bytes` are the totals of all claims.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Locks {
-    all: OrdMap<Key, Queue>,
+    all: OrdMap<Key, LockQueue>,
     fences: OrdMap<u64, Key>,
     idle: OrdMap<u64, Key>,
     claims: u64,
@@ -94,7 +94,7 @@ pub enum Row {
     Valid(Key, u64),
 }
 
-impl Queue {
+impl LockQueue {
     /// Whether a claim could be granted beside the current holders.
     fn lets(&self, next: Sharing) -> bool {
         let first = self.claims.get_min().filter(|_| !self.holders.is_empty());

@@ -6,13 +6,13 @@ use crate::kv::outcome::Distrust;
 use crate::ops::forming::Secrets;
 
 /// What a request merges into the table; `None` if it changes nothing.
-pub(crate) fn change(all: &Invitations, asked: &Secrets) -> Result<Option<Invitation>, Distrust> {
-    if let Some(id) = asked.remove {
+pub(crate) fn change(all: &Invitations, update: &Secrets) -> Result<Option<Invitation>, Distrust> {
+    if let Some(id) = update.remove {
         let known = all.get(id).filter(|it| it.is_secret()).ok_or(Distrust::NoSecret)?;
         let removed = || Invitation { is_withdrawn: true, ..known.clone() };
         return Ok((!known.is_withdrawn).then(removed));
     }
-    let Some(verifier) = asked.added() else { return Ok(None) };
+    let Some(verifier) = update.added() else { return Ok(None) };
     match all.get(verifier.id()) {
         Some(known) if known.is_withdrawn || !known.is_secret() => Err(Distrust::RemovedSecret),
         Some(_) => Ok(None),

@@ -49,7 +49,7 @@ const _: () = assert!(CLIENTS_MAX as u64 * SHORT_BYTES <= OUTCOMES_BYTES_MAX as 
 
 /// The writes of a client.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Session {
+struct ClientSession {
     /// In the order of their numbers. Shared with snapshots, like the whole state.
     done: Arc<VecDeque<Done>>,
     /// The highest number that was forgotten; `None` if there is none.
@@ -73,7 +73,7 @@ pub struct Done {
     outcome: Remembered,
 }
 
-impl Session {
+impl ClientSession {
     fn forgotten_at(&self) -> u64 {
         self.used_ms + REMEMBERED.as_secs() * 1_000
     }
@@ -135,7 +135,7 @@ impl Done {
 /// in their outcomes; `bytes` is the size of all outcomes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sessions {
-    sessions: OrdMap<u128, Session>,
+    sessions: OrdMap<u128, ClientSession>,
     by_use: OrdMap<u64, u128>,
     long: OrdMap<u64, u128>,
     /// The log's clock.
@@ -320,7 +320,7 @@ impl Sessions {
     pub fn rows(&self) -> impl Iterator<Item = Row> {
         let sessions = self.sessions.iter().flat_map(|(client, session)| {
             let done = session.done.iter().map(|done| Row::Done(*client, done.clone()));
-            let Session { forgotten, used, used_ms, .. } = session;
+            let ClientSession { forgotten, used, used_ms, .. } = session;
             std::iter::once(Row::Client(*client, *forgotten, *used, *used_ms)).chain(done)
         });
         std::iter::once(Row::Table(self.emptied, self.digest, self.now_ms)).chain(sessions)
@@ -334,7 +334,8 @@ impl Sessions {
                 true
             }
             Row::Client(client, forgotten, used, used_ms) => {
-                let session = Session { forgotten, used, used_ms, ..Session::default() };
+                let session =
+                    ClientSession { forgotten, used, used_ms, ..ClientSession::default() };
                 let is_known = self.sessions.insert(client, session).is_some();
                 !is_known && self.by_use.insert(used, client).is_none()
             }

@@ -22,7 +22,7 @@ mod trust;
 mod txn;
 mod write;
 
-pub(crate) use scan::Sorted;
+pub(crate) use scan::SortedScan;
 
 use std::sync::Arc;
 
@@ -98,7 +98,7 @@ pub struct Applied {
 }
 
 /// The entry that is being applied.
-struct Execution<'a> {
+struct EntryExecution<'a> {
     index: u64,
     author: Author,
     /// The Unix user, who owns the leases that it grants.
@@ -236,7 +236,8 @@ impl State {
             return (Outcome::Refused(Refused::Trust(Distrust::NotOwner)), false);
         }
         let author = Author { actor: self.author_of(owner, etcd_user), ..author };
-        let mut step = Execution { index, author, owner, turns, outcome_max: OUTCOME_BYTES_MAX };
+        let mut step =
+            EntryExecution { index, author, owner, turns, outcome_max: OUTCOME_BYTES_MAX };
         match &origin.once {
             None => (self.run(command, &mut step), false),
             Some(id) => self.run_once(id, bytes, command, &mut step),
@@ -251,7 +252,7 @@ impl State {
         id: &OnceId,
         bytes: &[u8],
         command: &Command,
-        step: &mut Execution<'_>,
+        step: &mut EntryExecution<'_>,
     ) -> (Outcome, bool) {
         let hash = xxh3_64(bytes);
         match self.once.look_up(id, hash) {
@@ -277,9 +278,11 @@ impl State {
         (outcome, false)
     }
 
-    fn run(&mut self, command: &Command, step: &mut Execution<'_>) -> Outcome {
+    fn run(&mut self, command: &Command, step: &mut EntryExecution<'_>) -> Outcome {
         let outcome = match command {
-            Command::Asked(request) | Command::AskedBy(_, request) => self.do_asked(request, step),
+            Command::Asked(request) | Command::AskedBy(_, request) => {
+                self.execute_request(request, step)
+            }
             Command::Tick => {
                 self.modes.tick();
                 self.sessions.forget_clients(FORGOTTEN_AT_ONCE);
@@ -301,9 +304,9 @@ impl State {
                 Ok(Outcome::Ticked)
             }
             Command::AdoptSecret(secret) => self.adopt_secret(*secret, step),
-            Command::Enrol(visit) => {
+            Command::Enrol(enrol_request) => {
                 let now = self.stamp(step);
-                Arc::make_mut(&mut self.agents).on_enrol_request(visit, step.index, now);
+                Arc::make_mut(&mut self.agents).on_enrol_request(enrol_request, step.index, now);
                 Ok(Outcome::Ticked)
             }
             Command::Agreed { change } => {
@@ -314,10 +317,10 @@ impl State {
         outcome.unwrap_or_else(Outcome::Refused)
     }
 
-    fn do_asked(
+    fn execute_request(
         &mut self,
         request: &Request,
-        step: &mut Execution<'_>,
+        step: &mut EntryExecution<'_>,
     ) -> Result<Outcome, Refused> {
         match LogOp::of(request).ok_or(Refused::Unreadable)? {
             LogOp::Put(put) => self.put(put, step),

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::identity::LeaseId;
 use crate::key::Key;
-use crate::key_map::{KeyMap, Summarized, Summary};
+use crate::key_map::{KeyMap, SubtreeSummary, Summarized};
 use crate::kv::bytes_shared;
 use crate::kv::page::Row;
 use crate::ops::range_watch::KeyMeta;
@@ -166,9 +166,14 @@ impl Item {
 }
 
 impl Summarized for Item {
-    fn summary(&self) -> Summary {
+    fn summary(&self) -> SubtreeSummary {
         let (modified, created) = (self.mod_revision, self.create_revision);
-        Summary { bytes: self.bytes().len() as u64, modified, created, ..Summary::ONE }
+        SubtreeSummary {
+            bytes: self.bytes().len() as u64,
+            modified,
+            created,
+            ..SubtreeSummary::ONE
+        }
     }
 }
 
@@ -188,17 +193,17 @@ impl Deref for Item {
 
 /// An item in a snapshot.
 #[derive(Serialize, Deserialize)]
-struct Saved<'a>(#[serde(serialize_with = "bytes_shared::serialize")] &'a [u8], Head);
+struct SnapshotItem<'a>(#[serde(serialize_with = "bytes_shared::serialize")] &'a [u8], Head);
 
 impl Serialize for Item {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        Saved(self.bytes(), Head::clone(self)).serialize(to)
+        SnapshotItem(self.bytes(), Head::clone(self)).serialize(to)
     }
 }
 
 impl<'de> Deserialize<'de> for Item {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        Saved::deserialize(from).map(|Saved(value, head)| Self::new(head, value))
+        SnapshotItem::deserialize(from).map(|SnapshotItem(value, head)| Self::new(head, value))
     }
 }
 

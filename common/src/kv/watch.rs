@@ -15,10 +15,10 @@
 //!   the last have `more`. A watch that is resumed continues with whole revisions. Spec: Atomic.
 //! - A progress line never names a revision that may still get changes. Spec: ProgressNeverAhead.
 
+mod catch_up_plan;
 mod groups;
 mod lagging;
 pub mod newest;
-mod catch_up_plan;
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,10 +26,10 @@ use std::time::Duration;
 
 use crate::kv::history::{Event, History};
 use crate::kv::store::Item;
+use crate::kv::watch::catch_up_plan::{CatchUpPlan, HistoryPosition};
 pub use crate::kv::watch::groups::LIVE_BYTES_MAX;
-use crate::kv::watch::groups::{Groups, Shape, Teller};
-use crate::kv::watch::newest::{Notes, Unread};
-use crate::kv::watch::catch_up_plan::{Position, Route};
+use crate::kv::watch::groups::{WatchFanOut, WatchFilter, WatchGroups};
+use crate::kv::watch::newest::{ChangedKeyQueue, UnreadOutput};
 use crate::modes::Mode;
 use crate::ops::Id;
 use crate::ops::access::By;
@@ -56,27 +56,27 @@ pub struct Watch {
 }
 
 #[derive(Debug)]
-struct Follower {
+struct OpenWatch {
     watch: Watch,
-    shape: Shape,
+    filter: WatchFilter,
     /// In raft mode, while it is catching up: where it continues.
-    next: Option<Position>,
-    route: Option<Box<Route>>,
+    next: Option<HistoryPosition>,
+    plan: Option<Box<CatchUpPlan>>,
     /// In the other modes: what was sent since the client last read.
-    unread: Unread,
+    unread: UnreadOutput,
 }
 
 /// All watches of a node.
 #[derive(Debug, Default)]
 pub struct Watches {
-    all: BTreeMap<RequestId, Follower>,
+    all: BTreeMap<RequestId, OpenWatch>,
     names: BTreeMap<(u64, Id), RequestId>,
-    live: BTreeMap<Mode, Groups>,
+    live: BTreeMap<Mode, WatchGroups>,
     catching_up: BTreeSet<RequestId>,
     /// Only for modes without history.
-    notes: BTreeMap<Mode, Notes>,
+    notes: BTreeMap<Mode, ChangedKeyQueue>,
     /// Those that must know whether their clients read.
-    asking: BTreeSet<RequestId>,
+    awaiting_read: BTreeSet<RequestId>,
     /// When their next progress line is due.
     progress: Timers<RequestId>,
     /// The number of watches of ranges.
@@ -110,13 +110,13 @@ impl Watches {
             self.names.insert((request.connection, id.clone()), request);
         }
         self.ranges += usize::from(span.is_some());
-        let shape = Shape { previous: watch.previous, kinds, span };
-        let follower =
-            Follower { watch, shape, next: None, route: None, unread: Unread::default() };
-        for mode in &follower.watch.modes {
-            self.live.entry(*mode).or_default().add(request, &follower);
+        let filter = WatchFilter { previous: watch.previous, kinds, span };
+        let open =
+            OpenWatch { watch, filter, next: None, plan: None, unread: UnreadOutput::default() };
+        for mode in &open.watch.modes {
+            self.live.entry(*mode).or_default().add(request, &open);
         }
-        self.all.insert(request, follower);
+        self.all.insert(request, open);
     }
 
     /// Begins a watch in raft mode at a revision, past or future.
@@ -130,9 +130,9 @@ impl Watches {
         if from == self.position + 1 {
             return;
         }
-        let Some(follower) = self.all.get_mut(&request) else { return };
-        self.live.entry(Mode::Raft).or_default().remove(request, follower);
-        follower.next = Some(Position::at(from));
+        let Some(open) = self.all.get_mut(&request) else { return };
+        self.live.entry(Mode::Raft).or_default().remove(request, open);
+        open.next = Some(HistoryPosition::at(from));
         if from <= self.position {
             self.catching_up.insert(request);
         } else {
@@ -147,18 +147,18 @@ impl Watches {
 
     /// Removes a watch, if it exists.
     pub fn forget(&mut self, request: RequestId) {
-        let Some(follower) = self.all.remove(&request) else { return };
-        self.ranges -= usize::from(follower.shape.span.is_some());
-        let Follower { watch, next, .. } = &follower;
+        let Some(open) = self.all.remove(&request) else { return };
+        self.ranges -= usize::from(open.filter.span.is_some());
+        let OpenWatch { watch, next, .. } = &open;
         for mode in &watch.modes {
-            self.live.entry(*mode).or_default().remove(request, &follower);
+            self.live.entry(*mode).or_default().remove(request, &open);
         }
         self.notes.values_mut().for_each(|notes| notes.settle(request));
         if let Some(id) = &watch.id {
             self.names.remove(&(request.connection, id.clone()));
         }
         self.catching_up.remove(&request);
-        self.asking.remove(&request);
+        self.awaiting_read.remove(&request);
         self.progress.cancel(request);
         if let Some(next) = next {
             self.future.remove(&(next.revision, request));
@@ -172,9 +172,9 @@ impl Watches {
         revision: u64,
         error: Option<Failure>,
     ) -> Option<Answer> {
-        let follower = self.all.get(&request)?;
-        let resume = follower.next.map_or(revision + 1, |next| next.revision);
-        let id = follower.watch.id.clone();
+        let open = self.all.get(&request)?;
+        let resume = open.next.map_or(revision + 1, |next| next.revision);
+        let id = open.watch.id.clone();
         self.forget(request);
         Some(Answer::Watch(WatchLine::End { id, end: true, resume, error }))
     }
@@ -196,12 +196,12 @@ impl Watches {
 
     /// A watch.
     pub fn get(&self, request: RequestId) -> Option<&Watch> {
-        self.all.get(&request).map(|follower| &follower.watch)
+        self.all.get(&request).map(|open| &open.watch)
     }
 
     /// Whether a watch follows only keys in raft mode, whatever the modes become.
     pub(crate) fn is_of_range(&self, request: RequestId) -> bool {
-        self.all.get(&request).is_some_and(|follower| follower.shape.span.is_some())
+        self.all.get(&request).is_some_and(|open| open.filter.span.is_some())
     }
 
     /// The revision of raft mode up to which some watches of a connection were sent everything;
@@ -209,10 +209,10 @@ impl Watches {
     pub(crate) fn sent_up_to(&self, connection: u64, ids: Option<&[Id]>) -> u64 {
         let id = |sequence| RequestId { connection, sequence };
         let behind = self.catching_up.range(id(0)..=id(u64::MAX)).map(|it| &self.all[it]);
-        let is_meant = |it: &&Follower| {
+        let is_meant = |it: &&OpenWatch| {
             ids.is_none_or(|ids| it.watch.id.as_ref().is_some_and(|id| ids.contains(id)))
         };
-        let next = behind.filter(is_meant).filter_map(|follower| follower.next);
+        let next = behind.filter(is_meant).filter_map(|open| open.next);
         next.map(|next| next.revision.saturating_sub(1)).fold(self.position, u64::min)
     }
 
@@ -227,33 +227,33 @@ impl Watches {
         &mut self,
         mode: Mode,
         changes: impl IntoIterator<Item = impl Borrow<Change>>,
-        mut tell: impl FnMut(RequestId, Answer),
+        mut send: impl FnMut(RequestId, Answer),
     ) {
         if self.is_empty() {
             return;
         }
-        let Self { all, live, notes, asking, .. } = self;
+        let Self { all, live, notes, awaiting_read, .. } = self;
         let (groups, notes) = (live.entry(mode).or_default(), notes.entry(mode).or_default());
         if groups.is_empty() && notes.lacking().next().is_none() {
             return;
         }
         let (begun, mut full) = (notes.end(), BTreeMap::new());
-        let mut teller = Teller::new(groups, |to, events: Events, revision| {
-            let Follower { watch, unread, .. } = all.get_mut(&to).expect("it is live");
+        let mut fan_out = WatchFanOut::new(groups, |to, events: Events, revision| {
+            let OpenWatch { watch, unread, .. } = all.get_mut(&to).expect("it is live");
             unread.add(&events);
             if unread.is_much() {
-                asking.insert(to);
+                awaiting_read.insert(to);
             }
             if unread.is_enough() {
                 full.insert(to, None);
             }
-            tell(to, watch.line(mode, events, revision, false));
+            send(to, watch.line(mode, events, revision, false));
         });
         for change in changes {
             notes.add(&change.borrow().key);
-            teller.take(change.borrow(), Metas::default());
+            fan_out.take(change.borrow(), Metas::default());
         }
-        let behind = teller.end();
+        let behind = fan_out.end();
         full.extend(behind.into_iter().map(|(request, start)| (request, Some(start.passed))));
         for (request, passed) in full {
             groups.remove(request, &all[&request]);
@@ -268,7 +268,7 @@ impl Watches {
         &mut self,
         revision: u64,
         history: &History,
-        mut tell: impl FnMut(RequestId, Answer),
+        mut send: impl FnMut(RequestId, Answer),
     ) {
         if revision == self.position {
             return;
@@ -281,11 +281,11 @@ impl Watches {
         let behind: Vec<_> = if is_jump(history, from - 1) {
             groups.requests().map(|request| (request, from)).collect()
         } else {
-            let mut teller = Teller::new(groups, |to, events, revision| {
-                tell(to, self.all[&to].watch.line(Mode::Raft, events, revision, false));
+            let mut fan_out = WatchFanOut::new(groups, |to, events, revision| {
+                send(to, self.all[&to].watch.line(Mode::Raft, events, revision, false));
             });
-            history.since(from).for_each(|event| teller.take(&Change::of(event), metas_of(event)));
-            let behind = teller.end().into_iter();
+            history.since(from).for_each(|event| fan_out.take(&Change::of(event), metas_of(event)));
+            let behind = fan_out.end().into_iter();
             behind.map(|(request, start)| (request, start.revision)).collect()
         };
         for (request, from) in behind {
@@ -314,8 +314,8 @@ impl Watches {
 
     /// The line that tells that all changes up to `revision` were sent.
     pub fn progress(&self, request: RequestId, revision: u64) -> Option<Answer> {
-        let follower = self.all.get(&request)?;
-        let id = follower.watch.id.clone();
+        let open = self.all.get(&request)?;
+        let id = open.watch.id.clone();
         Some(Answer::Watch(WatchLine::Progress { id, progress: revision }))
     }
 }

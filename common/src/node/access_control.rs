@@ -22,8 +22,8 @@ use crate::raft_mode::{RaftMode, refused};
 
 /// The open reads of users that rules may limit, now or later.
 #[derive(Debug, Default)]
-pub(super) struct Guard {
-    open: BTreeMap<RequestId, Open>,
+pub(super) struct AccessGuard {
+    open: BTreeMap<RequestId, OpenRead>,
     /// The rules by which the watches were last judged.
     judged_by: Arc<Rules>,
     /// Requests that end with this commit, which may still have answers to them.
@@ -31,10 +31,10 @@ pub(super) struct Guard {
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenRead {
     user: Arc<User>,
     request: Request,
-    /// What [`Open::judge`] says by the present rules.
+    /// What [`OpenRead::judge`] says by the present rules.
     verdict: Option<Result<Option<Visible>, Failure>>,
     /// For a watch: the modes in which the client waits for a line without `more`.
     unfinished: BTreeSet<Option<Mode>>,
@@ -43,9 +43,9 @@ struct Open {
 /// The visible parts of a commit's events. Watches that share events share these, too: a copy for
 /// each would have no bound. The whole is kept, so that its address stays unique.
 #[derive(Default)]
-struct Parts(BTreeMap<(*const WatchEvent, Visible), (Events, Option<Events>)>);
+struct VisibleEventCache(BTreeMap<(*const WatchEvent, Visible), (Events, Option<Events>)>);
 
-impl Parts {
+impl VisibleEventCache {
     /// `None` if all are visible.
     fn of(&mut self, events: &Events, visible: &Visible) -> Option<Events> {
         visible.first()?;
@@ -58,7 +58,7 @@ impl Parts {
     }
 }
 
-impl Guard {
+impl AccessGuard {
     pub(super) fn forget(&mut self, request: RequestId) {
         self.ended.extend(self.open.contains_key(&request).then_some(request));
     }
@@ -158,7 +158,7 @@ impl Node {
             let (user, request) = (Arc::clone(user), request.clone());
             self.guard
                 .open
-                .insert(id, Open { user, request, verdict: None, unfinished: BTreeSet::new() });
+                .insert(id, OpenRead { user, request, verdict: None, unfinished: BTreeSet::new() });
         }
     }
 
@@ -181,7 +181,7 @@ impl Node {
                 self.end_watch(watch, Some(failure), effects);
             }
         }
-        let Guard { open, ended, .. } = &mut self.guard;
+        let AccessGuard { open, ended, .. } = &mut self.guard;
         self.delegated.retain(|(needs, Delegated { request, header, .. })| {
             let verdict = open.remove(request).map(|mut read| read.judge(&rules));
             let Some(Err(failure)) = verdict else { return true };
@@ -189,7 +189,7 @@ impl Node {
             effects.needing(*needs, |effects| effects.answer(*request, denial));
             false
         });
-        let mut parts = Parts::default();
+        let mut parts = VisibleEventCache::default();
         effects.retain_answers(|id, answer| {
             let Some(read) = open.get_mut(&id) else { return true };
             ended.extend(answer.is_last().then_some(id));
@@ -226,7 +226,7 @@ impl Node {
     }
 }
 
-impl Open {
+impl OpenRead {
     /// The keys that the user may see; `None` if the rules don't limit the user.
     fn judge(&mut self, rules: &Rules) -> Result<Option<Visible>, Failure> {
         let Self { user, request, verdict, .. } = self;
@@ -236,7 +236,12 @@ impl Open {
     }
 
     /// Returns whether anything is left to send.
-    fn censor(&mut self, rules: &Rules, parts: &mut Parts, answer: &mut Answer) -> bool {
+    fn censor(
+        &mut self,
+        rules: &Rules,
+        parts: &mut VisibleEventCache,
+        answer: &mut Answer,
+    ) -> bool {
         let verdict = self.judge(rules);
         match answer {
             // If it is denied by now, its last line says so.

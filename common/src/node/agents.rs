@@ -26,7 +26,9 @@ impl Node {
 
     /// Proposes a visit, if there is a leader. Only the state shows the outcome.
     #[doc(hidden)]
-    pub fn on_enrol_request(&mut self, visit: EnrolRequest, effects: &mut Effects<Self>) {
-        self.with_raft_mode(effects, |it, inner| it.submit_own(&Command::Enrol(visit), inner));
+    pub fn on_enrol_request(&mut self, enrol_request: EnrolRequest, effects: &mut Effects<Self>) {
+        self.with_raft_mode(effects, |it, inner| {
+            it.submit_own(&Command::Enrol(enrol_request), inner)
+        });
     }
 }

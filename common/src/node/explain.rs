@@ -4,8 +4,8 @@
 use crate::causal::Causal;
 use crate::cluster::survey::Survey;
 use crate::modes::Mode;
-use crate::node::recovery_advice::{Advice, Findings};
 use crate::node::host_facts::HostFacts;
+use crate::node::recovery_advice::{Findings, RecoveryAdvice};
 use crate::node::syncing::hang;
 use crate::node::{Node, zones};
 use crate::ops::admin::{self, Purpose};
@@ -18,15 +18,15 @@ use crate::time::Time;
 
 impl Node {
     /// The explanation by this node's own knowledge.
-    pub fn explain(&self, now: Time, asked: &admin::Explain, host: HostFacts) -> Explain {
+    pub fn explain(&self, now: Time, args: &admin::Explain, host: HostFacts) -> Explain {
         let findings = Findings { host, ..Findings::of(Survey::new(&self.knowledge())) };
-        self.explain_with(now, asked, &findings)
+        self.explain_with(now, args, &findings)
     }
 
     /// The answer to `explain` after the other members were asked.
-    pub fn explain_with(&self, now: Time, asked: &admin::Explain, findings: &Findings) -> Explain {
-        let (key, purpose) = (asked.key.as_ref(), asked.purpose);
-        let advice = Advice::new(self.knowledge(), findings);
+    pub fn explain_with(&self, now: Time, args: &admin::Explain, findings: &Findings) -> Explain {
+        let (key, purpose) = (args.key.as_ref(), args.purpose);
+        let advice = RecoveryAdvice::new(self.knowledge(), findings);
         let what = match purpose {
             None => "reads and writes",
             Some(Purpose::Read) => "linearizable reads",
@@ -90,7 +90,7 @@ impl Node {
     fn explain_causal(
         &self,
         status: &Status,
-        advice: &Advice<'_>,
+        advice: &RecoveryAdvice<'_>,
         subject: &str,
         purpose: Option<Purpose>,
     ) -> Explain {
@@ -145,7 +145,7 @@ fn explain_raft(
     now: Time,
     raft_mode: &RaftMode,
     status: &Status,
-    advice: &Advice<'_>,
+    advice: &RecoveryAdvice<'_>,
     subject: &str,
     purpose: Option<Purpose>,
 ) -> Explain {
@@ -240,7 +240,7 @@ fn log_fact(raft_mode: &RaftMode, status: &Status) -> Fact {
 }
 
 /// What to do about members that are down while the cluster works.
-fn about_absence(raft_mode: &RaftMode, advice: &Advice<'_>) -> Option<String> {
+fn about_absence(raft_mode: &RaftMode, advice: &RecoveryAdvice<'_>) -> Option<String> {
     let (raft, mut next) = (raft_mode.raft(), advice.reconnect()?);
     if raft.version() >= 3 && raft.absent_non_voters().next().is_some() {
         next += "; if the absent non-voters are gone for good, run distdbctl member prune";
@@ -281,7 +281,7 @@ fn peer_health(status: &Status, peer: &PeerStatus) -> (String, bool) {
 fn next_step(
     raft_mode: &RaftMode,
     status: &Status,
-    advice: &Advice<'_>,
+    advice: &RecoveryAdvice<'_>,
     has_space: bool,
 ) -> Option<String> {
     if raft_mode.raft().standing() == Standing::Removed {

@@ -32,8 +32,8 @@
 //! log was lost with its votes, and the node does not start.
 
 mod commit;
-mod opening;
 mod identity_record;
+mod opening;
 mod saving;
 #[cfg(test)]
 mod tests;
@@ -55,7 +55,7 @@ pub const RECORD: &str = "node";
 
 /// The content of the record's file.
 #[derive(Debug, Serialize, Deserialize)]
-struct Held {
+struct IdentityRecord {
     identity: Identity,
     has_log: bool,
 }

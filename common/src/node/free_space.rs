@@ -71,12 +71,12 @@ impl Node {
         storage: &Storage<D>,
         input: u64,
     ) -> io::Result<u64> {
-        let known = self.capacity.filter(|(asked, _)| now.since(*asked) < CAPACITY_AGE);
-        let (asked, capacity) = match known {
+        let known = self.capacity.filter(|(checked_at, _)| now.since(*checked_at) < CAPACITY_AGE);
+        let (checked_at, capacity) = match known {
             Some(known) => known,
             None => (now, storage.capacity()?),
         };
-        self.capacity = Some((asked, capacity));
+        self.capacity = Some((checked_at, capacity));
         let raft = self.raft_mode.as_ref().map_or(0, RaftMode::saved_bytes);
         let causal = self.causal.as_ref().map_or(0, Causal::saved_bytes);
         // A leader asks for space before it proposes. Causal writes of peers come unasked.

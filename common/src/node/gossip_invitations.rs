@@ -47,10 +47,10 @@ impl Node {
     pub(super) fn change_secrets(
         &mut self,
         now: Time,
-        asked: &Secrets,
+        update: &Secrets,
         effects: &mut Effects<Self>,
     ) -> Result<Reply, Failure> {
-        let change = secrets::change(self.invitations(), asked);
+        let change = secrets::change(self.invitations(), update);
         let change = change.map_err(|why| refused(Refused::Trust(why)))?;
         let changed = change.is_some();
         if let Some(change) = change {

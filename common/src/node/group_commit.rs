@@ -21,31 +21,31 @@ const SKIPS: u32 = 16;
 
 /// Decides when the next sync of Raft's log begins.
 #[derive(Debug, Default)]
-pub(super) struct Gathering {
-    pause: Option<Pause>,
+pub(super) struct GroupCommitDelay {
+    pause: Option<SyncPause>,
     /// The most uncommitted entries since the last sync ended.
-    under_way: u64,
+    in_flight: u64,
     skips: u32,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Pause {
+struct SyncPause {
     until: Time,
     entries: u64,
 }
 
-impl Gathering {
+impl GroupCommitDelay {
     pub(super) fn on_uncommitted(&mut self, entries: u64) {
-        self.under_way = self.under_way.max(entries);
+        self.in_flight = self.in_flight.max(entries);
     }
 
     /// A sync that took so long has ended.
     pub(super) fn on_synced(&mut self, now: Time, took: Duration) {
-        let entries = std::mem::take(&mut self.under_way);
+        let entries = std::mem::take(&mut self.in_flight);
         if self.skips > 0 {
             self.skips -= 1;
         } else if took >= SYNC_TIME_MIN && entries > 1 {
-            self.pause = Some(Pause { until: now + PAUSE_MAX.min(took / 2), entries });
+            self.pause = Some(SyncPause { until: now + PAUSE_MAX.min(took / 2), entries });
         }
     }
 

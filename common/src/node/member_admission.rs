@@ -22,11 +22,11 @@ use crate::time::Time;
 impl Node {
     /// What another node is to this one. Members tell each other of new ones before the log does.
     pub fn relation(&self, node: NodeId) -> Relation {
-        let told = self.membership.member(node).map(|member| member.keys);
+        let gossiped = self.membership.member(node).map(|member| member.keys);
         match self.raft().and_then(|raft| raft.configuration().get(node)) {
-            Some(joined) => Relation::Member(told.unwrap_or(Keys::of(joined.key))),
+            Some(joined) => Relation::Member(gossiped.unwrap_or(Keys::of(joined.key))),
             None if self.has_removed(node) => Relation::Removed,
-            None => told.map_or(Relation::Stranger, Relation::Member),
+            None => gossiped.map_or(Relation::Stranger, Relation::Member),
         }
     }
 

@@ -243,9 +243,9 @@ pub(super) mod tests {
     use crate::value::Value;
 
     /// Storage that ignores everything.
-    pub(in crate::node) struct Void;
+    pub(in crate::node) struct NullStorage;
 
-    impl Save<Record> for Void {
+    impl Save<Record> for NullStorage {
         fn save(&mut self, _: &[Record]) -> std::io::Result<()> {
             Ok(())
         }
@@ -281,7 +281,7 @@ pub(super) mod tests {
         let id = RequestId { connection: 1, sequence: 1 };
         let input = Input::Request { id, call: Call::new(request) };
         node.step(Time::default(), input, &mut effects);
-        let outbox = effects.commit(&mut Void).expect("nothing can fail");
+        let outbox = effects.commit(&mut NullStorage).expect("nothing can fail");
         match outbox.answers.as_slice() {
             [(_, Answer::Reply(_, Err(failure)))] => failure.code,
             other => panic!("{other:?}"),
@@ -327,8 +327,8 @@ pub(super) mod tests {
                 Request::Conflicts(Conflicts::new()),
                 Request::Sync(Sync { prefix: Some("k".into()), dry_run: false }),
             ] {
-                let told = format!("{mode:?}: {request:?}");
-                assert_eq!(refused(&mut node, request), ErrorCode::ModeMismatch, "{told}");
+                let context = format!("{mode:?}: {request:?}");
+                assert_eq!(refused(&mut node, request), ErrorCode::ModeMismatch, "{context}");
             }
         }
     }

@@ -20,26 +20,26 @@ use crate::{broadcast, causal, raft, raft_mode};
 /// Peers learn the time of this node's syncs from its probes. They all do so at once when it crosses
 /// this line, from which on `explain` names a slow disk, but at most once in so many timeouts.
 const SLOW_SYNC: Duration = Duration::from_millis(100);
-const SLOW_NEWS_TIMEOUTS: u32 = 3;
+const SLOW_REPORT_TIMEOUTS: u32 = 3;
 
 #[derive(Debug)]
-pub(super) struct Probing {
+pub(super) struct ProbeDriver {
     prober: Prober,
     /// The modes' states at the last flush.
-    state: Option<State>,
+    state: Option<HeartbeatState>,
     /// Whether peers were last told of a slow disk, and when they may be told again.
     slow: (bool, Time),
 }
 
 /// Those of broadcast mode and of causal mode, and whether a client of causal mode waits.
 #[derive(Debug, PartialEq, Eq)]
-struct State {
+struct HeartbeatState {
     broadcast: (u64, u64),
     causal: Option<(u64, bool)>,
     is_waiting: bool,
 }
 
-impl Probing {
+impl ProbeDriver {
     pub(super) fn deadline(&self) -> Time {
         self.prober.deadline()
     }
@@ -53,19 +53,19 @@ impl Node {
                 prober.on_peer_up(now, peer, pace);
             }
             self.causal.iter_mut().for_each(Causal::begin_probing);
-            Probing { prober, state: None, slow: (false, now) }
+            ProbeDriver { prober, state: None, slow: (false, now) }
         });
         &mut probing.prober
     }
 
     pub(super) fn probe_new(&mut self, now: Time, hello: &Hello) {
-        if let Some(Probing { prober, .. }) = &mut self.probing {
+        if let Some(ProbeDriver { prober, .. }) = &mut self.probing {
             prober.on_peer_up(now, hello.node, self.membership.pace_of(hello));
         }
     }
 
     pub(super) fn forget_links(&mut self, now: Time) {
-        if let Some(Probing { prober, .. }) = &mut self.probing {
+        if let Some(ProbeDriver { prober, .. }) = &mut self.probing {
             let membership = &self.membership;
             prober.retain(|it| membership.is_connected(it), |it| membership.member(it).is_some());
             prober.hurry(now);
@@ -73,13 +73,13 @@ impl Node {
     }
 
     pub(super) fn hear_traffic(&mut self, now: Time, from: NodeId, traffic: Traffic) {
-        if let Some(Probing { prober, .. }) = &mut self.probing {
+        if let Some(ProbeDriver { prober, .. }) = &mut self.probing {
             prober.hear(now, from, traffic);
         }
     }
 
     pub(super) fn on_knocked(&mut self, now: Time, peer: NodeId) {
-        if let Some(Probing { prober, .. }) = &mut self.probing {
+        if let Some(ProbeDriver { prober, .. }) = &mut self.probing {
             prober.check(now, peer);
         }
     }
@@ -121,13 +121,13 @@ impl Node {
         }
         let is_slow = self.sync_time(now) >= SLOW_SYNC;
         if is_slow != probing.slow.0 && now >= probing.slow.1 {
-            probing.slow = (is_slow, now + self.config.election_timeout * SLOW_NEWS_TIMEOUTS);
+            probing.slow = (is_slow, now + self.config.election_timeout * SLOW_REPORT_TIMEOUTS);
             prober.check_all(now);
         }
         self.probing = Some(probing);
         if !lost.is_empty() {
             self.with_membership(effects, |it| it.give_up(now, &lost));
-            self.tell_unlinked(now, effects);
+            self.notify_unlinked(now, effects);
         }
     }
 
@@ -140,7 +140,7 @@ impl Node {
         {
             self.begin_probing(now);
         }
-        let Some(Probing { prober, .. }) = &mut self.probing else { return };
+        let Some(ProbeDriver { prober, .. }) = &mut self.probing else { return };
         let mut with_state = Vec::new();
         for Outgoing { to, probe, has_state } in prober.take_outgoing(now) {
             // After a finalization that was not committed, an older program may connect again.
@@ -160,7 +160,7 @@ impl Node {
     /// Plans a round if peers have to hear of a change.
     pub(super) fn note_state(&mut self, now: Time) {
         let Some(probing) = &mut self.probing else { return };
-        let state = Some(State {
+        let state = Some(HeartbeatState {
             broadcast: self.broadcast.state(),
             causal: self.causal.as_ref().map(Causal::state),
             is_waiting: self.causal.as_ref().is_some_and(Causal::is_waiting),

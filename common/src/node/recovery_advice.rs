@@ -37,13 +37,13 @@ impl Findings {
 }
 
 /// This node's knowledge beside that of the others.
-pub(super) struct Advice<'a> {
+pub(super) struct RecoveryAdvice<'a> {
     own: Knowledge,
     findings: &'a Findings,
     running: BTreeMap<NodeId, NodeName>,
 }
 
-impl<'a> Advice<'a> {
+impl<'a> RecoveryAdvice<'a> {
     pub(super) fn new(own: Knowledge, findings: &'a Findings) -> Self {
         Self { running: findings.survey.running(&own), own, findings }
     }

@@ -296,8 +296,8 @@ impl Node {
 
     /// The state in one line, for `systemctl status`.
     pub fn summary(&self) -> String {
-        if let Some(obstacle) = self.membership.obstacle() {
-            return format!("not ready yet: {obstacle}");
+        if let Some(reason) = self.membership.obstacle() {
+            return format!("not ready yet: {reason}");
         }
         let (up, all) = self.members_up();
         let Some(raft_mode) = &self.raft_mode else {

@@ -279,10 +279,10 @@ impl Node {
                 self.invite(now, &invite, effects).map(|it| self.reply_from(id, it)).transpose()?
             }
             NodeOp::MemberWithdraw(withdraw) => self.withdraw(withdraw, effects),
-            NodeOp::Secrets(asked) => self.change_secrets(now, &asked, effects),
+            NodeOp::Secrets(args) => self.change_secrets(now, &args, effects),
             NodeOp::Invitations => Ok(self.open_invitations(now)),
             NodeOp::AccessCheck(inquiry) => self.inquire(&inquiry),
-            NodeOp::Backup(asked) => Ok(self.reply_from(id, ReplyFacts::BackupAllowed(asked))?),
+            NodeOp::Backup(args) => Ok(self.reply_from(id, ReplyFacts::BackupAllowed(args))?),
             NodeOp::BackupDone => self.check_joined().map(|()| self.note_backup(now)),
             NodeOp::Live => Ok(self.live(now)),
             NodeOp::Cancel(Cancel { target }) => {

@@ -74,12 +74,12 @@ impl Node {
         let ended = self.membership.links_ended();
         self.with_broadcast(effects, |pair, inner| pair.step(now, input, inner));
         if self.membership.links_ended() != ended {
-            self.tell_unlinked(now, effects);
+            self.notify_unlinked(now, effects);
         }
     }
 
     /// Tells the prober and the other modes of the links that have ended.
-    pub(super) fn tell_unlinked(&mut self, now: Time, effects: &mut Effects<Self>) {
+    pub(super) fn notify_unlinked(&mut self, now: Time, effects: &mut Effects<Self>) {
         self.forget_links(now);
         let gone = self.raft_mode.as_ref().map_or(Vec::new(), |raft_mode| {
             raft_mode.raft().peers().filter(|peer| !self.membership.is_connected(*peer)).collect()
@@ -142,14 +142,14 @@ impl Node {
         {
             causal.set_modes(&raft_mode.state().modes, raft_mode.state().revision);
         }
-        let (state, told) = (raft_mode.state(), self.watches.position());
-        self.waits.on_advance(told, state);
+        let (state, sent_up_to) = (raft_mode.state(), self.watches.position());
+        self.waits.on_advance(sent_up_to, state);
         // A majority has these changes.
         effects.needing(Needs::Nothing, |effects| {
-            let tell = |to, told| effects.answer(to, told);
-            self.watches.advance(state.revision, &state.history, tell);
+            let send = |to, answer| effects.answer(to, answer);
+            self.watches.advance(state.revision, &state.history, send);
         });
-        self.end_other_modes(told, effects);
+        self.end_other_modes(sent_up_to, effects);
         contributions.into_iter().for_each(|it| self.on_contribution(it, effects));
         if let Some(removed) = removed {
             self.membership.retire(&removed);
@@ -182,16 +182,16 @@ impl Node {
             self.waits.on_jump();
             let causal = self.causal.as_ref().expect("it has just taken a step");
             let changes = taken_over.iter().map(|key| causal.newest(key));
-            self.watches.publish(Mode::Causal, changes, |to, told| effects.answer(to, told));
+            self.watches.publish(Mode::Causal, changes, |to, answer| effects.answer(to, answer));
         }
     }
 
     /// Raft decides on the members: passes on changes to the other protocols and to waiting
     /// clients.
-    pub(super) fn tell_members(&mut self) {
+    pub(super) fn propagate_members(&mut self) {
         let (Some(raft_mode), Some(causal)) = (&self.raft_mode, &mut self.causal) else { return };
         let source = Some(raft_mode.raft().configuration_id());
-        if std::mem::replace(&mut self.members_told, source) == source {
+        if std::mem::replace(&mut self.applied_configuration, source) == source {
             return;
         }
         let members = raft_mode.raft().configuration().members();
@@ -200,6 +200,6 @@ impl Node {
 
     fn publish(&mut self, mode: Mode, changes: &[Change], effects: &mut Effects<Self>) {
         changes.iter().for_each(|change| self.waits.on_change(&change.key));
-        self.watches.publish(mode, changes, |to, told| effects.answer(to, told));
+        self.watches.publish(mode, changes, |to, answer| effects.answer(to, answer));
     }
 }

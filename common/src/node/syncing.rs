@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use crate::causal::Causal;
 use crate::identity::NodeName;
-use crate::node::group_commit::Gathering;
+use crate::node::group_commit::GroupCommitDelay;
 use crate::node::{Node, Record};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::status::Check;
@@ -49,10 +49,10 @@ pub struct Submitted {
 
 /// The group that is being synced, and what waits for it.
 #[derive(Debug, Default)]
-pub(super) struct Syncing {
+pub(super) struct DiskSyncState {
     pub(super) held: Held<Node>,
-    pub(super) gathering: Gathering,
-    running: Option<Running>,
+    pub(super) group_commit: GroupCommitDelay,
+    running: Option<RunningSync>,
     /// The number of groups so far.
     groups: u64,
     /// When the last one ended, and how long it took.
@@ -60,7 +60,7 @@ pub(super) struct Syncing {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Running {
+struct RunningSync {
     group: Group,
     since: Time,
 }
@@ -89,7 +89,7 @@ impl Node {
             (is_busy, effects.saving) = (false, Saving::Begun);
             self.flush(now, &mut effects);
         }
-        self.syncing.gathering.on_uncommitted(self.raft().map_or(0, Raft::uncommitted_entries));
+        self.syncing.group_commit.on_uncommitted(self.raft().map_or(0, Raft::uncommitted_entries));
         let mut group = None;
         if is_busy {
             assert!(effects.records().is_empty(), "one group at a time");
@@ -101,7 +101,7 @@ impl Node {
             self.syncing.held.begin();
             self.syncing.groups += 1;
             group = Some(Group(self.syncing.groups));
-            self.syncing.running = group.map(|group| Running { group, since: now });
+            self.syncing.running = group.map(|group| RunningSync { group, since: now });
         }
         let identity = Wait::of(&self.membership);
         let raft = self.raft().map_or(Wait::Over, |raft| raft.wait(is_busy));
@@ -123,7 +123,7 @@ impl Node {
         let causal = self.causal.as_ref().map_or(Wait::Over, Causal::wait);
         let is_only_raft = causal == Wait::Over && Wait::of(&self.membership) == Wait::Over;
         let unsaved = self.raft().filter(|_| is_only_raft).and_then(Raft::unsaved_entries);
-        self.syncing.gathering.goes_on(now, unsaved)
+        self.syncing.group_commit.goes_on(now, unsaved)
     }
 
     pub(super) fn on_durable(&mut self, now: Time, group: Group, effects: &mut Effects<Self>) {
@@ -131,7 +131,7 @@ impl Node {
             return;
         };
         self.syncing.last = (now, now.since(running.since));
-        self.syncing.gathering.on_synced(now, now.since(running.since));
+        self.syncing.group_commit.on_synced(now, now.since(running.since));
         self.syncing.held.release();
         self.step_all(now, &Input::Durable(group), effects);
     }
@@ -158,7 +158,7 @@ impl Node {
 
     /// Whether no group is being synced, and none is waiting for more entries.
     pub fn is_disk_idle(&self) -> bool {
-        !self.is_syncing() && self.syncing.gathering.deadline().is_none()
+        !self.is_syncing() && self.syncing.group_commit.deadline().is_none()
     }
 
     /// How long the running sync has taken so far.

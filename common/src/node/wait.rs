@@ -26,40 +26,40 @@ use crate::time::Time;
 
 /// The waiting clients and their conditions.
 #[derive(Debug, Default)]
-pub(super) struct Waits {
-    all: Waiting<Wait>,
+pub(super) struct ConditionWaits {
+    all: Waiting<WaitingClient>,
     /// The same, by condition.
     waiting: BTreeMap<Condition, BTreeSet<RequestId>>,
     /// Awaited keys that have changed since they were last checked.
     changed: BTreeSet<Key>,
     /// The circumstances when all keys were last checked.
-    looked_under: Option<Circumstances>,
+    checked_under: Option<KeyVisibility>,
 }
 
 /// A waiting client.
 #[derive(Debug)]
-struct Wait {
+struct WaitingClient {
     id: Option<Id>,
     condition: Condition,
 }
 
 /// Whether a key is there depends on these, apart from its own changes.
 #[derive(Debug, PartialEq, Eq)]
-struct Circumstances {
+struct KeyVisibility {
     /// The digest of the mode table; `None` while it is not known.
     modes: Option<u64>,
     serves_broadcast: bool,
 }
 
-impl Waits {
-    fn add(&mut self, request: RequestId, wait: Wait, deadline: Option<Time>) {
+impl ConditionWaits {
+    fn add(&mut self, request: RequestId, wait: WaitingClient, deadline: Option<Time>) {
         self.waiting.entry(wait.condition.clone()).or_default().insert(request);
         self.all.add(request, wait, deadline);
     }
 
     /// Removes a request. Returns its condition, if there was one.
     pub(super) fn forget(&mut self, request: RequestId) -> Option<Condition> {
-        let Wait { condition, .. } = self.all.take(request)?;
+        let WaitingClient { condition, .. } = self.all.take(request)?;
         if let Some(requests) = self.waiting.get_mut(&condition) {
             requests.remove(&request);
             if requests.is_empty() {
@@ -168,7 +168,7 @@ impl Node {
             return None;
         }
         let deadline = timeout.map(|timeout| now + timeout);
-        self.waits.add(request, Wait { id, condition }, deadline);
+        self.waits.add(request, WaitingClient { id, condition }, deadline);
         None
     }
 
@@ -233,7 +233,7 @@ impl Node {
         if self.waits.is_idle() {
             return;
         }
-        self.heed_circumstances();
+        self.recheck_if_visibility_changed();
         let mut waits = std::mem::take(&mut self.waits);
         for condition in waits.take_true(|condition| self.holds(condition)) {
             for request in waits.waiting[&condition].clone() {
@@ -254,14 +254,14 @@ impl Node {
     }
 
     /// Checks all awaited keys if more than a single key has changed.
-    fn heed_circumstances(&mut self) {
+    fn recheck_if_visibility_changed(&mut self) {
         let raft_mode = self.raft_mode.as_ref().filter(|raft_mode| raft_mode.knows_modes());
-        let circumstances = Circumstances {
+        let visibility = KeyVisibility {
             modes: raft_mode.map(|raft_mode| raft_mode.state().modes.digest()),
             serves_broadcast: self.broadcast.is_ready(),
         };
-        if self.waits.looked_under.as_ref() != Some(&circumstances) {
-            self.waits.looked_under = Some(circumstances);
+        if self.waits.checked_under.as_ref() != Some(&visibility) {
+            self.waits.checked_under = Some(visibility);
             self.waits.on_jump();
         }
     }

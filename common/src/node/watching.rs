@@ -24,11 +24,11 @@ impl Node {
         now: Time,
         request: RequestId,
         id: Option<Id>,
-        asked: admin::Watch,
+        args: admin::Watch,
         (kinds, span): (EventKinds, Option<Span>),
         continues: bool,
     ) -> Result<Reply, Failure> {
-        let admin::Watch { selection, from, previous, progress } = asked;
+        let admin::Watch { selection, from, previous, progress } = args;
         let modes = if span.is_some() { vec![Mode::Raft] } else { self.modes_watched(&selection)? };
         let watch = Watch { id, selection, modes, previous, progress };
         let name = watch.id.as_ref();
@@ -74,9 +74,9 @@ impl Node {
         WatchRange { span, from, previous, progress, events, continues, .. }: WatchRange,
     ) -> Result<Reply, Failure> {
         self.check_raft().and_then(|()| self.mode_of(""))?;
-        let asked = admin::Watch { selection: span.cover(), from, previous, progress };
+        let args = admin::Watch { selection: span.cover(), from, previous, progress };
         let filters = (events.unwrap_or(EventKinds::ALL), Some(span));
-        self.watch(now, request, id, asked, filters, continues)
+        self.watch(now, request, id, args, filters, continues)
     }
 
     /// The answer to `progress`. Answers to a connection keep their order, so it follows the events.
@@ -84,11 +84,11 @@ impl Node {
         &self,
         now: Time,
         connection: u64,
-        asked: &Progress,
+        args: &Progress,
     ) -> Result<Reply, Failure> {
         self.check_raft().and_then(|()| self.mode_of(""))?;
         Ok(Reply::Progressed(Progressed::from_fields(
-            self.watches.sent_up_to(connection, asked.watches.as_deref()),
+            self.watches.sent_up_to(connection, args.watches.as_deref()),
             self.watches.position(),
             self.raft_mode.as_ref().is_some_and(|raft_mode| raft_mode.is_fresh(now)),
         )))
@@ -127,7 +127,7 @@ impl Node {
 
     /// Tells quiet watches the current revision. Those in raft mode are not told while the node may
     /// be cut off: there may be changes that it has not heard of (W8).
-    pub(super) fn tell_progress(&mut self, now: Time, effects: &mut Effects<Self>) {
+    pub(super) fn send_watch_progress(&mut self, now: Time, effects: &mut Effects<Self>) {
         let is_fresh = self.raft_mode.as_ref().is_none_or(|raft_mode| raft_mode.is_fresh(now));
         for request in self.watches.take_quiet(now) {
             let Some(mode) = self.watches.get(request).map(|watch| watch.modes[0]) else {
@@ -159,17 +159,17 @@ impl Node {
                 let state = raft_mode.state_with(revision);
                 (&state.history, Some(state))
             };
-            let told = |to, told| effects.answer(to, told);
-            for request in self.watches.catch_up_from(connection, source, told) {
+            let send = |to, answer| effects.answer(to, answer);
+            for request in self.watches.catch_up_from(connection, source, send) {
                 self.end_watch(request, Some(compacted(floor)), effects);
             }
         }
         let holder = (&self.broadcast, self.broadcast.revision());
-        let told = |to, told| effects.answer(to, told);
-        let mut lost = self.watches.tell_newest(connection, holder, told);
+        let send = |to, answer| effects.answer(to, answer);
+        let mut lost = self.watches.tell_newest(connection, holder, send);
         if let Some(causal) = &self.causal {
-            let told = |to, told| effects.answer(to, told);
-            lost.extend(self.watches.tell_newest(connection, (causal, causal.revision()), told));
+            let send = |to, answer| effects.answer(to, answer);
+            lost.extend(self.watches.tell_newest(connection, (causal, causal.revision()), send));
         }
         for request in lost {
             let message = "the client reads too slowly: too many changes are queued for this watch";
@@ -181,7 +181,7 @@ impl Node {
     /// Keys have changed their mode, so their watches would miss further changes, and are ended. If
     /// only some keys of a watch have changed, it continues with the new mode as well. The watches
     /// of raft mode were `told` everything up to an earlier revision.
-    pub(super) fn end_other_modes(&mut self, told: u64, effects: &mut Effects<Self>) {
+    pub(super) fn end_other_modes(&mut self, sent_up_to: u64, effects: &mut Effects<Self>) {
         let Some(raft_mode) = &self.raft_mode else { return };
         let digest = raft_mode.state().modes.digest();
         if std::mem::replace(&mut self.modes_watched, digest) == digest {
@@ -200,8 +200,8 @@ impl Node {
             let failure = failure.with_hint("start a new watch");
             // A watch that continues in raft mode misses none of its changes.
             let was_raft = watch.modes[0] == Mode::Raft;
-            let told = if was_raft { self.watches.position() } else { told };
-            if let Some(end) = self.watches.end(request, told, Some(failure)) {
+            let sent_up_to = if was_raft { self.watches.position() } else { sent_up_to };
+            if let Some(end) = self.watches.end(request, sent_up_to, Some(failure)) {
                 effects.answer(request, end);
             }
         }

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::kv::state::{Sorted, State};
+use crate::kv::state::{SortedScan, State};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::{Header, Reply};
 use crate::ops::request::Request;
@@ -36,7 +36,7 @@ const WAITING_MAX: usize = 1_024;
 const READS_PER_STEP: u64 = 5;
 
 /// The answer, and the rows that were sorted for it.
-type Found = (Result<Reply, Failure>, Option<Arc<Sorted>>);
+type Found = (Result<Reply, Failure>, Option<Arc<SortedScan>>);
 
 #[derive(Debug, Default)]
 pub(super) struct Reading {
@@ -197,9 +197,9 @@ impl Reading {
     }
 }
 
-fn find(state: &State, stamp: Stamp, asked: &Request, sorted: Option<Arc<Sorted>>) -> Found {
+fn find(state: &State, stamp: Stamp, asked: &Request, sorted: Option<Arc<SortedScan>>) -> Found {
     if let Request::Scan(scan) = asked
-        && Sorted::is_needed_by(scan)
+        && SortedScan::is_needed_by(scan)
         && let Some(sorted) = sorted.or_else(|| state.sort(scan).ok().map(Arc::new))
     {
         return (state.scan_sorted(scan, &sorted).map(Reply::Page).map_err(refused), Some(sorted));

@@ -8,14 +8,14 @@ use crate::storage::{Disk, TEMPORARY};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MemoryDisk {
-    files: BTreeMap<String, File>,
+    files: BTreeMap<String, MemoryFile>,
     /// The free bytes.
     free_bytes: u64,
     syncs: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct File {
+struct MemoryFile {
     bytes: Vec<u8>,
     /// The old content of sectors written since the last sync. A crash may restore it.
     before: BTreeMap<usize, Vec<u8>>,
@@ -90,7 +90,7 @@ impl Disk for MemoryDisk {
         self.free_bytes = left.ok_or(io::ErrorKind::StorageFull)?;
         // Like a file that is first written under another name.
         self.files.remove(&format!("{file}{TEMPORARY}"));
-        let content = File { bytes: bytes.to_vec(), ..File::default() };
+        let content = MemoryFile { bytes: bytes.to_vec(), ..MemoryFile::default() };
         self.files.insert(file.to_owned(), content);
         Ok(())
     }

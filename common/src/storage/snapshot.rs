@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use crate::sizes::{ITEM_BYTES_MAX, LOG_KEPT_BYTES};
 use crate::storage::header;
-use crate::storage::{FreeSpace, Owner, Wrong};
+use crate::storage::{DataDefect, FreeSpace, Owner};
 
 /// The size of the items in a frame, in bytes; the item that exceeds it is its last.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -36,7 +36,7 @@ const SMALL_BYTES_PER_ENTRY: u64 = 16 * 1024;
 /// A larger state waits until the log has grown by the same size, or by this many times the
 /// configured number of entries, since a restart would otherwise take long. So snapshots write
 /// about as much as the log at most.
-const PATIENCE: u64 = 16;
+const LARGE_STATE_FACTOR: u64 = 16;
 
 /// Whether to write a snapshot of a state with this size: because it is `behind` by the configured
 /// `after` entries, or because these take as much space as the state, or `log_bytes_max`. It is due
@@ -54,7 +54,7 @@ pub(crate) fn is_due(
     let is_light = is_small || is_outweighed;
     behind > 0 && free_space.is_full()
         || is_outweighed && behind_bytes >= log_bytes_max.min(LOG_KEPT_BYTES as u64)
-        || behind >= after && (is_light || behind >= after.saturating_mul(PATIENCE))
+        || behind >= after && (is_light || behind >= after.saturating_mul(LARGE_STATE_FACTOR))
 }
 
 /// The length of the file's header; the frames follow.
@@ -104,12 +104,12 @@ impl Kind {
         }
     }
 
-    fn of_file(self) -> header::Kind {
+    fn of_file(self) -> header::FileKind {
         let (magic, format) = match self {
             Self::Raft => (*b"dist-sn", 1),
             Self::Causal => (*b"dist-cs", 1),
         };
-        header::Kind { magic, format }
+        header::FileKind { magic, format }
     }
 
     /// The name of the file for a snapshot up to `mark`.
@@ -139,8 +139,8 @@ impl Kind {
         input.read_exact(&mut bytes)?;
         match header::decode(self.of_file(), owner, &bytes) {
             Ok(_) => Ok(()),
-            Err(Wrong::Foreign(what)) => Err(SnapshotError::Foreign(what)),
-            Err(Wrong::Damaged(what)) => Err(SnapshotError::Damaged(what)),
+            Err(DataDefect::Foreign(what)) => Err(SnapshotError::Foreign(what)),
+            Err(DataDefect::Damaged(what)) => Err(SnapshotError::Damaged(what)),
         }
     }
 }
@@ -294,8 +294,8 @@ mod tests {
     /// A peer that announces much and sends little takes little memory.
     #[test]
     fn a_frame_takes_the_memory_of_what_has_come() {
-        let told = u32::try_from(FRAME_BYTES_MAX).expect("short").to_le_bytes();
-        let bytes = [told.as_slice(), &[0; 1_000]].concat();
+        let length = u32::try_from(FRAME_BYTES_MAX).expect("short").to_le_bytes();
+        let bytes = [length.as_slice(), &[0; 1_000]].concat();
         let mut payload = Vec::new();
         let outcome = read_frame(&mut bytes.as_slice(), &mut payload);
         assert!(matches!(outcome, Err(SnapshotError::Damaged("it is truncated"))));

@@ -23,14 +23,14 @@ use postcard::ser_flavors::Size;
 use serde::Serialize;
 
 use crate::sizes::{CAUSAL_RECORD_BYTES_MAX, RAFT_RECORD_BYTES_MAX};
-use crate::storage::extent::{Extent, Marks};
-use crate::storage::frame::{self, ALIGNMENT, HEAD_BYTES, Location};
-use crate::storage::header::{self, HEADER_BYTES, Kind};
+use crate::storage::extent::{LogExtent, SnapshotMarks};
+use crate::storage::frame::{self, ALIGNMENT, HEAD_BYTES, SegmentIdentity};
+use crate::storage::header::{self, FileKind, HEADER_BYTES};
 use crate::storage::snapshot;
-use crate::storage::wal::recovery::Recovery;
+use crate::storage::wal::recovery::WalRecovery;
 use crate::storage::{Disk, FreeSpace, Needed, Owner, StorageError, is_full};
 
-const KIND: Kind = Kind { magic: *b"dist-wl", format: 1 };
+const KIND: FileKind = FileKind { magic: *b"dist-wl", format: 1 };
 
 /// The longest record.
 const RECORD_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -57,7 +57,7 @@ const SHORT_BYTES_MAX: usize = 256 * 1024;
 pub(crate) struct Wal {
     owner: Owner,
     segment_bytes: u64,
-    segments: VecDeque<Segment>,
+    segments: VecDeque<WalSegment>,
     /// The allocated bytes of the next segment: all or none.
     spare_bytes: u64,
     /// The bytes that did not fit at the last attempt.
@@ -67,20 +67,20 @@ pub(crate) struct Wal {
     /// The sequence of the last frame.
     sequence: u64,
     /// How far snapshots go.
-    released: Marks,
+    released: SnapshotMarks,
     /// The short frame that is being made.
     buffer: Vec<u8>,
 }
 
 /// Where a frame goes.
 #[derive(Debug, Clone, Copy)]
-struct Position {
-    location: Location,
+struct FramePosition {
+    location: SegmentIdentity,
     offset: usize,
     sequence: u64,
 }
 
-impl Position {
+impl FramePosition {
     fn seal(self, frame: &mut Vec<u8>) {
         frame::seal(frame, self.location, self.offset, self.sequence);
     }
@@ -101,18 +101,18 @@ fn encode(payload: &impl Serialize, mut buffer: Vec<u8>) -> Vec<u8> {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Segment {
+struct WalSegment {
     number: u64,
     bytes: u64,
-    extent: Extent,
+    extent: LogExtent,
 }
 
 /// Reads a payload, and returns its extent; `None` if it is invalid.
-type Each<'a> = dyn FnMut(&[u8]) -> Option<Extent> + 'a;
+type PayloadVisitor<'a> = dyn FnMut(&[u8]) -> Option<LogExtent> + 'a;
 
 /// The position of a frame that was removed because it was never synced.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Torn {
+pub(crate) struct TornFrame {
     pub(crate) file: String,
     pub(crate) offset: usize,
 }
@@ -136,14 +136,14 @@ impl Wal {
         owner: Owner,
         segment_bytes: u64,
     ) -> io::Result<Self> {
-        let mut wal = Self::empty(owner, segment_bytes, Marks::default());
+        let mut wal = Self::empty(owner, segment_bytes, SnapshotMarks::default());
         disk.create(&name(1), segment_bytes)?;
         wal.begin(disk, 1, segment_bytes)?;
         disk.sync(&name(1))?;
         Ok(wal)
     }
 
-    fn empty(owner: Owner, segment_bytes: u64, released: Marks) -> Self {
+    fn empty(owner: Owner, segment_bytes: u64, released: SnapshotMarks) -> Self {
         Self {
             owner,
             segment_bytes,
@@ -164,13 +164,13 @@ impl Wal {
         disk: &mut impl Disk,
         owner: Owner,
         segment_bytes: u64,
-        released: Marks,
-        each: &mut Each<'_>,
-    ) -> Result<(Self, Option<Torn>), StorageError> {
+        released: SnapshotMarks,
+        each: &mut PayloadVisitor<'_>,
+    ) -> Result<(Self, Option<TornFrame>), StorageError> {
         let files = disk.files().map_err(StorageError::of("the directory"))?;
         let mut numbers: Vec<u64> = files.iter().filter_map(|file| number_of(file)).collect();
         numbers.sort_unstable();
-        let mut recovery = Recovery::of(Self::empty(owner, segment_bytes, released));
+        let mut recovery = WalRecovery::of(Self::empty(owner, segment_bytes, released));
         for number in numbers {
             recovery.segment(disk, number, each)?;
         }
@@ -179,7 +179,7 @@ impl Wal {
 
     /// The segments, including the reserved next one, and the snapshots that the log needs.
     pub(crate) fn needed(&self) -> Needed {
-        let Marks { raft, causal } = self.released;
+        let SnapshotMarks { raft, causal } = self.released;
         let snapshots = vec![(snapshot::Kind::Raft, raft), (snapshot::Kind::Causal, causal)];
         let spare = self.segments.back().filter(|_| self.spare_bytes > 0).map(|it| it.number + 1);
         let numbers = self.segments.iter().map(|it| it.number).chain(spare);
@@ -192,7 +192,7 @@ impl Wal {
         &mut self,
         disk: &mut impl Disk,
         payload: &impl Serialize,
-        extent: Extent,
+        extent: LogExtent,
     ) -> io::Result<()> {
         let mut frame = encode(payload, std::mem::take(&mut self.buffer));
         let length = frame.len().next_multiple_of(ALIGNMENT);
@@ -210,7 +210,7 @@ impl Wal {
         disk: &mut impl Disk,
         payload: impl Serialize + Send + 'static,
         length: usize,
-        extent: Extent,
+        extent: LogExtent,
     ) -> io::Result<()> {
         self.append_with(disk, length, extent, |disk, file, position| {
             let sealed = move || {
@@ -227,14 +227,14 @@ impl Wal {
         &mut self,
         disk: &mut D,
         length: usize,
-        extent: Extent,
-        write: impl FnOnce(&mut D, &str, Position) -> io::Result<()>,
+        extent: LogExtent,
+        write: impl FnOnce(&mut D, &str, FramePosition) -> io::Result<()>,
     ) -> io::Result<()> {
         assert!(length <= RECORD_BYTES_MAX, "the core bounds what it persists at once");
         let segment = self.space_for(disk, length as u64)?;
         let offset = usize::try_from(self.offset).expect("a segment fits into memory");
-        let location = Location { owner: self.owner, segment: segment.number };
-        let position = Position { location, offset, sequence: self.sequence + 1 };
+        let location = SegmentIdentity { owner: self.owner, segment: segment.number };
+        let position = FramePosition { location, offset, sequence: self.sequence + 1 };
         write(disk, &name(segment.number), position)?;
         disk.sync(&name(segment.number))?;
         self.sequence += 1;
@@ -245,7 +245,7 @@ impl Wal {
     }
 
     /// Returns the segment for a frame of so many bytes: the last one, or a new one.
-    fn space_for(&mut self, disk: &mut impl Disk, frame_bytes: u64) -> io::Result<Segment> {
+    fn space_for(&mut self, disk: &mut impl Disk, frame_bytes: u64) -> io::Result<WalSegment> {
         let last = *self.segments.back().expect("there is a segment");
         if self.offset + frame_bytes <= last.bytes {
             return Ok(last);
@@ -254,7 +254,7 @@ impl Wal {
     }
 
     /// Begins the next segment, large enough for a frame of so many bytes.
-    fn begin_next(&mut self, disk: &mut impl Disk, frame_bytes: u64) -> io::Result<Segment> {
+    fn begin_next(&mut self, disk: &mut impl Disk, frame_bytes: u64) -> io::Result<WalSegment> {
         let number = self.segments.back().expect("there is a segment").number + 1;
         let needed = HEADER_BYTES as u64 + frame_bytes;
         let mut bytes = self.spare_bytes;
@@ -266,10 +266,10 @@ impl Wal {
         self.begin(disk, number, bytes)
     }
 
-    fn begin(&mut self, disk: &mut impl Disk, number: u64, bytes: u64) -> io::Result<Segment> {
+    fn begin(&mut self, disk: &mut impl Disk, number: u64, bytes: u64) -> io::Result<WalSegment> {
         let header = header::encode(KIND, self.owner, [number, self.sequence + 1]);
         disk.write(&name(number), 0, &header)?;
-        let segment = Segment { number, bytes, extent: Extent::default() };
+        let segment = WalSegment { number, bytes, extent: LogExtent::default() };
         self.segments.push_back(segment);
         self.offset = HEADER_BYTES as u64;
         Ok(segment)
@@ -343,7 +343,7 @@ impl Wal {
         kind: snapshot::Kind,
         mark: u64,
     ) -> io::Result<()> {
-        self.released.raise(Marks::of(kind, mark));
+        self.released.raise(SnapshotMarks::of(kind, mark));
         self.remove_released(disk)
     }
 
@@ -357,8 +357,8 @@ impl Wal {
     }
 
     fn is_first_released(&self) -> bool {
-        let Extent { marks, .. } = self.segments[0].extent;
-        let has_all = |segment: &Segment| {
+        let LogExtent { marks, .. } = self.segments[0].extent;
+        let has_all = |segment: &WalSegment| {
             segment.extent.raft_behind.is_some_and(|index| index <= self.released.raft)
         };
         let is_raft_released = marks.raft <= self.released.raft;
@@ -368,9 +368,9 @@ impl Wal {
 
     /// The size of the segments with nothing that snapshots lack, in bytes.
     fn covered_bytes(&self) -> u64 {
-        let Marks { raft, causal } = self.released;
-        let is_covered = |segment: &&Segment| {
-            let Extent { marks, .. } = segment.extent;
+        let SnapshotMarks { raft, causal } = self.released;
+        let is_covered = |segment: &&WalSegment| {
+            let LogExtent { marks, .. } = segment.extent;
             marks.raft <= raft && marks.causal <= causal
         };
         self.segments.iter().filter(is_covered).map(|segment| segment.bytes).sum()

@@ -2,7 +2,7 @@
 
 /// How a text is saved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Encoding {
+pub(super) enum TextEncoding {
     /// Or any other that has ASCII as it is.
     Utf8,
     Utf16 {
@@ -13,7 +13,7 @@ pub(super) enum Encoding {
     },
 }
 
-impl Encoding {
+impl TextEncoding {
     /// The encoding, and the length of its byte order mark; `None` if it takes more bytes to tell.
     ///
     /// Without a mark, the zeros around an ASCII character at the start tell (RFC 4627 §3).

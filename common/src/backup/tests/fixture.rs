@@ -30,14 +30,14 @@ const PIECE_BYTES: usize = 300;
 
 /// A directory. Its clones are the same directory.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Memory {
+pub(super) struct MemoryFolder {
     pub(super) files: Rc<RefCell<BTreeMap<String, Vec<u8>>>>,
     pub(super) removed: Rc<RefCell<BTreeMap<String, Vec<u8>>>>,
     /// The number of changes after which the power fails.
     pub(super) fuse: Rc<Cell<Option<u64>>>,
 }
 
-impl Memory {
+impl MemoryFolder {
     pub(super) fn chains(&self) -> Vec<Chain> {
         Chain::traces_among(&self.names().unwrap())
     }
@@ -50,8 +50,8 @@ impl Memory {
         &self,
         at: Option<Moment>,
     ) -> Result<(Contents, Vec<Doubt>), RestoreError> {
-        let (restored, doubts) = restore_moment(&self.chains(), at, |name| self.open(name))?;
-        Ok((restored.contents, doubts))
+        let (restored, warnings) = restore_moment(&self.chains(), at, |name| self.open(name))?;
+        Ok((restored.contents, warnings))
     }
 
     /// A copy that also has the files that were removed.
@@ -68,7 +68,7 @@ impl Memory {
     }
 }
 
-impl Folder for Memory {
+impl Folder for MemoryFolder {
     fn names(&self) -> io::Result<Vec<String>> {
         Ok(self.files.borrow().keys().cloned().collect())
     }
@@ -110,7 +110,7 @@ impl Folder for Memory {
 
 /// The node that is followed.
 #[derive(Debug, Clone)]
-pub(super) struct Node {
+pub(super) struct FollowedNode {
     pub(super) state: State,
     pub(super) causal: causal::snapshot::Snapshot,
     pub(super) broadcast: broadcast::store::Store,
@@ -119,7 +119,7 @@ pub(super) struct Node {
     snapshot: (usize, State),
 }
 
-impl Node {
+impl FollowedNode {
     pub(super) fn take_snapshot(&mut self) {
         self.snapshot = (self.log.len(), self.state.clone());
     }
@@ -145,26 +145,26 @@ impl Node {
 
 /// What the node keeps for the follower's connection.
 #[derive(Debug, Default)]
-struct Connection {
+struct FollowerConnection {
     last: Option<(Source, Backup)>,
     unsent: Vec<u8>,
 }
 
 #[derive(Debug)]
-pub(super) struct World {
+pub(super) struct BackupFixture {
     /// The true time, and how far the leader's clock is ahead of it.
     pub(super) now_ms: u64,
     pub(super) offset_ms: i64,
-    pub(super) node: Node,
-    pub(super) directory: Memory,
+    pub(super) node: FollowedNode,
+    pub(super) directory: MemoryFolder,
     /// What the follower asks for.
-    pub(super) asked: Backup,
+    pub(super) options: Backup,
     keep: Keep,
-    follower: Option<Follower<Memory>>,
-    connection: Connection,
+    follower: Option<Follower<MemoryFolder>>,
+    connection: FollowerConnection,
 }
 
-impl World {
+impl BackupFixture {
     pub(super) fn new(keep: &str) -> Self {
         let state = State::new(Mode::Raft);
         let (causal, broadcast, log) = Default::default();
@@ -172,12 +172,12 @@ impl World {
         Self {
             now_ms: 1_800_000_000_000,
             offset_ms: 0,
-            node: Node { state, causal, broadcast, journal, log, snapshot },
-            directory: Memory::default(),
-            asked: Backup::new(),
+            node: FollowedNode { state, causal, broadcast, journal, log, snapshot },
+            directory: MemoryFolder::default(),
+            options: Backup::new(),
             keep: keep.parse().unwrap(),
             follower: None,
-            connection: Connection::default(),
+            connection: FollowerConnection::default(),
         }
     }
 
@@ -187,7 +187,7 @@ impl World {
     }
 
     /// Applies a request, a millisecond later. Returns the revision after it.
-    pub(super) fn ask(&mut self, line: &str) -> u64 {
+    pub(super) fn send(&mut self, line: &str) -> u64 {
         let Call { request, once, .. } = Call::parse(line.as_bytes()).unwrap();
         self.now_ms += 1;
         let command = Command::Asked(request).encode(&Origin { once, ..Origin::default() });
@@ -197,15 +197,15 @@ impl World {
     }
 
     pub(super) fn put(&mut self, key: &str, value: &str) -> u64 {
-        self.ask(&format!(r#"{{"op":"put","key":"{key}","value":"{value}"}}"#))
+        self.send(&format!(r#"{{"op":"put","key":"{key}","value":"{value}"}}"#))
     }
 
     pub(super) fn compact(&mut self) {
-        self.ask(&format!(r#"{{"op":"compact","revision":{}}}"#, self.node.state.revision));
+        self.send(&format!(r#"{{"op":"compact","revision":{}}}"#, self.node.state.revision));
     }
 
     pub(super) fn restart_node(&mut self) {
-        self.connection = Connection::default();
+        self.connection = FollowerConnection::default();
         self.node.restart();
     }
 
@@ -222,7 +222,7 @@ impl World {
         let open = || {
             Follower::open(
                 self.directory.clone(),
-                self.asked.clone(),
+                self.options.clone(),
                 self.keep.clone(),
                 self.now_ms,
             )
@@ -253,25 +253,25 @@ impl World {
     #[expect(clippy::wildcard_enum_match_arm, reason = "a follower asks for nothing else")]
     fn answer(&mut self, request: Request) -> Answer {
         let last = self.connection.last.take();
-        let (source, asked) = match request {
-            Request::Backup(asked) => (self.source(), asked),
+        let (source, options) = match request {
+            Request::Backup(options) => (self.source(), options),
             Request::BackupMore(more) if more.full => {
-                let (source, asked) = last.unwrap();
-                let full = Backup { since: None, ..asked.clone() };
+                let (source, options) = last.unwrap();
+                let full = Backup { since: None, ..options.clone() };
                 source.write(&full, None, &mut self.connection.unsent).unwrap();
-                return self.piece((source, asked));
+                return self.piece((source, options));
             }
             _ => return self.piece(last.unwrap()),
         };
         assert!(self.connection.unsent.is_empty(), "the last section was not read to its end");
-        match source.check(&asked).map_err(|failure| failure.code) {
+        match source.check(&options).map_err(|failure| failure.code) {
             Err(ErrorCode::Compacted) => return Answer::Compacted,
             Err(_) => return Answer::Behind,
             Ok(()) => self.node.journal.keep_after(Some(source.contents.state.revision)),
         }
         let then = last.as_ref().map(|(then, _)| then);
-        source.write(&asked, then, &mut self.connection.unsent).unwrap();
-        self.piece((source, asked))
+        source.write(&options, then, &mut self.connection.unsent).unwrap();
+        self.piece((source, options))
     }
 
     fn piece(&mut self, last: (Source, Backup)) -> Answer {
@@ -287,7 +287,7 @@ impl World {
     }
 
     pub(super) fn contents(&self) -> Contents {
-        let Node { state, causal, broadcast, log, .. } = &self.node;
+        let FollowedNode { state, causal, broadcast, log, .. } = &self.node;
         Contents {
             cluster: ClusterId(7),
             node: "n1".parse().unwrap(),

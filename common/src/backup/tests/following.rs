@@ -1,6 +1,6 @@
 //! Regression tests for situations in which a continuous backup could lose or invent data.
 
-use super::fixture::World;
+use super::fixture::BackupFixture;
 use crate::backup::follow::Folder;
 use crate::backup::timeline::{Cover, Span};
 use crate::backup::{Contents, Doubt};
@@ -42,8 +42,8 @@ fn a_node_that_was_put_back_and_has_passed_the_backup_begins_a_new_chain() {
     world.idle(1);
     assert_eq!(value(&world.directory.restore(None).unwrap().0), "newest");
     assert_eq!(covers(&world), [Cover::Exact, Cover::Gap, Cover::Exact]);
-    let (contents, doubts) = world.directory.restore(Some(Moment::Revision(lost))).unwrap();
-    assert_eq!((value(&contents), doubts), ("lost".to_owned(), vec![Doubt::Replaced]));
+    let (contents, warnings) = world.directory.restore(Some(Moment::Revision(lost))).unwrap();
+    assert_eq!((value(&contents), warnings), ("lost".to_owned(), vec![Doubt::Replaced]));
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn a_node_that_was_put_back_is_followed_before_it_has_passed_the_backup() {
 }
 
 #[test]
-fn a_revision_of_an_abandoned_history_is_restored_with_a_doubt() {
+fn a_revision_of_an_abandoned_history_is_restored_with_a_warning() {
     let mut world = started(KEEP);
     let copy = world.node.clone();
     let revisions = ["a", "b", "c"].map(|value| world.put("k", value));
@@ -83,7 +83,7 @@ fn a_revision_of_an_abandoned_history_is_restored_with_a_doubt() {
     world.put("k", "new");
     world.idle(1);
     let restored = revisions.map(|it| world.directory.restore(Some(Moment::Revision(it))).unwrap());
-    let [first, _, last] = restored.map(|(contents, doubts)| (value(&contents), doubts));
+    let [first, _, last] = restored.map(|(contents, warnings)| (value(&contents), warnings));
     assert_eq!(first, ("new".to_owned(), vec![Doubt::Reused]));
     assert_eq!(last, ("c".to_owned(), vec![Doubt::Replaced]));
 }
@@ -104,8 +104,8 @@ fn a_clock_that_was_ahead_hides_no_gap_and_ages_no_backup() {
     world.put("k", "newest");
     world.compact();
     world.idle(1);
-    let (_, doubts) = world.directory.restore(Some(Moment::UnixMs(missed))).unwrap();
-    assert!(matches!(*doubts, [Doubt::Gap(_)]), "{doubts:?}");
+    let (_, warnings) = world.directory.restore(Some(Moment::UnixMs(missed))).unwrap();
+    assert!(matches!(*warnings, [Doubt::Gap(_)]), "{warnings:?}");
     let has_it = |it: &Span| (it.from.unix_ms..it.to.unix_ms).contains(&missed);
     assert!(world.directory.survey().1.iter().any(|it| it.cover == Cover::Gap && has_it(it)));
     assert!(world.directory.removed.borrow().is_empty());
@@ -113,15 +113,16 @@ fn a_clock_that_was_ahead_hides_no_gap_and_ages_no_backup() {
 
 #[test]
 fn a_stale_backup_is_certain_only_up_to_its_last_change() {
-    let mut world = World::new(KEEP);
-    world.asked.read = Some(Read::Stale);
+    let mut world = BackupFixture::new(KEEP);
+    world.options.read = Some(Read::Stale);
     world.idle(1);
     let before = Moment::UnixMs(world.unix_ms());
     world.put("k", "last");
     world.idle(1);
     exact(&world, before);
-    let (_, doubts) = world.directory.restore(Some(Moment::UnixMs(world.unix_ms() - 600))).unwrap();
-    assert!(doubts.iter().any(|doubt| matches!(doubt, Doubt::Stale(_))), "{doubts:?}");
+    let (_, warnings) =
+        world.directory.restore(Some(Moment::UnixMs(world.unix_ms() - 600))).unwrap();
+    assert!(warnings.iter().any(|warning| matches!(warning, Doubt::Stale(_))), "{warnings:?}");
     assert!(covers(&world).contains(&Cover::Stale));
 }
 
@@ -156,8 +157,8 @@ fn a_lease_that_no_node_remembers_is_reported() {
     world.node.take_snapshot();
     world.restart_node();
     world.idle(1);
-    let (_, doubts) = world.directory.restore(Some(Moment::Revision(revision))).unwrap();
-    assert!(doubts.contains(&Doubt::Leases(1, key())), "{doubts:?}");
+    let (_, warnings) = world.directory.restore(Some(Moment::Revision(revision))).unwrap();
+    assert!(warnings.contains(&Doubt::Leases(1, key())), "{warnings:?}");
     assert_eq!(covers(&world), [Cover::Exact, Cover::RaftKeys, Cover::Exact]);
 }
 
@@ -230,30 +231,30 @@ fn the_newest_chain_stays_the_newest_if_the_clock_is_set_back() {
     assert_eq!(world.directory.restore(None).unwrap().0.hash(), world.contents().hash());
 }
 
-fn started(keep: &str) -> World {
-    let mut world = World::new(keep);
+fn started(keep: &str) -> BackupFixture {
+    let mut world = BackupFixture::new(keep);
     assert!(world.follow(true));
     world
 }
 
 /// The follower is away while a key with a TTL is put and deleted. Returns the put's revision.
-fn with_a_brief_key() -> (World, u64) {
+fn with_a_brief_key() -> (BackupFixture, u64) {
     let mut world = started(KEEP);
     world.put("other", "v");
     world.idle(1);
     world.kill_follower();
-    let revision = world.ask(r#"{"op":"put","key":"k","value":"v","ttl_ms":86400000}"#);
-    world.ask(r#"{"op":"delete","key":"k"}"#);
+    let revision = world.send(r#"{"op":"put","key":"k","value":"v","ttl_ms":86400000}"#);
+    world.send(r#"{"op":"delete","key":"k"}"#);
     (world, revision)
 }
 
-fn exact(world: &World, moment: Moment) -> Contents {
-    let (contents, doubts) = world.directory.restore(Some(moment)).unwrap();
-    assert_eq!(doubts, []);
+fn exact(world: &BackupFixture, moment: Moment) -> Contents {
+    let (contents, warnings) = world.directory.restore(Some(moment)).unwrap();
+    assert_eq!(warnings, []);
     contents
 }
 
-fn covers(world: &World) -> Vec<Cover> {
+fn covers(world: &BackupFixture) -> Vec<Cover> {
     world.directory.survey().1.iter().map(|span| span.cover).collect()
 }
 

@@ -4,7 +4,7 @@
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-use super::fixture::World;
+use super::fixture::BackupFixture;
 use super::write_elsewhere;
 use crate::backup::follow::Folder;
 use crate::backup::timeline::{Cover, Span};
@@ -22,17 +22,17 @@ fn every_moment_is_restored_exactly_or_not_silently() {
     let mut exact = 0;
     let seeds = crate::sample::seeds(20);
     for seed in &seeds {
-        let mut life = Life::new(*seed);
-        (0..250).for_each(|number| life.act(number));
-        exact += life.check();
+        let mut run = RandomBackupRun::new(*seed);
+        (0..250).for_each(|number| run.act(number));
+        exact += run.check();
     }
     assert!(exact > 20 * seeds.len(), "{exact} exact moments say too little");
 }
 
-struct Life {
+struct RandomBackupRun {
     seed: u64,
     dice: ChaCha8Rng,
-    world: World,
+    world: BackupFixture,
     /// The contents from each true time on.
     states: Vec<(u64, Contents)>,
     /// The offset of the leader's clock from each true time on.
@@ -45,11 +45,11 @@ struct Life {
     followed: Vec<u64>,
 }
 
-impl Life {
+impl RandomBackupRun {
     fn new(seed: u64) -> Self {
-        let mut world = World::new(KEEP);
-        world.ask(r#"{"op":"mode_set","prefix":"c/","mode":"causal"}"#);
-        world.ask(r#"{"op":"mode_set","prefix":"b/","mode":"broadcast"}"#);
+        let mut world = BackupFixture::new(KEEP);
+        world.send(r#"{"op":"mode_set","prefix":"c/","mode":"causal"}"#);
+        world.send(r#"{"op":"mode_set","prefix":"b/","mode":"broadcast"}"#);
         let (dice, states) = (ChaCha8Rng::seed_from_u64(seed), vec![(0, world.contents())]);
         let (due_ms, undisturbed_ms, followed) = Default::default();
         Self { seed, dice, world, states, offsets: vec![(0, 0)], due_ms, undisturbed_ms, followed }
@@ -65,7 +65,7 @@ impl Life {
         match self.below(100) {
             0..68 => {
                 let line = self.request(number);
-                self.world.ask(&line);
+                self.world.send(&line);
             }
             68..84 => write_elsewhere(
                 number + 1,
@@ -196,19 +196,19 @@ impl Life {
     /// Returns whether it was restored without a doubt.
     fn check_moment(&self, moment: Moment, spans: &[Span]) -> bool {
         let outcome = self.world.directory.restore(Some(moment));
-        let told =
+        let context =
             format!("seed {}: {moment:?}: {:?}", self.seed, outcome.as_ref().map(|it| &it.1));
-        let is_silent = outcome.as_ref().is_ok_and(|(_, doubts)| doubts.is_empty());
+        let is_silent = outcome.as_ref().is_ok_and(|(_, warnings)| warnings.is_empty());
         if let Moment::UnixMs(time) = moment {
             let covers = covers(spans, time);
             let is_exact = covers.iter().all(|it| matches!(it, Cover::Exact | Cover::Point));
             let is_end = spans.iter().any(|it| [it.from.unix_ms, it.to.unix_ms].contains(&time));
             let is_promised = is_exact && !covers.is_empty();
-            assert!(is_silent || !is_promised, "{told} in {covers:?}");
-            assert!(is_promised || is_end || !is_silent, "{told} in {covers:?}");
+            assert!(is_silent || !is_promised, "{context} in {covers:?}");
+            assert!(is_promised || is_end || !is_silent, "{context} in {covers:?}");
         }
-        let Ok((restored, doubts)) = outcome else { return false };
-        let has = |is_it: fn(&Doubt) -> bool| doubts.iter().any(is_it);
+        let Ok((restored, warnings)) = outcome else { return false };
+        let has = |is_it: fn(&Doubt) -> bool| warnings.iter().any(is_it);
         if has(|it| matches!(it, Doubt::Gap(_) | Doubt::End(_) | Doubt::Twice(_))) {
             return false;
         }
@@ -222,7 +222,10 @@ impl Life {
                 }
         };
         let (times, offsets) = (self.true_times(moment, spans), &self.offsets);
-        assert!(times.iter().copied().any(fits), "{told}: {times:?} by {offsets:?} in {spans:?}");
+        assert!(
+            times.iter().copied().any(fits),
+            "{context}: {times:?} by {offsets:?} in {spans:?}"
+        );
         is_silent
     }
 

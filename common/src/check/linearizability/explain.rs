@@ -17,7 +17,7 @@ use crate::check::operation_table::table;
 use crate::history::{Action, Operation, Outcome};
 
 use super::judge;
-use super::search::Found;
+use super::search::SearchResult;
 
 /// The most rows that are shown. The contradiction is in the last ones.
 const ROWS_MAX: usize = 40;
@@ -35,14 +35,14 @@ pub struct Explanation {
     pub invented: Vec<String>,
     /// In the order of invocation: the contradicting operations, and others that help to understand
     /// them.
-    pub rows: Vec<Row>,
+    pub rows: Vec<OperationRow>,
     /// The number of earlier rows that are not shown.
     pub left_out: usize,
 }
 
 /// An operation that is shown.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Row {
+pub struct OperationRow {
     pub operation: Operation,
     /// Whether its answer is part of the contradiction.
     pub is_core: bool,
@@ -72,7 +72,7 @@ impl fmt::Display for Explanation {
 
 /// Finds the answers that contradict each other.
 pub(super) fn explain(key: &str, operations: &[&Operation], steps_max: u64) -> Explanation {
-    let case = Case { operations, steps_max };
+    let case = Counterexample { operations, steps_max };
     let prefix = case.shortest_prefix();
     let last = operations[*prefix.last().expect("without answers there is an order")];
     let (suffix, from) = case.shortest_suffix(prefix);
@@ -80,12 +80,12 @@ pub(super) fn explain(key: &str, operations: &[&Operation], steps_max: u64) -> E
         case.core(suffix, from).into_iter().map(|position| operations[position]).collect();
     let values: BTreeSet<_> = core.iter().filter_map(|operation| seen(operation)).collect();
     let put: BTreeSet<_> = operations.iter().filter_map(|one| written(one)).collect();
-    let rows = operations.iter().map(|operation| Row {
+    let rows = operations.iter().map(|operation| OperationRow {
         operation: Operation::clone(operation),
         is_core: core.iter().any(|one| std::ptr::eq(*one, *operation)),
         is_origin: operation.action.value().is_some_and(|value| values.contains(value)),
     });
-    let is_shown = |row: &Row| {
+    let is_shown = |row: &OperationRow| {
         let operation = &row.operation;
         let overlaps = operation.invoked <= last.returned()
             && operation.answer().is_some_and(|answer| answer.returned >= last.invoked);
@@ -120,12 +120,12 @@ fn written(operation: &Operation) -> Option<&str> {
 
 /// The operations of a key that have no order. Answers are named by their positions.
 #[derive(Debug, Clone, Copy)]
-struct Case<'a> {
+struct Counterexample<'a> {
     operations: &'a [&'a Operation],
     steps_max: u64,
 }
 
-impl Case<'_> {
+impl Counterexample<'_> {
     /// The answers in the order of their arrival, up to the first one that leaves no order.
     fn shortest_prefix(&self) -> Vec<usize> {
         let positions = 0..self.operations.len();
@@ -197,6 +197,6 @@ impl Case<'_> {
         for position in answers {
             believed[*position] = true;
         }
-        judge(self.operations, &believed, from, steps_left) == Found::NoOrder
+        judge(self.operations, &believed, from, steps_left) == SearchResult::NoOrder
     }
 }

@@ -13,19 +13,19 @@ use super::*;
 
 /// The random numbers for an operation: its key, its kind, the time since the previous one took
 /// effect, how long before and after that it begins and ends, and whether it is answered.
-type Draw = (usize, u8, u64, u64, u64, u8);
+type OperationDraw = (usize, u8, u64, u64, u64, u8);
 
-fn draw(keys: usize, span: u64) -> impl Strategy<Value = Draw> {
+fn draw(keys: usize, span: u64) -> impl Strategy<Value = OperationDraw> {
     (0..keys, 0..10_u8, 1..10_u64, 0..span, 0..span, 0..20_u8)
 }
 
 /// What clients of an atomic register see: operations take effect one after another.
-fn of_register(draws: &[Draw]) -> Vec<Operation> {
+fn of_register(draws: &[OperationDraw]) -> Vec<Operation> {
     let mut keys = vec![None; 10];
     // The start time allows the first operation to begin before it takes effect.
     let mut now = 1_000;
     let mut operations = Vec::new();
-    for (number, &(key, kind, gap, before, after, fate)) in draws.iter().enumerate() {
+    for (number, &(key, kind, gap, before, after, outcome_draw)) in draws.iter().enumerate() {
         now += gap;
         let (action, observed, left) = match kind {
             0..4 => {
@@ -40,13 +40,13 @@ fn of_register(draws: &[Draw]) -> Vec<Operation> {
             _ => (Action::Delete, Observed::Deleted { existed: keys[key].is_some() }, None),
         };
         // One operation in ten has no answer, and half of these take no effect either.
-        let outcome = if fate < 18 {
+        let outcome = if outcome_draw < 18 {
             let returned = Duration::from_millis(now + after);
             Outcome::Known(Answer { returned, observed, revision: None })
         } else {
             Outcome::Unknown
         };
-        if fate < 19 {
+        if outcome_draw < 19 {
             keys[key] = left;
         }
         let invoked = Duration::from_millis(now - before);
@@ -112,7 +112,7 @@ fn has_order(left: &[&Operation], value: Option<&str>) -> bool {
 fn anything() -> impl Strategy<Value = Vec<Operation>> {
     let one = (0..10_u8, 0..4_usize, 0..12_u64, 0..6_u64, 0..4_u8);
     prop::collection::vec(one, 1..8).prop_map(|draws| {
-        let operation = |(number, (kind, seen, from, length, fate))| {
+        let operation = |(number, (kind, seen, from, length, outcome_draw))| {
             let existed = seen % 2 == 0;
             let (action, observed) = match kind {
                 0..3 => (Action::Put(format!("v{number}")), Observed::Stored),
@@ -126,7 +126,7 @@ fn anything() -> impl Strategy<Value = Vec<Operation>> {
             };
             let invoked = Duration::from_millis(from);
             let returned = Duration::from_millis(from + length);
-            let outcome = if fate == 0 {
+            let outcome = if outcome_draw == 0 {
                 Outcome::Unknown
             } else {
                 Outcome::Known(Answer { returned, observed, revision: None })

@@ -34,10 +34,10 @@ use crate::history::{Action, Answer, Observed, Operation, Outcome};
 /// release of block `i` and all later ones; the optional ones are in the order of their
 /// invocations.
 #[derive(Debug)]
-pub(super) struct Puzzle {
+pub(super) struct ReducedHistory {
     /// Whether the key may exist at the beginning.
     pub(super) begins_anyhow: bool,
-    pub(super) blocks: Vec<Block>,
+    pub(super) blocks: Vec<OperationBlock>,
     pub(super) release_min: Vec<Duration>,
     pub(super) optional_puts: Vec<Duration>,
     pub(super) optional_deletes: Vec<Duration>,
@@ -47,8 +47,8 @@ pub(super) struct Puzzle {
 /// release. For a single operation, these are its return and its invocation. If the value of a put
 /// was seen for long, the deadline is before the release, which is harmless.
 #[derive(Debug)]
-pub(super) struct Block {
-    pub(super) kind: Kind,
+pub(super) struct OperationBlock {
+    pub(super) kind: BlockKind,
     /// The last invocation.
     pub(super) release: Duration,
     /// The first return.
@@ -57,7 +57,7 @@ pub(super) struct Block {
 
 /// What a block requires of the key, and how it leaves it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum BlockKind {
     /// A put and its gets: afterwards the key exists.
     Write,
     /// A delete that found something: the key exists before, but not after.
@@ -68,7 +68,7 @@ pub(super) enum Kind {
 
 /// The block of a value, while it is being collected.
 #[derive(Debug, Default)]
-struct Cluster<'a> {
+struct ValueBlock<'a> {
     /// The invocation of the write.
     put: Option<Duration>,
     release: Duration,
@@ -78,28 +78,29 @@ struct Cluster<'a> {
     from: Option<&'a str>,
 }
 
-impl Cluster<'_> {
+impl ValueBlock<'_> {
     fn add(&mut self, invoked: Duration, returned: Option<Duration>) {
         self.release = self.release.max(invoked);
         self.deadline = self.deadline.into_iter().chain(returned).min();
     }
 }
 
-impl Puzzle {
+impl ReducedHistory {
     /// The puzzle of one key's operations. Answers that are not `believed` are ignored. With a
     /// `from` above zero, operations answered before that are left out, and the key may have any
     /// value at first. `None` if there is obviously no order: a get saw a value that was put only
     /// after the get returned, or two blocks exclude each other.
     pub(super) fn of(operations: &[&Operation], believed: &[bool], from: Duration) -> Option<Self> {
         let begins_anyhow = from > Duration::ZERO;
-        let mut pieces = Pieces::default();
+        let mut pieces = GroupedOperations::default();
         for (operation, is_believed) in operations.iter().zip(believed) {
             let is_left_out = operation.outcome == Outcome::Failed || operation.returned() < from;
             if !is_left_out {
                 pieces.take(operation, operation.answer().filter(|_| *is_believed));
             }
         }
-        let Pieces { mut clusters, mut blocks, mut optional_puts, mut optional_deletes } = pieces;
+        let GroupedOperations { mut clusters, mut blocks, mut optional_puts, mut optional_deletes } =
+            pieces;
         // This comes before the optional puts are chosen: a put that a swap has seen did happen.
         for value in clusters.keys().copied().collect::<Vec<_>>() {
             show_origins(value, &mut clusters, begins_anyhow)?;
@@ -126,15 +127,15 @@ impl Puzzle {
 
 /// The operations of a key, grouped by what they show.
 #[derive(Debug, Default)]
-struct Pieces<'a> {
-    clusters: BTreeMap<&'a str, Cluster<'a>>,
+struct GroupedOperations<'a> {
+    clusters: BTreeMap<&'a str, ValueBlock<'a>>,
     /// The blocks without a value.
-    blocks: Vec<Block>,
+    blocks: Vec<OperationBlock>,
     optional_puts: Vec<Duration>,
     optional_deletes: Vec<Duration>,
 }
 
-impl<'a> Pieces<'a> {
+impl<'a> GroupedOperations<'a> {
     fn take(&mut self, operation: &'a Operation, answer: Option<&'a Answer>) {
         let (invoked, returned) = (operation.invoked, answer.map(|answer| answer.returned));
         if let Some(value) = operation.action.value() {
@@ -157,18 +158,18 @@ impl<'a> Pieces<'a> {
                 self.clusters.entry(value).or_default().add(invoked, returned);
                 return;
             }
-            Observed::Deleted { existed: true } => Kind::Remove,
-            Observed::Got(None) | Observed::Deleted { existed: false } => Kind::Void,
+            Observed::Deleted { existed: true } => BlockKind::Remove,
+            Observed::Got(None) | Observed::Deleted { existed: false } => BlockKind::Void,
             Observed::Stored => unreachable!("a history has such answers of writes alone"),
         };
-        self.blocks.push(Block { kind, release: invoked, deadline: answer.returned });
+        self.blocks.push(OperationBlock { kind, release: invoked, deadline: answer.returned });
     }
 }
 
 /// The blocks of the values that were stored. Blocks are joined if a swap replaced one value by the
 /// other. `None` if that is contradictory.
-fn join(clusters: &BTreeMap<&str, Cluster<'_>>) -> Option<Vec<Block>> {
-    let is_there = |cluster: &Cluster<'_>| cluster.deadline.is_some();
+fn join(clusters: &BTreeMap<&str, ValueBlock<'_>>) -> Option<Vec<OperationBlock>> {
+    let is_there = |cluster: &ValueBlock<'_>| cluster.deadline.is_some();
     let mut next = BTreeMap::new();
     for (value, cluster) in clusters.iter().filter(|(_, cluster)| is_there(cluster)) {
         if let Some(from) = cluster.from
@@ -190,7 +191,7 @@ fn join(clusters: &BTreeMap<&str, Cluster<'_>>) -> Option<Vec<Block>> {
             last = value;
             joined += 1;
         }
-        blocks.push(Block { kind: Kind::Write, release, deadline });
+        blocks.push(OperationBlock { kind: BlockKind::Write, release, deadline });
     }
     // Values that replace each other in a circle have no beginning.
     (joined == next.len()).then_some(blocks)
@@ -200,11 +201,12 @@ fn join(clusters: &BTreeMap<&str, Cluster<'_>>) -> Option<Vec<Block>> {
 /// operation wrote that value, unless it may be from before the beginning.
 fn show_origins<'a>(
     value: &str,
-    clusters: &mut BTreeMap<&'a str, Cluster<'a>>,
+    clusters: &mut BTreeMap<&'a str, ValueBlock<'a>>,
     begins_anyhow: bool,
 ) -> Option<()> {
     let mut cluster = &clusters[value];
-    while let Cluster { put: Some(put), deadline: Some(deadline), from: Some(from), .. } = *cluster
+    while let ValueBlock { put: Some(put), deadline: Some(deadline), from: Some(from), .. } =
+        *cluster
     {
         if begins_anyhow {
             clusters.entry(from).or_default();
@@ -222,7 +224,7 @@ fn show_origins<'a>(
 
 /// Whether each of two blocks must be before the other. This finds stale reads: a put and a get
 /// around another put. It needs no search, which could take long after many correct operations.
-fn is_circular(blocks: &[Block]) -> bool {
+fn is_circular(blocks: &[OperationBlock]) -> bool {
     let mut release_max = Duration::ZERO;
     let releases = blocks.iter().map(|block| {
         release_max = release_max.max(block.release);
@@ -236,7 +238,7 @@ fn is_circular(blocks: &[Block]) -> bool {
     })
 }
 
-fn release_min(blocks: &[Block]) -> Vec<Duration> {
+fn release_min(blocks: &[OperationBlock]) -> Vec<Duration> {
     let mut least = Duration::MAX;
     let mut release_min: Vec<_> = blocks
         .iter()

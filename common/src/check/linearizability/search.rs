@@ -17,11 +17,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::reduction::{Kind, Puzzle};
+use super::reduction::{BlockKind, ReducedHistory};
 
 /// The result of a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum SearchResult {
     /// There is an order.
     Order,
     /// There is none.
@@ -36,12 +36,12 @@ pub(super) enum Found {
 /// ones after it. This is Lowe's set of linearized operations. It is short, because only blocks
 /// concurrent with `all_before` can be in `beyond`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Linearized {
+struct LinearizedBlocks {
     all_before: usize,
     beyond: BTreeSet<usize>,
 }
 
-impl Linearized {
+impl LinearizedBlocks {
     fn insert(&mut self, block: usize) {
         self.beyond.insert(block);
         while self.beyond.remove(&self.all_before) {
@@ -52,38 +52,39 @@ impl Linearized {
 
 /// An order that is not complete yet.
 #[derive(Debug, Clone, Default)]
-struct Progress {
-    state: State,
-    used: Used,
+struct PartialOrdering {
+    state: SearchState,
+    used: OptionalOpsUsed,
 }
 
 /// Everything that determines how an order can continue.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct State {
-    linearized: Linearized,
+struct SearchState {
+    linearized: LinearizedBlocks,
     is_present: bool,
 }
 
 /// How many optional operations an order has used. Fewer are never worse.
 #[derive(Debug, Clone, Copy, Default)]
-struct Used {
+struct OptionalOpsUsed {
     puts: usize,
     deletes: usize,
 }
 
 /// The states that were reached, each with the fewest optional operations used.
 #[derive(Debug, Default)]
-struct Memory {
-    reached: BTreeMap<State, Vec<Used>>,
+struct VisitedStates {
+    reached: BTreeMap<SearchState, Vec<OptionalOpsUsed>>,
 }
 
-impl Memory {
+impl VisitedStates {
     /// Whether `progress` is better than what was tried in the same state.
-    fn is_new(&mut self, progress: &Progress) -> bool {
+    fn is_new(&mut self, progress: &PartialOrdering) -> bool {
         let used = progress.used;
         if let Some(reached) = self.reached.get_mut(&progress.state) {
-            let is_at_most =
-                |one: Used, other: Used| one.puts <= other.puts && one.deletes <= other.deletes;
+            let is_at_most = |one: OptionalOpsUsed, other: OptionalOpsUsed| {
+                one.puts <= other.puts && one.deletes <= other.deletes
+            };
             if reached.iter().any(|before| is_at_most(*before, used)) {
                 return false;
             }
@@ -97,74 +98,74 @@ impl Memory {
 }
 
 /// Looks for an order of all blocks. Each attempt takes one of the steps.
-pub(super) fn search(puzzle: &Puzzle, steps_left: &mut u64) -> Found {
-    let mut stack = vec![Progress::default()];
-    if puzzle.begins_anyhow {
-        let state = State { is_present: true, ..State::default() };
-        stack.push(Progress { state, ..Progress::default() });
+pub(super) fn search(reduced: &ReducedHistory, steps_left: &mut u64) -> SearchResult {
+    let mut stack = vec![PartialOrdering::default()];
+    if reduced.begins_anyhow {
+        let state = SearchState { is_present: true, ..SearchState::default() };
+        stack.push(PartialOrdering { state, ..PartialOrdering::default() });
     }
-    let mut memory = Memory::default();
+    let mut memory = VisitedStates::default();
     while let Some(progress) = stack.pop() {
-        if progress.state.linearized.all_before == puzzle.blocks.len() {
-            return Found::Order;
+        if progress.state.linearized.all_before == reduced.blocks.len() {
+            return SearchResult::Order;
         }
         if *steps_left == 0 {
-            return Found::OutOfSteps;
+            return SearchResult::OutOfSteps;
         }
         *steps_left -= 1;
-        let next = progress.next(puzzle);
+        let next = progress.next(reduced);
         stack.extend(next.into_iter().filter(|progress| memory.is_new(progress)));
     }
-    Found::NoOrder
+    SearchResult::NoOrder
 }
 
 /// The blocks to try next, and the time before which the next operation must have been invoked.
 #[derive(Debug, Default)]
-struct Candidates {
+struct CandidateBlocks {
     write: Option<usize>,
     remove: Option<usize>,
     void: Option<usize>,
     deadline: Duration,
 }
 
-impl Candidates {
-    fn of(puzzle: &Puzzle, linearized: &Linearized) -> Self {
+impl CandidateBlocks {
+    fn of(reduced: &ReducedHistory, linearized: &LinearizedBlocks) -> Self {
         let first = linearized.all_before;
-        let others = first + 1..puzzle.blocks.len();
+        let others = first + 1..reduced.blocks.len();
         let mut others = others.filter(|block| !linearized.beyond.contains(block)).peekable();
         // A block must wait for others whose deadline is before its release, but not for itself.
-        let deadline = puzzle.blocks[first].deadline;
+        let deadline = reduced.blocks[first].deadline;
         let second_deadline =
-            others.peek().map_or(Duration::MAX, |block| puzzle.blocks[*block].deadline);
+            others.peek().map_or(Duration::MAX, |block| reduced.blocks[*block].deadline);
         let mut candidates = Self { deadline, ..Self::default() };
-        candidates.meet(puzzle, first, second_deadline);
+        candidates.meet(reduced, first, second_deadline);
         for block in others {
-            if puzzle.release_min[block] > deadline {
+            if reduced.release_min[block] > deadline {
                 break;
             }
-            candidates.meet(puzzle, block, deadline);
+            candidates.meet(reduced, block, deadline);
         }
         candidates
     }
 
     /// Considers a block that can be placed. Blocks come in the order of their deadlines.
-    fn meet(&mut self, puzzle: &Puzzle, block: usize, release_max: Duration) {
-        let candidate = match puzzle.blocks[block].kind {
-            Kind::Write => &mut self.write,
-            Kind::Remove => &mut self.remove,
-            Kind::Void => &mut self.void,
+    fn meet(&mut self, reduced: &ReducedHistory, block: usize, release_max: Duration) {
+        let candidate = match reduced.blocks[block].kind {
+            BlockKind::Write => &mut self.write,
+            BlockKind::Remove => &mut self.remove,
+            BlockKind::Void => &mut self.void,
         };
-        if puzzle.blocks[block].release <= release_max {
+        if reduced.blocks[block].release <= release_max {
             candidate.get_or_insert(block);
         }
     }
 }
 
-impl Progress {
+impl PartialOrdering {
     /// All continuations that are worth trying, the most promising last.
-    fn next(&self, puzzle: &Puzzle) -> Vec<Self> {
-        let Self { state: State { linearized, is_present }, used } = self;
-        let candidates = Candidates::of(puzzle, linearized);
+    fn next(&self, reduced: &ReducedHistory) -> Vec<Self> {
+        let Self { state: SearchState { linearized, is_present }, used } = self;
+        let candidates = CandidateBlocks::of(reduced, linearized);
         if let (Some(void), false) = (candidates.void, is_present) {
             return vec![self.append(void, false, *used)];
         }
@@ -178,15 +179,15 @@ impl Progress {
         if let Some(block) = candidates.remove {
             if *is_present {
                 next.push((block, self.append(block, false, *used)));
-            } else if can_stand(&puzzle.optional_puts, used.puts) {
-                let used = Used { puts: used.puts + 1, ..*used };
+            } else if can_stand(&reduced.optional_puts, used.puts) {
+                let used = OptionalOpsUsed { puts: used.puts + 1, ..*used };
                 next.push((block, self.append(block, false, used)));
             }
         }
         if let Some(block) = candidates.void
-            && can_stand(&puzzle.optional_deletes, used.deletes)
+            && can_stand(&reduced.optional_deletes, used.deletes)
         {
-            let used = Used { deletes: used.deletes + 1, ..*used };
+            let used = OptionalOpsUsed { deletes: used.deletes + 1, ..*used };
             next.push((block, self.append(block, false, used)));
         }
         // This order only affects the time: first the blocks with early deadlines, without optional
@@ -195,9 +196,9 @@ impl Progress {
         next.into_iter().map(|(_, after)| after).collect()
     }
 
-    fn append(&self, block: usize, is_present: bool, used: Used) -> Self {
+    fn append(&self, block: usize, is_present: bool, used: OptionalOpsUsed) -> Self {
         let mut linearized = self.state.linearized.clone();
         linearized.insert(block);
-        Self { state: State { linearized, is_present }, used }
+        Self { state: SearchState { linearized, is_present }, used }
     }
 }

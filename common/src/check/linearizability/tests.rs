@@ -69,10 +69,10 @@ fn value_from_the_future_is_refused() {
 
 #[test]
 fn value_of_nowhere_is_refused() {
-    let told = refused([put("a", 0, 10), get("b", 20, 30)]);
-    assert!(told.contains("No put that may have taken effect wrote b."), "{told}");
-    let told = refused([failed_put("a", 0), get("a", 20, 30)]);
-    assert!(told.contains("No put that may have taken effect wrote a."), "{told}");
+    let explanation = refused([put("a", 0, 10), get("b", 20, 30)]);
+    assert!(explanation.contains("No put that may have taken effect wrote b."), "{explanation}");
+    let explanation = refused([failed_put("a", 0), get("a", 20, 30)]);
+    assert!(explanation.contains("No put that may have taken effect wrote a."), "{explanation}");
 }
 
 #[test]
@@ -148,8 +148,8 @@ fn a_hot_key_is_judged_in_few_steps() {
     operations.push(put("last", 3_000, 3_010));
     operations.push(put("more", 3_020, 3_030));
     operations.push(get("last", 3_040, 3_050));
-    let told = refused(operations);
-    assert_eq!(told.matches('\n').count(), 6, "{told}");
+    let explanation = refused(operations);
+    assert_eq!(explanation.matches('\n').count(), 6, "{explanation}");
 }
 
 /// No two operations exclude each other, so the search has to try all orders of the busy part. The
@@ -166,9 +166,12 @@ fn a_hot_key_is_refused_in_bounded_steps() {
         }
     }
     operations.extend([put("last", 600, 610), delete(true, 620, 630), delete(true, 640, 650)]);
-    let told = refused(operations);
-    let (head, rows) = told.split_once("  result\n").expect("a table");
-    assert!(head.starts_with("key k: the answer to client 377 at 650.000 ms fits"), "{told}");
+    let explanation = refused(operations);
+    let (head, rows) = explanation.split_once("  result\n").expect("a table");
+    assert!(
+        head.starts_with("key k: the answer to client 377 at 650.000 ms fits"),
+        "{explanation}"
+    );
     assert_eq!(
         rows,
         "\
@@ -189,7 +192,7 @@ fn a_search_without_steps_is_inconclusive() {
 /// The contradicting answers are marked, and operations concurrent with the last one are shown.
 #[test]
 fn a_violation_shows_what_contradicts_what() {
-    let told = refused([
+    let explanation = refused([
         put("first", 0, 1),
         get("first", 2, 3),
         put("older", 4, 6),
@@ -200,7 +203,7 @@ fn a_violation_shows_what_contradicts_what() {
         delete(true, 21, 22),
     ]);
     assert_eq!(
-        told,
+        explanation,
         "\
 key k: the answer to client 5 at 20.000 ms fits no order of the operations.
 The answers marked * contradict each other; the other rows are context.

@@ -12,20 +12,20 @@ const PERMISSION_BYTES: usize = 128;
 
 /// Invariant: all three are sorted by their first keys, and there are gaps between the ranges.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Role {
+pub(super) struct EtcdRole {
     permissions: Vec<EtcdPermission>,
-    readable: Vec<(Bytes, Reach)>,
-    writable: Vec<(Bytes, Reach)>,
+    readable: Vec<(Bytes, RangeEnd)>,
+    writable: Vec<(Bytes, RangeEnd)>,
 }
 
 /// The end of a range.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Reach {
+pub(crate) enum RangeEnd {
     Before(Bytes),
     Endless,
 }
 
-impl Role {
+impl EtcdRole {
     pub(super) fn new(mut permissions: Vec<EtcdPermission>) -> Self {
         permissions.sort_by(|one, other| one.key.cmp(&other.key));
         let all_but = |access| merged(permissions.iter().filter(|it| it.access != access));
@@ -54,7 +54,7 @@ impl Role {
     }
 
     /// The end of the range that has `key`.
-    pub(super) fn reach(&self, access: EtcdAccess, key: &[u8]) -> Option<&Reach> {
+    pub(super) fn reach(&self, access: EtcdAccess, key: &[u8]) -> Option<&RangeEnd> {
         let within = |ranges| end_of_range_with(ranges, key);
         match access {
             EtcdAccess::Read => within(&self.readable),
@@ -73,7 +73,7 @@ impl Role {
     }
 }
 
-impl Reach {
+impl RangeEnd {
     fn of(EtcdPermission { key, range_end, .. }: &EtcdPermission) -> Self {
         match range_end.0[..] {
             [] => Self::Before([&key.0[..], b"\0"].concat().into()),
@@ -90,20 +90,20 @@ impl Reach {
 /// Checks that a permission has at least one key.
 pub(super) fn check(permission: &EtcdPermission) -> Result<(), AuthRefusal> {
     let key = &permission.key.0;
-    let is_valid = !key.is_empty() && Reach::of(permission).is_beyond(key);
+    let is_valid = !key.is_empty() && RangeEnd::of(permission).is_beyond(key);
     if is_valid { Ok(()) } else { Err(AuthRefusal::Invalid) }
 }
 
-fn end_of_range_with<'a>(ranges: &'a [(Bytes, Reach)], key: &[u8]) -> Option<&'a Reach> {
+fn end_of_range_with<'a>(ranges: &'a [(Bytes, RangeEnd)], key: &[u8]) -> Option<&'a RangeEnd> {
     let (_, end) = ranges[..ranges.partition_point(|(start, _)| start[..] <= *key)].last()?;
     end.is_beyond(key).then_some(end)
 }
 
-fn merged<'a>(sorted: impl Iterator<Item = &'a EtcdPermission>) -> Vec<(Bytes, Reach)> {
-    let mut ranges: Vec<(Bytes, Reach)> = Vec::new();
+fn merged<'a>(sorted: impl Iterator<Item = &'a EtcdPermission>) -> Vec<(Bytes, RangeEnd)> {
+    let mut ranges: Vec<(Bytes, RangeEnd)> = Vec::new();
     for permission in sorted {
-        let (start, end) = (permission.key.0.clone(), Reach::of(permission));
-        match ranges.pop_if(|(_, last)| *last >= Reach::Before(start.clone())) {
+        let (start, end) = (permission.key.0.clone(), RangeEnd::of(permission));
+        match ranges.pop_if(|(_, last)| *last >= RangeEnd::Before(start.clone())) {
             Some((first, last)) => ranges.push((first, last.max(end))),
             None => ranges.push((start, end)),
         }

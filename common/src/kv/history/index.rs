@@ -17,7 +17,7 @@ pub(super) struct KeyIndex(OrdMap<(Key, u64), u32>);
 
 /// How a change is found.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Place {
+pub(super) struct ChangeLocation {
     /// The changes of a revision are in runs, each in the order of keys; this numbers them. A
     /// transaction has at most one for each step, other revisions have only one.
     pub(super) run: u32,
@@ -27,13 +27,13 @@ pub(super) struct Place {
 }
 
 impl KeyIndex {
-    pub(super) fn add(&mut self, key: &Key, revision: u64, place: &mut Place) {
-        place.is_indexed = true;
-        self.0.insert((key.clone(), revision), place.run);
+    pub(super) fn add(&mut self, key: &Key, revision: u64, location: &mut ChangeLocation) {
+        location.is_indexed = true;
+        self.0.insert((key.clone(), revision), location.run);
     }
 
-    pub(super) fn remove(&mut self, key: &Key, revision: u64, place: Place) {
-        if place.is_indexed {
+    pub(super) fn remove(&mut self, key: &Key, revision: u64, location: ChangeLocation) {
+        if location.is_indexed {
             self.0.remove(&(key.clone(), revision));
         }
     }
@@ -50,7 +50,7 @@ impl KeyIndex {
     }
 }
 
-impl Place {
+impl ChangeLocation {
     /// That of the next change of the same revision.
     pub(super) fn next(self, begins_run: bool) -> Self {
         let run = self.run + u32::from(begins_run);

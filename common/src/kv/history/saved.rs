@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Author, Event, History, Place, note};
+use super::{Author, ChangeLocation, Event, History, note};
 use crate::key::Key;
 use crate::kv::store::{Item, Store};
 use crate::ops::watching::EventKind;
@@ -59,7 +59,7 @@ impl History {
         let mut next: BTreeMap<Key, Option<Item>> = BTreeMap::new();
         let mut history = Self { floor, digest, ..Self::default() };
         let places = places_of(&kept);
-        for (kept, place) in kept.into_iter().zip(places).rev() {
+        for (kept, location) in kept.into_iter().zip(places).rev() {
             let Kept { key, kind, revision, author, log_ms, before, previous } = kept;
             let after = match next.get(&key) {
                 Some(after) => after.clone(),
@@ -73,7 +73,7 @@ impl History {
             };
             next.insert(key.clone(), before.clone());
             let mut event =
-                Event { key, kind, revision, author, log_ms, before, after, previous, place };
+                Event { key, kind, revision, author, log_ms, before, after, previous, location };
             event.enter(&mut history.index);
             history.bytes += event.weight();
             history.events.push_front(event);
@@ -84,8 +84,8 @@ impl History {
 }
 
 /// The place of each change within its revision.
-fn places_of(kept: &[Kept]) -> Vec<Place> {
-    let mut places = vec![Place::default(); kept.len()];
+fn places_of(kept: &[Kept]) -> Vec<ChangeLocation> {
+    let mut places = vec![ChangeLocation::default(); kept.len()];
     for (at, (last, next)) in kept.iter().zip(kept.iter().skip(1)).enumerate() {
         if last.revision == next.revision {
             places[at + 1] = places[at].next(next.key < last.key);

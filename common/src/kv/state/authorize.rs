@@ -8,7 +8,7 @@ use std::ops::Bound;
 use crate::access::Actor;
 use crate::identity::LeaseId;
 use crate::key::Key;
-use crate::kv::accounts::{Account, Reach};
+use crate::kv::accounts::{Account, RangeEnd};
 use crate::kv::page::PAGE_ITEMS_MAX;
 use crate::kv::state::State;
 use crate::ops::etcd_auth::{AuthQuestion, AuthRefusal, EtcdAccess, EtcdUser, ROOT};
@@ -29,7 +29,7 @@ impl State {
         request: &Request,
     ) -> Result<(), AuthRefusal> {
         let Some(user) = user.filter(|_| self.accounts.is_enabled()) else { return Ok(()) };
-        Permissions { state: self, account: self.accounts.identify(user)? }.check(user, request)
+        UserPermissions { state: self, account: self.accounts.identify(user)? }.check(user, request)
     }
 
     /// Whom history names: the etcd user if there is one, otherwise the Unix user.
@@ -46,12 +46,12 @@ impl State {
 }
 
 /// Those of all of a user's roles together.
-struct Permissions<'a> {
+struct UserPermissions<'a> {
     state: &'a State,
     account: Option<&'a Account>,
 }
 
-impl Permissions<'_> {
+impl UserPermissions<'_> {
     fn check(&self, user: &EtcdUser, request: &Request) -> Result<(), AuthRefusal> {
         if self.has_role(ROOT) {
             return Ok(());
@@ -83,10 +83,10 @@ impl Permissions<'_> {
         }
     }
 
-    fn allow(&self, touch: KeyAccess<'_>) -> bool {
-        (!touch.writes() || self.cover(EtcdAccess::Write, touch.keys))
-            && (!touch.reveals || self.cover(EtcdAccess::Read, touch.keys))
-            && touch.lease.is_none_or(|lease| self.cover_lease(EtcdAccess::Write, lease))
+    fn allow(&self, access: KeyAccess<'_>) -> bool {
+        (!access.writes() || self.cover(EtcdAccess::Write, access.keys))
+            && (!access.reveals || self.cover(EtcdAccess::Read, access.keys))
+            && access.lease.is_none_or(|lease| self.cover_lease(EtcdAccess::Write, lease))
     }
 
     /// A lease has no owner among etcd's users. It stands for its keys.
@@ -118,7 +118,7 @@ impl Permissions<'_> {
         };
         loop {
             match self.reach(access, next) {
-                Some(Reach::Before(it)) if end.is_none_or(|end| it[..] < *end) => next = it,
+                Some(RangeEnd::Before(it)) if end.is_none_or(|end| it[..] < *end) => next = it,
                 reach => return reach.is_some(),
             }
         }
@@ -134,7 +134,7 @@ impl Permissions<'_> {
         let mut from = Bound::Unbounded;
         while let Some(key) = lease.keys.range::<_, Key>((from, Bound::Unbounded)).next() {
             from = match self.reach(access, key.as_bytes()) {
-                Some(Reach::Before(end)) => Key::from_bytes(end)
+                Some(RangeEnd::Before(end)) => Key::from_bytes(end)
                     .map_or_else(|_| Bound::Excluded(key.clone()), Bound::Included),
                 reach => return reach.is_some(),
             };
@@ -142,7 +142,7 @@ impl Permissions<'_> {
         true
     }
 
-    fn reach(&self, access: EtcdAccess, key: &[u8]) -> Option<&Reach> {
+    fn reach(&self, access: EtcdAccess, key: &[u8]) -> Option<&RangeEnd> {
         self.state.accounts.reach(self.account?, access, key)
     }
 }

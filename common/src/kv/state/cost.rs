@@ -2,7 +2,7 @@
 //!
 //! The unit is a look at one key: about 50 ns. Estimates decide only where the work is done.
 
-use crate::key_map::Summary;
+use crate::key_map::SubtreeSummary;
 use crate::kv::command::Command;
 use crate::kv::lease::Lease;
 use crate::kv::state::State;
@@ -55,14 +55,14 @@ impl State {
         } else if let Request::Compact(compact) = request {
             self.cost_of_compaction(*compact)
         } else {
-            self.cost_of_touches(request)
+            self.cost_of_accesses(request)
         }
     }
 
     /// The cost of what a request does to keys, in all its branches.
-    pub(crate) fn cost_of_touches(&self, request: &Request) -> u64 {
+    pub(crate) fn cost_of_accesses(&self, request: &Request) -> u64 {
         let mut cost = 0;
-        request.view().each(|touch| cost += self.cost_of_touch(touch));
+        request.view().each(|access| cost += self.cost_of_access(access));
         cost
     }
 
@@ -73,7 +73,7 @@ impl State {
         };
         // A count also tells how many binary keys it leaves out.
         bounds.is_text_only &= !scan.count_only;
-        let Summary { len, bytes, .. } = self.store.items().summary(bounds);
+        let SubtreeSummary { len, bytes, .. } = self.store.items().summary(bounds);
         let changed = scan.revision.map_or(0, |revision| {
             self.history.len_after(revision).min(len + self.history.deletions().summary(bounds).len)
         });
@@ -93,24 +93,24 @@ impl State {
         looks + PAST * changed as u64
     }
 
-    fn cost_of_touch(&self, touch: KeyAccess<'_>) -> u64 {
-        if let Some(scan) = touch.scan {
+    fn cost_of_access(&self, access: KeyAccess<'_>) -> u64 {
+        if let Some(scan) = access.scan {
             return self.cost_of_scan(scan);
         }
-        let span = match touch.keys {
-            _ if touch.copies() => return RAFT_VALUE_BYTES_MAX as u64 / BYTES_PER_LOOK,
-            _ if touch.keys.key().is_some() && !touch.is_numeric => {
-                return if touch.writes() { WRITE } else { 0 };
+        let span = match access.keys {
+            _ if access.copies() => return RAFT_VALUE_BYTES_MAX as u64 / BYTES_PER_LOOK,
+            _ if access.keys.key().is_some() && !access.is_numeric => {
+                return if access.writes() { WRITE } else { 0 };
             }
             Keys::Span(span) => span,
-            Keys::One(_) | Keys::Prefix(_) => &Span::from(touch.keys.cover()),
+            Keys::One(_) | Keys::Prefix(_) => &Span::from(access.keys.cover()),
         };
-        let span = if touch.writes() { &span.with_binary() } else { span };
+        let span = if access.writes() { &span.with_binary() } else { span };
         let (keys, bytes) = match bounds_of(span).map(|it| self.store.items().summary(it)) {
-            Ok(Summary { len, bytes, .. }) => (len as u64, bytes),
+            Ok(SubtreeSummary { len, bytes, .. }) => (len as u64, bytes),
             Err(key) => (1, self.store.get(key).map_or(0, |item| item.bytes().len() as u64)),
         };
-        match touch.action {
+        match access.action {
             Action::Store | Action::Remove => WRITE * keys + bytes / BYTES_PER_LOOK,
             Action::Read | Action::Compare => keys + bytes / BYTES_PER_LOOK,
             Action::Await | Action::Name => 0,

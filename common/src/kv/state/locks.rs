@@ -5,7 +5,7 @@ use crate::key::Key;
 use crate::kv::lease::Lease;
 use crate::kv::lock::{Claim, GrantEvent};
 use crate::kv::outcome::{Outcome, Refused};
-use crate::kv::state::{Execution, State};
+use crate::kv::state::{EntryExecution, State};
 use crate::ops::locks::{Claimant, Lock};
 
 impl State {
@@ -14,7 +14,7 @@ impl State {
     pub(super) fn lock(
         &mut self,
         lock: &Lock,
-        step: &mut Execution<'_>,
+        step: &mut EntryExecution<'_>,
     ) -> Result<Outcome, Refused> {
         let Lock { name, lease, sharing, value, no_wait } = lock;
         let claim = Claim { lease: *lease, sharing: *sharing, value: value.clone() };
@@ -38,7 +38,12 @@ impl State {
     }
 
     /// T9: a late request never releases the claim of another client.
-    pub(super) fn unlock(&mut self, name: &Key, by: Claimant, step: &mut Execution<'_>) -> Outcome {
+    pub(super) fn unlock(
+        &mut self,
+        name: &Key,
+        by: Claimant,
+        step: &mut EntryExecution<'_>,
+    ) -> Outcome {
         let token = match by {
             Claimant::Token(token) => Some(token),
             Claimant::Lease(lease) => self.leases.token_of(lease, name),
@@ -51,7 +56,12 @@ impl State {
     }
 
     /// Withdraws a claim at its deadline, unless it was granted.
-    pub(super) fn withdraw(&mut self, name: &Key, token: u64, step: &mut Execution<'_>) -> Outcome {
+    pub(super) fn withdraw(
+        &mut self,
+        name: &Key,
+        token: u64,
+        step: &mut EntryExecution<'_>,
+    ) -> Outcome {
         match self.locks.is_held(name, token) {
             Some(true) => Outcome::Claimed { token, is_granted: true },
             Some(false) | None => self.unlock(name, Claimant::Token(token), step),

@@ -1,12 +1,12 @@
 //! The one iterator over ranges of keys, now or at a past revision, and their counts.
 
 use crate::key::Key;
-use crate::key_map::{Bounds, Summary};
+use crate::key_map::{KeyBounds, SubtreeSummary};
 use crate::kv::state::State;
 use crate::kv::store::Item;
 use crate::ops::span::Span;
 
-pub(super) type Row<'a> = (&'a Key, &'a Item);
+pub(super) type KeyRow<'a> = (&'a Key, &'a Item);
 
 impl State {
     /// The keys of a span, now or at a revision, in order.
@@ -14,7 +14,7 @@ impl State {
         &'a self,
         span: &'a Span,
         revision: Option<u64>,
-    ) -> impl Iterator<Item = Row<'a>> {
+    ) -> impl Iterator<Item = KeyRow<'a>> {
         self.walk(span, revision, None, false)
     }
 
@@ -25,16 +25,18 @@ impl State {
         revision: Option<u64>,
         from: Option<&'a [u8]>,
         descending: bool,
-    ) -> Box<dyn Iterator<Item = Row<'a>> + 'a> {
+    ) -> Box<dyn Iterator<Item = KeyRow<'a>> + 'a> {
         let then = move |key: &'a Key| Some((key, self.held_at(key, revision)?));
         let bounds = match bounds_of(span) {
             Err(key) => return Box::new(then(key).into_iter()),
-            Ok(all) if descending => Bounds { end: all.end.into_iter().chain(from).min(), ..all },
-            Ok(all) => Bounds { start: all.start.max(from), ..all },
+            Ok(all) if descending => {
+                KeyBounds { end: all.end.into_iter().chain(from).min(), ..all }
+            }
+            Ok(all) => KeyBounds { start: all.start.max(from), ..all },
         };
         let there = self.store.items().walk(bounds, descending);
         let Some(revision) = revision else { return Box::new(there) };
-        let is_later = move |it: Summary| it.modified > revision;
+        let is_later = move |it: SubtreeSummary| it.modified > revision;
         let gone = self.history.deletions().walk_where(bounds, descending, is_later);
         let keys = merge(there, gone.map(|(key, _)| key), descending);
         Box::new(keys.filter_map(move |(key, held)| {
@@ -69,7 +71,7 @@ impl State {
             Ok(bounds) => bounds,
             Err(key) => return Box::new(std::iter::once(key)),
         };
-        let is_later = move |it: Summary| it.modified > revision;
+        let is_later = move |it: SubtreeSummary| it.modified > revision;
         let there = self.store.items().walk_where(bounds, false, is_later);
         let gone = self.history.deletions().walk_where(bounds, false, is_later);
         Box::new(merge(there, gone.map(|(key, _)| key), false).map(|(key, _)| key))
@@ -78,7 +80,7 @@ impl State {
     /// Whether a span leaves out binary keys, now or at any kept revision.
     pub(super) fn may_omit(&self, span: &Span) -> bool {
         let Some(texts) = bounds_of(span).ok().filter(|it| it.is_text_only) else { return false };
-        let all = Bounds { is_text_only: false, ..texts };
+        let all = KeyBounds { is_text_only: false, ..texts };
         self.store.items().summary(all).binary + self.history.deletions().summary(all).binary > 0
     }
 
@@ -91,8 +93,8 @@ impl State {
 }
 
 /// The bounds of a range, or else the only key.
-pub(super) fn bounds_of(span: &Span) -> Result<Bounds<'_>, &Key> {
-    span.bounds().map(|(start, end)| Bounds {
+pub(super) fn bounds_of(span: &Span) -> Result<KeyBounds<'_>, &Key> {
+    span.bounds().map(|(start, end)| KeyBounds {
         start: Some(start),
         end,
         is_text_only: span.is_text_only(),
@@ -101,7 +103,7 @@ pub(super) fn bounds_of(span: &Span) -> Result<Bounds<'_>, &Key> {
 
 /// Existing and deleted keys, in their common order.
 fn merge<'a>(
-    there: impl Iterator<Item = Row<'a>>,
+    there: impl Iterator<Item = KeyRow<'a>>,
     gone: impl Iterator<Item = &'a Key>,
     descending: bool,
 ) -> impl Iterator<Item = (&'a Key, Option<&'a Item>)> {

@@ -6,7 +6,7 @@ use crate::key::Key;
 use crate::kv::outcome::{Refused, Rows};
 use crate::kv::page::{ITEM_LINE_BYTES, PAGE_ITEMS_MAX};
 use crate::kv::state::State;
-use crate::kv::state::range::Row;
+use crate::kv::state::range::KeyRow;
 use crate::kv::store::Item;
 use crate::ops::bytes::{key_line_bytes, line_bytes};
 use crate::ops::keys::at_most;
@@ -18,13 +18,13 @@ const PAGE_LINE_BYTES: usize = ITEM_LINE_BYTES + KEY_JSON_BYTES_MAX + RAFT_VALUE
 
 /// All rows of a sorted scan, so that its later pages need no sorting.
 #[derive(Debug)]
-pub(crate) struct Sorted {
+pub(crate) struct SortedScan {
     /// The scan, without its position and its limit.
     whole: Scan,
     rows: Vec<(Key, Item)>,
 }
 
-impl Sorted {
+impl SortedScan {
     /// Whether a scan continues a sorted one.
     pub(crate) fn is_needed_by(scan: &Scan) -> bool {
         scan.sort != Sort::Key
@@ -47,7 +47,7 @@ fn whole(scan: &Scan) -> Scan {
 
 /// What a request may still take. It is the same on all nodes.
 #[derive(Debug)]
-pub(super) struct Budget {
+pub(super) struct RequestBudget {
     /// For items in the line of the answer.
     pub(super) bytes: usize,
     /// The number of keys to look at.
@@ -58,7 +58,7 @@ pub(super) struct Budget {
     pub(super) counts: bool,
 }
 
-impl Budget {
+impl RequestBudget {
     /// It limits only the answer.
     pub(super) fn of(bytes: usize) -> Self {
         Self { bytes, looks: None, deletions: usize::MAX, counts: true }
@@ -72,7 +72,7 @@ impl Budget {
     }
 
     /// Takes the bytes for a row, if there are enough.
-    fn take(&mut self, (key, item): Row<'_>, keys_only: bool) -> bool {
+    fn take(&mut self, (key, item): KeyRow<'_>, keys_only: bool) -> bool {
         let value = if keys_only { 0 } else { line_bytes(item.bytes()) };
         let bytes = ITEM_LINE_BYTES + key_line_bytes(key) + value;
         self.bytes.checked_sub(bytes).map(|left| self.bytes = left).is_some()
@@ -82,7 +82,7 @@ impl Budget {
 impl State {
     /// The first page of a scan.
     pub(crate) fn scan(&self, scan: &Scan) -> Result<Page, Refused> {
-        let rows = self.rows(scan, &mut Budget::of(PAGE_LINE_BYTES))?;
+        let rows = self.rows(scan, &mut RequestBudget::of(PAGE_LINE_BYTES))?;
         let mut page = Rows { revision: scan.revision.or(Some(self.revision)), ..rows }.into_page();
         if let Some(texts) = page.count.filter(|_| scan.count_only && self.may_omit(&scan.span)) {
             let mut all = scan.clone();
@@ -93,27 +93,27 @@ impl State {
     }
 
     /// Sorts the rows of all pages of a scan.
-    pub(crate) fn sort(&self, scan: &Scan) -> Result<Sorted, Refused> {
+    pub(crate) fn sort(&self, scan: &Scan) -> Result<SortedScan, Refused> {
         scan.revision.map_or(Ok(()), |revision| self.check_revision(revision))?;
         let whole = whole(scan);
         let mut rows: Vec<_> =
             self.visible(&whole).filter(|row| passes(&whole, None, *row)).collect();
         rows.sort_unstable_by(|one, other| order(scan, *one, *other));
         let rows = rows.into_iter().map(|(key, item)| (key.clone(), item.clone())).collect();
-        Ok(Sorted { whole, rows })
+        Ok(SortedScan { whole, rows })
     }
 
     /// The same as [`Self::scan`], from rows that serve it.
     pub(crate) fn scan_sorted(
         &self,
         scan: &Scan,
-        Sorted { rows, .. }: &Sorted,
+        SortedScan { rows, .. }: &SortedScan,
     ) -> Result<Page, Refused> {
         scan.revision.map_or(Ok(()), |revision| self.check_revision(revision))?;
-        let last = self.last_told(scan)?;
+        let last = self.last_returned(scan)?;
         let rest = &rows[rows.partition_point(|(key, item)| !passes(scan, last, (key, item)))..];
         let rest = rest.iter().map(|(key, item)| (key, item));
-        let rows = fill(scan, rest, &mut Budget::of(PAGE_LINE_BYTES));
+        let rows = fill(scan, rest, &mut RequestBudget::of(PAGE_LINE_BYTES));
         Ok(Rows { revision: scan.revision, ..rows }.into_page())
     }
 
@@ -138,9 +138,9 @@ impl State {
     }
 
     /// As much of a scan's result as the budget allows.
-    pub(super) fn rows(&self, scan: &Scan, budget: &mut Budget) -> Result<Rows, Refused> {
+    pub(super) fn rows(&self, scan: &Scan, budget: &mut RequestBudget) -> Result<Rows, Refused> {
         scan.revision.map_or(Ok(()), |revision| self.check_revision(revision))?;
-        let last = self.last_told(scan)?;
+        let last = self.last_returned(scan)?;
         let count = (budget.counts && scan.after.is_none()).then(|| self.count_visible(scan));
         if budget.looks.is_some() {
             budget.look_at(count.unwrap_or_else(|| self.looks_of_rest(scan)))?;
@@ -163,7 +163,7 @@ impl State {
     }
 
     /// The rows that the user may see. If they are sorted by key, they begin at the scan's position.
-    fn visible<'a>(&'a self, scan: &'a Scan) -> impl Iterator<Item = Row<'a>> {
+    fn visible<'a>(&'a self, scan: &'a Scan) -> impl Iterator<Item = KeyRow<'a>> {
         let is_by_key = scan.sort == Sort::Key;
         let from = scan.after.as_ref().filter(|_| is_by_key).map(Key::as_bytes);
         let descending = is_by_key && scan.descending;
@@ -188,7 +188,7 @@ impl State {
     }
 
     /// The key after which a scan continues, if its position in the order depends on what it holds.
-    fn last_told<'a>(&'a self, scan: &'a Scan) -> Result<Option<Row<'a>>, Refused> {
+    fn last_returned<'a>(&'a self, scan: &'a Scan) -> Result<Option<KeyRow<'a>>, Refused> {
         let Some(key) = scan.after.as_ref().filter(|_| scan.sort != Sort::Key) else {
             return Ok(None);
         };
@@ -204,7 +204,11 @@ pub(super) fn page_len(scan: &Scan) -> usize {
 }
 
 /// A page with as many of these rows as the limit and the budget allow.
-fn fill<'a>(scan: &Scan, found: impl Iterator<Item = Row<'a>>, budget: &mut Budget) -> Rows {
+fn fill<'a>(
+    scan: &Scan,
+    found: impl Iterator<Item = KeyRow<'a>>,
+    budget: &mut RequestBudget,
+) -> Rows {
     let (mut found, mut items) = (found.peekable(), Vec::new());
     while items.len() < page_len(scan)
         && let Some((key, item)) = found.next_if(|row| budget.take(*row, scan.keys_only))
@@ -217,7 +221,7 @@ fn fill<'a>(scan: &Scan, found: impl Iterator<Item = Row<'a>>, budget: &mut Budg
 }
 
 /// Whether a row passes the filters, and was not on an earlier page.
-fn passes(scan: &Scan, last: Option<Row<'_>>, row: Row<'_>) -> bool {
+fn passes(scan: &Scan, last: Option<KeyRow<'_>>, row: KeyRow<'_>) -> bool {
     let (key, item) = row;
     let is_within = |revision, min, max| min <= revision && (max == 0 || revision <= max);
     let is_later = match (last, &scan.after) {
@@ -232,7 +236,7 @@ fn passes(scan: &Scan, last: Option<Row<'_>>, row: Row<'_>) -> bool {
 }
 
 /// No two keys are equal in this order, so all nodes sort alike.
-fn order(scan: &Scan, (one_key, one): Row<'_>, (other_key, other): Row<'_>) -> Ordering {
+fn order(scan: &Scan, (one_key, one): KeyRow<'_>, (other_key, other): KeyRow<'_>) -> Ordering {
     let ascending = match scan.sort {
         Sort::Key => one_key.cmp(other_key),
         Sort::Version => one.version.cmp(&other.version),
@@ -240,12 +244,16 @@ fn order(scan: &Scan, (one_key, one): Row<'_>, (other_key, other): Row<'_>) -> O
         Sort::Mod => one.mod_revision.cmp(&other.mod_revision),
         Sort::Value => one.bytes().cmp(other.bytes()),
     };
-    let asked = if scan.descending { ascending.reverse() } else { ascending };
-    asked.then_with(|| one_key.cmp(other_key))
+    let ordering = if scan.descending { ascending.reverse() } else { ascending };
+    ordering.then_with(|| one_key.cmp(other_key))
 }
 
 /// The first `count` rows in the order of a scan. It never holds more than twice as many.
-fn first_of<'a>(rows: impl Iterator<Item = Row<'a>>, count: usize, scan: &Scan) -> Vec<Row<'a>> {
+fn first_of<'a>(
+    rows: impl Iterator<Item = KeyRow<'a>>,
+    count: usize,
+    scan: &Scan,
+) -> Vec<KeyRow<'a>> {
     let mut first = Vec::new();
     for row in rows {
         first.push(row);

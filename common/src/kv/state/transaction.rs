@@ -16,8 +16,8 @@ use crate::identity::LeaseId;
 use crate::key::Key;
 use crate::kv::history::Author;
 use crate::kv::outcome::{OUTCOME_BYTES_MAX, Outcome, Refused, Rows, StepOutcome};
-use crate::kv::state::scan::Budget;
-use crate::kv::state::{Execution, State};
+use crate::kv::state::scan::RequestBudget;
+use crate::kv::state::{EntryExecution, State};
 use crate::kv::store::Item;
 use crate::ops::compare::{Relation, Target};
 use crate::ops::fenced::FencedTransaction;
@@ -36,7 +36,7 @@ const LOOKS_MIN: u64 = 1_000_000;
 
 /// A part of a path.
 #[derive(Debug, Clone, Copy)]
-enum Chosen<'a> {
+enum TransactionPathItem<'a> {
     /// The branch of a nested transaction, with the number of its steps, which follow.
     Branch {
         succeeded: bool,
@@ -46,17 +46,17 @@ enum Chosen<'a> {
 }
 
 /// A transaction that is being done.
-pub(super) struct Run<'a> {
-    path: Vec<Chosen<'a>>,
+pub(super) struct TransactionRun<'a> {
+    path: Vec<TransactionPathItem<'a>>,
     /// The position of the current step.
     at: usize,
     author: &'a Author,
-    budget: Budget,
+    budget: RequestBudget,
     has_written: bool,
 }
 
-impl<'a> Run<'a> {
-    pub(super) fn new(budget: Budget, author: &'a Author) -> Self {
+impl<'a> TransactionRun<'a> {
+    pub(super) fn new(budget: RequestBudget, author: &'a Author) -> Self {
         Self { path: Vec::new(), at: 0, author, budget, has_written: false }
     }
 }
@@ -66,14 +66,14 @@ impl State {
     pub(crate) fn evaluate(&self, transaction: &Request) -> Result<Outcome, Refused> {
         let (author, turns) = (Author::default(), &mut Vec::new());
         let mut step =
-            Execution { index: 0, author, owner: None, turns, outcome_max: OUTCOME_BYTES_MAX };
-        self.clone().do_asked(transaction, &mut step)
+            EntryExecution { index: 0, author, owner: None, turns, outcome_max: OUTCOME_BYTES_MAX };
+        self.clone().execute_request(transaction, &mut step)
     }
 
     pub(super) fn delete_range(
         &mut self,
         delete: &DeleteRange,
-        step: &Execution<'_>,
+        step: &EntryExecution<'_>,
     ) -> Result<Outcome, Refused> {
         let only = Transaction::of([Step::DeleteRange(delete.clone())]);
         match self.do_general(&only, true, self.begin(step))?.1.pop() {
@@ -87,7 +87,7 @@ impl State {
     pub(super) fn transact(
         &mut self,
         transaction: &Transaction,
-        step: &Execution<'_>,
+        step: &EntryExecution<'_>,
     ) -> Result<Outcome, Refused> {
         transaction.check().map_err(|_| Refused::Unreadable)?;
         let (succeeded, results) = self.do_general(transaction, true, self.begin(step))?;
@@ -97,7 +97,7 @@ impl State {
     pub(super) fn transact_fenced(
         &mut self,
         fenced: &FencedTransaction,
-        step: &Execution<'_>,
+        step: &EntryExecution<'_>,
     ) -> Result<Outcome, Refused> {
         fenced.check().map_err(|_| Refused::Unreadable)?;
         self.check_fence(fenced.fence)?;
@@ -110,17 +110,17 @@ impl State {
         Ok(Outcome::Transacted { succeeded, results, revision: self.revision })
     }
 
-    fn begin<'a>(&self, step: &'a Execution<'_>) -> Run<'a> {
+    fn begin<'a>(&self, step: &'a EntryExecution<'_>) -> TransactionRun<'a> {
         let bytes = usize::try_from(step.outcome_max).expect("an outcome fits into memory");
         let looks = Some(LOOKS_MIN.max(LOOKS_PER_KEY * self.store.keys()));
-        Run::new(Budget { looks, ..Budget::of(bytes) }, &step.author)
+        TransactionRun::new(RequestBudget { looks, ..RequestBudget::of(bytes) }, &step.author)
     }
 
     fn do_general<'a>(
         &mut self,
         transaction: &'a Transaction,
         may_succeed: bool,
-        mut run: Run<'a>,
+        mut run: TransactionRun<'a>,
     ) -> Result<(bool, Vec<StepOutcome>), Refused> {
         let succeeded = self.plan(transaction, may_succeed, &mut run)?;
         // As in etcd, the failure of a put comes before that of a read.
@@ -139,7 +139,7 @@ impl State {
         &self,
         transaction: &'a Transaction,
         may_succeed: bool,
-        run: &mut Run<'a>,
+        run: &mut TransactionRun<'a>,
     ) -> Result<bool, Refused> {
         let succeeded = may_succeed && self.succeeds(transaction, &mut run.budget)?;
         self.follow(transaction.branch(succeeded), &mut run.budget, &mut run.path)?;
@@ -147,7 +147,11 @@ impl State {
     }
 
     /// Whether the conditions hold. A false one guards those after it.
-    fn succeeds(&self, transaction: &Transaction, budget: &mut Budget) -> Result<bool, Refused> {
+    fn succeeds(
+        &self,
+        transaction: &Transaction,
+        budget: &mut RequestBudget,
+    ) -> Result<bool, Refused> {
         for comparison in &transaction.compares {
             if !self.holds_for_all(comparison, budget)? {
                 return Ok(false);
@@ -156,7 +160,7 @@ impl State {
         Ok(true)
     }
 
-    fn holds_for_all(&self, it: &Comparison, budget: &mut Budget) -> Result<bool, Refused> {
+    fn holds_for_all(&self, it: &Comparison, budget: &mut RequestBudget) -> Result<bool, Refused> {
         self.check_span(&it.span)?;
         let mut is_empty = true;
         for (_, item) in self.within(&it.span, None) {
@@ -178,17 +182,17 @@ impl State {
     fn follow<'a>(
         &self,
         branch: &'a [Step],
-        budget: &mut Budget,
-        path: &mut Vec<Chosen<'a>>,
+        budget: &mut RequestBudget,
+        path: &mut Vec<TransactionPathItem<'a>>,
     ) -> Result<(), Refused> {
         for step in branch {
             let Step::Transact(inner) = step else {
-                path.push(Chosen::Step(step));
+                path.push(TransactionPathItem::Step(step));
                 continue;
             };
             let succeeded = self.succeeds(inner, budget)?;
             let branch = inner.branch(succeeded);
-            path.push(Chosen::Branch { succeeded, steps: branch.len() });
+            path.push(TransactionPathItem::Branch { succeeded, steps: branch.len() });
             self.follow(branch, budget, path)?;
         }
         Ok(())
@@ -197,7 +201,7 @@ impl State {
     /// Does all steps or none. `finish` makes the result of each, and may refuse it.
     pub(super) fn do_path<T>(
         &mut self,
-        mut run: Run<'_>,
+        mut run: TransactionRun<'_>,
         may_undo: bool,
         mut finish: impl FnMut(&Self, StepOutcome) -> Result<T, Refused>,
     ) -> Result<Vec<T>, Refused> {
@@ -218,11 +222,13 @@ impl State {
         results
     }
 
-    fn do_step(&mut self, run: &mut Run<'_>) -> Result<StepOutcome, Refused> {
+    fn do_step(&mut self, run: &mut TransactionRun<'_>) -> Result<StepOutcome, Refused> {
         let revision = self.revision + 1;
         let outcome = match run.path[run.at] {
-            Chosen::Branch { succeeded, steps } => StepOutcome::Branch { succeeded, steps },
-            Chosen::Step(Step::Put(put)) => {
+            TransactionPathItem::Branch { succeeded, steps } => {
+                StepOutcome::Branch { succeeded, steps }
+            }
+            TransactionPathItem::Step(Step::Put(put)) => {
                 let (held, lease) = self.check_put(put)?;
                 let previous = self.previous(put.previous, || put.key.clone().into(), run)?;
                 let value = put.value.as_ref().map(Value::as_bytes);
@@ -230,7 +236,9 @@ impl State {
                 self.store_at(put.key.clone(), value, lease, revision, run.author);
                 StepOutcome::Put { previous }
             }
-            Chosen::Step(Step::DeleteRange(DeleteRange { span, previous, .. })) => {
+            TransactionPathItem::Step(Step::DeleteRange(DeleteRange {
+                span, previous, ..
+            })) => {
                 self.check_span(span)?;
                 let previous = self.previous(*previous, || span.clone(), run)?;
                 let keys = self.keys_to_delete(&span.with_binary(), &mut run.budget)?;
@@ -240,17 +248,21 @@ impl State {
                 }
                 StepOutcome::Deleted { deleted, previous }
             }
-            Chosen::Step(Step::Scan(scan)) => StepOutcome::Scanned(self.read_in(scan, run)?),
-            Chosen::Step(Step::Incr(incr)) => {
+            TransactionPathItem::Step(Step::Scan(scan)) => {
+                StepOutcome::Scanned(self.read_in(scan, run)?)
+            }
+            TransactionPathItem::Step(Step::Incr(incr)) => {
                 StepOutcome::Counted(self.add_at(&incr.key, incr.delta, revision, run.author)?)
             }
-            Chosen::Step(Step::Transact(_)) => unreachable!("a path has its branch instead"),
+            TransactionPathItem::Step(Step::Transact(_)) => {
+                unreachable!("a path has its branch instead")
+            }
         };
         run.has_written |= outcome.has_changed();
         Ok(outcome)
     }
 
-    fn keys_to_delete(&self, span: &Span, budget: &mut Budget) -> Result<Vec<Key>, Refused> {
+    fn keys_to_delete(&self, span: &Span, budget: &mut RequestBudget) -> Result<Vec<Key>, Refused> {
         let keys = self.within(span, None).map(|(key, _)| key.clone());
         let keys: Vec<Key> = keys.take(budget.deletions.saturating_add(1)).collect();
         let counted = if span.key().is_some() { 0 } else { keys.len() };
@@ -270,15 +282,15 @@ impl State {
 
     fn previous(
         &self,
-        is_asked: bool,
+        wants_previous: bool,
         span: impl FnOnce() -> Span,
-        run: &mut Run<'_>,
+        run: &mut TransactionRun<'_>,
     ) -> Result<Option<Rows>, Refused> {
-        is_asked.then(|| self.read_in(&Scan::new(span()), run)).transpose()
+        wants_previous.then(|| self.read_in(&Scan::new(span()), run)).transpose()
     }
 
     /// Reads for the current step, before that writes anything.
-    fn read_in(&self, scan: &Scan, run: &mut Run<'_>) -> Result<Rows, Refused> {
+    fn read_in(&self, scan: &Scan, run: &mut TransactionRun<'_>) -> Result<Rows, Refused> {
         let mut rows = self.rows(scan, &mut run.budget)?;
         if scan.keys_only {
             rows.drop_values();
@@ -294,8 +306,9 @@ impl State {
     }
 }
 
-fn steps_of<'a>(path: &'a [Chosen<'a>]) -> impl Iterator<Item = &'a Step> {
-    path.iter().filter_map(|it| if let Chosen::Step(step) = it { Some(*step) } else { None })
+fn steps_of<'a>(path: &'a [TransactionPathItem<'a>]) -> impl Iterator<Item = &'a Step> {
+    path.iter()
+        .filter_map(|it| if let TransactionPathItem::Step(step) = it { Some(*step) } else { None })
 }
 
 /// Whether a step may be refused even though all puts were checked before the first step.
@@ -305,7 +318,7 @@ fn may_fail(step: &Step) -> bool {
     put.previous || put.keep_value || put.keep_lease || put.lease.is_some()
 }
 
-fn writes_to(path: &[Chosen<'_>], span: &Span) -> bool {
+fn writes_to(path: &[TransactionPathItem<'_>], span: &Span) -> bool {
     let mut written = steps_of(path).filter(|step| step.writes()).filter_map(Step::span);
     written.any(|written| written.overlaps(span))
 }

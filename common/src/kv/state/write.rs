@@ -4,7 +4,7 @@ use crate::identity::LeaseId;
 use crate::key::Key;
 use crate::kv::history::Author;
 use crate::kv::outcome::{Outcome, Refused};
-use crate::kv::state::{Execution, State};
+use crate::kv::state::{EntryExecution, State};
 use crate::kv::store::{Item, Writing};
 use crate::ops::compare::Conditions;
 use crate::ops::keys::{Delete, Put, Selection};
@@ -13,7 +13,7 @@ use crate::ops::span::Span;
 use crate::ops::watching::EventKind;
 
 impl State {
-    pub(super) fn put(&mut self, put: &Put, step: &Execution<'_>) -> Result<Outcome, Refused> {
+    pub(super) fn put(&mut self, put: &Put, step: &EntryExecution<'_>) -> Result<Outcome, Refused> {
         let Put { key, value, conditions, previous, .. } = put;
         self.check_raft(key.as_str())?;
         self.check(key, conditions)?;
@@ -33,7 +33,7 @@ impl State {
     pub(super) fn put_many(
         &mut self,
         many: &PutMany,
-        step: &Execution<'_>,
+        step: &EntryExecution<'_>,
     ) -> Result<Outcome, Refused> {
         many.check().map_err(|_| Refused::Unreadable)?;
         let mut may_undo = false;
@@ -59,7 +59,7 @@ impl State {
     pub(super) fn delete(
         &mut self,
         delete: &Delete,
-        step: &Execution<'_>,
+        step: &EntryExecution<'_>,
     ) -> Result<Outcome, Refused> {
         let Delete { selection, conditions, previous, .. } = delete;
         let keys = match selection {
@@ -82,8 +82,8 @@ impl State {
                 held = Some(before);
             }
         }
-        let is_told = *previous && matches!(selection, Selection::Key(_));
-        let previous = held.filter(|_| is_told).as_ref().map(Item::value);
+        let returns_previous = *previous && matches!(selection, Selection::Key(_));
+        let previous = held.filter(|_| returns_previous).as_ref().map(Item::value);
         Ok(Outcome::Deleted { deleted, revision: self.revision, previous })
     }
 
@@ -91,10 +91,10 @@ impl State {
     fn check_previous(
         &self,
         key: &Key,
-        is_asked: bool,
-        step: &Execution<'_>,
+        wants_previous: bool,
+        step: &EntryExecution<'_>,
     ) -> Result<(), Refused> {
-        let held = is_asked.then(|| self.store.get(key)).flatten();
+        let held = wants_previous.then(|| self.store.get(key)).flatten();
         let bytes = held.map_or(0, |item| item.bytes().len() as u64);
         if bytes <= step.outcome_max { Ok(()) } else { Err(Refused::TooLarge) }
     }
@@ -103,7 +103,7 @@ impl State {
         &mut self,
         key: &Key,
         delta: i64,
-        step: &Execution<'_>,
+        step: &EntryExecution<'_>,
     ) -> Result<Outcome, Refused> {
         let revision = self.revision + 1;
         let value = self.add_at(key, delta, revision, &step.author)?;
@@ -192,8 +192,8 @@ impl State {
         let Conditions { if_absent, if_exists, if_revision, if_value, fence: _ } = conditions;
         let held = self.store.get(key);
         let mod_revision = held.map_or(0, |item| item.mod_revision);
-        let exists_as_asked = if held.is_some() { !if_absent } else { !if_exists };
-        let holds = exists_as_asked
+        let exists_as_required = if held.is_some() { !if_absent } else { !if_exists };
+        let holds = exists_as_required
             && if_revision.is_none_or(|revision| revision == mod_revision)
             && if_value
                 .as_ref()

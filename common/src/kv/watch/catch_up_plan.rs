@@ -13,7 +13,7 @@ const SEARCHED_MAX: usize = 4_096;
 
 /// A position in history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Position {
+pub(super) struct HistoryPosition {
     /// All revisions before this one were sent.
     pub(super) revision: u64,
     /// The changes of this revision that were sent or skipped.
@@ -22,26 +22,28 @@ pub(super) struct Position {
 
 /// Which changes a watch has to look at. By default, all.
 #[derive(Debug, Default)]
-pub(super) struct Route {
+pub(super) struct CatchUpPlan {
     /// Its changes before the revision `end`, in order.
-    stops: Vec<Position>,
+    stops: Vec<HistoryPosition>,
     end: u64,
 }
 
-impl Position {
+impl HistoryPosition {
     pub(super) fn at(revision: u64) -> Self {
         Self { revision, passed: 0 }
     }
 }
 
-impl Route {
+impl CatchUpPlan {
     /// Searches the changes of some keys. Also returns what that has cost, in changes.
     pub(super) fn plan(state: &State, span: &Span, from: u64) -> (Self, usize) {
         let most = (state.history.len_after(from - 1) / SEARCH_COST).min(SEARCHED_MAX);
         let keys = state.changed_after(span, from - 1);
         let found = keys.flat_map(|key| state.history.positions_of(&state.store, key, from));
-        let mut stops: Vec<_> =
-            found.take(most).map(|(revision, passed)| Position { revision, passed }).collect();
+        let mut stops: Vec<_> = found
+            .take(most)
+            .map(|(revision, passed)| HistoryPosition { revision, passed })
+            .collect();
         let cost = SEARCH_COST * (stops.len() + 1);
         if stops.len() == most {
             return (Self::default(), cost);
@@ -54,16 +56,16 @@ impl Route {
     pub(super) fn follow<'a>(
         &'a self,
         history: &'a History,
-        from: Position,
-    ) -> impl Iterator<Item = (Position, &'a Event)> {
-        let since = |at: Position| history.since_amid(at.revision, at.passed);
+        from: HistoryPosition,
+    ) -> impl Iterator<Item = (HistoryPosition, &'a Event)> {
+        let since = |at: HistoryPosition| history.since_amid(at.revision, at.passed);
         let stops = self.stops[self.stops.partition_point(|stop| *stop < from)..].iter();
-        let mut next = from.max(Position::at(self.end));
+        let mut next = from.max(HistoryPosition::at(self.end));
         let rest = since(next).map(move |event| {
             #[cfg(test)]
             crate::effort::add(1);
-            let at = next.max(Position::at(event.revision));
-            next = Position { passed: at.passed + 1, ..at };
+            let at = next.max(HistoryPosition::at(event.revision));
+            next = HistoryPosition { passed: at.passed + 1, ..at };
             (at, event)
         });
         stops.map(move |at| (*at, since(*at).next().expect("it was found there"))).chain(rest)

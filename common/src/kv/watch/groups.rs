@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::key::Key;
-use crate::kv::watch::Follower;
+use crate::kv::watch::OpenWatch;
 use crate::ops::keys::Selection;
 use crate::ops::span::Span;
 use crate::ops::watching::{EventKind, EventKinds, Events, Metas, Piece};
@@ -18,7 +18,7 @@ pub const LIVE_BYTES_MAX: usize = 1024 * 1024;
 
 /// The options that decide which lines a watch gets.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Shape {
+pub(super) struct WatchFilter {
     pub(super) previous: bool,
     pub(super) kinds: EventKinds,
     /// Only for `watch_range`, whose events also have the revisions and leases of their keys.
@@ -26,24 +26,24 @@ pub(super) struct Shape {
 }
 
 /// The watches of the same keys, by their options.
-type Group = BTreeMap<Shape, BTreeSet<RequestId>>;
+type WatchGroup = BTreeMap<WatchFilter, BTreeSet<RequestId>>;
 
 /// All groups of a mode.
 #[derive(Debug, Default)]
-pub(super) struct Groups {
-    of_keys: BTreeMap<Key, Group>,
-    of_prefixes: BTreeMap<String, Group>,
+pub(super) struct WatchGroups {
+    of_keys: BTreeMap<Key, WatchGroup>,
+    of_prefixes: BTreeMap<String, WatchGroup>,
     /// The lengths of the prefixes, with the number of prefixes of each length.
     lengths: BTreeMap<usize, usize>,
 }
 
 /// Identifies watches with the same lines: the key or prefix, whether it is a prefix, and their
 /// options.
-type GroupKey<'a> = (&'a str, bool, &'a Shape);
+type WatchGroupKey<'a> = (&'a str, bool, &'a WatchFilter);
 
 /// The beginning of a revision.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Start {
+pub(super) struct RevisionStart {
     pub(super) revision: u64,
     /// The number of changes before it.
     pub(super) passed: usize,
@@ -51,19 +51,19 @@ pub(super) struct Start {
 
 /// Sends changes to live watches, revision by revision. Watches with too many at once have to get
 /// them later.
-pub(super) struct Teller<'a, T> {
-    groups: &'a Groups,
-    tell: T,
+pub(super) struct WatchFanOut<'a, T> {
+    groups: &'a WatchGroups,
+    send: T,
     /// The revision of the last change, and the number of its changes so far.
-    begun: Start,
+    begun: RevisionStart,
     taken: usize,
     /// The watches that get changes of this revision.
-    concerned: Vec<GroupKey<'a>>,
-    told: BTreeMap<GroupKey<'a>, Told<'a>>,
+    concerned: Vec<WatchGroupKey<'a>>,
+    batches: BTreeMap<WatchGroupKey<'a>, GroupBatch<'a>>,
 }
 
 /// The changes for some watches.
-struct Told<'a> {
+struct GroupBatch<'a> {
     requests: &'a BTreeSet<RequestId>,
     /// The changes of this revision.
     piece: Piece,
@@ -71,10 +71,10 @@ struct Told<'a> {
     events: usize,
     bytes: usize,
     /// From here on they have to get the changes later.
-    waits_from: Option<Start>,
+    waits_from: Option<RevisionStart>,
 }
 
-impl Shape {
+impl WatchFilter {
     /// Whether it gets this change of a key in its selection.
     pub(super) fn wants(&self, kind: EventKind, key: &Key) -> bool {
         self.kinds.contains(kind) && self.span.as_ref().map_or(!key.is_binary(), |it| it.has(key))
@@ -92,9 +92,9 @@ impl Shape {
     }
 }
 
-impl Groups {
-    pub(super) fn add(&mut self, request: RequestId, follower: &Follower) {
-        let group = match &follower.watch.selection {
+impl WatchGroups {
+    pub(super) fn add(&mut self, request: RequestId, open: &OpenWatch) {
+        let group = match &open.watch.selection {
             Selection::Key(key) => self.of_keys.entry(key.clone()).or_default(),
             Selection::Prefix(prefix) => {
                 if !self.of_prefixes.contains_key(prefix) {
@@ -103,21 +103,21 @@ impl Groups {
                 self.of_prefixes.entry(prefix.clone()).or_default()
             }
         };
-        group.entry(follower.shape.clone()).or_default().insert(request);
+        group.entry(open.filter.clone()).or_default().insert(request);
     }
 
-    pub(super) fn remove(&mut self, request: RequestId, follower: &Follower) {
-        let shape = &follower.shape;
-        match &follower.watch.selection {
+    pub(super) fn remove(&mut self, request: RequestId, open: &OpenWatch) {
+        let filter = &open.filter;
+        match &open.watch.selection {
             Selection::Key(key) => {
                 let Some(group) = self.of_keys.get_mut(key) else { return };
-                if leave(group, shape, request) {
+                if leave(group, filter, request) {
                     self.of_keys.remove(key);
                 }
             }
             Selection::Prefix(prefix) => {
                 let Some(group) = self.of_prefixes.get_mut(prefix) else { return };
-                if leave(group, shape, request) {
+                if leave(group, filter, request) {
                     self.of_prefixes.remove(prefix);
                     let count = self.lengths.get_mut(&prefix.len()).expect("it was counted");
                     *count -= 1;
@@ -139,7 +139,7 @@ impl Groups {
     }
 
     /// The groups that follow a key, each with its key or prefix.
-    fn of<'a>(&'a self, key: &Key) -> impl Iterator<Item = (&'a str, bool, &'a Group)> {
+    fn of<'a>(&'a self, key: &Key) -> impl Iterator<Item = (&'a str, bool, &'a WatchGroup)> {
         let one = self.of_keys.get_key_value(key).map(|(key, group)| (key.as_str(), false, group));
         let text = key.as_str();
         let prefixes = self.lengths.range(..=text.len()).filter_map(move |(length, _)| {
@@ -151,95 +151,97 @@ impl Groups {
 }
 
 /// Returns whether the group is empty now.
-fn leave(group: &mut Group, shape: &Shape, request: RequestId) -> bool {
-    if let Some(requests) = group.get_mut(shape) {
+fn leave(group: &mut WatchGroup, filter: &WatchFilter, request: RequestId) -> bool {
+    if let Some(requests) = group.get_mut(filter) {
         requests.remove(&request);
         if requests.is_empty() {
-            group.remove(shape);
+            group.remove(filter);
         }
     }
     group.is_empty()
 }
 
-impl<'a, T: FnMut(RequestId, Events, u64)> Teller<'a, T> {
-    /// `tell` sends the events of a line, and their revision, to requests.
-    pub(super) fn new(groups: &'a Groups, tell: T) -> Self {
-        let (begun, taken, concerned, told) = Default::default();
-        Self { groups, tell, begun, taken, concerned, told }
+impl<'a, T: FnMut(RequestId, Events, u64)> WatchFanOut<'a, T> {
+    /// `send` sends the events of a line, and their revision, to requests.
+    pub(super) fn new(groups: &'a WatchGroups, send: T) -> Self {
+        let (begun, taken, concerned, batches) = Default::default();
+        Self { groups, send, begun, taken, concerned, batches }
     }
 
     /// Adds a change to the lines of all watches of its key.
     pub(super) fn take(&mut self, change: &Change, metas: Metas) {
         if change.revision != self.begun.revision {
             self.end_revision();
-            self.begun = Start { revision: change.revision, passed: self.taken };
+            self.begun = RevisionStart { revision: change.revision, passed: self.taken };
         }
         self.taken += 1;
         for (text, is_prefix, group) in self.groups.of(&change.key) {
-            for (shape, requests) in
+            for (filter, requests) in
                 group.iter().filter(|(it, _)| it.wants(change.kind, &change.key))
             {
-                self.add((text, is_prefix, shape), requests, change, metas);
+                self.add((text, is_prefix, filter), requests, change, metas);
             }
         }
     }
 
     fn add(
         &mut self,
-        group_key: GroupKey<'a>,
+        group_key: WatchGroupKey<'a>,
         requests: &'a BTreeSet<RequestId>,
         change: &Change,
         metas: Metas,
     ) {
-        let told = self.told.entry(group_key).or_insert_with(|| Told {
+        let batch = self.batches.entry(group_key).or_insert_with(|| GroupBatch {
             requests,
             piece: Piece::default(),
             events: 0,
             bytes: 0,
             waits_from: None,
         });
-        if told.waits_from.is_some() {
+        if batch.waits_from.is_some() {
             return;
         }
-        if told.piece.is_empty() {
-            if told.is_enough() {
-                told.waits_from = Some(self.begun);
+        if batch.piece.is_empty() {
+            if batch.is_enough() {
+                batch.waits_from = Some(self.begun);
                 return;
             }
             self.concerned.push(group_key);
         }
-        if !group_key.2.add_to(&mut told.piece, change, metas) {
-            told.piece.take();
-            told.waits_from = Some(self.begun);
+        if !group_key.2.add_to(&mut batch.piece, change, metas) {
+            batch.piece.take();
+            batch.waits_from = Some(self.begun);
         }
     }
 
     fn end_revision(&mut self) {
         for group_key in self.concerned.drain(..) {
-            let told = self.told.get_mut(&group_key).expect("it is concerned");
-            if told.piece.is_empty() {
+            let batch = self.batches.get_mut(&group_key).expect("it is concerned");
+            if batch.piece.is_empty() {
                 continue;
             }
-            told.bytes += told.piece.bytes();
-            let events = told.piece.take();
-            told.events += events.len();
-            for request in told.requests {
-                (self.tell)(*request, events.clone(), self.begun.revision);
+            batch.bytes += batch.piece.bytes();
+            let events = batch.piece.take();
+            batch.events += events.len();
+            for request in batch.requests {
+                (self.send)(*request, events.clone(), self.begun.revision);
             }
         }
     }
 
     /// Ends the last revision. Returns the watches that have to wait, and the first revision that
     /// they lack.
-    pub(super) fn end(mut self) -> Vec<(RequestId, Start)> {
+    pub(super) fn end(mut self) -> Vec<(RequestId, RevisionStart)> {
         self.end_revision();
-        let waiting =
-            self.told.into_values().filter_map(|told| Some((told.requests, told.waits_from?)));
+        let waiting = self
+            .batches
+            .into_values()
+            .filter_map(|batch| Some((batch.requests, batch.waits_from?)));
         waiting.flat_map(|(requests, from)| requests.iter().map(move |id| (*id, from))).collect()
     }
 }
 
-impl Told<'_> {
+impl GroupBatch<'_> {
     fn is_enough(&self) -> bool {
         self.events >= LIVE_EVENTS_MAX || self.bytes >= LIVE_BYTES_MAX
     }

@@ -5,9 +5,9 @@ use std::ops::Range;
 
 use crate::kv::history::History;
 use crate::kv::state::State;
-use crate::kv::watch::newest::Notes;
-use crate::kv::watch::catch_up_plan::{Position, Route};
-use crate::kv::watch::{Follower, Watches, metas_of};
+use crate::kv::watch::catch_up_plan::{CatchUpPlan, HistoryPosition};
+use crate::kv::watch::newest::ChangedKeyQueue;
+use crate::kv::watch::{OpenWatch, Watches, metas_of};
 use crate::modes::Mode;
 use crate::ops::watching::Piece;
 use crate::protocol::Change;
@@ -22,14 +22,14 @@ pub(super) const CATCH_UP_BYTES: usize = 256 * 1024;
 
 /// The work done for a connection at a time.
 #[derive(Debug, Default)]
-struct TimeSlice {
+struct CatchUpSlice {
     looked_at: usize,
-    told: usize,
+    sent_bytes: usize,
 }
 
-impl TimeSlice {
+impl CatchUpSlice {
     fn is_over(&self) -> bool {
-        self.looked_at >= CATCH_UP_EVENTS || self.told >= CATCH_UP_BYTES
+        self.looked_at >= CATCH_UP_EVENTS || self.sent_bytes >= CATCH_UP_BYTES
     }
 }
 
@@ -45,16 +45,16 @@ impl Watches {
     }
 
     pub(super) fn fall_behind(&mut self, request: RequestId, from: u64) {
-        let follower = self.all.get_mut(&request).expect("it is live");
-        follower.next = Some(Position::at(from));
-        self.live.entry(Mode::Raft).or_default().remove(request, follower);
+        let open = self.all.get_mut(&request).expect("it is live");
+        open.next = Some(HistoryPosition::at(from));
+        self.live.entry(Mode::Raft).or_default().remove(request, open);
         self.catching_up.insert(request);
     }
 
     /// The connections of watches that are catching up, or must know whether their clients read.
     pub fn catching_up(&self) -> BTreeSet<u64> {
-        let lacking = self.notes.values().flat_map(Notes::lacking);
-        let all = self.catching_up.iter().chain(&self.asking).copied().chain(lacking);
+        let lacking = self.notes.values().flat_map(ChangedKeyQueue::lacking);
+        let all = self.catching_up.iter().chain(&self.awaiting_read).copied().chain(lacking);
         all.map(|request| request.connection).collect()
     }
 
@@ -70,9 +70,9 @@ impl Watches {
         &mut self,
         connection: u64,
         history: &History,
-        tell: impl FnMut(RequestId, Answer),
+        send: impl FnMut(RequestId, Answer),
     ) -> Vec<RequestId> {
-        self.catch_up_from(connection, |_| (history, None), tell)
+        self.catch_up_from(connection, |_| (history, None), send)
     }
 
     /// The same. `source` has the history for a revision, which may end before the latest one, and
@@ -81,45 +81,45 @@ impl Watches {
         &mut self,
         connection: u64,
         source: impl Fn(u64) -> (&'a History, Option<&'a State>),
-        mut tell: impl FnMut(RequestId, Answer),
+        mut send: impl FnMut(RequestId, Answer),
     ) -> Vec<RequestId> {
         let id = |sequence| RequestId { connection, sequence };
         let of_it = self.catching_up.range(id(0)..=id(u64::MAX)).copied();
-        let (mut lost, mut turn) = (Vec::new(), TimeSlice::default());
+        let (mut lost, mut slice) = (Vec::new(), CatchUpSlice::default());
         for request in of_it.collect::<Vec<_>>() {
-            let follower = self.all.get_mut(&request).expect("it catches up");
-            while let Some(next) = follower.next.filter(|_| !turn.is_over()) {
+            let open = self.all.get_mut(&request).expect("it catches up");
+            while let Some(next) = open.next.filter(|_| !slice.is_over()) {
                 let (history, state) = source(next.revision);
                 if next.revision < history.floor() {
                     lost.push(request);
                     break;
                 }
-                turn.looked_at += state.map_or(0, |state| follower.plan(state, next));
-                follower.next = follower.send(history, next, &mut turn, |line| tell(request, line));
-                if follower.next.is_some() {
+                slice.looked_at += state.map_or(0, |state| open.plan(state, next));
+                open.next = open.send(history, next, &mut slice, |line| send(request, line));
+                if open.next.is_some() {
                     break;
                 }
                 let end = state.map(|state| state.revision).filter(|end| *end < self.position);
-                (follower.next, follower.route) = (end.map(|end| Position::at(end + 1)), None);
+                (open.next, open.plan) = (end.map(|end| HistoryPosition::at(end + 1)), None);
             }
-            if follower.next.is_none() {
+            if open.next.is_none() {
                 self.catching_up.remove(&request);
-                self.live.entry(Mode::Raft).or_default().add(request, follower);
+                self.live.entry(Mode::Raft).or_default().add(request, open);
             }
         }
         lost
     }
 }
 
-impl Follower {
+impl OpenWatch {
     /// Gives it a route, unless it has one. Returns the cost.
-    fn plan(&mut self, state: &State, next: Position) -> usize {
-        if self.route.is_some() {
+    fn plan(&mut self, state: &State, next: HistoryPosition) -> usize {
+        if self.plan.is_some() {
             return 0;
         }
-        let span = self.shape.span.clone().unwrap_or_else(|| self.watch.selection.clone().into());
-        let (route, cost) = Route::plan(state, &span, next.revision);
-        self.route = Some(Box::new(route));
+        let span = self.filter.span.clone().unwrap_or_else(|| self.watch.selection.clone().into());
+        let (plan, cost) = CatchUpPlan::plan(state, &span, next.revision);
+        self.plan = Some(Box::new(plan));
         cost
     }
 
@@ -127,35 +127,36 @@ impl Follower {
     fn send(
         &self,
         history: &History,
-        from: Position,
-        turn: &mut TimeSlice,
-        mut tell: impl FnMut(Answer),
-    ) -> Option<Position> {
-        let (mut piece, mut revision, all) = (Piece::default(), from.revision, Route::default());
+        from: HistoryPosition,
+        slice: &mut CatchUpSlice,
+        mut send: impl FnMut(Answer),
+    ) -> Option<HistoryPosition> {
+        let (mut piece, mut revision, all) =
+            (Piece::default(), from.revision, CatchUpPlan::default());
         let mut line = |piece: &mut Piece, revision, more| {
             let bytes = piece.bytes();
             if bytes > 0 {
-                tell(self.watch.line(Mode::Raft, piece.take(), revision, more));
+                send(self.watch.line(Mode::Raft, piece.take(), revision, more));
             }
             bytes
         };
-        for (at, event) in self.route.as_deref().unwrap_or(&all).follow(history, from) {
+        for (at, event) in self.plan.as_deref().unwrap_or(&all).follow(history, from) {
             if at.revision != revision {
-                turn.told += line(&mut piece, revision, false);
+                slice.sent_bytes += line(&mut piece, revision, false);
                 revision = at.revision;
             }
-            if piece.is_empty() && turn.is_over() {
+            if piece.is_empty() && slice.is_over() {
                 return Some(at);
             }
-            let is_asked = self.shape.wants(event.kind, &event.key)
+            let is_wanted = self.filter.wants(event.kind, &event.key)
                 && self.watch.selection.contains(&event.key);
-            if is_asked && !self.shape.add_to(&mut piece, &Change::of(event), metas_of(event)) {
-                turn.told += line(&mut piece, revision, true);
+            if is_wanted && !self.filter.add_to(&mut piece, &Change::of(event), metas_of(event)) {
+                slice.sent_bytes += line(&mut piece, revision, true);
                 return Some(at);
             }
-            turn.looked_at += 1;
+            slice.looked_at += 1;
         }
-        turn.told += line(&mut piece, revision, false);
+        slice.sent_bytes += line(&mut piece, revision, false);
         None
     }
 }

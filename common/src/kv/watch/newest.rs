@@ -55,12 +55,12 @@ pub const UNREAD_LINES_MAX: usize = 2 * LIVE_EVENTS_MAX;
 
 /// What a watch was sent since its client last read.
 #[derive(Debug, Default)]
-pub(super) struct Unread {
+pub(super) struct UnreadOutput {
     lines: usize,
     bytes: usize,
 }
 
-impl Unread {
+impl UnreadOutput {
     pub(super) fn add(&mut self, events: &Events) {
         self.lines += 1;
         self.bytes += events.bytes();
@@ -79,7 +79,7 @@ impl Unread {
 
 /// What a watch has yet to be sent.
 #[derive(Debug, Clone)]
-enum Lack {
+enum WatchBacklog {
     /// All existing keys after this one; then the keys that were noted from this position on.
     State(Option<Key>, u64),
     /// The keys that were noted from this position on.
@@ -90,15 +90,15 @@ enum Lack {
 ///
 /// Invariant: empty if no watch lacks any.
 #[derive(Debug, Default)]
-pub(super) struct Notes {
+pub(super) struct ChangedKeyQueue {
     keys: VecDeque<Key>,
     /// The position of the first one.
     first: u64,
     bytes: usize,
-    lacks: BTreeMap<RequestId, Lack>,
+    lacks: BTreeMap<RequestId, WatchBacklog>,
 }
 
-impl Notes {
+impl ChangedKeyQueue {
     pub(super) fn end(&self) -> u64 {
         self.first + self.keys.len() as u64
     }
@@ -116,7 +116,7 @@ impl Notes {
     }
 
     pub(super) fn lack(&mut self, request: RequestId, from: u64) {
-        self.lacks.insert(request, Lack::Noted(from));
+        self.lacks.insert(request, WatchBacklog::Noted(from));
     }
 
     /// The watch lacks nothing any more, or has ended.
@@ -145,19 +145,19 @@ impl Notes {
     /// The next keys for a watch.
     fn lacked<'a>(
         &'a self,
-        lack: &'a Lack,
+        lack: &'a WatchBacklog,
         selection: &'a Selection,
         holder: &'a impl Holder,
     ) -> Box<dyn Iterator<Item = &'a Key> + 'a> {
         match (lack, selection) {
-            (Lack::Noted(from), _) => {
+            (WatchBacklog::Noted(from), _) => {
                 let passed = usize::try_from(from - self.first).expect("they are in memory");
                 Box::new(self.keys.range(passed..))
             }
-            (Lack::State(after, _), Selection::Prefix(prefix)) => {
+            (WatchBacklog::State(after, _), Selection::Prefix(prefix)) => {
                 holder.behind(prefix, after.as_ref())
             }
-            (Lack::State(after, _), Selection::Key(key)) => {
+            (WatchBacklog::State(after, _), Selection::Key(key)) => {
                 let is_due = after.is_none() && holder.held(key).0.is_some();
                 Box::new(is_due.then_some(key).into_iter())
             }
@@ -170,15 +170,15 @@ impl Watches {
     pub fn begin_with_state(&mut self, request: RequestId, mode: Mode) {
         self.live.entry(mode).or_default().remove(request, &self.all[&request]);
         let notes = self.notes.entry(mode).or_default();
-        notes.lacks.insert(request, Lack::State(None, notes.end()));
+        notes.lacks.insert(request, WatchBacklog::State(None, notes.end()));
     }
 
     /// Adds modes to a watch; its keys were in none of them before.
     pub fn widen(&mut self, request: RequestId, modes: &[Mode]) {
         for mode in modes {
-            let Some(follower) = self.all.get_mut(&request) else { return };
-            if !follower.watch.modes.contains(mode) {
-                follower.watch.modes.push(*mode);
+            let Some(open) = self.all.get_mut(&request) else { return };
+            if !open.watch.modes.contains(mode) {
+                open.watch.modes.push(*mode);
                 self.begin_with_state(request, *mode);
             }
         }
@@ -187,8 +187,8 @@ impl Watches {
     /// The client of a connection has read the lines of its watches.
     pub fn on_read(&mut self, connection: u64) {
         let is_its = |request: &RequestId| request.connection == connection;
-        for request in self.asking.extract_if(.., is_its) {
-            self.all.entry(request).and_modify(|follower| follower.unread = Unread::default());
+        for request in self.awaiting_read.extract_if(.., is_its) {
+            self.all.entry(request).and_modify(|open| open.unread = UnreadOutput::default());
         }
     }
 
@@ -198,67 +198,69 @@ impl Watches {
         &mut self,
         connection: u64,
         (holder, revision): (&H, u64),
-        mut tell: impl FnMut(RequestId, Answer),
+        mut send: impl FnMut(RequestId, Answer),
     ) -> Vec<RequestId> {
         let Some(notes) = self.notes.get(&H::MODE) else { return Vec::new() };
         let id = |sequence| RequestId { connection, sequence };
         let of_it = notes.lacks.range(id(0)..=id(u64::MAX));
         let (mut lost, mut bytes) = (Vec::new(), 0);
         for (request, lack) in of_it.map(|(id, lack)| (*id, lack.clone())).collect::<Vec<_>>() {
-            let (Lack::State(_, from) | Lack::Noted(from)) = lack;
+            let (WatchBacklog::State(_, from) | WatchBacklog::Noted(from)) = lack;
             if from < self.notes[&H::MODE].first {
                 lost.push(request);
             } else if bytes < CATCH_UP_BYTES {
-                bytes += self.tell_one(request, &lack, (holder, revision), &mut tell);
+                bytes += self.send_backlog(request, &lack, (holder, revision), &mut send);
             }
         }
         lost
     }
 
     /// Returns how many bytes were sent.
-    fn tell_one<H: Holder>(
+    fn send_backlog<H: Holder>(
         &mut self,
         request: RequestId,
-        lack: &Lack,
+        lack: &WatchBacklog,
         (holder, revision): (&H, u64),
-        tell: &mut impl FnMut(RequestId, Answer),
+        send: &mut impl FnMut(RequestId, Answer),
     ) -> usize {
-        let follower = self.all.get_mut(&request).expect("who lacks something is there");
+        let open = self.all.get_mut(&request).expect("who lacks something is there");
         let notes = self.notes.get_mut(&H::MODE).expect("it lacks some");
-        let watch = &follower.watch;
+        let watch = &open.watch;
         let mut keys = notes.lacked(lack, &watch.selection, holder);
-        let (mut piece, mut told, mut passed) = (Piece::default(), BTreeSet::new(), 0);
+        let (mut piece, mut sent, mut passed) = (Piece::default(), BTreeSet::new(), 0);
         let mut last = None;
         while passed < CATCH_UP_EVENTS && piece.bytes() < CATCH_UP_BYTES {
             last = keys.next();
             let Some(key) = last else { break };
             passed += 1;
-            if watch.selection.contains(key) && told.insert(key) {
+            if watch.selection.contains(key) && sent.insert(key) {
                 let change = holder.newest(key);
-                if follower.shape.kinds.contains(change.kind) {
+                if open.filter.kinds.contains(change.kind) {
                     piece.push(change.to_event(false)).expect("it fits in a line");
                 }
             }
         }
-        let (is_state, has_more) = (matches!(lack, Lack::State(..)), last.is_some());
+        let (is_state, has_more) = (matches!(lack, WatchBacklog::State(..)), last.is_some());
         let rest = match (lack, last.cloned()) {
-            (Lack::State(_, from), Some(last)) => Some(Lack::State(Some(last), *from)),
-            (Lack::State(_, from), None) => Some(Lack::Noted(*from)),
-            (Lack::Noted(from), Some(_)) => Some(Lack::Noted(from + passed as u64)),
-            (Lack::Noted(_), None) => None,
+            (WatchBacklog::State(_, from), Some(last)) => {
+                Some(WatchBacklog::State(Some(last), *from))
+            }
+            (WatchBacklog::State(_, from), None) => Some(WatchBacklog::Noted(*from)),
+            (WatchBacklog::Noted(from), Some(_)) => Some(WatchBacklog::Noted(from + passed as u64)),
+            (WatchBacklog::Noted(_), None) => None,
         };
         drop(keys);
         let bytes = piece.bytes();
         if bytes > 0 || is_state && !has_more {
             let more = is_state && has_more;
-            tell(request, watch.line(H::MODE, piece.take(), revision, more));
+            send(request, watch.line(H::MODE, piece.take(), revision, more));
         }
         if let Some(rest) = rest {
             notes.lacks.insert(request, rest);
         } else {
             notes.settle(request);
-            follower.unread = Unread::default();
-            self.live.entry(H::MODE).or_default().add(request, follower);
+            open.unread = UnreadOutput::default();
+            self.live.entry(H::MODE).or_default().add(request, open);
         }
         bytes
     }

@@ -16,7 +16,7 @@ use crate::value::Value;
 const START: Time = Time(Duration::ZERO);
 
 /// A node's state and its watches, with the lines that each watch was sent.
-struct Node {
+struct WatchFixture {
     state: State,
     watches: Watches,
     index: u64,
@@ -24,7 +24,7 @@ struct Node {
     lost: BTreeSet<RequestId>,
 }
 
-impl Node {
+impl WatchFixture {
     fn new() -> Self {
         let state = State::new(Mode::Raft);
         let (watches, index, lines, lost) = Default::default();
@@ -56,7 +56,7 @@ impl Node {
 
     fn advance(&mut self) {
         let State { revision, history, .. } = &self.state;
-        self.watches.advance(*revision, history, told(&mut self.lines));
+        self.watches.advance(*revision, history, record_lines(&mut self.lines));
     }
 
     fn begin(&mut self, connection: u64, selection: Selection, from: u64) -> RequestId {
@@ -73,7 +73,7 @@ impl Node {
     /// Sends the next piece to the watches of a connection.
     fn catch_up(&mut self, connection: u64) -> Vec<RequestId> {
         let history = &self.state.history;
-        let lost = self.watches.catch_up(connection, history, told(&mut self.lines));
+        let lost = self.watches.catch_up(connection, history, record_lines(&mut self.lines));
         for request in &lost {
             let end = self.watches.end(*request, self.watches.position(), None);
             let Some(Answer::Watch(line)) = end else { panic!("it ends") };
@@ -90,7 +90,7 @@ impl Node {
     }
 
     /// Sends progress lines to all watches that may get one.
-    fn tell_progress(&mut self, now: Time) {
+    fn send_progress(&mut self, now: Time) {
         for request in self.watches.take_quiet(now) {
             let line = self.watches.progress(request, self.watches.position());
             let Some(Answer::Watch(line)) = line else { panic!("it runs") };
@@ -107,7 +107,7 @@ impl Node {
     }
 }
 
-fn told(
+fn record_lines(
     lines: &mut BTreeMap<RequestId, Vec<WatchLine>>,
 ) -> impl FnMut(RequestId, Answer) + use<'_> {
     |request, answer| {
@@ -144,7 +144,7 @@ fn watch(selection: Selection) -> Watch {
 /// W3, W9: wherever a watch begins, it gets the old changes and then the new ones, each once.
 #[test]
 fn a_watch_of_the_past_goes_on_live_without_gap_or_repetition() {
-    let mut node = Node::new();
+    let mut node = WatchFixture::new();
     (0..5).for_each(|_| node.put("k"));
     let watches = [2, 3, 4, 5, 6, 7].map(|from| node.begin(from, all(), from));
     node.put("k");
@@ -157,8 +157,8 @@ fn a_watch_of_the_past_goes_on_live_without_gap_or_repetition() {
 
 /// W5: a watch gets nothing before the revision that it asked for, however far that is.
 #[test]
-fn a_watch_of_the_future_is_told_nothing_before() {
-    let mut node = Node::new();
+fn a_watch_of_the_future_gets_nothing_before() {
+    let mut node = WatchFixture::new();
     node.put("k");
     let request = node.begin(1, all(), 5);
     (0..2).for_each(|_| node.put("k"));
@@ -174,7 +174,7 @@ fn a_watch_of_the_future_is_told_nothing_before() {
 /// W7: pieces end with a revision, however large that is.
 #[test]
 fn a_piece_has_whole_revisions() {
-    let mut node = Node::new();
+    let mut node = WatchFixture::new();
     let names: Vec<String> = (0..3_000).map(|n| format!("k{n}")).collect();
     names.iter().for_each(|name| node.put(name));
     node.run(Command::Asked(Request::delete(Selection::Prefix("k".to_owned()))));
@@ -195,7 +195,7 @@ fn a_piece_has_whole_revisions() {
 /// watches are not delayed.
 #[test]
 fn a_revision_that_is_too_long_for_a_line_comes_in_several() {
-    let mut node = Node::new();
+    let mut node = WatchFixture::new();
     let name = |n: usize| format!("k{n:0width$}", width = KEY_BYTES_MAX - 1);
     let count = 2 * LINE_BYTES_MAX / KEY_BYTES_MAX;
     (0..count).for_each(|n| node.put(&name(n)));
@@ -231,7 +231,7 @@ fn a_revision_that_is_too_long_for_a_line_comes_in_several() {
 /// Others go on.
 #[test]
 fn compaction_ends_a_watch_that_is_behind_it() {
-    let mut node = Node::new();
+    let mut node = WatchFixture::new();
     (0..5).for_each(|_| node.put("k"));
     let [behind, ahead] = [3, 5].map(|from| node.begin(from, all(), from));
     node.compact(5);
@@ -248,7 +248,7 @@ fn compaction_ends_a_watch_that_is_behind_it() {
 #[test]
 fn a_live_watch_survives_a_snapshot_that_has_what_it_missed() {
     for (floor, revisions) in [(3, vec![3, 4, 5, 6]), (4, vec![])] {
-        let mut node = Node::new();
+        let mut node = WatchFixture::new();
         node.put("k");
         let request = node.begin(1, all(), 3);
         (0..3).for_each(|_| node.apply(Command::Asked(put("k"))));
@@ -263,8 +263,8 @@ fn a_live_watch_survives_a_snapshot_that_has_what_it_missed() {
 
 /// W10: a change is encoded only once, and shared by all watches.
 #[test]
-fn ten_thousand_watches_of_a_key_share_what_they_are_told() {
-    let mut node = Node::new();
+fn ten_thousand_watches_of_a_key_share_their_events() {
+    let mut node = WatchFixture::new();
     for _ in 0..10_000 {
         node.begin(1, Selection::Key(key("k")), 2);
     }
@@ -279,15 +279,15 @@ fn ten_thousand_watches_of_a_key_share_what_they_are_told() {
 
 /// Thousands of quiet watches wake the node no more often than a single one.
 #[test]
-fn quiet_watches_are_told_together_how_far_they_are() {
+fn quiet_watches_get_their_progress_together() {
     let mut watches = Watches::default();
     for sequence in 0..10_000 {
         let begun = START + Duration::from_micros(sequence);
         watches.begin(begun, RequestId { connection: 1, sequence }, watch(all()));
     }
-    let mut told = Vec::new();
+    let mut batches = Vec::new();
     while let Some(at) = watches.deadline().filter(|at| *at < START + Duration::from_secs(2)) {
-        told.push(watches.take_quiet(at).len());
+        batches.push(watches.take_quiet(at).len());
     }
-    assert_eq!((told.len(), told.iter().sum()), (2, 10_000));
+    assert_eq!((batches.len(), batches.iter().sum()), (2, 10_000));
 }

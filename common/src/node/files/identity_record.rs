@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use crate::cluster::hello::PROTOCOL;
 use crate::cluster::members::{MEMBER_BYTES_MAX, MEMBERS_MAX, REMOVED_BYTES_MAX, REMOVED_MAX};
 use crate::invitation::{INVITATION_BYTES_MAX, INVITATIONS_MAX};
-use crate::storage::Wrong;
+use crate::storage::DataDefect;
 
 const MAGIC: [u8; 7] = *b"distdb\0";
 const FORMAT: u8 = 3;
@@ -73,28 +73,28 @@ pub(super) fn file(copy: &[u8]) -> Vec<u8> {
 }
 
 /// Reads the version and the record of the first intact copy in a file.
-pub(super) fn read<R: DeserializeOwned>(file: &[u8]) -> Result<(u32, R), Wrong> {
+pub(super) fn read<R: DeserializeOwned>(file: &[u8]) -> Result<(u32, R), DataDefect> {
     match (decode(file), file.get(slot_bytes(file.len())..)) {
-        (Err(Wrong::Damaged(what)), Some(second)) => {
-            decode(second).map_err(|_| Wrong::Damaged(what))
+        (Err(DataDefect::Damaged(what)), Some(second)) => {
+            decode(second).map_err(|_| DataDefect::Damaged(what))
         }
         (first, _) => first,
     }
 }
 
 /// Decodes a copy. Damaged ones are refused, never repaired.
-fn decode<R: DeserializeOwned>(bytes: &[u8]) -> Result<(u32, R), Wrong> {
+fn decode<R: DeserializeOwned>(bytes: &[u8]) -> Result<(u32, R), DataDefect> {
     let is_ours = bytes.starts_with(&MAGIC);
     let Some((format, rest)) = bytes.get(MAGIC.len()..).and_then(<[u8]>::split_first) else {
-        return Err(Wrong::Damaged("it is too short"));
+        return Err(DataDefect::Damaged("it is too short"));
     };
     if !is_ours {
-        return Err(Wrong::Foreign("it is not a distdb node file"));
+        return Err(DataDefect::Foreign("it is not a distdb node file"));
     }
     if ![FORMAT, FORMAT_WITH_VERSION].contains(format) {
-        return Err(Wrong::Foreign("this version of distdbd can't read its format"));
+        return Err(DataDefect::Foreign("this version of distdbd can't read its format"));
     }
-    let damaged = Wrong::Damaged("its checksum or its length is wrong");
+    let damaged = DataDefect::Damaged("its checksum or its length is wrong");
     let (crc, rest) = rest.split_first_chunk::<4>().ok_or(damaged)?;
     let (length, rest) = rest.split_first_chunk::<4>().ok_or(damaged)?;
     let body = rest.get(..u32::from_le_bytes(*length) as usize).ok_or(damaged)?;
@@ -106,7 +106,7 @@ fn decode<R: DeserializeOwned>(bytes: &[u8]) -> Result<(u32, R), Wrong> {
         _ => postcard::take_from_bytes(body).map_err(|_| damaged)?,
     };
     if version > PROTOCOL {
-        return Err(Wrong::Foreign(
+        return Err(DataDefect::Foreign(
             "the cluster was upgraded to a later version, and can't be downgraded; install the \
              newer distdbd",
         ));
@@ -145,6 +145,6 @@ mod tests {
     #[test]
     fn a_later_version_is_refused_and_not_taken_for_damage() {
         let read = read::<u8>(&file(&encode(&7_u8, PROTOCOL + 1)));
-        assert!(matches!(read, Err(Wrong::Foreign(why)) if why.contains("newer distdbd")));
+        assert!(matches!(read, Err(DataDefect::Foreign(why)) if why.contains("newer distdbd")));
     }
 }

@@ -1,5 +1,5 @@
-mod shared_log;
 mod log_growth;
+mod shared_log;
 
 use super::*;
 use crate::broadcast;
@@ -117,7 +117,10 @@ fn a_node_in_broadcast_mode_has_no_log() {
 fn d1_an_interrupted_first_start_is_finished() {
     let whole = with_entries(0).disk;
     let Record::Identity(identity) = identity(Mode::Raft) else { unreachable!() };
-    let held = identity_record::file(&identity_record::encode(&Held { identity: *identity, has_log: false }, 1));
+    let held = identity_record::file(&identity_record::encode(
+        &IdentityRecord { identity: *identity, has_log: false },
+        1,
+    ));
     let wal = whole.files().expect("names").into_iter().find(|file| file != RECORD);
     let wal = wal.expect("a segment");
     for state in 0..3 {
@@ -256,7 +259,7 @@ fn m4_another_name_is_refused() {
 
 /// D3: the operator is told what was removed.
 #[test]
-fn d3_a_cut_is_told() {
+fn d3_a_cut_is_reported() {
     let mut storage = with_entries(1);
     storage.disk.set_syncs(false);
     storage.save(&[Record::Raft(entry(2))]).expect("free space");

@@ -1,14 +1,14 @@
 use super::*;
 use crate::access::{Actor, User};
 use crate::modes::Mode;
-use crate::node::mode_mismatch::tests::{Void, founder};
+use crate::node::mode_mismatch::tests::{NullStorage, founder};
 use crate::ops::reply::Reply;
 use crate::ops::request::Call;
 use crate::protocol::{Answer, ReplyFacts, RequestId};
 use crate::sizes::{CAUSAL_COMMIT_BYTES, UNSYNCED_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// The only node of a cluster, whose syncs end when a test says so.
-struct Driven {
+struct ManualSyncNode {
     node: Node,
     group: Option<Group>,
     now: Time,
@@ -18,7 +18,7 @@ struct Driven {
     facts: Vec<ReplyFacts>,
 }
 
-impl Driven {
+impl ManualSyncNode {
     fn start(mode: Mode) -> Self {
         let (node, now) = (founder(mode), Time::default());
         let mut it =
@@ -31,21 +31,21 @@ impl Driven {
     fn step(&mut self, input: crate::node::Input) {
         let (now, mut effects) = (self.now, Effects::default());
         self.node.step(now, input, &mut effects);
-        let submitted = self.node.submit(now, effects, &mut Void).expect("nothing can fail");
+        let submitted = self.node.submit(now, effects, &mut NullStorage).expect("nothing can fail");
         self.group = submitted.group.or(self.group);
         self.facts.extend(submitted.delegated.into_iter().map(|it| it.facts));
         let answers = submitted.outbox.answers.into_iter();
         self.answers.extend(answers.map(|(id, answer)| (id.connection, answer)));
     }
 
-    fn ask(&mut self, connection: u64, line: &str) {
+    fn request(&mut self, connection: u64, line: &str) {
         self.requests += 1;
         let call = Call::parse(line.as_bytes()).expect("a request");
         self.step(Input::Request { id: RequestId { connection, sequence: self.requests }, call });
     }
 
     fn put(&mut self, connection: u64, key: &str, value: &str) {
-        self.ask(connection, &format!(r#"{{"op":"put","key":"{key}","value":"{value}"}}"#));
+        self.request(connection, &format!(r#"{{"op":"put","key":"{key}","value":"{value}"}}"#));
     }
 
     fn sync(&mut self) {
@@ -77,7 +77,7 @@ impl Driven {
 #[test]
 fn writes_during_a_sync_share_the_next_one() {
     for mode in [Mode::Raft, Mode::Causal] {
-        let mut it = Driven::start(mode);
+        let mut it = ManualSyncNode::start(mode);
         (1..=3).for_each(|connection| it.put(connection, "k", "v"));
         assert_eq!(it.answered(), [0; 0], "{mode:?}");
         it.sync();
@@ -89,7 +89,7 @@ fn writes_during_a_sync_share_the_next_one() {
 
 #[test]
 fn clients_that_write_again_share_one_slow_sync() {
-    let mut it = Driven::start(Mode::Raft);
+    let mut it = ManualSyncNode::start(Mode::Raft);
     (1..=4).for_each(|connection| it.put(connection, "k", "v"));
     assert_eq!(it.sync_slowly_and_write_again(), [1]);
     assert_eq!(it.sync_slowly_and_write_again(), [2, 3, 4, 1]);
@@ -98,14 +98,14 @@ fn clients_that_write_again_share_one_slow_sync() {
 
 #[test]
 fn a_single_client_never_waits_for_company() {
-    let mut it = Driven::start(Mode::Raft);
+    let mut it = ManualSyncNode::start(Mode::Raft);
     it.put(1, "k", "v");
     (0..3).for_each(|_| assert_eq!(it.sync_slowly_and_write_again(), [1]));
 }
 
 #[test]
 fn a_pause_that_brings_no_writes_ends_and_is_not_repeated() {
-    let mut it = Driven::start(Mode::Raft);
+    let mut it = ManualSyncNode::start(Mode::Raft);
     (1..=2).for_each(|connection| it.put(connection, "k", "v"));
     it.now = it.now + Duration::from_millis(10);
     it.sync();
@@ -122,8 +122,8 @@ fn a_pause_that_brings_no_writes_ends_and_is_not_repeated() {
 
 #[test]
 fn a_causal_write_ends_a_pause() {
-    let mut it = Driven::start(Mode::Causal);
-    (1..=2).for_each(|connection| it.ask(connection, r#"{"op":"lease_grant","ttl_ms":60000}"#));
+    let mut it = ManualSyncNode::start(Mode::Causal);
+    (1..=2).for_each(|connection| it.request(connection, r#"{"op":"lease_grant","ttl_ms":60000}"#));
     it.now = it.now + Duration::from_millis(10);
     it.sync();
     assert!(it.group.is_none());
@@ -137,25 +137,25 @@ fn a_causal_write_ends_a_pause() {
 #[test]
 fn reads_and_reports_do_not_wait_for_a_sync_of_other_keys() {
     for mode in [Mode::Raft, Mode::Causal] {
-        let mut it = Driven::start(mode);
+        let mut it = ManualSyncNode::start(mode);
         it.put(1, "k", "v");
-        it.ask(2, r#"{"op":"get","key":"other"}"#);
-        it.ask(3, r#"{"op":"status"}"#);
-        it.ask(4, r#"{"op":"explain"}"#);
+        it.request(2, r#"{"op":"get","key":"other"}"#);
+        it.request(3, r#"{"op":"status"}"#);
+        it.request(4, r#"{"op":"explain"}"#);
         assert_eq!(it.answered(), [2, 3, 4], "{mode:?}");
     }
 }
 
 #[test]
 fn nobody_sees_a_causal_write_before_it_is_durable() {
-    let mut it = Driven::start(Mode::Causal);
-    it.ask(2, r#"{"op":"watch","prefix":""}"#);
-    it.ask(3, r#"{"op":"wait","for":"key k"}"#);
+    let mut it = ManualSyncNode::start(Mode::Causal);
+    it.request(2, r#"{"op":"watch","prefix":""}"#);
+    it.request(3, r#"{"op":"wait","for":"key k"}"#);
     assert_eq!(it.answered(), [2]);
     it.put(1, "k", "v");
-    it.ask(4, r#"{"op":"get","key":"k"}"#);
-    it.ask(5, r#"{"op":"list","prefix":""}"#);
-    it.ask(6, r#"{"op":"get","key":"other"}"#);
+    it.request(4, r#"{"op":"get","key":"k"}"#);
+    it.request(5, r#"{"op":"list","prefix":""}"#);
+    it.request(6, r#"{"op":"get","key":"other"}"#);
     let [(6, Answer::Reply(_, Ok(Reply::Get(other))))] = it.answers.as_slice() else {
         panic!("{:?}", it.answers)
     };
@@ -168,19 +168,19 @@ fn nobody_sees_a_causal_write_before_it_is_durable() {
 
 #[test]
 fn a_causal_key_is_not_missing_before_its_deletion_is_durable() {
-    let mut it = Driven::start(Mode::Causal);
+    let mut it = ManualSyncNode::start(Mode::Causal);
     it.put(1, "k", "v");
     it.sync_all();
-    it.ask(1, r#"{"op":"delete","key":"k"}"#);
-    it.ask(2, r#"{"op":"get","key":"k"}"#);
+    it.request(1, r#"{"op":"delete","key":"k"}"#);
+    it.request(2, r#"{"op":"get","key":"k"}"#);
     assert_eq!(it.answered(), [1]);
 }
 
 #[test]
 fn a_report_does_not_overtake_a_causal_write_of_its_connection() {
-    let mut it = Driven::start(Mode::Causal);
+    let mut it = ManualSyncNode::start(Mode::Causal);
     it.put(1, "k", "v");
-    it.ask(1, r#"{"op":"status"}"#);
+    it.request(1, r#"{"op":"status"}"#);
     assert_eq!(it.answered(), [0; 0]);
     it.sync();
     assert!(matches!(it.answers[..], [_, (1, Answer::Reply(_, Ok(Reply::Status(_))))]));
@@ -188,7 +188,7 @@ fn a_report_does_not_overtake_a_causal_write_of_its_connection() {
 
 #[test]
 fn a_completion_counts_only_for_its_own_group() {
-    let mut it = Driven::start(Mode::Raft);
+    let mut it = ManualSyncNode::start(Mode::Raft);
     it.put(1, "k", "v");
     let first = it.group.expect("it is running");
     it.put(2, "k", "w");
@@ -199,7 +199,7 @@ fn a_completion_counts_only_for_its_own_group() {
 
 #[test]
 fn writes_wait_outside_the_log_while_the_backlog_is_full() {
-    let mut it = Driven::start(Mode::Raft);
+    let mut it = ManualSyncNode::start(Mode::Raft);
     let (value, writes) = ("v".repeat(VALUE_BYTES_MAX), UNSYNCED_BYTES_MAX / VALUE_BYTES_MAX + 2);
     (0..writes).for_each(|_| it.put(1, "k", &value));
     let backlog = it.node.raft().expect("it has a log").log().bytes();
@@ -211,7 +211,7 @@ fn writes_wait_outside_the_log_while_the_backlog_is_full() {
 
 #[test]
 fn the_causal_backlog_is_limited_during_a_sync() {
-    let mut it = Driven::start(Mode::Causal);
+    let mut it = ManualSyncNode::start(Mode::Causal);
     let (value, writes) = ("v".repeat(VALUE_BYTES_MAX), CAUSAL_COMMIT_BYTES / VALUE_BYTES_MAX + 3);
     (0..writes).for_each(|_| it.put(1, "k", &value));
     let backlog = it.node.causal().expect("it has a log").unsaved_bytes();
@@ -224,11 +224,11 @@ fn the_causal_backlog_is_limited_during_a_sync() {
 
 #[test]
 fn lists_that_wait_for_the_disk_are_limited_and_go_with_their_clients() {
-    let mut it = Driven::start(Mode::Causal);
+    let mut it = ManualSyncNode::start(Mode::Causal);
     it.put(1, "k", "v");
-    (2..200).for_each(|connection| it.ask(connection, r#"{"op":"list","prefix":""}"#));
+    (2..200).for_each(|connection| it.request(connection, r#"{"op":"list","prefix":""}"#));
     it.step(Input::Abandoned(RequestId { connection: 2, sequence: 2 }));
-    it.ask(200, r#"{"op":"list","prefix":""}"#);
+    it.request(200, r#"{"op":"list","prefix":""}"#);
     it.sync();
     let pages =
         it.answers.iter().filter(|(_, it)| matches!(it, Answer::Reply(_, Ok(Reply::List(_)))));
@@ -239,10 +239,10 @@ fn lists_that_wait_for_the_disk_are_limited_and_go_with_their_clients() {
 
 #[test]
 fn a_causal_read_does_not_wait_for_a_sync_of_the_other_log() {
-    let mut it = Driven::start(Mode::Causal);
-    it.ask(1, r#"{"op":"lease_grant","ttl_ms":60000}"#);
+    let mut it = ManualSyncNode::start(Mode::Causal);
+    it.request(1, r#"{"op":"lease_grant","ttl_ms":60000}"#);
     it.put(2, "k", "v");
-    it.ask(3, r#"{"op":"get","key":"other"}"#);
+    it.request(3, r#"{"op":"get","key":"other"}"#);
     assert_eq!(it.answered(), [3]);
 }
 
@@ -251,14 +251,14 @@ fn an_invitation_and_a_backup_are_either_delegated_or_answered_once_durable() {
     for (mode, delegates) in
         [Mode::Raft, Mode::Broadcast].map(|it| [(it, false), (it, true)]).concat()
     {
-        let mut it = Driven::start(mode);
+        let mut it = ManualSyncNode::start(mode);
         if delegates {
             it.node.delegate_replies();
         }
-        it.ask(1, r#"{"op":"member_invite"}"#);
+        it.request(1, r#"{"op":"member_invite"}"#);
         assert!(it.facts.is_empty() && it.answers.is_empty(), "{mode:?}");
         it.sync_all();
-        it.ask(2, r#"{"op":"backup"}"#);
+        it.request(2, r#"{"op":"backup"}"#);
         match (&it.facts[..], &it.answers[..]) {
             ([ReplyFacts::Invited { .. }, ReplyFacts::BackupAllowed(_)], []) if delegates => {}
             ([], [(1, first), (2, second)]) if !delegates => {
@@ -272,9 +272,9 @@ fn an_invitation_and_a_backup_are_either_delegated_or_answered_once_durable() {
 
 #[test]
 fn an_abandoned_request_is_not_delegated() {
-    let mut it = Driven::start(Mode::Broadcast);
+    let mut it = ManualSyncNode::start(Mode::Broadcast);
     it.node.delegate_replies();
-    it.ask(1, r#"{"op":"member_invite"}"#);
+    it.request(1, r#"{"op":"member_invite"}"#);
     it.step(Input::Abandoned(RequestId { connection: 1, sequence: it.requests }));
     it.sync_all();
     assert_eq!(it.facts, []);
@@ -282,9 +282,9 @@ fn an_abandoned_request_is_not_delegated() {
 
 #[test]
 fn a_backup_is_not_delegated_if_a_rule_has_come_that_denies_it() {
-    let mut it = Driven::start(Mode::Raft);
+    let mut it = ManualSyncNode::start(Mode::Raft);
     it.node.delegate_replies();
-    it.ask(1, r#"{"op":"access_allow","who":"bob","rights":["read"],"yes":true}"#);
+    it.request(1, r#"{"op":"access_allow","who":"bob","rights":["read"],"yes":true}"#);
     let actor = Actor::new(7, "alice", &it.node.config.name);
     let user = Some(User { actor, names: Vec::new(), is_privileged: false }.into());
     let call = Call { user, ..Call::parse(br#"{"op":"backup"}"#).expect("a request") };
@@ -297,8 +297,8 @@ fn a_backup_is_not_delegated_if_a_rule_has_come_that_denies_it() {
 
 #[test]
 fn a_change_that_was_made_is_not_reported_as_denied() {
-    let mut it = Driven::start(Mode::Raft);
-    it.ask(1, r#"{"op":"access_allow","who":"bob","rights":["read"],"yes":true}"#);
+    let mut it = ManualSyncNode::start(Mode::Raft);
+    it.request(1, r#"{"op":"access_allow","who":"bob","rights":["read"],"yes":true}"#);
     let actor = Actor::new(7, "alice", &it.node.config.name);
     let user = Some(User { actor, names: Vec::new(), is_privileged: false }.into());
     let seats = Call::parse(br#"{"op":"member_seats","seats":7}"#).expect("a request");

@@ -1,7 +1,7 @@
 use std::cell::Cell;
 
 use super::*;
-use crate::node::mode_mismatch::tests::{Void, founder};
+use crate::node::mode_mismatch::tests::{NullStorage, founder};
 use crate::ops::request::Call;
 use crate::protocol::{Input, Protocol};
 
@@ -18,7 +18,7 @@ fn answers(node: &mut Node, sequence: u64, line: &str) -> Vec<u64> {
     node.step(now, Input::Request { id, call }, &mut effects);
     node.flush(now, &mut effects);
     let early = effects.take_early().answers;
-    let late = effects.commit(&mut Void).expect("nothing can fail").answers;
+    let late = effects.commit(&mut NullStorage).expect("nothing can fail").answers;
     early.into_iter().chain(late).map(|(request, _)| request.sequence).collect()
 }
 
@@ -32,28 +32,33 @@ fn who_waits_for_a_key_hears_of_it_when_it_comes() {
         node.flush(Time::default(), &mut effects);
         assert_eq!(answers(&mut node, 1, r#"{"id":1,"op":"wait","for":"key wanted"}"#), [0; 0]);
         assert_eq!(answers(&mut node, 2, r#"{"id":2,"op":"put","key":"other","value":""}"#), [2]);
-        let mut told = answers(&mut node, 3, r#"{"id":3,"op":"put","key":"wanted","value":""}"#);
-        told.sort_unstable();
-        assert_eq!(told, [1, 3], "{mode:?}");
+        let mut answered =
+            answers(&mut node, 3, r#"{"id":3,"op":"put","key":"wanted","value":""}"#);
+        answered.sort_unstable();
+        assert_eq!(answered, [1, 3], "{mode:?}");
     }
 }
 
 /// If thousands wait and one key changes, only that key and the lowest number are checked.
 #[test]
 fn who_waits_costs_nothing_until_it_comes() {
-    let mut waits = Waits::default();
+    let mut waits = ConditionWaits::default();
     for sequence in 0..10_000 {
         let conditions = [Condition::Key(key(sequence)), Condition::Revision(100 + sequence)];
         let condition = conditions[usize::from(sequence % 2 == 0)].clone();
-        waits.add(RequestId { connection: 1, sequence }, Wait { id: None, condition }, None);
+        waits.add(
+            RequestId { connection: 1, sequence },
+            WaitingClient { id: None, condition },
+            None,
+        );
     }
     waits.on_change(&key(1));
     waits.on_change(&key(20_001));
-    let asked = Cell::new(0);
+    let checks = Cell::new(0);
     let come = waits.take_true(|condition| {
-        asked.set(asked.get() + 1);
+        checks.set(checks.get() + 1);
         matches!(condition, Condition::Key(_) | Condition::Revision(..=100))
     });
     assert_eq!(come, [Condition::Key(key(1)), Condition::Revision(100)]);
-    assert_eq!(asked.get(), 3);
+    assert_eq!(checks.get(), 3);
 }

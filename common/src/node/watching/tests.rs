@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::kv::watch::newest::UNREAD_LINES_MAX;
-use crate::node::mode_mismatch::tests::{Void, founder};
+use crate::node::mode_mismatch::tests::{NullStorage, founder};
 use crate::ops::request::Call;
 use crate::ops::scan::Page;
 use crate::ops::watching::{EventKind, WatchLine};
 use crate::protocol::{Input, Protocol};
 
 /// A single node, with the lines that its clients got.
-struct Served {
+struct WatchedNode {
     node: Node,
     now: Time,
-    asked: u64,
+    requests: u64,
     lines: Vec<WatchLine>,
     begun: Option<WatchBegun>,
     /// The last answer to `progress`, as its `revision` and `latest`.
@@ -23,13 +23,13 @@ struct Served {
     pages: Vec<Option<Page>>,
 }
 
-impl Served {
+impl WatchedNode {
     fn by(mode: Mode) -> Self {
         let (node, now) = (founder(mode), Time::default());
         let mut served = Self {
             node,
             now,
-            asked: 0,
+            requests: 0,
             lines: Vec::new(),
             begun: None,
             progressed: None,
@@ -44,7 +44,7 @@ impl Served {
         self.node.step(self.now, input, &mut effects);
         self.node.flush(self.now, &mut effects);
         let early = effects.take_early().answers;
-        let late = effects.commit(&mut Void).expect("nothing can fail").answers;
+        let late = effects.commit(&mut NullStorage).expect("nothing can fail").answers;
         for (_, answer) in early.into_iter().chain(late) {
             match answer {
                 Answer::Watch(line) => self.lines.push(line),
@@ -61,15 +61,15 @@ impl Served {
         }
     }
 
-    fn ask(&mut self, line: &str) {
-        self.asked += 1;
+    fn submit(&mut self, line: &str) {
+        self.requests += 1;
         let call = Call::parse(line.as_bytes()).expect(line);
-        let id = RequestId { connection: 1, sequence: self.asked };
+        let id = RequestId { connection: 1, sequence: self.requests };
         self.step(Input::Request { id, call });
     }
 
     fn put(&mut self, key: &str) {
-        self.ask(&format!(r#"{{"op":"put","key":"{key}","value":"v"}}"#));
+        self.submit(&format!(r#"{{"op":"put","key":"{key}","value":"v"}}"#));
     }
 
     /// Lets time pass until the node is idle.
@@ -87,77 +87,77 @@ impl Served {
     }
 
     /// The events of each key, in order, in a mode without history.
-    fn told(&mut self) -> BTreeMap<String, Vec<(EventKind, Option<Mode>)>> {
-        let mut told = BTreeMap::<_, Vec<_>>::new();
+    fn received(&mut self) -> BTreeMap<String, Vec<(EventKind, Option<Mode>)>> {
+        let mut received = BTreeMap::<_, Vec<_>>::new();
         for line in self.lines.drain(..) {
             let WatchLine::Events { events, mode, .. } = line else { panic!("{line:?}") };
             for event in events.iter() {
-                told.entry(event.key.to_string()).or_default().push((event.kind, mode));
+                received.entry(event.key.to_string()).or_default().push((event.kind, mode));
             }
         }
-        told
+        received
     }
 }
 
 /// A large deletion has more changes at once than a client can read.
 #[test]
-fn a_watch_is_told_of_each_key_however_many_change_at_once() {
+fn a_watch_gets_each_key_however_many_change_at_once() {
     for mode in [Mode::Causal, Mode::Broadcast] {
-        let mut served = Served::by(mode);
+        let mut served = WatchedNode::by(mode);
         let keys = 3 * UNREAD_LINES_MAX / 2;
         (0..keys).for_each(|n| served.put(&format!("k{n}")));
-        served.ask(r#"{"op":"watch","prefix":"k"}"#);
-        served.ask(r#"{"op":"delete","prefix":"k"}"#);
+        served.submit(r#"{"op":"watch","prefix":"k"}"#);
+        served.submit(r#"{"op":"delete","prefix":"k"}"#);
         served.rest();
         assert!(served.lines.len() <= UNREAD_LINES_MAX, "{} unread lines", served.lines.len());
         served.put("k0");
         served.read();
         served.put("k1");
-        let mut told = served.told();
-        assert_eq!(told.len(), keys);
+        let mut received = served.received();
+        assert_eq!(received.len(), keys);
         let [deleted, put] = [EventKind::Delete, EventKind::Put].map(|kind| (kind, Some(mode)));
         // The newest value of each key comes last.
-        assert_eq!(told.remove("k0").and_then(|told| told.last().copied()), Some(put));
-        assert_eq!(told.remove("k1"), Some(vec![deleted, put]));
-        assert!(told.values().all(|told| *told == [deleted]));
+        assert_eq!(received.remove("k0").and_then(|received| received.last().copied()), Some(put));
+        assert_eq!(received.remove("k1"), Some(vec![deleted, put]));
+        assert!(received.values().all(|received| *received == [deleted]));
     }
 }
 
 /// Revisions of another node say nothing about what this one has applied.
 #[test]
-fn a_watch_that_goes_on_elsewhere_is_told_all_keys_there_are() {
+fn a_watch_that_goes_on_elsewhere_gets_all_existing_keys() {
     for mode in [Mode::Causal, Mode::Broadcast] {
-        let mut served = Served::by(mode);
+        let mut served = WatchedNode::by(mode);
         ["a", "b", "c"].iter().for_each(|key| served.put(key));
-        served.ask(r#"{"op":"delete","key":"b"}"#);
-        served.ask(r#"{"op":"watch","prefix":"","from":1000}"#);
+        served.submit(r#"{"op":"delete","key":"b"}"#);
+        served.submit(r#"{"op":"watch","prefix":"","from":1000}"#);
         assert_eq!(served.begun.take().map(|begun| begun.state), Some(vec![mode]));
         served.read();
         let is_last = |line: &WatchLine| matches!(line, WatchLine::Events { more: false, .. });
         assert_eq!(served.lines.iter().filter(|line| is_last(line)).count(), 1);
         served.put("d");
-        let told: Vec<_> = served.told().into_keys().collect();
-        assert_eq!(told, ["a", "c", "d"]);
+        let received: Vec<_> = served.received().into_keys().collect();
+        assert_eq!(received, ["a", "c", "d"]);
     }
 }
 
 #[test]
-fn a_watch_of_all_keys_tells_those_of_each_mode() {
-    let mut served = Served::by(Mode::Raft);
-    served.ask(r#"{"op":"mode_set","prefix":"c/","mode":"causal"}"#);
-    served.ask(r#"{"op":"watch","prefix":""}"#);
-    served.ask(r#"{"op":"mode_set","prefix":"b/","mode":"broadcast"}"#);
+fn a_watch_of_all_keys_reports_those_of_each_mode() {
+    let mut served = WatchedNode::by(Mode::Raft);
+    served.submit(r#"{"op":"mode_set","prefix":"c/","mode":"causal"}"#);
+    served.submit(r#"{"op":"watch","prefix":""}"#);
+    served.submit(r#"{"op":"mode_set","prefix":"b/","mode":"broadcast"}"#);
     served.read();
     served.lines.clear();
     ["r", "c/1", "b/1"].iter().for_each(|key| served.put(key));
     let put = |mode| vec![(EventKind::Put, mode)];
-    let told: Vec<_> = served.told().into_iter().collect();
+    let received: Vec<_> = served.received().into_iter().collect();
     let expected = [("b/1", Some(Mode::Broadcast)), ("c/1", Some(Mode::Causal)), ("r", None)];
-    assert_eq!(told, expected.map(|(key, mode)| (key.to_owned(), put(mode))));
+    assert_eq!(received, expected.map(|(key, mode)| (key.to_owned(), put(mode))));
 }
 
 /// The keys of the events that the watch with this id got, each with the kind's first letter.
-fn got(served: &Served, watch: u64) -> String {
+fn got(served: &WatchedNode, watch: u64) -> String {
     let events = served.lines.iter().filter_map(|line| match line {
         WatchLine::Events { id, events, .. } if *id == Some(Id::Unsigned(watch)) => Some(events),
         WatchLine::Events { .. } | WatchLine::Progress { .. } | WatchLine::End { .. } => None,
@@ -170,16 +170,16 @@ fn got(served: &Served, watch: u64) -> String {
 #[test]
 fn live_watches_get_only_their_kinds_of_events_in_each_mode() {
     for mode in [Mode::Raft, Mode::Causal, Mode::Broadcast] {
-        let mut served = Served::by(mode);
+        let mut served = WatchedNode::by(mode);
         for (id, events) in
             [r#"["put"]"#, r#"["delete","delete"]"#, "[]", "null"].iter().enumerate()
         {
-            served.ask(&format!(r#"{{"id":{id},"op":"watch","prefix":"","events":{events}}}"#));
+            served.submit(&format!(r#"{{"id":{id},"op":"watch","prefix":"","events":{events}}}"#));
         }
-        served.ask(r#"{"id":4,"op":"watch","key":"a","events":["delete"]}"#);
+        served.submit(r#"{"id":4,"op":"watch","key":"a","events":["delete"]}"#);
         served.put("a");
-        served.ask(r#"{"op":"delete","key":"a"}"#);
-        served.ask(r#"{"op":"cancel","target":0}"#);
+        served.submit(r#"{"op":"delete","key":"a"}"#);
+        served.submit(r#"{"op":"cancel","target":0}"#);
         served.put("b");
         let all = [0, 1, 2, 3, 4].map(|id| got(&served, id));
         assert_eq!(all, ["p:a", "d:a", "", "p:a d:a p:b", "d:a"], "{mode:?}");
@@ -188,40 +188,40 @@ fn live_watches_get_only_their_kinds_of_events_in_each_mode() {
 
 #[test]
 fn a_filter_applies_to_history_and_to_what_follows_it() {
-    let mut served = Served::by(Mode::Raft);
+    let mut served = WatchedNode::by(Mode::Raft);
     served.put("a");
-    served.ask(r#"{"op":"put","key":"b","value":"v","ttl_ms":100}"#);
-    served.ask(r#"{"op":"txn","then":[{"op":"delete","key":"a"},{"op":"incr","key":"n"}]}"#);
+    served.submit(r#"{"op":"put","key":"b","value":"v","ttl_ms":100}"#);
+    served.submit(r#"{"op":"txn","then":[{"op":"delete","key":"a"},{"op":"incr","key":"n"}]}"#);
     served.now = served.now + std::time::Duration::from_secs(1);
     served.rest();
     for (id, kind) in ["put", "delete", "expire"].iter().enumerate() {
-        served.ask(&format!(
+        served.submit(&format!(
             r#"{{"id":{id},"op":"watch","prefix":"","from":1,"events":["{kind}"]}}"#
         ));
     }
     served.read();
     served.put("c");
-    served.ask(r#"{"op":"delete","key":"c"}"#);
+    served.submit(r#"{"op":"delete","key":"c"}"#);
     assert_eq!([0, 1, 2].map(|id| got(&served, id)), ["p:a p:b p:n p:c", "d:a d:c", "e:b"]);
 }
 
 #[test]
 fn a_filter_applies_to_resumed_and_lagging_watches_without_history() {
     for mode in [Mode::Causal, Mode::Broadcast] {
-        let mut served = Served::by(mode);
+        let mut served = WatchedNode::by(mode);
         let keys = 3 * UNREAD_LINES_MAX / 2;
         (0..keys).for_each(|n| served.put(&format!("k{n}")));
-        served.ask(r#"{"id":0,"op":"watch","prefix":"k","from":1,"events":["delete"]}"#);
+        served.submit(r#"{"id":0,"op":"watch","prefix":"k","from":1,"events":["delete"]}"#);
         served.read();
         assert_eq!(got(&served, 0), "", "existing keys are puts");
-        served.ask(r#"{"op":"delete","prefix":"k"}"#);
+        served.submit(r#"{"op":"delete","prefix":"k"}"#);
         served.rest();
         assert!(served.node.catching_up().next().is_some(), "the watch lags");
         served.put("k-new");
         served.read();
-        let told = served.told();
-        assert_eq!(told.len(), keys);
-        assert!(told.values().all(|told| *told == [(EventKind::Delete, Some(mode))]));
+        let received = served.received();
+        assert_eq!(received.len(), keys);
+        assert!(received.values().all(|received| *received == [(EventKind::Delete, Some(mode))]));
     }
 }
 
@@ -248,44 +248,44 @@ fn a_filtered_watch_is_a_watch_in_every_other_way() {
 
 #[test]
 fn a_watch_of_a_range_gets_complete_keys_in_raft_mode_live_and_from_history() {
-    let mut served = Served::by(Mode::Raft);
+    let mut served = WatchedNode::by(Mode::Raft);
     served.rest();
-    served.ask(r#"{"op":"watch_range","id":1,"start":"b","end":"d","previous":true}"#);
-    served.ask(r#"{"op":"mode_set","prefix":"c","mode":"broadcast"}"#);
+    served.submit(r#"{"op":"watch_range","id":1,"start":"b","end":"d","previous":true}"#);
+    served.submit(r#"{"op":"mode_set","prefix":"c","mode":"broadcast"}"#);
     served.now = served.now + std::time::Duration::from_secs(1);
     served.rest();
     assert_eq!(served.node.mode_of("c"), Ok(Mode::Broadcast));
     ["a", "b", "c", "d", "b"].into_iter().for_each(|key| served.put(key));
-    served.ask(r#"{"op":"delete_range","prefix":""}"#);
-    served.ask(r#"{"op":"watch_range","id":2,"start":"b","end":"d","previous":true,"from":1}"#);
+    served.submit(r#"{"op":"delete_range","prefix":""}"#);
+    served.submit(r#"{"op":"watch_range","id":2,"start":"b","end":"d","previous":true,"from":1}"#);
     served.read();
-    let mut told = Vec::new();
+    let mut received = Vec::new();
     for line in &served.lines {
         let mut json = Vec::new();
         line.append_to(&mut json);
         let read = serde_json::from_slice(&json).expect("a line");
         let WatchLine::Events { events, .. } = read else { panic!("{line:?}") };
-        told.extend(events.complete().map(|it| {
+        received.extend(events.complete().map(|it| {
             assert_eq!(it.event.key.as_str(), "b");
             [it.previous_item(), it.item()].map(|it| it.map(|it| (it.create_revision, it.version)))
         }));
     }
     let [first, second] = [1, 2].map(|version| Some((4, version)));
-    assert_eq!(told, [[None, first], [first, second], [second, None]].repeat(2));
+    assert_eq!(received, [[None, first], [first, second], [second, None]].repeat(2));
 }
 
 #[test]
 fn progress_stays_behind_a_watch_that_is_catching_up() {
-    let mut served = Served::by(Mode::Raft);
+    let mut served = WatchedNode::by(Mode::Raft);
     served.rest();
-    served.ask(r#"{"op":"watch_range","id":1,"key":"quiet"}"#);
+    served.submit(r#"{"op":"watch_range","id":1,"key":"quiet"}"#);
     ["a", "b", "c"].into_iter().for_each(|key| served.put(key));
-    served.ask(r#"{"op":"watch_range","id":2,"prefix":"","from":3}"#);
-    served.ask(r#"{"op":"progress"}"#);
+    served.submit(r#"{"op":"watch_range","id":2,"prefix":"","from":3}"#);
+    served.submit(r#"{"op":"progress"}"#);
     assert_eq!(served.progressed, Some((2, 4)));
-    served.ask(r#"{"op":"progress","watches":[1]}"#);
+    served.submit(r#"{"op":"progress","watches":[1]}"#);
     assert_eq!(served.progressed, Some((4, 4)));
     served.read();
-    served.ask(r#"{"op":"progress"}"#);
+    served.submit(r#"{"op":"progress"}"#);
     assert_eq!((served.progressed, served.lines.len()), (Some((4, 4)), 2));
 }

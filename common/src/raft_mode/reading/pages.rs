@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
-use crate::kv::state::Sorted;
+use crate::kv::state::SortedScan;
 use crate::ops::keys::{Diff, Range, at_most};
 use crate::ops::reply::Reply;
 use crate::ops::request::Request;
@@ -25,7 +25,7 @@ const SORTED_MAX: usize = 4;
 pub(super) struct Pages {
     /// Each with whether its page was empty: the rest of such a list looks like a new one.
     revisions: VecDeque<(Time, (u64, bool))>,
-    sorted: VecDeque<(Time, Arc<Sorted>)>,
+    sorted: VecDeque<(Time, Arc<SortedScan>)>,
 }
 
 impl Pages {
@@ -61,12 +61,12 @@ impl Pages {
         })
     }
 
-    pub(super) fn keep(&mut self, now: Time, sorted: Arc<Sorted>) {
+    pub(super) fn keep(&mut self, now: Time, sorted: Arc<SortedScan>) {
         self.sorted.retain(|(_, other)| !Arc::ptr_eq(other, &sorted));
         self.sorted.push_back((now, sorted));
     }
 
-    pub(super) fn sorted_for(&self, request: &Request) -> Option<Arc<Sorted>> {
+    pub(super) fn sorted_for(&self, request: &Request) -> Option<Arc<SortedScan>> {
         let Request::Scan(scan) = request else { return None };
         self.sorted.iter().map(|(_, sorted)| sorted).find(|it| it.serves(scan)).cloned()
     }

@@ -12,17 +12,17 @@ const SEGMENT_BYTES: u64 = 4_096;
 
 /// The marks of Raft and of causal mode, one of which is a running number, so that all records
 /// differ; and the index after which the record has Raft's whole log.
-type Record = (u64, u64, Option<u64>, Vec<u8>);
+type TestRecord = (u64, u64, Option<u64>, Vec<u8>);
 
 #[derive(Debug, Clone)]
-enum Step {
-    Append(Of, Vec<u8>),
+enum WalAction {
+    Append(CommitProtocols, Vec<u8>),
     Reserve,
     Release(Kind),
     /// The power fails during an append, and again while the next start repairs the log. Each bit
     /// decides whether a sector survives.
     Crash {
-        of: Of,
+        of: CommitProtocols,
         value: Vec<u8>,
         kept: Vec<u64>,
     },
@@ -30,14 +30,14 @@ enum Step {
 
 /// The protocols with data in a commit.
 #[derive(Debug, Clone, Copy)]
-enum Of {
+enum CommitProtocols {
     One(Kind),
     Both,
     /// Raft's whole log after its snapshot, and a record of causal mode.
     Anew,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = WalAction> {
     let byte = prop_oneof![4 => Just(0_u8), 1 => any::<u8>()];
     let varied = prop::collection::vec(byte, 0..2_500);
     let blank = (0_usize..6_000).prop_map(|length| vec![0; length]);
@@ -45,29 +45,29 @@ fn step() -> impl Strategy<Value = Step> {
     let kept = prop::collection::vec(any::<u64>(), 1..4);
     let kind = prop::sample::select(Kind::ALL.as_slice());
     let of = prop_oneof![
-        4 => kind.clone().prop_map(Of::One),
-        2 => Just(Of::Both),
-        1 => Just(Of::Anew)
+        4 => kind.clone().prop_map(CommitProtocols::One),
+        2 => Just(CommitProtocols::Both),
+        1 => Just(CommitProtocols::Anew)
     ];
     prop_oneof![
-        6 => (of.clone(), value.clone()).prop_map(|(of, value)| Step::Append(of, value)),
-        1 => Just(Step::Reserve),
-        2 => kind.prop_map(Step::Release),
-        4 => (of, value, kept).prop_map(|(of, value, kept)| Step::Crash { of, value, kept }),
+        6 => (of.clone(), value.clone()).prop_map(|(of, value)| WalAction::Append(of, value)),
+        1 => Just(WalAction::Reserve),
+        2 => kind.prop_map(WalAction::Release),
+        4 => (of, value, kept).prop_map(|(of, value, kept)| WalAction::Crash { of, value, kept }),
     ]
 }
 
 /// A log, and its expected content.
-struct History {
+struct WalModel {
     disk: MemoryDisk,
     wal: Wal,
-    synced: Vec<Record>,
-    count: Marks,
+    synced: Vec<TestRecord>,
+    count: SnapshotMarks,
     /// Records up to there may be missing.
-    released: Marks,
+    released: SnapshotMarks,
 }
 
-impl History {
+impl WalModel {
     fn new() -> Self {
         let mut disk = MemoryDisk::default();
         let wal = Wal::create(&mut disk, OWNER, SEGMENT_BYTES).expect("free space");
@@ -75,29 +75,29 @@ impl History {
         Self { disk, wal, synced: Vec::new(), count, released }
     }
 
-    fn append(&mut self, of: Of, value: Vec<u8>) -> Record {
-        let next = Marks { raft: self.count.raft + 1, causal: self.count.causal + 1 };
+    fn append(&mut self, of: CommitProtocols, value: Vec<u8>) -> TestRecord {
+        let next = SnapshotMarks { raft: self.count.raft + 1, causal: self.count.causal + 1 };
         let marks = match of {
-            Of::One(Kind::Raft) => Marks { causal: 0, ..next },
-            Of::One(Kind::Causal) => Marks { raft: 0, ..next },
-            Of::Both => next,
-            Of::Anew => Marks { raft: self.count.raft, ..next },
+            CommitProtocols::One(Kind::Raft) => SnapshotMarks { causal: 0, ..next },
+            CommitProtocols::One(Kind::Causal) => SnapshotMarks { raft: 0, ..next },
+            CommitProtocols::Both => next,
+            CommitProtocols::Anew => SnapshotMarks { raft: self.count.raft, ..next },
         };
         self.count.raise(marks);
         let behind = match of {
-            Of::One(Kind::Raft) | Of::Both => Some(marks.raft - 1),
-            Of::One(Kind::Causal) => None,
-            Of::Anew => Some(self.released.raft),
+            CommitProtocols::One(Kind::Raft) | CommitProtocols::Both => Some(marks.raft - 1),
+            CommitProtocols::One(Kind::Causal) => None,
+            CommitProtocols::Anew => Some(self.released.raft),
         };
         let record = (marks.raft, marks.causal, behind, value);
         self.wal.append(&mut self.disk, &record, extent(&record)).expect("free space");
         record
     }
 
-    fn open(&mut self) -> Vec<Record> {
+    fn open(&mut self) -> Vec<TestRecord> {
         let mut records = Vec::new();
         let each = &mut |payload: &[u8]| {
-            let record: Record = postcard::from_bytes(payload).ok()?;
+            let record: TestRecord = postcard::from_bytes(payload).ok()?;
             let extent = extent(&record);
             records.push(record);
             Some(extent)
@@ -107,31 +107,31 @@ impl History {
         records
     }
 
-    fn step(&mut self, step: Step) {
+    fn step(&mut self, step: WalAction) {
         match step {
-            Step::Append(of, value) => {
+            WalAction::Append(of, value) => {
                 let record = self.append(of, value);
                 self.synced.push(record);
             }
-            Step::Reserve => {
+            WalAction::Reserve => {
                 assert_eq!(
                     self.wal.reserve(&mut self.disk, 0, u64::MAX).expect("free space"),
                     FreeSpace::Free
                 );
             }
-            Step::Release(kind) => {
+            WalAction::Release(kind) => {
                 let half = match kind {
                     Kind::Raft => self.count.raft / 2,
                     Kind::Causal => self.count.causal / 2,
                 };
-                self.released.raise(Marks::of(kind, half));
+                self.released.raise(SnapshotMarks::of(kind, half));
                 self.wal.release(&mut self.disk, kind, half).expect("removed");
             }
-            Step::Crash { of, value, kept } => self.crash(of, value, kept),
+            WalAction::Crash { of, value, kept } => self.crash(of, value, kept),
         }
     }
 
-    fn crash(&mut self, of: Of, value: Vec<u8>, kept: Vec<u64>) {
+    fn crash(&mut self, of: CommitProtocols, value: Vec<u8>, kept: Vec<u64>) {
         self.disk.set_syncs(false);
         let record = self.append(of, value);
         for (n, kept) in kept.into_iter().enumerate() {
@@ -154,18 +154,18 @@ impl History {
         let count = self.synced.len() - records.len();
         let (missing, rest) = self.synced.split_at(count);
         let has_all =
-            |(_, _, behind, _): &Record| behind.is_some_and(|it| it <= self.released.raft);
+            |(_, _, behind, _): &TestRecord| behind.is_some_and(|it| it <= self.released.raft);
         let is_raft_anew = rest.iter().any(has_all);
-        let is_needed = |(raft, causal, ..): &&Record| {
+        let is_needed = |(raft, causal, ..): &&TestRecord| {
             *causal > self.released.causal || *raft > self.released.raft && !is_raft_anew
         };
         assert_eq!(missing.iter().find(is_needed), None, "it was synced");
     }
 }
 
-fn extent((raft, causal, raft_behind, _): &Record) -> Extent {
-    let marks = Marks { raft: *raft, causal: *causal };
-    Extent { marks, raft_behind: *raft_behind }
+fn extent((raft, causal, raft_behind, _): &TestRecord) -> LogExtent {
+    let marks = SnapshotMarks { raft: *raft, causal: *causal };
+    LogExtent { marks, raft_behind: *raft_behind }
 }
 
 proptest! {
@@ -176,7 +176,7 @@ proptest! {
     /// append that was interrupted.
     #[test]
     fn d1_what_was_synced_is_found_again(steps in prop::collection::vec(step(), 1..40)) {
-        let mut history = History::new();
+        let mut history = WalModel::new();
         for step in steps {
             history.step(step);
         }

@@ -2,37 +2,37 @@
 
 use std::io::{self, BufRead, BufReader, Read};
 
-use crate::storage::extent::Extent;
-use crate::storage::frame::{self, Found, Location, Reader};
+use crate::storage::extent::LogExtent;
+use crate::storage::frame::{self, FrameLookup, FrameReader, SegmentIdentity};
 use crate::storage::header::{self, HEADER_BYTES};
-use crate::storage::wal::{Each, KIND, Segment, Torn, Wal, name};
-use crate::storage::{Disk, StorageError, Wrong};
+use crate::storage::wal::{KIND, PayloadVisitor, TornFrame, Wal, WalSegment, name};
+use crate::storage::{DataDefect, Disk, StorageError};
 
 /// The bytes that are read at a time from a segment.
 const READ_BYTES: usize = 256 * 1024;
 
 /// A log that is being read, segment by segment.
-pub(super) struct Recovery {
+pub(super) struct WalRecovery {
     wal: Wal,
     /// The last frame, if it is torn: then nothing may follow.
-    torn: Option<Torn>,
+    torn: Option<TornFrame>,
     /// A segment without a header: it must be the last file.
-    unbegun: Option<Unbegun>,
+    headerless: Option<HeaderlessSegment>,
     /// The last complete frame of the last segment.
     last_frame: Vec<u8>,
     /// The length of what was written after it.
     torn_bytes: usize,
 }
 
-struct Unbegun {
+struct HeaderlessSegment {
     number: u64,
     bytes: u64,
     is_blank: bool,
 }
 
-impl Recovery {
+impl WalRecovery {
     pub(super) fn of(wal: Wal) -> Self {
-        Self { wal, torn: None, unbegun: None, last_frame: Vec::new(), torn_bytes: 0 }
+        Self { wal, torn: None, headerless: None, last_frame: Vec::new(), torn_bytes: 0 }
     }
 
     /// Reads the next segment.
@@ -40,10 +40,10 @@ impl Recovery {
         &mut self,
         disk: &impl Disk,
         number: u64,
-        each: &mut Each<'_>,
+        each: &mut PayloadVisitor<'_>,
     ) -> Result<(), StorageError> {
-        if let Some(unbegun) = &self.unbegun {
-            return Err(damaged(unbegun.number, 0, "the header is missing"));
+        if let Some(headerless) = &self.headerless {
+            return Err(damaged(headerless.number, 0, "the header is missing"));
         }
         if self.wal.segments.back().is_some_and(|last| last.number + 1 != number) {
             return Err(damaged(number, 0, "the segment before it is missing"));
@@ -56,12 +56,12 @@ impl Recovery {
             let is_short = error.kind() == io::ErrorKind::UnexpectedEof;
             if is_short { damaged(number, 0, "it is too short") } else { failed(error) }
         })?;
-        let location = Location { owner: self.wal.owner, segment: number };
-        let mut reader = Reader::new(input, location, HEADER_BYTES);
+        let location = SegmentIdentity { owner: self.wal.owner, segment: number };
+        let mut reader = FrameReader::new(input, location, HEADER_BYTES);
         let has_header = !frame::is_blank(&head);
         let is_blank = !has_header && reader.read_rest().map_err(failed)?;
         // A segment is begun only after everything before it was synced.
-        if let Some(Torn { file, offset }) = self.torn.as_ref().filter(|_| !is_blank) {
+        if let Some(TornFrame { file, offset }) = self.torn.as_ref().filter(|_| !is_blank) {
             let what = "a frame in the middle of the log is incomplete";
             return Err(StorageError::Damaged { file: file.clone(), offset: *offset as u64, what });
         }
@@ -72,7 +72,8 @@ impl Recovery {
         if reader.has_frame(0, self.wal.sequence + 1) {
             return Err(damaged(number, 0, "the header is missing"));
         }
-        self.unbegun = Some(Unbegun { number, bytes: reader.length() as u64, is_blank });
+        self.headerless =
+            Some(HeaderlessSegment { number, bytes: reader.length() as u64, is_blank });
         Ok(())
     }
 
@@ -94,30 +95,30 @@ impl Recovery {
     fn frames(
         &mut self,
         number: u64,
-        mut reader: Reader<impl BufRead>,
-        each: &mut Each<'_>,
+        mut reader: FrameReader<impl BufRead>,
+        each: &mut PayloadVisitor<'_>,
     ) -> Result<(), StorageError> {
-        let mut extent = Extent::default();
+        let mut extent = LogExtent::default();
         loop {
             let (offset, found) = (reader.offset(), reader.next(self.wal.sequence + 1));
             match found.map_err(|error| StorageError::of(&name(number))(error))? {
-                Found::Frame(payload) => {
+                FrameLookup::Frame(payload) => {
                     let Some(its) = each(payload) else {
                         return Err(damaged(number, offset, "a record can't be read"));
                     };
                     self.wal.sequence += 1;
                     extent.add(its);
                 }
-                Found::End => break,
-                Found::Torn => {
-                    self.torn = Some(Torn { file: name(number), offset });
+                FrameLookup::End => break,
+                FrameLookup::Torn => {
+                    self.torn = Some(TornFrame { file: name(number), offset });
                     break;
                 }
-                Found::Damaged(what) => return Err(damaged(number, offset, what)),
+                FrameLookup::Damaged(what) => return Err(damaged(number, offset, what)),
             }
         }
         self.wal.offset = reader.offset() as u64;
-        self.wal.segments.push_back(Segment { number, bytes: reader.length() as u64, extent });
+        self.wal.segments.push_back(WalSegment { number, bytes: reader.length() as u64, extent });
         (self.last_frame, self.torn_bytes) = reader.into_end();
         Ok(())
     }
@@ -126,20 +127,20 @@ impl Recovery {
     pub(super) fn finish(
         mut self,
         disk: &mut impl Disk,
-    ) -> Result<(Wal, Option<Torn>), StorageError> {
+    ) -> Result<(Wal, Option<TornFrame>), StorageError> {
         let Some(last) = self.wal.segments.back() else {
             return Err(damaged(1, 0, "the log is missing"));
         };
         let file = name(last.number);
         self.settle(disk, &file).map_err(StorageError::of(&file))?;
-        if let Some(Unbegun { number, bytes, is_blank }) = self.unbegun {
+        if let Some(HeaderlessSegment { number, bytes, is_blank }) = self.headerless {
             if is_blank && bytes >= self.wal.segment_bytes {
                 self.wal.spare_bytes = bytes;
             } else {
                 disk.remove(&name(number)).map_err(StorageError::of(&name(number)))?;
             }
             if !is_blank {
-                self.torn = Some(Torn { file: name(number), offset: 0 });
+                self.torn = Some(TornFrame { file: name(number), offset: 0 });
             }
         }
         Ok((self.wal, self.torn))
@@ -160,9 +161,9 @@ impl Wal {
     pub(crate) fn read_again(
         &self,
         disk: &impl Disk,
-        each: &mut Each<'_>,
+        each: &mut PayloadVisitor<'_>,
     ) -> Result<(), StorageError> {
-        let mut again = Recovery::of(Self::empty(self.owner, self.segment_bytes, self.released));
+        let mut again = WalRecovery::of(Self::empty(self.owner, self.segment_bytes, self.released));
         for segment in &self.segments {
             again.segment(disk, segment.number, each)?;
         }
@@ -175,5 +176,5 @@ impl Wal {
 }
 
 fn damaged(number: u64, offset: usize, what: &'static str) -> StorageError {
-    Wrong::Damaged(what).at(&name(number), offset as u64)
+    DataDefect::Damaged(what).at(&name(number), offset as u64)
 }

@@ -18,7 +18,7 @@ const TXNS_OF_A_SEED: u64 = 1_000;
 fn simple_transactions_do_what_they_did_in_the_release() {
     let (start, mut kinds) = (filled(), BTreeSet::new());
     for seed in crate::sample::seeds(100) {
-        let (mut dice, mut state) = (Dice(ChaCha8Rng::seed_from_u64(seed)), start.clone());
+        let (mut dice, mut state) = (SeededRng(ChaCha8Rng::seed_from_u64(seed)), start.clone());
         for round in 0..TXNS_OF_A_SEED {
             if round % 25 == 0 {
                 state = start.clone();
@@ -60,7 +60,7 @@ fn compare(
     context: &str,
 ) -> Result<Outcome, Refused> {
     let (author, turns) = (Author::default(), &mut Vec::new());
-    let step = Execution { index: 9, author, owner: None, turns, outcome_max };
+    let step = EntryExecution { index: 9, author, owner: None, turns, outcome_max };
     let (mut released, next) = (state.clone(), state.revision + 1);
     let outcome = state.txn(txn, &step);
     assert_eq!(outcome, released.released_txn(txn, &step), "{context}: {txn:?}");
@@ -89,9 +89,9 @@ fn key(text: &str) -> Key {
     Key::try_from(text).expect("a key")
 }
 
-struct Dice(ChaCha8Rng);
+struct SeededRng(ChaCha8Rng);
 
-impl Dice {
+impl SeededRng {
     fn below(&mut self, end: u64) -> u64 {
         self.0.next_u64() % end
     }

@@ -31,7 +31,7 @@ fn pages_in_any_order_have_each_key_once() {
 #[test]
 fn what_is_cut_from_a_transaction_is_found_at_the_revision_that_it_names() {
     let mut state = filled(4, RAFT_VALUE_BYTES_MAX);
-    let outcome = ask(
+    let outcome = execute(
         &mut state,
         r#"{"op":"transact","then":[{"op":"delete_range","start":"k0","end":"k2","previous":true},
             {"op":"scan","prefix":"k"},{"op":"put","key":"z","value":""}]}"#,
@@ -52,13 +52,13 @@ fn what_is_cut_from_a_transaction_is_found_at_the_revision_that_it_names() {
 #[test]
 fn a_put_whose_lease_an_earlier_step_has_ended_undoes_that_step() {
     let mut state = filled(1, 1);
-    ask(&mut state, r#"{"op":"put","key":"a","value":"","ttl_ms":60000}"#);
+    execute(&mut state, r#"{"op":"put","key":"a","value":"","ttl_ms":60000}"#);
     let (before, (lease, _)) = (state.clone(), state.leases.since(None).next().expect("its own"));
     let line = format!(
         r#"{{"op":"transact","then":[{{"op":"put","key":"a","value":""}},
             {{"op":"put","key":"b","value":"","lease":"{lease}"}}]}}"#
     );
-    assert_eq!(ask(&mut state, &line), Outcome::Refused(Refused::NoLease));
+    assert_eq!(execute(&mut state, &line), Outcome::Refused(Refused::NoLease));
     assert_eq!(state.hash(), before.hash());
 }
 
@@ -68,7 +68,7 @@ fn a_long_result_that_no_revision_has_is_refused() {
     let before = state.clone();
     let line = r#"{"op":"transact","then":[{"op":"put","key":"k9","value":""},
         {"op":"delete_range","prefix":"k","previous":true}]}"#;
-    assert_eq!(ask(&mut state, line), Outcome::Refused(Refused::TooLarge));
+    assert_eq!(execute(&mut state, line), Outcome::Refused(Refused::TooLarge));
     assert!(state == before);
 }
 
@@ -79,7 +79,7 @@ fn a_transaction_deletes_any_number_of_keys_and_their_past_is_found() {
     let revision = Some(state.revision);
     let line = r#"{"op":"transact","then":[{"op":"put","key":"z","value":""},
         {"op":"delete_range","start":"k5","end":"l"},{"op":"delete_range","prefix":"k"}]}"#;
-    ask(&mut state, line);
+    execute(&mut state, line);
     assert_eq!(state.store.keys(), 1);
     let mut past = Scan::new(Span::prefix(""));
     (past.revision, past.count_only) = (revision, true);
@@ -148,7 +148,7 @@ fn filled(keys: u64, bytes: usize) -> State {
     state
 }
 
-fn ask(state: &mut State, line: &str) -> Outcome {
+fn execute(state: &mut State, line: &str) -> Outcome {
     let request = Call::parse(line.as_bytes()).expect(line).request;
     state.apply(state.revision, NOW, &Command::Asked(request).encode(&Origin::default())).outcome
 }

@@ -7,22 +7,22 @@ use super::*;
 
 /// What a random watch must get, by the complete history.
 fn expected(all: &[Event], watch: &Watch, from: u64, upto: u64) -> Vec<(u64, Vec<WatchEvent>)> {
-    let is_asked = |event: &&Event| {
+    let is_wanted = |event: &&Event| {
         (from..=upto).contains(&event.revision) && watch.selection.contains(&event.key)
     };
     let mut lines: Vec<(u64, Vec<WatchEvent>)> = Vec::new();
-    for event in all.iter().filter(is_asked) {
-        let told = Change::of(event).to_event(watch.previous);
+    for event in all.iter().filter(is_wanted) {
+        let sent = Change::of(event).to_event(watch.previous);
         match lines.last_mut() {
-            Some((revision, events)) if *revision == event.revision => events.push(told),
-            Some(_) | None => lines.push((event.revision, vec![told])),
+            Some((revision, events)) if *revision == event.revision => events.push(sent),
+            Some(_) | None => lines.push((event.revision, vec![sent])),
         }
     }
     lines
 }
 
 #[derive(Debug, Clone)]
-enum Action {
+enum WatchTestAction {
     Txn(Vec<(&'static str, bool)>),
     Advance,
     Begin { watch: Watch, connection: u64, from: i64 },
@@ -38,32 +38,32 @@ fn any_watch() -> impl Strategy<Value = Watch> {
     all.prop_map(|(selection, previous)| Watch { previous, ..watch(selection) })
 }
 
-fn any_action() -> impl Strategy<Value = Action> {
+fn any_action() -> impl Strategy<Value = WatchTestAction> {
     let op = (select(vec!["a", "aa", "b"]), any::<bool>());
     prop_oneof![
-        6 => prop::collection::vec(op, 1..4).prop_map(Action::Txn),
-        4 => Just(Action::Advance),
+        6 => prop::collection::vec(op, 1..4).prop_map(WatchTestAction::Txn),
+        4 => Just(WatchTestAction::Advance),
         3 => (any_watch(), 0_u64..3, -6_i64..4)
-            .prop_map(|(watch, connection, from)| Action::Begin { watch, connection, from }),
-        3 => (0_u64..3).prop_map(Action::CatchUp),
-        1 => (0_u64..4).prop_map(Action::Compact),
-        2 => Just(Action::Progress),
+            .prop_map(|(watch, connection, from)| WatchTestAction::Begin { watch, connection, from }),
+        3 => (0_u64..3).prop_map(WatchTestAction::CatchUp),
+        1 => (0_u64..4).prop_map(WatchTestAction::Compact),
+        2 => Just(WatchTestAction::Progress),
     ]
 }
 
 /// Checks what a watch got: whole revisions in order without gaps, and no progress ahead of them.
-fn check(node: &Node, all: &[Event], request: RequestId, watch: &Watch, from: u64) {
-    let (mut told, mut end) = (Vec::new(), node.watches.position());
+fn check(node: &WatchFixture, all: &[Event], request: RequestId, watch: &Watch, from: u64) {
+    let (mut sent, mut end) = (Vec::new(), node.watches.position());
     for line in &node.lines[&request] {
         match line {
-            WatchLine::Events { events, revision, .. } => told.push((*revision, events.to_vec())),
+            WatchLine::Events { events, revision, .. } => sent.push((*revision, events.to_vec())),
             WatchLine::Progress { progress, .. } => {
-                assert_eq!(told, expected(all, watch, from, *progress), "W1: a mark of the past");
+                assert_eq!(sent, expected(all, watch, from, *progress), "W1: a mark of the past");
             }
             WatchLine::End { resume, .. } => end = resume - 1,
         }
     }
-    assert_eq!(told, expected(all, watch, from, end));
+    assert_eq!(sent, expected(all, watch, from, end));
 }
 
 proptest! {
@@ -71,12 +71,12 @@ proptest! {
 
     /// W1, W3, W5, W7, W9: NoGap, Unique, Ordered, Atomic, ProgressNeverAhead of the spec.
     #[test]
-    fn watches_are_told_all_in_order_once(actions in prop::collection::vec(any_action(), 1..80)) {
-        let (mut node, mut all, mut begun) = (Node::new(), Vec::new(), Vec::new());
+    fn watches_get_all_changes_in_order_once(actions in prop::collection::vec(any_action(), 1..80)) {
+        let (mut node, mut all, mut begun) = (WatchFixture::new(), Vec::new(), Vec::new());
         let mut now = START;
         for action in actions {
             match action {
-                Action::Txn(ops) => {
+                WatchTestAction::Txn(ops) => {
                     let ops: BTreeMap<_, _> = ops.into_iter().collect();
                     let op = |(name, puts)| if puts { put(name) } else { delete(name) };
                     let then = ops.into_iter().map(op).collect();
@@ -84,26 +84,26 @@ proptest! {
                     node.apply(Command::Asked(Request::Txn(Txn { then, ..Txn::default() })));
                     all.extend(node.state.history.since(before + 1).cloned());
                 }
-                Action::Advance => node.advance(),
-                Action::Begin { watch, connection, from } => {
+                WatchTestAction::Advance => node.advance(),
+                WatchTestAction::Begin { watch, connection, from } => {
                     // As in a node: after the watches were told of everything applied.
                     node.advance();
                     let from = node.watches.position().saturating_add_signed(from + 1);
                     let from = from.max(node.state.history.floor());
                     begun.push((node.begin_as(connection, watch.clone(), from), watch, from));
                 }
-                Action::CatchUp(connection) => {
+                WatchTestAction::CatchUp(connection) => {
                     node.advance();
                     node.catch_up(connection);
                 }
-                Action::Compact(back) => {
+                WatchTestAction::Compact(back) => {
                     let floor = node.state.revision.saturating_sub(back);
                     node.apply(Command::Asked(Request::Compact(Compact::To(floor))));
                     node.state.history.sweep(3);
                 }
-                Action::Progress => {
+                WatchTestAction::Progress => {
                     now = now + Duration::from_secs(1);
-                    node.tell_progress(now);
+                    node.send_progress(now);
                 }
             }
         }

@@ -7,14 +7,14 @@ use crate::kv::watch::lagging::CATCH_UP_EVENTS;
 /// the leader was taken for dead.
 #[test]
 fn a_turn_looks_at_no_more_changes_however_many_watches_lack_them() {
-    let mut node = Node::new();
+    let mut node = WatchFixture::new();
     for _ in 0..CATCH_UP_EVENTS {
         node.put("busy");
     }
     for _ in 0..10 {
         node.begin(1, Selection::Key(key("quiet")), 1);
     }
-    let lacking = |node: &Node| node.watches.catching_up.len();
+    let lacking = |node: &WatchFixture| node.watches.catching_up.len();
     let mut turns = 0;
     while lacking(&node) > 0 {
         let before = lacking(&node);

@@ -39,7 +39,7 @@ fn config(mode: Mode) -> Config {
 }
 
 /// A daemon without clients and peers, with a fast disk.
-struct Daemon {
+struct IsolatedDaemon {
     node: Node,
     storage: Storage<MemoryDisk>,
     requests: u64,
@@ -48,7 +48,7 @@ struct Daemon {
     lacking: Vec<Kind>,
 }
 
-impl Daemon {
+impl IsolatedDaemon {
     fn start(config: Config, disk: MemoryDisk) -> Self {
         let (storage, mut found, _) = Storage::scan(disk, &name(), SEGMENT_BYTES).expect("sound");
         let Record::Identity(founder) = identity(config.mode) else { unreachable!() };
@@ -112,7 +112,7 @@ impl Daemon {
         }
     }
 
-    fn ask(&mut self, request: Request) {
+    fn submit(&mut self, request: Request) {
         self.requests += 1;
         let id = RequestId { connection: 1, sequence: self.requests };
         self.step(Input::Request { id, call: Call::new(request) });
@@ -137,7 +137,7 @@ impl Daemon {
 
     fn put(&mut self, key: &str, bytes: usize) {
         let key = Key::try_from(key).expect("a key");
-        self.ask(Request::put(key, Value::try_from(vec![1; bytes]).expect("short")));
+        self.submit(Request::put(key, Value::try_from(vec![1; bytes]).expect("short")));
     }
 }
 
@@ -148,9 +148,9 @@ fn d7_a_protocol_that_rests_does_not_hold_up_the_log() {
     for (mode, other) in
         [(Mode::Causal, Rule::Raft), (Mode::Raft, Rule::Causal(Resolver::Siblings))]
     {
-        let mut daemon = Daemon::start(config(mode), MemoryDisk::default());
+        let mut daemon = IsolatedDaemon::start(config(mode), MemoryDisk::default());
         let (prefix, dry_run) = ("rests/".to_owned(), false);
-        daemon.ask(Request::ModeSet(ModeSet { dry_run, ..ModeSet::new(prefix, other) }));
+        daemon.submit(Request::ModeSet(ModeSet { dry_run, ..ModeSet::new(prefix, other) }));
         daemon.live(3);
         daemon.put("rests/a", 100);
         for round in 0..20 {
@@ -159,7 +159,7 @@ fn d7_a_protocol_that_rests_does_not_hold_up_the_log() {
             let bytes = daemon.storage.wal_bytes();
             assert!(bytes <= 8 * SEGMENT_BYTES, "{mode:?}, round {round}: {bytes} bytes");
             if round == 10 {
-                daemon = Daemon::start(config(mode), daemon.storage.disk);
+                daemon = IsolatedDaemon::start(config(mode), daemon.storage.disk);
             }
         }
         let keys = daemon.keys(mode);
@@ -174,7 +174,7 @@ fn d7_a_protocol_that_rests_does_not_hold_up_the_log() {
 fn a_restart_holds_no_more_than_the_running_node() {
     let keeping = Keeping { events: 10, log_memory_bytes: 2_000, ..Keeping::default() };
     let config = Config { snapshot_every: 100_000, keeping, ..config(Mode::Raft) };
-    let mut daemon = Daemon::start(config.clone(), MemoryDisk::default());
+    let mut daemon = IsolatedDaemon::start(config.clone(), MemoryDisk::default());
     for key in 0..100 {
         daemon.put(&key.to_string(), 100);
         daemon.live(1);
@@ -212,7 +212,7 @@ fn d7_one_large_value_that_is_written_again_does_not_fill_the_disk() {
     for mode in [Mode::Causal, Mode::Raft] {
         let keeping = Keeping { bytes: MIB, ..Keeping::default() };
         let config = Config { snapshot_every: 100_000, keeping, ..config(mode) };
-        let mut daemon = Daemon::start(config, MemoryDisk::default());
+        let mut daemon = IsolatedDaemon::start(config, MemoryDisk::default());
         for round in 0..90 {
             daemon.put("large", VALUE_BYTES_MAX);
             daemon.live(1);
@@ -232,9 +232,9 @@ fn d5_a_log_that_fills_the_disk_frees_space() {
         let keeping = Keeping { events: 5, ..Keeping::default() }.on(DISK_BYTES);
         let (snapshot_every, causal_log_bytes) = (100_000, 0);
         let config = Config { snapshot_every, causal_log_bytes, keeping, ..config(mode) };
-        let mut daemon = Daemon::start(config, MemoryDisk::default());
+        let mut daemon = IsolatedDaemon::start(config, MemoryDisk::default());
         let (prefix, dry_run) = ("rests/".to_owned(), false);
-        daemon.ask(Request::ModeSet(ModeSet { dry_run, ..ModeSet::new(prefix, other) }));
+        daemon.submit(Request::ModeSet(ModeSet { dry_run, ..ModeSet::new(prefix, other) }));
         daemon.live(3);
         daemon.put("rests/a", 100);
         daemon.storage.disk_mut().set_free_bytes(DISK_BYTES);
@@ -257,7 +257,7 @@ fn d5_a_disk_full_of_small_keys_can_be_emptied() {
         let keeping = Keeping::default().on(DISK_BYTES);
         let config =
             Config { snapshot_every: 100_000, causal_log_bytes: 0, keeping, ..config(mode) };
-        let mut daemon = Daemon::start(config, MemoryDisk::default());
+        let mut daemon = IsolatedDaemon::start(config, MemoryDisk::default());
         daemon.live(3);
         daemon.storage.disk_mut().set_free_bytes(DISK_BYTES);
         for key in 0..8_000 {
@@ -265,7 +265,7 @@ fn d5_a_disk_full_of_small_keys_can_be_emptied() {
             daemon.now = daemon.now + Duration::from_millis(1);
         }
         assert!((1_000..8_000).contains(&daemon.stored()), "{mode:?}: {}", daemon.stored());
-        daemon.ask(Request::delete(Selection::Prefix("k".to_owned())));
+        daemon.submit(Request::delete(Selection::Prefix("k".to_owned())));
         for _ in 0..3_000 {
             daemon.now = daemon.now + Duration::from_millis(1);
             daemon.step(Input::Tick);

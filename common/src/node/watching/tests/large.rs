@@ -6,12 +6,12 @@ use super::*;
 use crate::effort;
 use crate::kv::state::State;
 
-impl Served {
+impl WatchedNode {
     /// Stores the keys from `prefix` + 00000 on, 50 at a revision.
     fn fill(&mut self, prefix: &str, count: usize, value: &str) {
         let put = |n| format!(r#"{{"op":"put","key":"{prefix}{n:05}","value":"{value}"}}"#);
         for puts in (0..count).map(put).collect::<Vec<_>>().chunks(50) {
-            self.ask(&format!(r#"{{"op":"transact","then":[{}]}}"#, puts.join(",")));
+            self.submit(&format!(r#"{{"op":"transact","then":[{}]}}"#, puts.join(",")));
         }
     }
 
@@ -21,13 +21,13 @@ impl Served {
 
     /// `None` if it was compacted.
     fn scan(&mut self, fields: &str) -> Option<Page> {
-        self.ask(&format!(r#"{{"op":"scan",{fields}}}"#));
+        self.submit(&format!(r#"{{"op":"scan",{fields}}}"#));
         self.pages.pop().expect("it is answered at once")
     }
 
     fn compact_all(&mut self) {
         self.put("later");
-        self.ask(&format!(r#"{{"op":"compact","revision":{}}}"#, self.state().revision));
+        self.submit(&format!(r#"{{"op":"compact","revision":{}}}"#, self.state().revision));
         self.step(Input::Tick);
     }
 
@@ -40,8 +40,9 @@ impl Served {
 }
 
 /// `looks` gets a size, and then ten times that.
-fn assert_flat(size: usize, looks: impl Fn(&mut Served, usize) -> usize) {
-    let [small, large] = [size, 10 * size].map(|size| looks(&mut Served::by(Mode::Raft), size));
+fn assert_flat(size: usize, looks: impl Fn(&mut WatchedNode, usize) -> usize) {
+    let [small, large] =
+        [size, 10 * size].map(|size| looks(&mut WatchedNode::by(Mode::Raft), size));
     assert!(small > 0 && large < 2 * small, "{small} looks have become {large}");
 }
 
@@ -61,8 +62,8 @@ fn a_resumed_watch_does_not_pay_for_other_keys() {
     assert_flat(5, |served, rounds| {
         served.put("quiet/a");
         (0..rounds).for_each(|_| served.fill("k", 50, "v"));
-        served.ask(r#"{"op":"delete","key":"quiet/a"}"#);
-        served.ask(r#"{"op":"watch","id":1,"prefix":"quiet/","from":2}"#);
+        served.submit(r#"{"op":"delete","key":"quiet/a"}"#);
+        served.submit(r#"{"op":"watch","id":1,"prefix":"quiet/","from":2}"#);
         let looks = effort::of(|| served.read());
         assert_eq!(got(served, 1), "p:quiet/a d:quiet/a");
         looks
@@ -74,7 +75,7 @@ fn a_page_does_not_pay_for_the_rest_of_its_range() {
     assert_flat(600, |served, keys| {
         served.fill("k", keys, "v");
         let page = format!(r#""prefix":"k","limit":100,"revision":{}"#, served.state().revision);
-        served.ask(r#"{"op":"delete","key":"k00300"}"#);
+        served.submit(r#"{"op":"delete","key":"k00300"}"#);
         served.put("k00400/new");
         served.scan(&format!(r#"{page},"sort":"mod","after":"k00001""#));
         effort::of(|| {
@@ -91,10 +92,10 @@ fn a_page_does_not_pay_for_the_rest_of_its_range() {
 #[test]
 fn a_watch_under_way_outlasts_a_compaction_for_a_limited_time() {
     for (pause, expected) in [(1, "p:a d:a p:a"), (301, "")] {
-        let mut served = Served::by(Mode::Raft);
+        let mut served = WatchedNode::by(Mode::Raft);
         served.put("a");
-        served.ask(r#"{"op":"watch","id":1,"key":"a","from":2}"#);
-        served.ask(r#"{"op":"delete","key":"a"}"#);
+        served.submit(r#"{"op":"watch","id":1,"key":"a","from":2}"#);
+        served.submit(r#"{"op":"delete","key":"a"}"#);
         served.compact_all();
         served.put("a");
         served.compact_all();
@@ -110,14 +111,14 @@ fn a_watch_under_way_outlasts_a_compaction_for_a_limited_time() {
 #[test]
 fn a_paused_watch_continues_after_a_compaction_but_a_new_one_does_not_begin() {
     for (continues, pause, expected) in [(true, 1, "p:a"), (false, 1, ""), (true, 31, "")] {
-        let mut served = Served::by(Mode::Raft);
-        served.ask(r#"{"op":"watch_range","id":1,"key":"a"}"#);
+        let mut served = WatchedNode::by(Mode::Raft);
+        served.submit(r#"{"op":"watch_range","id":1,"key":"a"}"#);
         served.put("a");
-        served.ask(r#"{"op":"cancel","target":1}"#);
+        served.submit(r#"{"op":"cancel","target":1}"#);
         served.compact_all();
         served.now = served.now + Duration::from_secs(pause);
         served.step(Input::Tick);
-        served.ask(&format!(
+        served.submit(&format!(
             r#"{{"op":"watch_range","id":2,"key":"a","from":2,"continues":{continues}}}"#
         ));
         served.read();
@@ -127,10 +128,10 @@ fn a_paused_watch_continues_after_a_compaction_but_a_new_one_does_not_begin() {
 
 #[test]
 fn a_list_under_way_outlasts_a_compaction_until_it_pauses() {
-    let mut served = Served::by(Mode::Raft);
+    let mut served = WatchedNode::by(Mode::Raft);
     ["k1", "k2", "k3"].iter().for_each(|it| served.fill(it, 1, &"v".repeat(900_000)));
     assert!(served.scan(r#""prefix":"k""#).is_some_and(|page| page.cut));
-    served.ask(r#"{"op":"delete","prefix":"k"}"#);
+    served.submit(r#"{"op":"delete","prefix":"k"}"#);
     served.compact_all();
     let rest = r#""prefix":"k","revision":4,"after":"k200000""#;
     assert_eq!(served.scan(rest).map(|page| page.items.len()), Some(1));
@@ -148,15 +149,15 @@ fn a_large_deletion_is_a_job_and_becomes_visible_at_once() {
         r#"{"op":"lease_revoke","lease":"1a"}"#,
     ];
     for deletion in deletions {
-        let mut served = Served::by(Mode::Raft);
-        served.ask(r#"{"op":"lease_grant","lease":"1a","ttl_ms":60000}"#);
+        let mut served = WatchedNode::by(Mode::Raft);
+        served.submit(r#"{"op":"lease_grant","lease":"1a","ttl_ms":60000}"#);
         served.fill("k", 100, r#"v","lease":"1a"#);
         assert_eq!(served.run_jobs(), 0);
-        served.ask(deletion);
+        served.submit(deletion);
         served.put("k");
         let local = served.scan(r#""prefix":"k","limit":1,"read":"stale""#);
         assert_eq!(local.map(|it| (it.count, it.revision)), Some((Some(100), Some(3))));
-        served.ask(r#"{"op":"scan","prefix":"k"}"#);
+        served.submit(r#"{"op":"scan","prefix":"k"}"#);
         assert!(served.pages.is_empty(), "a linearizable read waits");
         assert_eq!(served.run_jobs(), 1);
         let page = served.pages.pop().flatten().expect("it is answered");
@@ -166,10 +167,10 @@ fn a_large_deletion_is_a_job_and_becomes_visible_at_once() {
 
 #[test]
 fn a_long_read_is_a_job_on_the_state_at_its_start() {
-    let mut served = Served::by(Mode::Raft);
+    let mut served = WatchedNode::by(Mode::Raft);
     served.fill("k", 100, "v");
     served.run_jobs();
-    served.ask(r#"{"op":"scan","prefix":"k","sort":"value"}"#);
+    served.submit(r#"{"op":"scan","prefix":"k","sort":"value"}"#);
     served.put("k");
     assert_eq!((served.pages.len(), served.state().revision), (0, 4));
     assert_eq!(served.run_jobs(), 1);
