@@ -62,7 +62,7 @@ use crate::{broadcast, causal};
 pub struct Contents {
     pub cluster: ClusterId,
     pub node: NodeName,
-    /// The mode in which the cluster was founded.
+    /// The mode in which the cluster was created.
     pub mode: Mode,
     /// The moment, by the leader's clock as far as the node knows it.
     pub unix_ms: u64,

@@ -22,7 +22,7 @@ pub struct Config {
     pub heartbeat_interval: Duration,
     /// A peer that is silent for this long counts as dead.
     pub election_timeout: Duration,
-    /// The default mode of a cluster that this node founds.
+    /// The default mode of a cluster that this node creates.
     pub mode: Mode,
     /// Who votes.
     pub seating: Seating,
@@ -45,7 +45,7 @@ pub struct Config {
 /// How many members vote, and for how long.
 #[derive(Debug, Clone, Copy)]
 pub struct Seating {
-    /// The number of voters in a cluster that this node founds.
+    /// The number of voters in a cluster that this node creates.
     pub seats: usize,
     /// While this node leads, a voter that is away for this long loses its seat to an observer.
     pub seat_after: Duration,
@@ -95,7 +95,7 @@ pub struct Keeping {
 
 impl Keeping {
     /// As `age`, it stands for one hour, and for 30 days from cluster version 3 on. Its nanosecond
-    /// tells it from an hour that was asked for.
+    /// distinguishes it from an hour that was configured.
     #[doc(hidden)]
     pub const AGE_BY_VERSION: Duration = Duration::new(3_600, 1);
 

@@ -25,7 +25,7 @@ pub enum Action {
     Get,
     Delete,
     /// Compare and swap: stores `to` if the key holds `from`. If not, it has failed; it is not a
-    /// read, since it tells little of what it found.
+    /// read, since it reveals little of what it found.
     Swap {
         from: String,
         to: String,
@@ -45,15 +45,15 @@ impl Action {
 /// What came of an operation, as far as its client knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// It took effect.
+    /// The operation took effect.
     Known(Answer),
-    /// It certainly took no effect.
+    /// The operation certainly took no effect.
     Failed,
-    /// It may have taken effect, or may still do so.
+    /// The operation may have taken effect, or may still do so.
     Unknown,
 }
 
-/// What a client was told.
+/// The reply that a client got.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
     /// At or shortly after the true time.
@@ -76,7 +76,7 @@ pub enum Observed {
 }
 
 impl Operation {
-    /// What the client was told, if anything.
+    /// The reply that the client got, if any.
     pub fn answer(&self) -> Option<&Answer> {
         match &self.outcome {
             Outcome::Known(answer) => Some(answer),

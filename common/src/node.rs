@@ -128,14 +128,14 @@ pub type Task = protocol::Task<Snapshot>;
 pub struct Identity {
     /// The node, its cluster and its members, in every mode.
     pub broadcast: membership::Record,
-    /// The mode in which the cluster was founded.
+    /// The mode in which the cluster was created.
     pub mode: Mode,
-    /// Whether this node has founded the cluster: its log begins with itself alone.
+    /// Whether this node has created the cluster: its log begins with itself alone.
     pub founder: bool,
 }
 
 impl Identity {
-    /// That of the first node of a new cluster, which starts at the newest version.
+    /// The identity of the first node of a new cluster, which starts at the newest version.
     pub fn bootstrap(node: NodeId, name: NodeName, cluster: ClusterId, mode: Mode) -> Self {
         let mut broadcast = membership::Record::bootstrap(node, name, cluster);
         if !mode.has_log() {
@@ -153,7 +153,7 @@ pub struct Found {
     /// The newest snapshot of Lab 3, then the records after it, and perhaps some before it.
     pub snapshot: Option<raft_mode::snapshot::Snapshot>,
     pub records: Vec<raft::record::Record>,
-    /// The same of Lab 2.
+    /// The newest snapshot of Lab 2, then the records after it, and perhaps some before it.
     pub causal_snapshot: Option<causal::snapshot::Snapshot>,
     pub causal_records: Vec<causal::record::Record>,
     /// The keys of Lab 1, if the node has just been restored from a backup.
@@ -180,7 +180,7 @@ pub struct Node {
     /// `None` while all pairs exchange heartbeats.
     probing: Option<ProbeDriver>,
     broadcast: Replica,
-    /// `None` in a cluster founded in broadcast mode, or before the node has joined one.
+    /// `None` in a cluster created in broadcast mode, or before the node has joined one.
     raft_mode: Option<RaftMode>,
     /// Only if there is `raft`, which decides on members and modes.
     causal: Option<Causal>,
@@ -210,7 +210,7 @@ pub struct Node {
     emptied: Option<(u64, u64)>,
     /// The configuration whose members causal mode has.
     applied_configuration: Option<EntryId>,
-    /// It waits here until the node has a log.
+    /// The policy is kept here until the node has a log.
     policy: Option<Policy>,
 }
 
@@ -455,7 +455,7 @@ impl Node {
         self.raft_mode()
     }
 
-    /// Its consensus alone.
+    /// The consensus part of raft mode.
     pub fn raft(&self) -> Option<&Raft> {
         self.raft_mode().map(RaftMode::raft)
     }

@@ -78,7 +78,7 @@ pub enum Event {
     },
     /// A donor still lacks writes that were sent before this node was connected; it is asked again.
     DonorBehind {
-        /// Its state would have left a gap.
+        /// The donor, whose state would have left a gap.
         donor: NodeId,
     },
     /// The node serves from here on.
@@ -123,12 +123,12 @@ pub enum Event {
     Follow { term: u64, leader: NodeId },
     /// Raft: a command is in the leader's log.
     Propose {
-        /// Its position in the log.
+        /// The command's position in the log.
         entry: EntryId,
     },
     /// Raft: a configuration is in the leader's log.
     ProposeConfiguration {
-        /// Its position in the log.
+        /// The configuration's position in the log.
         index: u64,
         voters: Vec<NodeId>,
         /// Voters and learners.
@@ -156,15 +156,15 @@ pub enum Event {
         /// The entry before those that contradict.
         index: u64,
     },
-    /// Raft: a follower has told how much of the log it has.
+    /// Raft: a follower has reported how much of the log it has.
     HandleAppended {
         from: NodeId,
         term: u64,
         /// Numbers the rounds of reads.
         round: u64,
-        /// Whether it has the entries that were sent. Only traces are told if it has not.
+        /// Whether it has the entries that were sent. If not, only traces get the event.
         ok: bool,
-        /// Its last matching entry; if not `ok`, the entry after which it lacks some.
+        /// The follower's last matching entry; if not `ok`, the entry after which it lacks some.
         index: u64,
     },
     /// Raft: the commit index has grown.
@@ -191,7 +191,7 @@ pub enum Event {
     },
     /// Raft: a snapshot is about to be written.
     TakeSnapshot {
-        /// Its last entry.
+        /// The last entry that the snapshot covers.
         index: u64,
     },
     /// Raft: a snapshot is about to be sent.
@@ -200,7 +200,7 @@ pub enum Event {
     InstallSnapshot { last: EntryId },
     /// Raft: a configuration is committed.
     Members {
-        /// Its position in the log.
+        /// The configuration's position in the log.
         index: u64,
         /// The number of voters.
         voters: usize,

@@ -50,8 +50,8 @@ pub trait Disk {
     /// Writes into a file. After a crash before [`Disk::sync`], any of the sectors may be missing.
     fn write(&mut self, file: &str, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// The same for bytes of a known length that take long to encode. A disk that works in the
-    /// background encodes them there.
+    /// Like [`Disk::write`], for bytes of a known length that take long to encode. A disk that
+    /// works in the background encodes them there.
     fn write_encoded(
         &mut self,
         file: &str,
@@ -126,9 +126,8 @@ impl StorageError {
 /// What is wrong with some bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DataDefect {
-    /// They belong to another node, or a later version.
+    /// The bytes belong to another node, or a later version.
     Foreign(&'static str),
-    /// They are damaged.
     Damaged(&'static str),
 }
 

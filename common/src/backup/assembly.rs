@@ -35,7 +35,7 @@ pub(super) struct RestoreAssembler {
     tables_hash: u64,
     /// Whether the last section was added only in part.
     is_partial: bool,
-    /// Its leases, if it does not say when they were granted.
+    /// The leases of the last section, if it does not say when they were granted.
     later_leases: Vec<lease::Row>,
     causal: causal::store::Store,
     broadcast: broadcast::store::Store,

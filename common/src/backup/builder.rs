@@ -161,7 +161,7 @@ impl Entry {
         Self { key, value, create_revision, mod_revision, version: 1, lease: None, author }
     }
 
-    /// The same, written by `author`.
+    /// Sets the author of the entry.
     #[must_use]
     pub fn by(self, author: Author) -> Self {
         Self { author, ..self }

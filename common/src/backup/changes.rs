@@ -27,7 +27,7 @@ use crate::time::{Time, millis};
 pub struct Source {
     pub contents: Contents,
     pub journal: Journal,
-    /// That moment, by the node's monotonic clock.
+    /// When the contents were taken, by the node's monotonic clock.
     pub now: Time,
 }
 

@@ -28,7 +28,7 @@ impl Chain {
         Self::with_any(&["backup"], &files.collect::<Vec<_>>())
     }
 
-    /// The same, also with those that have lost their full backup, so that the loss is noticed.
+    /// Like [`Self::among`], plus chains that have lost their full backup, so that this is noticed.
     pub fn traces_among(files: &[String]) -> Vec<Self> {
         Self::with_any(&["backup", "changes"], files)
     }
@@ -124,7 +124,7 @@ impl ChainProgress {
     }
 }
 
-/// The same as [`restore_moment`], without its doubts and the name of a damaged file.
+/// Like [`restore_moment`], without its warnings and the name of a damaged file.
 ///
 /// # Errors
 ///

@@ -76,7 +76,7 @@ pub enum Notice {
 /// Why a step has failed. It may be repeated, on a new connection.
 #[derive(Debug)]
 pub enum FollowError<E> {
-    /// That of a request.
+    /// A request to the node has failed.
     Node(E),
     Disk(io::Error),
     /// The node has sent something that is not a backup.

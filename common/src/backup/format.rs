@@ -76,7 +76,7 @@ pub enum BackupError {
     Format(u16),
     #[error("{1}; it is intact up to revision {0}, which --at {0} restores")]
     After(u64, Box<Self>),
-    /// It is sound, but does not have the moment that was asked for.
+    /// The backup is sound, but does not have the requested moment.
     #[error("{0}")]
     Missing(String),
 }

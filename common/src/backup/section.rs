@@ -15,7 +15,7 @@ pub enum Cover {
     /// Every moment. Keys in causal and broadcast mode are as of the last copy, at most two seconds
     /// before it.
     Exact,
-    /// The same, but keys in causal and broadcast mode are as of an earlier time.
+    /// Like `Exact`, but keys in causal and broadcast mode are as of an earlier time.
     Raft,
     /// Only keys in raft mode are exact; leases, locks and all else are as of an earlier time.
     RaftKeys,

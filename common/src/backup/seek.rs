@@ -146,7 +146,7 @@ impl RestorePointSearch {
         self.has_passed_entry |= stop.is_entry;
     }
 
-    /// Ends the search. Returns the doubt if there are two histories with the revision.
+    /// Ends the search. Returns a warning if there are two histories with the revision.
     pub(super) fn choose_history(&mut self) -> Option<Doubt> {
         let abandoned = self.abandoned.take()?;
         if self.open_end().is_none() {

@@ -29,7 +29,7 @@ pub struct Damage {
 #[non_exhaustive]
 pub struct Scan {
     pub chain: Chain,
-    /// Its first and its last sound section; `None` if the full backup is damaged.
+    /// The chain's first and last sound section; `None` if the full backup is damaged.
     pub ends: Option<(Summary, Summary)>,
     /// The length of its sound changes.
     pub bytes: u64,

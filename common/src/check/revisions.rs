@@ -45,7 +45,7 @@ struct OperationAtRevision<'a> {
     operation: &'a Operation,
 }
 
-/// A put that may have taken effect. Its revision is `None` until an answer tells it.
+/// A put that may have taken effect. Its revision is `None` until an answer shows it.
 #[derive(Debug, Clone, Copy)]
 struct PossiblePut<'a> {
     revision: Option<u64>,

@@ -58,7 +58,7 @@ fn operation(action: Action, from: u64, outcome: Outcome) -> Operation {
 }
 
 impl Operation {
-    /// The same, with a revision.
+    /// Adds a revision to the operation's answer.
     pub(super) fn at(mut self, revision: u64) -> Self {
         if let Outcome::Known(answer) = &mut self.outcome {
             answer.revision = Some(revision);
@@ -66,7 +66,7 @@ impl Operation {
         self
     }
 
-    /// The same for another key.
+    /// Changes the operation's key.
     pub(super) fn of(mut self, key: &str) -> Self {
         self.key = key.to_owned();
         self

@@ -16,7 +16,7 @@ pub(crate) struct SubtreeSummary {
     pub(crate) bytes: u64,
     /// None was changed after this revision. A removal does not lower it.
     pub(crate) modified: u64,
-    /// The same for their creation.
+    /// None was created after this revision. A removal does not lower it.
     pub(crate) created: u64,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct KeyBounds<'a> {
 impl SubtreeSummary {
     pub(crate) const ONE: Self = Self { len: 1, binary: 0, bytes: 0, modified: 0, created: 0 };
 
-    /// That of one row. Only a binary key can be so long that its bytes matter.
+    /// The summary of one row. Only a binary key can be so long that its bytes matter.
     pub(super) fn of(key: &Key, value: &impl Summarized) -> Self {
         let its = value.summary();
         if !key.is_binary() {
@@ -95,7 +95,7 @@ impl<V: Summarized> KeyMap<V> {
         self.walk_where(bounds, descending, |_| true)
     }
 
-    /// Those whose summary is wanted. If that of a value is, so must be that of any node above it.
+    /// The rows whose summary is wanted. If a value's is, so must be that of any node above it.
     pub(crate) fn walk_where<'a>(
         &'a self,
         bounds: KeyBounds<'a>,

@@ -152,7 +152,7 @@ impl Agents {
         self.revocations
     }
 
-    /// Checks that a visit would enrol a new agent. Returns its invitation.
+    /// Checks that a request would enrol a new agent. Returns its invitation.
     pub fn check(
         &self,
         enrol_request: &EnrolRequest,
@@ -177,7 +177,7 @@ impl Agents {
         }
     }
 
-    /// Applies the entry at `index`. Several members may report the same visit.
+    /// Applies the entry at `index`. Several members may report the same request.
     pub(super) fn on_enrol_request(
         &mut self,
         enrol_request: &EnrolRequest,

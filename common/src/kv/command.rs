@@ -124,7 +124,7 @@ impl Command {
 }
 
 impl<'a> Proposal<'a> {
-    /// The same for a repetition, also at another node.
+    /// A hash that is equal for a retry of the proposal, also at another node.
     pub fn hash(&self) -> u64 {
         let once = self.origin.once.as_ref().map_or(0, |id| xxh3_64(id.as_str().as_bytes()));
         xxh3_64_with_seed(self.bytes, once)

@@ -248,7 +248,7 @@ impl History {
         self.len() - self.position(revision.saturating_add(1))
     }
 
-    /// Their size, in bytes.
+    /// The size of the changes, in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }

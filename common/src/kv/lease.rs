@@ -32,7 +32,7 @@ const NEVER_MS: u64 = 1 << 63;
 pub struct Lease {
     /// How long it lasts after each renewal.
     pub ttl_ms: u64,
-    /// Its end, by the log's clock; out of that clock's reach for an unlogged lease.
+    /// When the lease ends, by the log's clock; out of that clock's reach for an unlogged lease.
     pub ends_ms: u64,
     /// The keys that are removed at its end.
     pub keys: OrdSet<Key>,
@@ -144,7 +144,7 @@ impl Leases {
         self.all.is_empty()
     }
 
-    /// Their approximate size, in bytes.
+    /// The approximate size of the leases, in bytes.
     pub fn bytes(&self) -> u64 {
         self.len() as u64 * LEASE_BYTES + self.members * MEMBER_BYTES
     }
@@ -168,7 +168,7 @@ impl Leases {
         self.set_end(id, |ttl_ms| now_ms.saturating_add(ttl_ms))
     }
 
-    /// The same by the entry at `index`, for a lease that is unlogged from then on.
+    /// Renews a lease by the entry at `index`. The lease is unlogged from then on.
     pub(crate) fn keep_unlogged(&mut self, id: LeaseId, index: u64) -> Option<u64> {
         self.set_end(id, |_| NEVER_MS.saturating_add(index))
     }

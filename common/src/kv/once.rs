@@ -52,7 +52,7 @@ impl Once {
         self.done.is_empty()
     }
 
-    /// Their approximate size, in bytes.
+    /// The approximate size of the ids, in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }

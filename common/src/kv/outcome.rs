@@ -275,7 +275,7 @@ impl Outcome {
 pub struct Remembered(Box<[u8]>);
 
 impl Remembered {
-    /// Its approximate size, in bytes.
+    /// The approximate size of the outcome, in bytes.
     pub fn weight(&self) -> u64 {
         const BASE: u64 = 48;
         BASE + self.0.len() as u64
@@ -364,7 +364,7 @@ pub enum Refused {
     HasKeys,
     /// The key is now in another mode.
     OtherMode(Mode),
-    /// The same client has used this number for a different command.
+    /// The client has already used this number for a different command.
     OtherCommand,
     /// The number is so old that it is unknown whether the command was executed.
     Forgotten,
@@ -393,7 +393,7 @@ pub enum Refused {
     TooLarge,
     /// The lock is not free.
     Busy,
-    /// The same `once` id was used for a different command.
+    /// The `once` id was already used for a different command.
     OtherOnce,
     /// Too many `once` ids are remembered.
     TooManyOnce,
@@ -407,7 +407,7 @@ pub enum Refused {
     TooManyKeys,
     /// The command was already executed, and the values in its answer were forgotten.
     Untold,
-    /// The same, for a command that changed nothing.
+    /// Like `Untold`, for a command that changed nothing.
     UntoldUnchanged,
     Trust(Distrust),
     /// The key does not exist, but its value or its lease is needed.

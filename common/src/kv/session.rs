@@ -25,7 +25,7 @@ use crate::sizes::{CLIENTS_BYTES_MAX, OUTCOMES_BYTES_MAX};
 /// The approximate size of a client without its outcomes, in bytes.
 const CLIENT_BYTES: usize = 288;
 
-/// The same on the disk.
+/// The approximate size of a client without its outcomes on the disk, in bytes.
 const SAVED_CLIENT_BYTES: usize = 32;
 
 /// The most clients that are remembered.
@@ -150,13 +150,13 @@ pub struct Sessions {
 /// What is known of a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Known {
-    /// It was not executed.
+    /// The write was not executed.
     New,
-    /// It was executed, with this outcome.
+    /// The write was executed, with this outcome.
     Done(Outcome),
     /// A different command was executed with the same tag.
     Other,
-    /// It is too old to know.
+    /// The write is too old to know.
     Forgotten,
 }
 

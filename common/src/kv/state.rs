@@ -57,7 +57,7 @@ const FORGOTTEN_AT_ONCE: usize = 4_096;
 /// The approximate memory for a key beyond its name and value, in bytes.
 const ITEM_BYTES: u64 = 256;
 
-/// The same in a snapshot.
+/// The approximate size of a key in a snapshot, beyond its name and value, in bytes.
 const SAVED_ITEM_BYTES: u64 = 64;
 
 /// The state of the keys in raft mode, and everything else that all nodes must agree on.
@@ -136,7 +136,7 @@ impl State {
         self.apply_read(index, stamp, Proposal::read(payload))
     }
 
-    /// The same for a payload that was read.
+    /// Like [`Self::apply`], for a payload that is already decoded.
     pub(crate) fn apply_read(
         &mut self,
         index: u64,

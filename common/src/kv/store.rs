@@ -135,7 +135,7 @@ impl Item {
         Self(ThinArc::from_header_and_slice(head, value))
     }
 
-    /// Its row on a page.
+    /// The item's row on a page.
     pub(crate) fn row<'a>(&self, key: &'a Key) -> Row<'a> {
         Row {
             key,
@@ -147,7 +147,7 @@ impl Item {
         }
     }
 
-    /// Its revisions and its lease, for an event.
+    /// The item's revisions and lease, for an event.
     pub(crate) fn meta(&self) -> KeyMeta {
         let Head { create_revision, mod_revision, version, lease } = **self;
         KeyMeta::from_fields(create_revision, mod_revision, version, lease)

@@ -75,13 +75,13 @@ pub struct Watches {
     catching_up: BTreeSet<RequestId>,
     /// Only for modes without history.
     notes: BTreeMap<Mode, ChangedKeyQueue>,
-    /// Those that must know whether their clients read.
+    /// The watches that must know whether their clients read.
     awaiting_read: BTreeSet<RequestId>,
     /// When their next progress line is due.
     progress: Timers<RequestId>,
     /// The number of watches of ranges.
     ranges: usize,
-    /// Those that begin in the future, with their first revision.
+    /// The watches that begin in the future, with their first revision.
     future: BTreeSet<(u64, RequestId)>,
     /// The revision of raft mode up to which live watches were sent everything.
     position: u64,
@@ -312,7 +312,7 @@ impl Watches {
         quiet
     }
 
-    /// The line that tells that all changes up to `revision` were sent.
+    /// The line that reports that all changes up to `revision` were sent.
     pub fn progress(&self, request: RequestId, revision: u64) -> Option<Answer> {
         let open = self.all.get(&request)?;
         let id = open.watch.id.clone();

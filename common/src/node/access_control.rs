@@ -91,7 +91,7 @@ impl Node {
             let limited = Limited { rules, user };
             let visible = limited.check(&call.request)?;
             call.request.show_only(visible);
-            // All keys count, not those of the page: its start would tell what the hidden ones are.
+            // All keys count, not those of the page: its start would reveal the hidden ones.
             if let (Request::LeaseShow(show), Some(raft_mode)) =
                 (call.request.unwrapped(), &self.raft_mode)
                 && let Some(lease) = raft_mode.state().leases.get(show.lease)

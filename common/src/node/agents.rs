@@ -24,7 +24,7 @@ impl Node {
             && matches!(self.ready(now), Reply::Check(check) if check.ok)
     }
 
-    /// Proposes a visit, if there is a leader. Only the state shows the outcome.
+    /// Proposes an enrolment, if there is a leader. Only the state shows the outcome.
     #[doc(hidden)]
     pub fn on_enrol_request(&mut self, enrol_request: EnrolRequest, effects: &mut Effects<Self>) {
         self.with_raft_mode(effects, |it, inner| {

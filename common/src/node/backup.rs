@@ -47,11 +47,11 @@ impl Node {
         })
     }
 
-    /// The same with the journal.
+    /// The node's [contents](Self::contents) with its journal.
     ///
     /// # Errors
     ///
-    /// Those of [`Self::contents`].
+    /// The errors of [`Self::contents`].
     pub fn backup_source(&mut self, now: Time) -> Result<Source, Failure> {
         let contents = self.contents(now)?;
         let journal = self.raft_mode.as_mut().map(|raft_mode| raft_mode.journal().clone());

@@ -154,11 +154,11 @@ impl<D: Disk> Storage<D> {
         self.owner
     }
 
-    /// The same files through another view of their disk, with what else `convert` returns.
+    /// Reopens the files through another view of their disk, with what else `convert` returns.
     ///
     /// # Errors
     ///
-    /// That of `convert`.
+    /// The error of `convert`.
     pub fn through<E: Disk, T>(
         self,
         convert: impl FnOnce(D) -> io::Result<(E, T)>,

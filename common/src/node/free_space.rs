@@ -17,7 +17,7 @@ use crate::time::Time;
 const CAPACITY_AGE: Duration = Duration::from_millis(50);
 
 impl Node {
-    /// Makes space in the log. Tells the protocols when the disk is full, and when it has space
+    /// Makes space in the log. Notifies the protocols when the disk is full, and when it has space
     /// again. Must be called before each input, with the input's size, and before each flush.
     ///
     /// # Errors

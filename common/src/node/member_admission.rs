@@ -20,7 +20,7 @@ use crate::raft_mode::message::Newcomer;
 use crate::time::Time;
 
 impl Node {
-    /// What another node is to this one. Members tell each other of new ones before the log does.
+    /// What another node is to this one. Gossip announces new members before the log does.
     pub fn relation(&self, node: NodeId) -> Relation {
         let gossiped = self.membership.member(node).map(|member| member.keys);
         match self.raft().and_then(|raft| raft.configuration().get(node)) {
@@ -45,7 +45,7 @@ impl Node {
         }
     }
 
-    /// Members tell each other only of nodes that the log has taken in. Any other is made up.
+    /// Members gossip only about nodes that the log has admitted. Any other is made up.
     pub(super) fn expel_unknown(&mut self, now: Time, effects: &mut Effects<Self>) {
         let Some(raft) = self.raft().filter(|raft| raft.leads()) else { return };
         let is_unknown = |id: &NodeId| raft.configuration().get(*id).is_none();

@@ -41,7 +41,7 @@ impl Node {
         })
     }
 
-    /// That of this node's log, if it has one.
+    /// The generation of this node's log, if it has one.
     pub fn generation(&self) -> Option<Generation> {
         Generation::of(self.raft()?.log().last().index)
     }

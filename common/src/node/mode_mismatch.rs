@@ -251,7 +251,7 @@ pub(super) mod tests {
         }
     }
 
-    /// The only node of a cluster founded in `mode`.
+    /// The only node of a cluster created in `mode`.
     pub(in crate::node) fn founder(mode: Mode) -> Node {
         let name = || "n1".parse().expect("a name");
         let config = Config {
@@ -341,7 +341,7 @@ pub(super) mod tests {
         assert_eq!(code, ErrorCode::ModeMismatch);
     }
 
-    /// S10: no client is told that more nodes have a write than really do.
+    /// S10: no reply claims that more nodes have a write than really do.
     #[test]
     fn acks_that_a_mode_can_not_keep_are_refused() {
         for (mode, acks) in [

@@ -27,11 +27,11 @@ pub(super) struct ProbeDriver {
     prober: Prober,
     /// The modes' states at the last flush.
     state: Option<HeartbeatState>,
-    /// Whether peers were last told of a slow disk, and when they may be told again.
+    /// Whether a slow disk was last reported to peers, and when the next report may be sent.
     slow: (bool, Time),
 }
 
-/// Those of broadcast mode and of causal mode, and whether a client of causal mode waits.
+/// The states of broadcast mode and causal mode, and whether a client of causal mode waits.
 #[derive(Debug, PartialEq, Eq)]
 struct HeartbeatState {
     broadcast: (u64, u64),
@@ -89,7 +89,7 @@ impl Node {
         self.broadcast.on_acknowledged(from, probe.state);
     }
 
-    /// Whether a member has said that it does not hear this node.
+    /// Whether a member has reported that it does not hear this node.
     pub(super) fn is_deaf(&self, member: NodeId) -> bool {
         self.probing.as_ref().is_some_and(|it| it.prober.is_deaf(member))
     }

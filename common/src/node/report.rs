@@ -55,7 +55,7 @@ impl Node {
         self.overview_with(now, HostFacts::default())
     }
 
-    /// The same with the facts of the host.
+    /// Like [`Self::overview`], with the facts of the host.
     pub fn overview_with(
         &self,
         now: Time,

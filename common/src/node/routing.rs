@@ -78,7 +78,7 @@ impl Node {
             R::List(range) => self.mode_to_list(range),
             R::Sync(sync) => self.mode_to_sync(sync.prefix.as_deref(), sync.dry_run),
             R::ModeSet(set) => self.check_mode_set(&set.prefix, set.rule).map(|()| Mode::Raft),
-            // Without a log, gossip tells who is a member, and the version.
+            // Without a log, the members and the version are known from gossip.
             R::MemberRemove(_) | R::UpgradeFinalize if lacks_log => Ok(Mode::Broadcast),
             R::MemberRotateKey(_) => self.check_joined().map(|()| Mode::Broadcast),
             R::MemberInvite(_) | R::MemberWithdraw(_) | R::Invitations | R::Secrets(_) => {

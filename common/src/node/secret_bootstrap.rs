@@ -13,7 +13,7 @@ use crate::protocol::Effects;
 use crate::time::Time;
 
 impl Node {
-    /// The same node with another value for `--replace-after`.
+    /// Sets the value of `--replace-after`.
     #[doc(hidden)]
     #[must_use]
     pub fn replacing_after(self, replace_after: Duration) -> Self {

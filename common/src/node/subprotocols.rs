@@ -78,7 +78,7 @@ impl Node {
         }
     }
 
-    /// Tells the prober and the other modes of the links that have ended.
+    /// Notifies the prober and the other modes of the links that have ended.
     pub(super) fn notify_unlinked(&mut self, now: Time, effects: &mut Effects<Self>) {
         self.forget_links(now);
         let gone = self.raft_mode.as_ref().map_or(Vec::new(), |raft_mode| {

@@ -166,14 +166,14 @@ impl Node {
         self.syncing.running.map_or(Duration::ZERO, |running| now.since(running.since))
     }
 
-    /// The same, or the time of a recent sync before it if that is longer.
+    /// How long the running sync has taken, or a recent sync before it if that took longer.
     pub fn sync_time(&self, now: Time) -> Duration {
         let (ended, took) = self.syncing.last;
         let last = if now.since(ended) < RECENT { took } else { Duration::ZERO };
         last.max(self.syncing_for(now))
     }
 
-    /// The same check, but failed if the disk hangs.
+    /// Returns `check`, or a failed check if the disk hangs.
     pub(super) fn unless_hanging(&self, now: Time, check: Check) -> Check {
         let own = hang(&self.config.name, self.syncing_for(now));
         own.map_or(check, |reason| Check { ok: false, reason })

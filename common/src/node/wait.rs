@@ -28,11 +28,11 @@ use crate::time::Time;
 #[derive(Debug, Default)]
 pub(super) struct ConditionWaits {
     all: Waiting<WaitingClient>,
-    /// The same, by condition.
+    /// The waiting clients, by condition.
     waiting: BTreeMap<Condition, BTreeSet<RequestId>>,
     /// Awaited keys that have changed since they were last checked.
     changed: BTreeSet<Key>,
-    /// The circumstances when all keys were last checked.
+    /// What the visibility of keys depended on when all were last checked.
     checked_under: Option<KeyVisibility>,
 }
 
@@ -172,8 +172,8 @@ impl Node {
         None
     }
 
-    /// The driver is about to stop: tells the peers, answers the waits for `stopping`, and returns
-    /// their connections.
+    /// The driver is about to stop: notifies the peers, answers the waits for `stopping`, and
+    /// returns their connections.
     #[doc(hidden)]
     pub fn announce_stop(&mut self, effects: &mut Effects<Self>) -> BTreeSet<u64> {
         self.with_raft_mode(effects, RaftMode::announce_stop);

@@ -116,7 +116,7 @@ impl Node {
         }
     }
 
-    /// The last revision that the live watches of a mode were told.
+    /// The last revision that was sent to the live watches of a mode.
     fn revision_of(&self, mode: Mode) -> u64 {
         match (mode, &self.causal) {
             (Mode::Raft, _) => self.watches.position(),
@@ -125,8 +125,8 @@ impl Node {
         }
     }
 
-    /// Tells quiet watches the current revision. Those in raft mode are not told while the node may
-    /// be cut off: there may be changes that it has not heard of (W8).
+    /// Sends the current revision to quiet watches, but not to those in raft mode while the node
+    /// may be cut off: there may be changes that it has not heard of (W8).
     pub(super) fn send_watch_progress(&mut self, now: Time, effects: &mut Effects<Self>) {
         let is_fresh = self.raft_mode.as_ref().is_none_or(|raft_mode| raft_mode.is_fresh(now));
         for request in self.watches.take_quiet(now) {
@@ -180,7 +180,7 @@ impl Node {
 
     /// Keys have changed their mode, so their watches would miss further changes, and are ended. If
     /// only some keys of a watch have changed, it continues with the new mode as well. The watches
-    /// of raft mode were `told` everything up to an earlier revision.
+    /// of raft mode were sent everything up to the earlier revision `sent_up_to`.
     pub(super) fn end_other_modes(&mut self, sent_up_to: u64, effects: &mut Effects<Self>) {
         let Some(raft_mode) = &self.raft_mode else { return };
         let digest = raft_mode.state().modes.digest();

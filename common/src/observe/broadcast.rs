@@ -15,7 +15,7 @@ pub enum BroadcastEvent {
         from: NodeId,
         /// The number of its latest write.
         number: u64,
-        /// Its Lamport clock, that of its versions.
+        /// The sender's Lamport clock, which orders its versions.
         clock: u64,
         ready: bool,
         /// A hash of the peers that it is connected with.

@@ -62,7 +62,7 @@ pub enum CausalEvent {
     Trust { peer: NodeId },
     /// A snapshot is about to be written.
     TakeCausalSnapshot {
-        /// Its last step.
+        /// The last step that the snapshot covers.
         position: u64,
     },
     /// Only for traces.

@@ -62,7 +62,7 @@ pub enum RaftEvent {
     },
     /// A snapshot is on the disk.
     SaveSnapshot {
-        /// Its last entry.
+        /// The last entry that the snapshot covers.
         index: u64,
     },
     /// The state at the end of a step that did anything.
@@ -72,7 +72,7 @@ pub enum RaftEvent {
         role: &'static str,
         /// The last entry of its log.
         last: EntryId,
-        /// That entry's content; `None` if only a snapshot covers it.
+        /// The content of the last entry; `None` if only a snapshot covers it.
         holds: Option<Held>,
         /// The commit index, as far as it is known.
         commit: u64,

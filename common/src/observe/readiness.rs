@@ -6,9 +6,9 @@ use serde::Serialize;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Readiness {
-    /// It is the only member.
+    /// The node is the only member.
     Alone,
-    /// It has the whole state of a ready peer.
+    /// The node has the whole state of a ready peer.
     Synced,
     /// All members are connected, none is ready, and it has the lowest id.
     Founded,

@@ -83,7 +83,7 @@ pub fn encode_clock(clock: u64, out: &mut Vec<u8>) {
     encode_stamp(clock, None, out);
 }
 
-/// The same with the last backup, if the sender has one to tell of.
+/// Like [`encode_clock`], with the sender's last backup, if it knows of one.
 pub fn encode_stamp(clock: u64, backup: Option<LastBackup>, out: &mut Vec<u8>) {
     encode_with(Kind::Clock, out, |out| {
         let bytes = std::mem::take(out);
@@ -95,7 +95,7 @@ pub fn encode_stamp(clock: u64, backup: Option<LastBackup>, out: &mut Vec<u8>) {
     });
 }
 
-/// What a node tells a peer beside its messages, to measure their link and its disk.
+/// What a node sends to a peer beside its messages, to measure their link and its disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pulse {
     /// The sender's time, from an origin of its own.

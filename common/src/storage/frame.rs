@@ -101,7 +101,7 @@ pub(super) struct FrameReader<R> {
     location: SegmentIdentity,
     /// The end of the last complete frame.
     offset: usize,
-    /// That frame.
+    /// The last complete frame.
     last: Vec<u8>,
     /// What was read after it, without the zeros that end the segment.
     rest: Vec<u8>,

@@ -66,10 +66,10 @@ pub enum SnapshotError {
     /// Reading failed.
     #[error(transparent)]
     Io(io::Error),
-    /// It belongs to another node, or a later version.
+    /// The snapshot belongs to another node, or a later version.
     #[error("{0}")]
     Foreign(&'static str),
-    /// It ends too early, or a checksum is wrong.
+    /// The snapshot ends too early, or a checksum is wrong.
     #[error("damaged: {0}")]
     Damaged(&'static str),
 }

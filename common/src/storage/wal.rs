@@ -204,7 +204,7 @@ impl Wal {
         Ok(())
     }
 
-    /// The same for a payload whose frame has this [`long_length`].
+    /// Like [`Self::append`], for a payload whose frame has this [`long_length`].
     pub(crate) fn append_long(
         &mut self,
         disk: &mut impl Disk,

@@ -16,7 +16,7 @@ const KEEP: &str = "12s:3s,40s:10s,10m:25s";
 const OLDER_SPANS_MS: [(u64, u64); 2] = [(40_000, 10_000), (600_000, 25_000)];
 
 /// Every moment that the timeline calls restorable restores to the model's state, and every other
-/// is refused or has a doubt. A connected follower misses nothing, and thinning keeps each step.
+/// is refused or has a warning. A connected follower misses nothing, and thinning keeps each step.
 #[test]
 fn every_moment_is_restored_exactly_or_not_silently() {
     let mut exact = 0;
@@ -140,7 +140,7 @@ impl RandomBackupRun {
         self.world.now_ms = self.world.now_ms.max(end_ms) + 1;
     }
 
-    /// Returns the number of moments that were restored without a doubt.
+    /// Returns the number of moments that were restored without a warning.
     fn check(&mut self) -> usize {
         self.world.directory.fuse.set(None);
         assert!(self.world.follow(true));
@@ -193,7 +193,7 @@ impl RandomBackupRun {
         gap.is_none_or(|gap| gap.from.revision == revision)
     }
 
-    /// Returns whether it was restored without a doubt.
+    /// Returns whether it was restored without a warning.
     fn check_moment(&self, moment: Moment, spans: &[Span]) -> bool {
         let outcome = self.world.directory.restore(Some(moment));
         let context =

@@ -160,7 +160,7 @@ proptest! {
 proptest! {
     #![proptest_config(crate::sample::cases(4_000))]
 
-    /// The reductions in puzzle and search do not change the result.
+    /// The reductions before and during the search do not change the result.
     #[test]
     fn the_search_finds_what_trying_everything_finds(operations in anything()) {
         let all: Vec<&Operation> = operations.iter().collect();

@@ -86,7 +86,7 @@ impl ValueBlock<'_> {
 }
 
 impl ReducedHistory {
-    /// The puzzle of one key's operations. Answers that are not `believed` are ignored. With a
+    /// Reduces one key's operations. Answers that are not `believed` are ignored. With a
     /// `from` above zero, operations answered before that are left out, and the key may have any
     /// value at first. `None` if there is obviously no order: a get saw a value that was put only
     /// after the get returned, or two blocks exclude each other.

@@ -51,7 +51,7 @@ impl KeyIndex {
 }
 
 impl ChangeLocation {
-    /// That of the next change of the same revision.
+    /// The location of the next change of the same revision.
     pub(super) fn next(self, begins_run: bool) -> Self {
         let run = self.run + u32::from(begins_run);
         Self { run, rank: self.rank.saturating_add(1), is_indexed: false }

@@ -45,7 +45,7 @@ impl State {
     }
 }
 
-/// Those of all of a user's roles together.
+/// The permissions of all of a user's roles together.
 struct UserPermissions<'a> {
     state: &'a State,
     account: Option<&'a Account>,
@@ -124,7 +124,7 @@ impl UserPermissions<'_> {
         }
     }
 
-    /// It looks at one key in each permitted range, however many the lease has.
+    /// Looks at only one key in each permitted range, however many the lease has.
     fn cover_lease(&self, access: EtcdAccess, lease: LeaseId) -> bool {
         let Some(lease) = self.state.leases.get(lease) else { return true };
         // etcd's roles say nothing about the locks of `distdbctl`, so only root may end those.

@@ -71,7 +71,7 @@ impl State {
         let Ok(mut bounds) = bounds_of(&scan.span) else {
             return scan.revision.map_or(0, |_| PAST);
         };
-        // A count also tells how many binary keys it leaves out.
+        // A count also reports how many binary keys it leaves out.
         bounds.is_text_only &= !scan.count_only;
         let SubtreeSummary { len, bytes, .. } = self.store.items().summary(bounds);
         let changed = scan.revision.map_or(0, |revision| {
@@ -122,7 +122,7 @@ impl State {
         2 * WRITE + lease.keys.len() as u64 * (WRITE + mean_bytes / BYTES_PER_LOOK)
     }
 
-    /// It looks at the changes of the new floor.
+    /// A compaction looks at the changes of the new compaction revision.
     fn cost_of_compaction(&self, compact: Compact) -> u64 {
         let floor = match compact {
             Compact::To(floor) => floor,

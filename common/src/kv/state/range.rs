@@ -18,7 +18,7 @@ impl State {
         self.walk(span, revision, None, false)
     }
 
-    /// The same in either direction. A range begins at `from` or, if it descends, below it.
+    /// The keys of a span in either direction: from `from` on or, if descending, below it.
     pub(super) fn walk<'a>(
         &'a self,
         span: &'a Span,

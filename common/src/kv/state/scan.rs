@@ -59,7 +59,7 @@ pub(super) struct RequestBudget {
 }
 
 impl RequestBudget {
-    /// It limits only the answer.
+    /// A budget that limits only the size of the answer.
     pub(super) fn of(bytes: usize) -> Self {
         Self { bytes, looks: None, deletions: usize::MAX, counts: true }
     }
@@ -103,7 +103,7 @@ impl State {
         Ok(SortedScan { whole, rows })
     }
 
-    /// The same as [`Self::scan`], from rows that serve it.
+    /// Like [`Self::scan`], from rows that are already sorted for it.
     pub(crate) fn scan_sorted(
         &self,
         scan: &Scan,
@@ -149,7 +149,7 @@ impl State {
         let rows = if scan.sort == Sort::Key || scan.count_only {
             fill(scan, passing, budget)
         } else {
-            // One more tells whether the range goes on.
+            // One more row shows whether the range goes on.
             fill(scan, first_of(passing, page_len(scan) + 1, scan).into_iter(), budget)
         };
         Ok(Rows { count, ..rows })

@@ -31,7 +31,7 @@ use crate::value::Value;
 /// A transaction may look at each key of the store so often. Later writes wait while it does.
 const LOOKS_PER_KEY: u64 = 4;
 
-/// It may look at so many keys in any case.
+/// A transaction may look at this many keys, however small the store is.
 const LOOKS_MIN: u64 = 1_000_000;
 
 /// A part of a path.

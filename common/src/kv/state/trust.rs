@@ -129,7 +129,7 @@ impl State {
         Ok(Outcome::RulesSet)
     }
 
-    /// Whether a request uses no lease of another user. The node that was asked can't tell: it may
+    /// Whether a request uses no lease of another user. The receiving node can't check that: it may
     /// not have applied the lease yet.
     pub(super) fn owns_leases(&self, actor: Option<&Actor>, request: &Request) -> bool {
         let view = request.view();

@@ -1,4 +1,4 @@
-//! The way of a lagging watch through history. If few of the changes are its own, it finds them by
+//! Which changes in history a lagging watch reads. If few of them are its own, it finds them by
 //! their keys, and skips all others.
 
 use crate::kv::history::{Event, History};
@@ -20,10 +20,10 @@ pub(super) struct HistoryPosition {
     passed: usize,
 }
 
-/// Which changes a watch has to look at. By default, all.
+/// The changes that a watch has to look at. By default, all.
 #[derive(Debug, Default)]
 pub(super) struct CatchUpPlan {
-    /// Its changes before the revision `end`, in order.
+    /// The watch's changes before the revision `end`, in order.
     stops: Vec<HistoryPosition>,
     end: u64,
 }

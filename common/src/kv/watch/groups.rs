@@ -13,7 +13,7 @@ use crate::protocol::RequestId;
 /// The most changes that a live watch gets at once. If there are more, it has to catch up.
 pub(super) const LIVE_EVENTS_MAX: usize = 4_096;
 
-/// The same in bytes.
+/// The most bytes that a live watch gets at once. If there are more, it has to catch up.
 pub const LIVE_BYTES_MAX: usize = 1024 * 1024;
 
 /// The options that decide which lines a watch gets.

@@ -17,7 +17,7 @@ use crate::protocol::{Answer, RequestId};
 /// work is not delayed.
 pub(super) const CATCH_UP_EVENTS: usize = 4_096;
 
-/// The most bytes that they are sent at a time.
+/// The most bytes that these watches are sent at a time.
 pub(super) const CATCH_UP_BYTES: usize = 256 * 1024;
 
 /// The work done for a connection at a time.
@@ -75,8 +75,8 @@ impl Watches {
         self.catch_up_from(connection, |_| (history, None), send)
     }
 
-    /// The same. `source` has the history for a revision, which may end before the latest one, and
-    /// its state, in which changes are found by their keys.
+    /// Like [`Self::catch_up`]. `source` has the history for a revision, which may end before the
+    /// latest one, and its state, in which changes are found by their keys.
     pub(crate) fn catch_up_from<'a>(
         &mut self,
         connection: u64,
@@ -112,7 +112,7 @@ impl Watches {
 }
 
 impl OpenWatch {
-    /// Gives it a route, unless it has one. Returns the cost.
+    /// Gives the watch a plan, unless it has one. Returns the cost.
     fn plan(&mut self, state: &State, next: HistoryPosition) -> usize {
         if self.plan.is_some() {
             return 0;

@@ -34,7 +34,7 @@ pub trait Holder {
     /// The value of a key, and its revision.
     fn held(&self, key: &Key) -> (Option<Value>, u64);
 
-    /// The same as a change.
+    /// The current value of a key, as a change.
     fn newest(&self, key: &Key) -> Change {
         let (after, revision) = self.held(key);
         let (key, kind) = (key.clone(), EventKind::of(after.as_ref()));

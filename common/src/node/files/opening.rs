@@ -22,7 +22,7 @@ pub struct Scanned {
     pub identity: Option<Identity>,
     /// The newest snapshot of Lab 3.
     pub snapshot: Option<raft_mode::snapshot::Snapshot>,
-    /// The same of Lab 2.
+    /// The newest snapshot of Lab 2.
     pub causal_snapshot: Option<causal::snapshot::Snapshot>,
     /// The keys of Lab 1, if the node has just been restored from a backup.
     pub broadcast: Store,

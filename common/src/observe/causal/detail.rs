@@ -46,7 +46,7 @@ pub enum CausalDetail {
         /// All writes that it has.
         clock: VectorClock,
     },
-    /// A client is told which members have its write.
+    /// A reply names the members that have the client's write.
     Answer {
         dot: Dot,
         /// The number of members that must have it.
@@ -118,7 +118,7 @@ pub enum CausalDetail {
     },
 }
 
-/// What a trace tells of a write beyond the log.
+/// What a trace records of a write beyond the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Made {
     /// What its writer has seen since its previous write.
@@ -134,13 +134,13 @@ pub struct Made {
     pub tag: Option<String>,
 }
 
-/// Which versions a write replaces.
+/// The versions that a write replaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Basis {
     /// All that this node has.
     All,
-    /// Those that the client has seen.
+    /// The versions that the client has seen.
     Context,
     /// This node's share of a counter.
     Share,

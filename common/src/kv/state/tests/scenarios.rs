@@ -125,7 +125,7 @@ fn a_lease_of_a_key_lasts_as_long_as_a_claim_with_it() {
 }
 
 /// T5: the leases of the holder and of the first waiting client end at the same time. The second
-/// one gets the lock, and the first is not told that it has it.
+/// one gets the lock, and the first is not notified that it has it.
 #[test]
 fn a_lock_does_not_go_to_a_lease_that_ends_as_well() {
     let mut script = StateFixture::new();

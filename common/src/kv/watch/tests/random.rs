@@ -86,7 +86,7 @@ proptest! {
                 }
                 WatchTestAction::Advance => node.advance(),
                 WatchTestAction::Begin { watch, connection, from } => {
-                    // As in a node: after the watches were told of everything applied.
+                    // As in a node: after the watches were sent everything applied.
                     node.advance();
                     let from = node.watches.position().saturating_add_signed(from + 1);
                     let from = from.max(node.state.history.floor());

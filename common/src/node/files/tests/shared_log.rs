@@ -122,7 +122,7 @@ fn d1_a_crash_takes_both_records_of_a_commit_or_none() {
 proptest! {
     #![proptest_config(crate::sample::cases(300))]
 
-    /// The same at any offset, with records of any size, and with values of zeros.
+    /// A commit is atomic at any offset, with records of any size, and with values of zeros.
     #[test]
     fn d1_a_crash_never_parts_what_was_committed_together(
         before in 0_u64..12,
