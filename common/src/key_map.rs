@@ -328,7 +328,8 @@ mod tests {
                 prop_assert!(map.len() == model.len() && map.range("", None).eq(&model));
                 let expected = model.range(start.clone()..).filter(|(it, _)| it.as_str().starts_with("01"));
                 prop_assert!(map.range("01", Some(start.as_str())).eq(expected));
-                let bounds = KeyBounds { start: Some(start.as_bytes()), end: Some(b"025"), is_text_only: true };
+                let (from, end) = (Some(start.as_bytes()), Some(b"025".as_slice()));
+                let bounds = KeyBounds { start: from, end, is_text_only: true };
                 let within = || model.range(start.clone()..).filter(|(it, _)| it.as_str() < "025");
                 prop_assert!(map.walk(bounds, true).eq(within().rev()));
                 let newer = map.walk_where(bounds, false, |it| it.modified > 99);

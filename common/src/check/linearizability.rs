@@ -76,7 +76,8 @@ pub fn check(history: &History, steps_max: u64) -> Verdict {
     }
 }
 
-/// Looks for an order of one key's operations that fits the `believed` answers; see [`ReducedHistory::of`].
+/// Looks for an order of one key's operations that fits the `believed` answers; see
+/// [`ReducedHistory::of`].
 fn judge(
     operations: &[&Operation],
     believed: &[bool],

@@ -90,7 +90,7 @@ impl Reading {
         let cost = match &scan {
             Some(_) if sorted.is_some() => 0,
             Some(scan) => state.cost_of_scan(scan),
-            None => state.cost_of_touches(asked),
+            None => state.cost_of_accesses(asked),
         };
         let reader = Reader { request, form, header, way: out.way(), revision };
         if cost <= replica.cost_max() / READS_PER_STEP {

@@ -92,14 +92,14 @@ impl ReducedHistory {
     /// after the get returned, or two blocks exclude each other.
     pub(super) fn of(operations: &[&Operation], believed: &[bool], from: Duration) -> Option<Self> {
         let begins_anyhow = from > Duration::ZERO;
-        let mut pieces = GroupedOperations::default();
+        let mut pieces = OperationGroups::default();
         for (operation, is_believed) in operations.iter().zip(believed) {
             let is_left_out = operation.outcome == Outcome::Failed || operation.returned() < from;
             if !is_left_out {
                 pieces.take(operation, operation.answer().filter(|_| *is_believed));
             }
         }
-        let GroupedOperations { mut clusters, mut blocks, mut optional_puts, mut optional_deletes } =
+        let OperationGroups { mut clusters, mut blocks, mut optional_puts, mut optional_deletes } =
             pieces;
         // This comes before the optional puts are chosen: a put that a swap has seen did happen.
         for value in clusters.keys().copied().collect::<Vec<_>>() {
@@ -127,7 +127,7 @@ impl ReducedHistory {
 
 /// The operations of a key, grouped by what they show.
 #[derive(Debug, Default)]
-struct GroupedOperations<'a> {
+struct OperationGroups<'a> {
     clusters: BTreeMap<&'a str, ValueBlock<'a>>,
     /// The blocks without a value.
     blocks: Vec<OperationBlock>,
@@ -135,7 +135,7 @@ struct GroupedOperations<'a> {
     optional_deletes: Vec<Duration>,
 }
 
-impl<'a> GroupedOperations<'a> {
+impl<'a> OperationGroups<'a> {
     fn take(&mut self, operation: &'a Operation, answer: Option<&'a Answer>) {
         let (invoked, returned) = (operation.invoked, answer.map(|answer| answer.returned));
         if let Some(value) = operation.action.value() {

@@ -22,7 +22,7 @@ fn expected(all: &[Event], watch: &Watch, from: u64, upto: u64) -> Vec<(u64, Vec
 }
 
 #[derive(Debug, Clone)]
-enum WatchTestAction {
+enum WatchAction {
     Txn(Vec<(&'static str, bool)>),
     Advance,
     Begin { watch: Watch, connection: u64, from: i64 },
@@ -38,16 +38,16 @@ fn any_watch() -> impl Strategy<Value = Watch> {
     all.prop_map(|(selection, previous)| Watch { previous, ..watch(selection) })
 }
 
-fn any_action() -> impl Strategy<Value = WatchTestAction> {
+fn any_action() -> impl Strategy<Value = WatchAction> {
     let op = (select(vec!["a", "aa", "b"]), any::<bool>());
     prop_oneof![
-        6 => prop::collection::vec(op, 1..4).prop_map(WatchTestAction::Txn),
-        4 => Just(WatchTestAction::Advance),
+        6 => prop::collection::vec(op, 1..4).prop_map(WatchAction::Txn),
+        4 => Just(WatchAction::Advance),
         3 => (any_watch(), 0_u64..3, -6_i64..4)
-            .prop_map(|(watch, connection, from)| WatchTestAction::Begin { watch, connection, from }),
-        3 => (0_u64..3).prop_map(WatchTestAction::CatchUp),
-        1 => (0_u64..4).prop_map(WatchTestAction::Compact),
-        2 => Just(WatchTestAction::Progress),
+            .prop_map(|(watch, connection, from)| WatchAction::Begin { watch, connection, from }),
+        3 => (0_u64..3).prop_map(WatchAction::CatchUp),
+        1 => (0_u64..4).prop_map(WatchAction::Compact),
+        2 => Just(WatchAction::Progress),
     ]
 }
 
@@ -71,12 +71,12 @@ proptest! {
 
     /// W1, W3, W5, W7, W9: NoGap, Unique, Ordered, Atomic, ProgressNeverAhead of the spec.
     #[test]
-    fn watches_get_all_changes_in_order_once(actions in prop::collection::vec(any_action(), 1..80)) {
+    fn watches_get_all_in_order_once(actions in prop::collection::vec(any_action(), 1..80)) {
         let (mut node, mut all, mut begun) = (WatchFixture::new(), Vec::new(), Vec::new());
         let mut now = START;
         for action in actions {
             match action {
-                WatchTestAction::Txn(ops) => {
+                WatchAction::Txn(ops) => {
                     let ops: BTreeMap<_, _> = ops.into_iter().collect();
                     let op = |(name, puts)| if puts { put(name) } else { delete(name) };
                     let then = ops.into_iter().map(op).collect();
@@ -84,24 +84,24 @@ proptest! {
                     node.apply(Command::Asked(Request::Txn(Txn { then, ..Txn::default() })));
                     all.extend(node.state.history.since(before + 1).cloned());
                 }
-                WatchTestAction::Advance => node.advance(),
-                WatchTestAction::Begin { watch, connection, from } => {
+                WatchAction::Advance => node.advance(),
+                WatchAction::Begin { watch, connection, from } => {
                     // As in a node: after the watches were sent everything applied.
                     node.advance();
                     let from = node.watches.position().saturating_add_signed(from + 1);
                     let from = from.max(node.state.history.floor());
                     begun.push((node.begin_as(connection, watch.clone(), from), watch, from));
                 }
-                WatchTestAction::CatchUp(connection) => {
+                WatchAction::CatchUp(connection) => {
                     node.advance();
                     node.catch_up(connection);
                 }
-                WatchTestAction::Compact(back) => {
+                WatchAction::Compact(back) => {
                     let floor = node.state.revision.saturating_sub(back);
                     node.apply(Command::Asked(Request::Compact(Compact::To(floor))));
                     node.state.history.sweep(3);
                 }
-                WatchTestAction::Progress => {
+                WatchAction::Progress => {
                     now = now + Duration::from_secs(1);
                     node.send_progress(now);
                 }
