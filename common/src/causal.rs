@@ -128,7 +128,7 @@ use crate::kv::session::Sessions;
 use crate::modes::ModeTable;
 use crate::observe::CausalEvent;
 use crate::ops::failure::Refusals;
-use crate::protocol::held::{Saving, Wait};
+use crate::protocol::held_effects::{Saving, Wait};
 use crate::protocol::{Input, Protocol};
 use crate::storage::FreeSpace;
 use crate::storage::snapshot::Kind;

@@ -303,7 +303,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(crate::sample::cases(48))]
+        #![proptest_config(crate::test_sampling::cases(48))]
 
         /// Runs of keys are long enough to make three levels, and to empty whole branches.
         #[test]

@@ -57,7 +57,7 @@ pub mod check;
 pub mod cluster;
 pub mod config;
 #[cfg(test)]
-mod effort;
+mod work_counter;
 pub mod history;
 mod key_map;
 pub mod kv;
@@ -68,7 +68,7 @@ pub mod protocol;
 pub mod raft;
 pub mod raft_mode;
 #[cfg(test)]
-mod sample;
+mod test_sampling;
 pub mod storage;
 pub mod text;
 

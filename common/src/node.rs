@@ -61,7 +61,7 @@ use crate::node::wait::ConditionWaits;
 use crate::ops::backup::LastBackup;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::Header;
-use crate::protocol::held::Needs;
+use crate::protocol::held_effects::Needs;
 use crate::protocol::{self, Answer, Delegated, Effects, Protocol};
 use crate::raft::{self, Raft};
 use crate::raft_mode::{self, RaftMode};

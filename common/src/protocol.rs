@@ -7,14 +7,14 @@
 //! [`crate::node::Node::submit`] instead: then the node holds the effects until [`Input::Durable`].
 
 pub mod allowance;
-mod delegated;
-pub(crate) mod held;
+mod delegated_replies;
+pub(crate) mod held_effects;
 mod input;
 mod nested;
-pub(crate) mod waiting;
+pub(crate) mod waiting_requests;
 
-pub use delegated::{Delegated, ReplyFacts};
-pub use held::Group;
+pub use delegated_replies::{Delegated, ReplyFacts};
+pub use held_effects::Group;
 pub use input::Input;
 
 use std::io;
@@ -30,7 +30,7 @@ use crate::ops::reply::{Header, Reply};
 use crate::ops::watching::EventKind;
 use crate::ops::watching::WatchLine;
 use crate::protocol::allowance::Allowance;
-use crate::protocol::held::{Needs, Saving};
+use crate::protocol::held_effects::{Needs, Saving};
 use crate::storage::Save;
 use crate::storage::snapshot::Kind;
 use crate::time::Time;

@@ -22,31 +22,31 @@
 //!    and asks for votes. A node has one vote in each term, and gives it only to a log that is at
 //!    least as up to date as its own (§5.4.1). While it hears from a leader, it ignores candidates
 //!    (thesis §4.2.3). A leader that does not hear from a majority for an election timeout steps
-//!    down. Bytes of a long message count as contact (`contact`). The time that a vote takes to
+//!    down. Bytes of a long message count as contact (`slow_link_liveness`). The time that a vote takes to
 //!    sync does not count against an election.
 //! 3. **Replication** (`replication`, `append`). A leader begins its term with an entry of its own
 //!    (§8). It appends proposals, and sends them while it syncs its own disk (thesis §10.2.1),
 //!    several messages ahead. A follower accepts entries only after one that both have (§5.3), and
 //!    removes only entries that conflict. A busy leader serves its fastest majority first
-//!    (`thrift`).
+//!    (`fastest_majority`).
 //! 4. **Commit.** An entry of the leader's own term is committed once a majority has it on disk,
 //!    and all earlier ones with it (§5.4.2). The leader need not be part of that majority
-//!    (`delay`). Committed entries are applied in order, even before they are durable here.
-//! 5. **Reads** (`read`). A leader records its commit index. What is read from a state with that
+//!    (`disk_latency`). Committed entries are applied in order, even before they are durable here.
+//! 5. **Reads** (`read_index`). A leader records its commit index. What is read from a state with that
 //!    index is up to date once a majority has acknowledged a round that began later (thesis §6.4).
 //! 6. **Membership** (`membership`). Voters are added or removed one at a time (thesis §4.1), and
 //!    only after the leader has committed an entry of its term (erratum of 2015). New nodes are
 //!    learners first (§4.2.1). A configuration is in use as soon as it is in the log.
 //! 7. **Snapshots** (`compaction`). A snapshot of the state replaces the beginning of the log (§7).
 //!    A member that needs dropped entries gets a snapshot, on a separate connection.
-//! 8. **Transfer** (`transfer`). A leader brings another member up to date, and asks it to begin an
+//! 8. **Transfer** (`leader_transfer`). A leader brings another member up to date, and asks it to begin an
 //!    election at once (thesis §3.10).
-//! 9. **Observers** (`seats`, `feeding`). The number of voters is limited. The other members get
+//! 9. **Observers** (`voter_replacement`, `observer_feeding`). The number of voters is limited. The other members get
 //!    committed entries through a tree of followers and observers, and can replace a voter that
 //!    stays absent or stalled.
 //! 10. **Health** (`health`). A member works if it stores and applies entries. Only such members
 //!     are promoted, feed others, or count for a change of the voters.
-//! 11. **Placement** (`choice`, `zones`, `absence`). The voters are spread over the zones. Those that
+//! 11. **Placement** (`voter_selection`, `zones`, `absent_members`). The voters are spread over the zones. Those that
 //!     stop are soon replaced, and absent non-voters can be removed.
 //!
 //! ```text
@@ -65,7 +65,7 @@
 //! - A committed entry is never removed. Asserted in `append`.
 //! - [`Effects::send_early`] releases only what promises nothing about this node's disk: entries of
 //!   a durable term, pre-votes, what a majority has, the durable position.
-//! - `durable` is the last entry in a synced frame (`saving`): a follower acknowledges, and a
+//! - `durable` is the last entry in a synced frame (`persistence`): a follower acknowledges, and a
 //!   leader counts itself, only up to there.
 //!
 //! # Not done
@@ -73,47 +73,47 @@
 //! - Leader leases: each read costs a round. (Thesis §6.4.1; they would depend on clocks.)
 //! - Joint consensus (§6): one voter at a time is enough for a handful of machines.
 
-mod absence;
-mod agreement;
+mod absent_members;
+mod state_comparison;
 mod append;
-mod choice;
+mod voter_selection;
 mod compaction;
 pub mod configuration;
-mod contact;
-mod delay;
+mod slow_link_liveness;
+mod disk_latency;
 mod election;
-mod feeders;
-mod feeding;
+mod feeder_assignment;
+mod observer_feeding;
 mod free_space;
 mod health;
 pub mod log;
 mod membership;
 pub mod message;
 mod progress;
-mod read;
+mod read_index;
 pub mod record;
 mod recovery;
-mod relay;
+mod heartbeat_relay;
 mod replication;
-mod report;
-mod saving;
-mod seats;
-mod source;
+mod accessors;
+mod persistence;
+mod voter_replacement;
+mod feed_status;
 #[cfg(test)]
 pub(crate) mod tests;
-mod thrift;
+mod fastest_majority;
 mod trace;
-mod transfer;
-mod tree;
+mod leader_transfer;
+mod observer_tree;
 mod zones;
 
-pub use agreement::Machine;
+pub use state_comparison::Machine;
 pub(crate) use health::{Applying, HANG_TIME};
 pub use membership::NotNow;
-pub use read::Round;
+pub use read_index::Round;
 pub use recovery::RecoverError;
 pub(crate) use recovery::Replay;
-pub use tree::FED_MAX;
+pub use observer_tree::FED_MAX;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -124,25 +124,25 @@ use rand_chacha::ChaCha8Rng;
 use crate::cluster::hello::Hello;
 use crate::config::{Config, Policy};
 use crate::identity::{NodeId, NodeName};
-use crate::protocol::held::Saving;
+use crate::protocol::held_effects::Saving;
 use crate::protocol::{Input, Protocol};
-use crate::raft::absence::Absences;
-use crate::raft::agreement::{Checkpoints, Compared};
+use crate::raft::absent_members::Absences;
+use crate::raft::state_comparison::{Checkpoints, Compared};
 use crate::raft::append::Acknowledgement;
 use crate::raft::compaction::Snapshots;
 use crate::raft::configuration::Configurations;
-use crate::raft::delay::OwnDisk;
-use crate::raft::feeders::Feeders;
-use crate::raft::feeding::Feeding;
+use crate::raft::disk_latency::OwnDisk;
+use crate::raft::feeder_assignment::Feeders;
+use crate::raft::observer_feeding::Feeding;
 use crate::raft::health::Health;
 use crate::raft::log::Log;
 use crate::raft::message::Message;
 use crate::raft::progress::Progress;
-use crate::raft::read::Rounds;
+use crate::raft::read_index::Rounds;
 use crate::raft::record::Record;
-use crate::raft::relay::Relay;
-use crate::raft::saving::{Saved, Syncing, Unsaved};
-use crate::raft::transfer::Transfer;
+use crate::raft::heartbeat_relay::Relay;
+use crate::raft::persistence::{Saved, Syncing, Unsaved};
+use crate::raft::leader_transfer::Transfer;
 use crate::raft::zones::Zones;
 use crate::storage::FreeSpace;
 use crate::storage::snapshot::Kind;

@@ -21,39 +21,39 @@
 //!   reads and claims that wait for the state.
 //! - `replica` has consensus and the state. Only it applies entries.
 //!
-//! Long entries and reads run beside the loop, as `jobs`.
+//! Long entries and reads run beside the loop, as `background_jobs`.
 
-mod answer;
+mod failures;
 mod clients;
-mod clock;
-mod contribution;
-mod jobs;
+mod log_clock;
+mod partial_reply;
+mod background_jobs;
 mod leadership;
-mod look_up;
+mod state_reads;
 pub mod message;
-mod outcome;
+mod refused_commands;
 mod query;
-mod reading;
-mod renewals;
-mod replay;
+mod read_executor;
+mod lease_renewals;
+mod log_replay;
 mod replica;
-mod report;
+mod status;
 mod responder;
-mod retention;
+mod history_retention;
 pub mod snapshot;
 #[cfg(test)]
 mod tests;
-mod work;
+mod request_action;
 
 #[doc(hidden)]
 pub use RaftMode as Desk;
-pub use answer::{awaits, has_keys};
-pub(crate) use contribution::{Content, Contribution};
+pub use failures::{awaits, has_keys};
+pub(crate) use partial_reply::{Content, Contribution};
 #[doc(hidden)]
-pub use jobs::Job;
-pub(crate) use look_up::compacted;
-pub(crate) use outcome::refused;
-pub(crate) use replay::Replay;
+pub use background_jobs::Job;
+pub(crate) use state_reads::compacted;
+pub(crate) use refused_commands::refused;
+pub(crate) use log_replay::Replay;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -78,7 +78,7 @@ use crate::protocol::{self, Input, Protocol, RequestId};
 use crate::raft::record::Record;
 use crate::raft::{self, Raft, RecoverError, Standing, Way};
 use crate::raft_mode::clients::Clients;
-use crate::raft_mode::contribution::Form;
+use crate::raft_mode::partial_reply::Form;
 use crate::raft_mode::leadership::{Leadership, Leading, holds_all_writes};
 use crate::raft_mode::message::{Answered, LeasePoll, LeaseQuestion, Message, Newcomer};
 use crate::raft_mode::replica::Replica;

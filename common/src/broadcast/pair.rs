@@ -10,7 +10,7 @@ use crate::cluster::membership::{Action, Gossip, Membership};
 use crate::identity::NodeId;
 use crate::ops::request::Request;
 use crate::ops::served::MembershipOp;
-use crate::protocol::held::Saving;
+use crate::protocol::held_effects::Saving;
 use crate::protocol::{Answer, Input, Recipients, RequestId, Task};
 use crate::storage::FreeSpace;
 use crate::time::Time;

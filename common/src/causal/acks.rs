@@ -12,8 +12,8 @@ use crate::observe::CausalDetail;
 use crate::ops::acks::Acks;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::reply::Header;
-use crate::protocol::held::Needs;
-use crate::protocol::waiting::Waiting;
+use crate::protocol::held_effects::Needs;
+use crate::protocol::waiting_requests::Waiting;
 use crate::protocol::{Answer, RequestId};
 use crate::time::Time;
 

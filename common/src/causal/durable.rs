@@ -9,7 +9,7 @@ use crate::clock::VectorClock;
 use crate::clock::context::Context;
 use crate::key::Key;
 use crate::observe::CausalDetail;
-use crate::protocol::held::Wait;
+use crate::protocol::held_effects::Wait;
 
 /// The state at the end of a record.
 #[derive(Debug, Clone, Default)]

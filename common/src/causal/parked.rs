@@ -13,7 +13,7 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::Read;
 use crate::ops::request::{Call, Request};
 use crate::protocol::RequestId;
-use crate::protocol::waiting::Waiting;
+use crate::protocol::waiting_requests::Waiting;
 use crate::time::Time;
 
 /// The most waiting requests. Further ones are refused.

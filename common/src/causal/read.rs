@@ -20,7 +20,7 @@ use crate::ops::keys::{self, Range, Read, at_most};
 use crate::ops::reply::{Get, Header, Item, List, Reply, Served};
 use crate::ops::request::{Request, unknown};
 use crate::ops::served::CausalRead;
-use crate::protocol::held::Needs;
+use crate::protocol::held_effects::Needs;
 use crate::protocol::{Answer, RequestId};
 use crate::sizes::{ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, VALUE_JSON_BYTES_MAX};
 use crate::time::Time;

@@ -8,7 +8,7 @@ use crate::causal::write::{Tagged, WRITE_BYTES_MAX, Write};
 use crate::causal::{Causal, Effects, Timer};
 use crate::observe::{CausalDetail, CausalEvent};
 use crate::protocol::Task;
-use crate::protocol::held::Saving;
+use crate::protocol::held_effects::Saving;
 use crate::sizes::{CAUSAL_COMMIT_BYTES, CAUSAL_RECORD_BYTES_MAX, FRAME_BYTES_MAX};
 use crate::storage::FreeSpace;
 use crate::storage::snapshot::{Kind, PASSED_MAX, is_due, is_passed};

@@ -12,7 +12,7 @@ use crate::clock::context::Context;
 use crate::clock::{Dot, VectorClock};
 use crate::key::Key;
 use crate::observe::{Basis, CausalDetail, CausalEvent, KeyDots, Made, Redone};
-use crate::protocol::held::Wait;
+use crate::protocol::held_effects::Wait;
 
 /// The changes to report at the end of a commit.
 #[derive(Debug, Default)]

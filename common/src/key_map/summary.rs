@@ -144,7 +144,7 @@ impl KeyBounds<'_> {
         let position = |key| find(rows, key).unwrap_or_else(|at| at);
         let (start, end) = (self.start.map_or(0, position), self.end.map_or(rows.len(), position));
         #[cfg(test)]
-        crate::effort::add(end.saturating_sub(start));
+        crate::work_counter::add(end.saturating_sub(start));
         rows.get(start..end).unwrap_or_default()
     }
 
@@ -157,7 +157,7 @@ impl KeyBounds<'_> {
         let last = self.end.map_or(rows.len() - 1, |key| child(rows, key));
         (first..=last).map(move |at| {
             #[cfg(test)]
-            crate::effort::add(1);
+            crate::work_counter::add(1);
             let (start, end) =
                 (self.start.filter(|_| at == first), self.end.filter(|_| at == last));
             (&*rows[at].1, Self { start, end, ..self })

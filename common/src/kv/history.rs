@@ -395,7 +395,7 @@ impl History {
     /// The position of a key's change at a revision, whose changes begin at `first`.
     fn position_among(&self, first: usize, key: &Key, revision: u64) -> Option<usize> {
         #[cfg(test)]
-        crate::effort::add(1);
+        crate::work_counter::add(1);
         let is_it = |event: &Event| event.key == *key && event.revision == revision;
         let its = self.events.focus().narrow(first..).into_iter();
         if let Some(passed) = its.take(SEARCHED_MAX.into()).position(is_it) {

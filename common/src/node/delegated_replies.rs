@@ -5,7 +5,7 @@ use crate::modes::Mode;
 use crate::node::Node;
 use crate::ops::reply::Reply;
 use crate::ops::request::Request;
-use crate::protocol::held::Needs;
+use crate::protocol::held_effects::Needs;
 use crate::protocol::{Answer, Delegated, Effects, ReplyFacts, RequestId};
 use crate::raft::Way;
 use crate::raft_mode::{Content, Contribution, Job};

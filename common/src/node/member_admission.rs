@@ -13,7 +13,7 @@ use crate::identity::{Keys, NodeId, NodeName};
 use crate::invitation::{Denial, Ticket};
 use crate::node::Node;
 use crate::observe::Event;
-use crate::protocol::held::Needs;
+use crate::protocol::held_effects::Needs;
 use crate::protocol::{Effects, Input, Task};
 use crate::raft_mode::RaftMode;
 use crate::raft_mode::message::Newcomer;

@@ -14,7 +14,7 @@ use crate::ops::reply::Reply;
 use crate::ops::request::{Call, Request, unknown};
 use crate::ops::served::NodeOp;
 use crate::ops::watching::EventKinds;
-use crate::protocol::held::Needs;
+use crate::protocol::held_effects::Needs;
 use crate::protocol::{Answer, Effects, Input, ReplyFacts, RequestId};
 use crate::raft_mode::{self, RaftMode};
 use crate::time::Time;

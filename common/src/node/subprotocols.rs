@@ -9,7 +9,7 @@ use crate::identity::NodeId;
 use crate::kv::watch::newest::Holder;
 use crate::modes::Mode;
 use crate::node::{Identity, Message, Node, Record, Snapshot, probing};
-use crate::protocol::held::Needs;
+use crate::protocol::held_effects::Needs;
 use crate::protocol::{Change, Effects, Input, Protocol};
 use crate::raft_mode::{self, RaftMode};
 use crate::term::Term;

@@ -24,7 +24,7 @@ use crate::node::group_commit::GroupCommitDelay;
 use crate::node::{Node, Record};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::status::Check;
-use crate::protocol::held::{Held, Needs, Saving, Wait};
+use crate::protocol::held_effects::{Held, Needs, Saving, Wait};
 use crate::protocol::{Delegated, Effects, Group, Input, Outbox, Protocol};
 use crate::raft::{HANG_TIME, Raft};
 use crate::storage::Save;

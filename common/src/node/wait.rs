@@ -19,7 +19,7 @@ use crate::ops::condition::Condition;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::{Header, Reply, Waited};
 use crate::ops::status::PeerState;
-use crate::protocol::waiting::Waiting;
+use crate::protocol::waiting_requests::Waiting;
 use crate::protocol::{Answer, Effects, RequestId};
 use crate::raft_mode::RaftMode;
 use crate::time::Time;

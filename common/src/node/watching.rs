@@ -10,7 +10,7 @@ use crate::ops::reply::{Cancelled, Reply};
 use crate::ops::span::Span;
 use crate::ops::watching::{EventKinds, WatchBegun};
 use crate::ops::{Id, admin};
-use crate::protocol::held::{Needs, Wait};
+use crate::protocol::held_effects::{Needs, Wait};
 use crate::protocol::{Answer, Effects, RequestId};
 use crate::raft_mode::{compacted, refused};
 use crate::time::Time;

@@ -1,7 +1,7 @@
 //! Which members work. A connection proves nothing: a member can answer heartbeats for ever
 //! without storing an entry.
 //!
-//! 1. Each node measures its own progress (`gauge`), and reports it to its peers (`exchange`).
+//! 1. Each node measures its own progress (`catch_up`), and reports it to its peers (`report_exchange`).
 //!    Probes, guards, promotion and the choice of feeders all ask [`Raft::progress_of`].
 //! 2. A leader also reports what keeps it from committing writes.
 //! 3. If it reaches no majority that can store them, a voter that does reach one volunteers, and
@@ -13,10 +13,10 @@
 //! Reports concern one link and are never stored. So they go to every peer that supports version 3,
 //! and protect a rolling upgrade before it is finalized. None of this affects safety.
 
-mod exchange;
-mod gauge;
+mod report_exchange;
+mod catch_up;
 
-pub(crate) use gauge::{Applying, HANG_TIME};
+pub(crate) use catch_up::{Applying, HANG_TIME};
 
 use std::time::Duration;
 
@@ -25,10 +25,10 @@ use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::ops::status::MemberProgress;
 use crate::protocol::Recipients;
-use crate::protocol::held::Saving;
+use crate::protocol::held_effects::Saving;
 use crate::raft::free_space::cost;
-use crate::raft::health::exchange::Exchange;
-use crate::raft::health::gauge::{Gauge, Sample};
+use crate::raft::health::report_exchange::Exchange;
+use crate::raft::health::catch_up::{Gauge, Sample};
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::{HealthReport, Message, WriteBlocker};
 use crate::raft::{Effects, Raft, Role, Way};

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use crate::identity::NodeId;
-use crate::raft::delay::Delay;
-use crate::raft::source::Source;
+use crate::raft::disk_latency::Delay;
+use crate::raft::feed_status::Source;
 use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::Time;

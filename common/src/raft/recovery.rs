@@ -6,13 +6,13 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
 use crate::config::Config;
-use crate::raft::agreement::{Checkpoints, Machine};
+use crate::raft::state_comparison::{Checkpoints, Machine};
 use crate::raft::compaction::Snapshots;
 use crate::raft::configuration::{Configuration, Configurations};
-use crate::raft::feeding::Feeding;
+use crate::raft::observer_feeding::Feeding;
 use crate::raft::log::{Entry, Log, Payload};
 use crate::raft::record::Record;
-use crate::raft::saving::{Saved, Unsaved};
+use crate::raft::persistence::{Saved, Unsaved};
 use crate::raft::{Raft, Role, Standing};
 use crate::storage::FreeSpace;
 use crate::term::{EntryId, Index, Term};

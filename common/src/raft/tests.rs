@@ -8,7 +8,7 @@ mod elections;
 mod load;
 mod logs;
 mod observers;
-mod seats;
+mod voter_count;
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,4 @@
-//! Records the members' zones, and moves the leadership to the preferred one. `seats` spreads the
+//! Records the members' zones, and moves the leadership to the preferred one. `voter_replacement` spreads the
 //! voters over them.
 //!
 //! A member sends its profile to the leader for as long as the configuration has another. A voter in

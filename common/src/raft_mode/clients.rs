@@ -15,13 +15,13 @@
 //! at the latest.
 
 mod forwarding;
-mod grants;
+mod lock_waiters;
 mod pending;
 mod permissions;
-mod reads;
+mod waiting_reads;
 mod timeout;
 
-pub(super) use grants::is_granted;
+pub(super) use lock_waiters::is_granted;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -42,22 +42,22 @@ use crate::ops::request::{Call, Request};
 use crate::protocol::{ReplyFacts, RequestId};
 use crate::raft::Applying;
 use crate::raft::log::Entry;
-use crate::raft_mode::answer::{RETRY_AFTER_MS, lost};
+use crate::raft_mode::failures::{RETRY_AFTER_MS, lost};
 use crate::raft_mode::clients::forwarding::Forwarding;
-use crate::raft_mode::clients::grants::Grants;
+use crate::raft_mode::clients::lock_waiters::Grants;
 use crate::raft_mode::clients::pending::{Pending, Requests};
 use crate::raft_mode::clients::permissions::{
     check_omission, check_rules, depends_on_rules, rules_to_confirm,
 };
-use crate::raft_mode::clients::reads::Reads;
-use crate::raft_mode::contribution::{Content, Contribution, Form};
+use crate::raft_mode::clients::waiting_reads::Reads;
+use crate::raft_mode::partial_reply::{Content, Contribution, Form};
 use crate::raft_mode::message::{Answered, Ask, LeaseRange, Message};
-use crate::raft_mode::outcome::{incomparable, refused};
+use crate::raft_mode::refused_commands::{incomparable, refused};
 use crate::raft_mode::query::{Query, check_reached};
-use crate::raft_mode::reading::Reading;
+use crate::raft_mode::read_executor::Reading;
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::Responder;
-use crate::raft_mode::work::{Freshness, Work};
+use crate::raft_mode::request_action::{Freshness, Work};
 use crate::time::Time;
 
 /// The timeout of a request that has none.
@@ -122,7 +122,7 @@ impl Clients {
         replica.check_version(&call.request)?;
         let timeout = if call.request.is_long() { FOREVER } else { TIMEOUT };
         let timeout = call.timeout.unwrap_or(timeout);
-        let lock = grants::claim_of(&call.request);
+        let lock = lock_waiters::claim_of(&call.request);
         // Request ids are no longer remembered then, and repeating a claim is harmless.
         let is_remembered = call.tag.is_some() && lock.is_none();
         let timeout = if is_remembered { timeout.min(session::REMEMBERED) } else { timeout };
@@ -590,7 +590,7 @@ impl Clients {
     }
 
     fn check_claim(&mut self, id: RequestId, name: &Key, token: u64, out: &mut Responder<'_>) {
-        if let Some(is_granted) = grants::is_granted(out.replica().state(), name, token) {
+        if let Some(is_granted) = lock_waiters::is_granted(out.replica().state(), name, token) {
             self.decide(id, token, is_granted, out);
         }
     }

@@ -5,13 +5,13 @@
 
 mod admission;
 mod handover;
-mod joining;
+mod join_requests;
 mod leases;
 mod maintenance;
 mod members;
 mod proposals;
-mod rounds;
-mod trials;
+mod read_rounds;
+mod pending_voter_changes;
 
 use std::collections::BTreeMap;
 
@@ -28,17 +28,17 @@ use crate::protocol::RequestId;
 use crate::raft::configuration::Configuration;
 use crate::raft::{Raft, Way};
 use crate::raft_mode::Effects;
-use crate::raft_mode::answer::lost;
+use crate::raft_mode::failures::lost;
 use crate::raft_mode::clients::{Clients, Duty};
 use crate::raft_mode::leadership::admission::Admission;
 use crate::raft_mode::leadership::handover::Handover;
-use crate::raft_mode::leadership::joining::Joining;
+use crate::raft_mode::leadership::join_requests::Joining;
 use crate::raft_mode::leadership::leases::UnloggedLeases;
 use crate::raft_mode::leadership::maintenance::Maintenance;
 use crate::raft_mode::leadership::members::Plan;
 use crate::raft_mode::leadership::proposals::{Proposal, Proposals};
-use crate::raft_mode::leadership::rounds::{Reader, Rounds};
-use crate::raft_mode::leadership::trials::{Trial, Trials};
+use crate::raft_mode::leadership::read_rounds::{Reader, Rounds};
+use crate::raft_mode::leadership::pending_voter_changes::{Trial, Trials};
 use crate::raft_mode::message::{Answered, Ask, Message, Newcomer};
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::{Requester, Responder};
@@ -385,7 +385,7 @@ impl Leading<'_> {
 
     /// The member `via` forwards a node's request to join.
     pub(super) fn on_join(&mut self, via: NodeId, newcomer: Newcomer) {
-        match joining::next_step(self.replica, &newcomer) {
+        match join_requests::next_step(self.replica, &newcomer) {
             Ok(Some(_)) => {
                 if let Some(task) = self.parts.joining.verify(newcomer, via) {
                     self.effects.task(task);
@@ -400,7 +400,7 @@ impl Leading<'_> {
     pub(super) fn on_verified(&mut self, now: Time, node: NodeId, outcome: Result<(), String>) {
         let Some((newcomer, via)) = self.parts.joining.on_verified(node) else { return };
         let outcome = outcome.map_err(Refusal::for_now);
-        match outcome.and_then(|()| joining::next_step(self.replica, &newcomer)) {
+        match outcome.and_then(|()| join_requests::next_step(self.replica, &newcomer)) {
             Ok(Some(next)) => {
                 let invitation = newcomer.ticket.invitation;
                 let used = Command::Redeem { invitation, node, key: newcomer.key };

@@ -11,8 +11,8 @@ use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::locks::Leader;
 use crate::ops::reply::{Lease, Reply};
 use crate::ops::request::Request;
-use crate::raft_mode::answer::{awaits, has_keys};
-use crate::raft_mode::look_up::look_up;
+use crate::raft_mode::failures::{awaits, has_keys};
+use crate::raft_mode::state_reads::look_up;
 use crate::raft_mode::message::LeaseRange;
 use crate::raft_mode::replica::Replica;
 

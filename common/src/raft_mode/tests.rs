@@ -2,21 +2,21 @@
 //! delivered by hand.
 
 mod admission;
-mod data;
-mod joining;
+mod request_builders;
+mod join_requests;
 mod leases;
 mod locks;
 mod maintenance;
 mod members;
-mod order;
+mod write_order;
 mod permissions;
 mod reads;
 mod requests;
 mod sessions;
 mod sizes;
 mod snapshots;
-mod states;
-mod unlogged;
+mod state_comparison;
+mod unlogged_leases;
 mod versions;
 
 use std::time::Duration;

@@ -20,7 +20,7 @@ const OLDER_SPANS_MS: [(u64, u64); 2] = [(40_000, 10_000), (600_000, 25_000)];
 #[test]
 fn every_moment_is_restored_exactly_or_not_silently() {
     let mut exact = 0;
-    let seeds = crate::sample::seeds(20);
+    let seeds = crate::test_sampling::seeds(20);
     for seed in &seeds {
         let mut run = RandomBackupRun::new(*seed);
         (0..250).for_each(|number| run.act(number));

@@ -115,7 +115,7 @@ fn acts() -> impl Strategy<Value = Vec<(u64, Act)>> {
 }
 
 proptest! {
-    #![proptest_config(crate::sample::cases(12))]
+    #![proptest_config(crate::test_sampling::cases(12))]
 
     /// Every record and message on the way is checked: see `check_record`.
     #[test]

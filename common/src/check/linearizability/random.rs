@@ -138,7 +138,7 @@ fn anything() -> impl Strategy<Value = Vec<Operation>> {
 }
 
 proptest! {
-    #![proptest_config(crate::sample::cases(200))]
+    #![proptest_config(crate::test_sampling::cases(200))]
 
     /// Correct behaviour of an atomic register is never refused, whatever is concurrent or unknown.
     #[test]
@@ -158,7 +158,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(crate::sample::cases(4_000))]
+    #![proptest_config(crate::test_sampling::cases(4_000))]
 
     /// The reductions before and during the search do not change the result.
     #[test]

@@ -63,7 +63,7 @@ impl CatchUpPlan {
         let mut next = from.max(HistoryPosition::at(self.end));
         let rest = since(next).map(move |event| {
             #[cfg(test)]
-            crate::effort::add(1);
+            crate::work_counter::add(1);
             let at = next.max(HistoryPosition::at(event.revision));
             next = HistoryPosition { passed: at.passed + 1, ..at };
             (at, event)

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::protocol::Group;
-use crate::protocol::held::{Held, Saving};
+use crate::protocol::held_effects::{Held, Saving};
 
 /// A disk that is synced beside its node.
 pub(crate) struct SlowDisk<P: Member> {

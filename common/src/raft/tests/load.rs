@@ -1,7 +1,7 @@
 //! How a leader saves messages and memory under load.
 
 use super::*;
-use crate::raft::thrift::{BUSY_MESSAGES, HOLD_TIME_MAX};
+use crate::raft::fastest_majority::{BUSY_MESSAGES, HOLD_TIME_MAX};
 
 fn write(cluster: &mut Cluster, count: u32, among: &[u64]) {
     for _ in 0..count {

@@ -22,10 +22,10 @@ use crate::ops::Id;
 use crate::ops::etcd_auth::EtcdUser;
 use crate::ops::version::Feature;
 use crate::protocol::RequestId;
-use crate::protocol::waiting::Waiting;
-use crate::raft_mode::contribution::Form;
+use crate::protocol::waiting_requests::Waiting;
+use crate::raft_mode::partial_reply::Form;
 use crate::raft_mode::query::Query;
-use crate::raft_mode::work::Work;
+use crate::raft_mode::request_action::Work;
 use crate::term::Index;
 use crate::time::Time;
 

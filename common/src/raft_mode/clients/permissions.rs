@@ -3,7 +3,7 @@
 use crate::identity::NodeId;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::request::{Call, Request};
-use crate::raft_mode::answer::RETRY_AFTER_MS;
+use crate::raft_mode::failures::RETRY_AFTER_MS;
 use crate::raft_mode::clients::pending::Pending;
 use crate::raft_mode::replica::Replica;
 

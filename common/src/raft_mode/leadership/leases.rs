@@ -35,8 +35,8 @@
 
 mod deadlines;
 mod poll;
-mod recall;
-mod renewing;
+mod age_recovery;
+mod pending_renewals;
 
 use std::time::Duration;
 
@@ -46,8 +46,8 @@ use crate::kv::lease::Lease;
 use crate::kv::page::PAGE_ITEMS_MAX;
 use crate::raft::Raft;
 use crate::raft_mode::leadership::leases::deadlines::Deadlines;
-use crate::raft_mode::leadership::leases::recall::Recall;
-use crate::raft_mode::leadership::leases::renewing::Renewing;
+use crate::raft_mode::leadership::leases::age_recovery::Recall;
+use crate::raft_mode::leadership::leases::pending_renewals::Renewing;
 use crate::raft_mode::leadership::maintenance::expiry_pause;
 use crate::raft_mode::message::{Answered, LeaseRange};
 use crate::raft_mode::replica::Replica;

@@ -4,7 +4,7 @@ use super::*;
 use crate::identity::LeaseId;
 use crate::ops::failure::ErrorCode;
 use crate::ops::locks::{LeaseShow, NamedLease};
-use crate::raft_mode::tests::data::grant_of;
+use crate::raft_mode::tests::request_builders::grant_of;
 
 /// A lease ends late by at most this much.
 const TICK: Duration = Duration::from_millis(250);

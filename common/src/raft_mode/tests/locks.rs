@@ -5,7 +5,7 @@ use crate::identity::LeaseId;
 use crate::kv::command::{Command, Origin};
 use crate::ops::failure::{Applied, ErrorCode};
 use crate::ops::locks::{Claimant, Leader, Lock, Unlock};
-use crate::raft_mode::tests::data::grant_of;
+use crate::raft_mode::tests::request_builders::grant_of;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 

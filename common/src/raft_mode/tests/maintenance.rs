@@ -9,7 +9,7 @@ use crate::ops::keys::{Compact, Get, Moment, Selection};
 use crate::ops::locks::{Claimant, Lock, NamedLease, Unlock};
 use crate::ops::request::OnceId;
 use crate::ops::txn::Txn;
-use crate::raft_mode::tests::data::grant_of;
+use crate::raft_mode::tests::request_builders::grant_of;
 
 fn cluster(keeping: Keeping) -> Cluster {
     let mut cluster = Cluster::of(1);

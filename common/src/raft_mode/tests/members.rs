@@ -1,6 +1,6 @@
 //! Membership: thesis §4.
 
-use super::joining::{invited, join};
+use super::join_requests::{invited, join};
 use super::*;
 use crate::ops::admin::OfMember;
 use crate::ops::failure::ErrorCode;

@@ -169,7 +169,7 @@ fn extent((raft, causal, raft_behind, _): &TestRecord) -> LogExtent {
 }
 
 proptest! {
-    #![proptest_config(crate::sample::cases(150))]
+    #![proptest_config(crate::test_sampling::cases(150))]
 
     /// D1, D3: whatever sectors a crash destroys, even during a repair, all synced records are
     /// found again, in order, unless both snapshots cover them. In addition there may only be the

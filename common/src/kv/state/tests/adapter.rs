@@ -17,7 +17,7 @@ const TXNS_OF_A_SEED: u64 = 1_000;
 #[test]
 fn simple_transactions_do_what_they_did_in_the_release() {
     let (start, mut kinds) = (filled(), BTreeSet::new());
-    for seed in crate::sample::seeds(100) {
+    for seed in crate::test_sampling::seeds(100) {
         let (mut dice, mut state) = (SeededRng(ChaCha8Rng::seed_from_u64(seed)), start.clone());
         for round in 0..TXNS_OF_A_SEED {
             if round % 25 == 0 {

@@ -47,7 +47,7 @@ fn assert_finds(state: &State, revision: u64, then: &Store) {
 }
 
 proptest! {
-    #![proptest_config(crate::sample::cases(60))]
+    #![proptest_config(crate::test_sampling::cases(60))]
 
     #[test]
     fn every_kept_revision_is_found(revisions in prop::collection::vec(any_revision(), 10..40), floor in 1..10_u64) {

@@ -67,7 +67,7 @@ fn check(node: &WatchFixture, all: &[Event], request: RequestId, watch: &Watch, 
 }
 
 proptest! {
-    #![proptest_config(crate::sample::cases(256))]
+    #![proptest_config(crate::test_sampling::cases(256))]
 
     /// W1, W3, W5, W7, W9: NoGap, Unique, Ordered, Atomic, ProgressNeverAhead of the spec.
     #[test]

@@ -120,7 +120,7 @@ fn d1_a_crash_takes_both_records_of_a_commit_or_none() {
 }
 
 proptest! {
-    #![proptest_config(crate::sample::cases(300))]
+    #![proptest_config(crate::test_sampling::cases(300))]
 
     /// A commit is atomic at any offset, with records of any size, and with values of zeros.
     #[test]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::effort;
+use crate::work_counter;
 use crate::kv::state::State;
 
 impl WatchedNode {
@@ -50,7 +50,7 @@ fn assert_flat(size: usize, looks: impl Fn(&mut WatchedNode, usize) -> usize) {
 fn a_read_of_the_past_does_not_pay_for_later_versions() {
     assert_flat(20, |served, rounds| {
         (0..rounds).for_each(|_| served.fill("k", 10, "v"));
-        effort::of(|| {
+        work_counter::of(|| {
             let page = served.scan(r#""prefix":"k","revision":2"#).expect("it is kept");
             assert_eq!(page.items.iter().map(|it| it.version).collect::<Vec<_>>(), [1; 10]);
         })
@@ -64,7 +64,7 @@ fn a_resumed_watch_does_not_pay_for_other_keys() {
         (0..rounds).for_each(|_| served.fill("k", 50, "v"));
         served.submit(r#"{"op":"delete","key":"quiet/a"}"#);
         served.submit(r#"{"op":"watch","id":1,"prefix":"quiet/","from":2}"#);
-        let looks = effort::of(|| served.read());
+        let looks = work_counter::of(|| served.read());
         assert_eq!(got(served, 1), "p:quiet/a d:quiet/a");
         looks
     });
@@ -78,7 +78,7 @@ fn a_page_does_not_pay_for_the_rest_of_its_range() {
         served.submit(r#"{"op":"delete","key":"k00300"}"#);
         served.put("k00400/new");
         served.scan(&format!(r#"{page},"sort":"mod","after":"k00001""#));
-        effort::of(|| {
+        work_counter::of(|| {
             assert_eq!(served.scan(&page).and_then(|it| it.count), Some(keys as u64));
             for (order, next) in [(r#""descending":true"#, "k00300"), (r#""sort":"mod""#, "k00302")]
             {

@@ -3,7 +3,7 @@
 
 use crate::identity::NodeId;
 use crate::observe::Event;
-use crate::raft::delay::{RETRY_TIMEOUTS, SLOW_TIME_MIN};
+use crate::raft::disk_latency::{RETRY_TIMEOUTS, SLOW_TIME_MIN};
 use crate::raft::message::Message;
 use crate::raft::progress::Progress;
 use crate::raft::{Effects, Raft, Role, Way};

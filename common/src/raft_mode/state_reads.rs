@@ -25,7 +25,7 @@ use crate::ops::served::QueryOp;
 use crate::ops::span::Span;
 use crate::ops::trust::OpenInvitations;
 use crate::protocol::ReplyFacts;
-use crate::raft_mode::outcome::refused;
+use crate::raft_mode::refused_commands::refused;
 use crate::sizes::{ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, VALUE_JSON_BYTES_MAX};
 use crate::term::Stamp;
 

@@ -12,7 +12,7 @@ use crate::ops::failure::ErrorCode;
 use crate::ops::locks::{LeaseGrant, LeaseList, LeaseShow, NamedLease};
 use crate::ops::request::OnceId;
 use crate::raft_mode::message::POLLED_LEASES_MAX;
-use crate::raft_mode::tests::data::grant_of;
+use crate::raft_mode::tests::request_builders::grant_of;
 use crate::time::millis;
 
 const LEASE: LeaseId = LeaseId(7);

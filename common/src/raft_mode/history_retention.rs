@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::kv::state::State;
-use crate::raft_mode::jobs::Jobs;
+use crate::raft_mode::background_jobs::Jobs;
 use crate::time::Time;
 
 /// A reader that is further behind a compaction does not keep up.

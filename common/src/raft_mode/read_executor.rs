@@ -1,7 +1,7 @@
 //! Carries out the reads for which the state is fresh enough: at once or, if they take long, as jobs
 //! on a clone of that state.
 
-mod pages;
+mod pagination;
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -14,13 +14,13 @@ use crate::ops::request::Request;
 use crate::protocol::{ReplyFacts, RequestId};
 use crate::raft::Way;
 use crate::raft_mode::Effects;
-use crate::raft_mode::answer::RETRY_AFTER_MS;
-use crate::raft_mode::contribution::{Content, Contribution, Form};
-use crate::raft_mode::jobs::Promise;
-use crate::raft_mode::look_up::{as_scan, look_up};
-use crate::raft_mode::outcome::refused;
+use crate::raft_mode::failures::RETRY_AFTER_MS;
+use crate::raft_mode::partial_reply::{Content, Contribution, Form};
+use crate::raft_mode::background_jobs::Promise;
+use crate::raft_mode::state_reads::{as_scan, look_up};
+use crate::raft_mode::refused_commands::refused;
 use crate::raft_mode::query::Query;
-use crate::raft_mode::reading::pages::{Pages, is_cut};
+use crate::raft_mode::read_executor::pagination::{Pages, is_cut};
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::Responder;
 use crate::term::Stamp;

@@ -16,7 +16,7 @@ use crate::protocol::RequestId;
 use crate::raft_mode::clients::pending::Pending;
 use crate::raft_mode::query::Query;
 use crate::raft_mode::replica::Replica;
-use crate::raft_mode::work::Work;
+use crate::raft_mode::request_action::Work;
 use crate::term::Index;
 
 /// The waiting reads, by what they wait for. Each is also a pending request.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::identity::NodeId;
-use crate::raft::delay::Delay;
+use crate::raft::disk_latency::Delay;
 use crate::term::Index;
 use crate::time::Time;
 

@@ -11,7 +11,7 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::locks::NamedLease;
 use crate::ops::request::Request;
 use crate::raft::Raft;
-use crate::raft_mode::answer::RETRY_AFTER_MS;
+use crate::raft_mode::failures::RETRY_AFTER_MS;
 use crate::raft_mode::leadership::leases::poll::Poll;
 use crate::raft_mode::message::{Answered, LeaseQuestion, POLLED_LEASES_MAX};
 use crate::raft_mode::replica::Replica;

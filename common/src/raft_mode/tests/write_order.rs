@@ -68,7 +68,7 @@ fn a_proposal_of_a_former_leader_is_proposed_again_as_soon_as_the_next_one_leads
 /// links break.
 #[test]
 fn writes_keep_their_order_whatever_becomes_of_leaders_and_links() {
-    let seeds = crate::sample::seeds(300);
+    let seeds = crate::test_sampling::seeds(300);
     let applied: usize = seeds.iter().map(|seed| Pipelines::new(*seed).run()).sum();
     assert!(applied > seeds.len() * 50, "{applied} writes say too little");
 }

@@ -26,8 +26,8 @@
 //! An observer that is given a feeder to which it has no link tells the leader whom it `Reaches`. It
 //! then gets only those.
 //!
-//! This file moves the entries. The leader names the feeders in [`super::feeders`], with the shape
-//! from [`super::tree`]. [`super::relay`] notices a feeder that fails.
+//! This file moves the entries. The leader names the feeders in [`super::feeder_assignment`], with the shape
+//! from [`super::observer_tree`]. [`super::heartbeat_relay`] notices a feeder that fails.
 //!
 //! Spec: TraceHandleFed in `TraceRaft.tla`.
 

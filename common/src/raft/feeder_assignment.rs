@@ -1,4 +1,4 @@
-//! A leader's side of [feeding](super::feeding): it names each observer's feeder, and polls the
+//! A leader's side of [feeding](super::observer_feeding): it names each observer's feeder, and polls the
 //! observers in rotation.
 //!
 //! The leader feeds a member itself until it has caught up, while it is a candidate for promotion,
@@ -11,7 +11,7 @@
 //! compete with the first for the observer's link.
 //!
 //! A poll is an `Append` without entries. At version 1, each observer gets one at each heartbeat,
-//! since it has no other contact with the leader. From version 2 on, [`super::relay`] is that
+//! since it has no other contact with the leader. From version 2 on, [`super::heartbeat_relay`] is that
 //! contact, and the number of polls does not depend on the number of observers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -21,7 +21,7 @@ use crate::ops::status::MemberProgress;
 use crate::raft::message::{Append, Message, Relayed};
 use crate::raft::progress::{Pace, Progress};
 use crate::raft::replication::send;
-use crate::raft::tree::{self, FED_MAX, Observer};
+use crate::raft::observer_tree::{self, FED_MAX, Observer};
 use crate::raft::{Effects, Raft, Role, trace};
 use crate::storage::FreeSpace;
 use crate::term::Index;
@@ -68,7 +68,7 @@ impl Raft {
         }
         let committed = self.review_members(now);
         let roots = self.roots(now);
-        let tree = tree::arrange(&roots, &self.observers(now, &roots, committed));
+        let tree = observer_tree::arrange(&roots, &self.observers(now, &roots, committed));
         let is_changed = self.assign(&tree, effects);
         let is_relayed = self.has_relay() && !tree.is_empty() && self.begin_relay(now, is_changed);
         let polls = self.choose_polls(is_relayed);

@@ -5,7 +5,7 @@
 //! majorities before and after it need not overlap (thesis §4.1). Spec: Promote, Demote.
 //!
 //! The same two steps move a vote to another zone, but only to a member that has been fit for a
-//! while. `choice` decides both steps.
+//! while. `voter_selection` decides both steps.
 //!
 //! A voter whose data was lost is removed before its successor is added. The seat is reserved
 //! meanwhile, or an observer would take it. It is reserved for the name, because the successor may
@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use crate::identity::{NodeId, NodeName};
 use crate::ops::status::MemberProgress;
-use crate::raft::choice::{Candidate, Fitness, Rank, choose_voters};
+use crate::raft::voter_selection::{Candidate, Fitness, Rank, choose_voters};
 use crate::raft::configuration::{Change, Configuration, Member};
 use crate::raft::{Effects, Raft, Role};
 use crate::storage::FreeSpace;

@@ -10,8 +10,8 @@ use crate::ops::reply::Reply;
 use crate::ops::request::Request;
 use crate::ops::scan::Scan;
 use crate::ops::transaction::StepDone;
-use crate::raft_mode::jobs::Jobs;
-use crate::raft_mode::retention::PAUSE_MAX;
+use crate::raft_mode::background_jobs::Jobs;
+use crate::raft_mode::history_retention::PAUSE_MAX;
 use crate::time::Time;
 
 /// The most revisions that are remembered.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::identity::NodeId;
 use crate::observe::RaftEvent;
-use crate::protocol::held::{Saving, Wait};
+use crate::protocol::held_effects::{Saving, Wait};
 use crate::raft::record::{Record, Tail};
 use crate::raft::{Effects, Raft, Role, Standing, Way};
 use crate::sizes::{RAFT_RECORD_BYTES_MAX, UNSYNCED_BYTES_MAX};
