@@ -128,7 +128,7 @@ use crate::kv::session::Sessions;
 use crate::modes::ModeTable;
 use crate::observe::CausalEvent;
 use crate::ops::failure::Refusals;
-use crate::protocol::held_effects::{Saving, Wait};
+use crate::protocol::held_effects::{SaveMode, AwaitedSync};
 use crate::protocol::{Input, Protocol};
 use crate::storage::FreeSpace;
 use crate::storage::snapshot::Kind;
@@ -279,7 +279,7 @@ impl Protocol for Causal {
 
     fn flush(&mut self, now: Time, effects: &mut Effects) {
         self.trace_members(effects);
-        let is_postponed = effects.saving == Saving::Postponed;
+        let is_postponed = effects.saving == SaveMode::Postponed;
         if !is_postponed || self.steps.have_space() {
             self.do_the_rest(now, effects);
         }
@@ -292,7 +292,7 @@ impl Protocol for Causal {
             self.save(effects);
             self.take_snapshot(effects);
         }
-        if self.wait() == Wait::Over {
+        if self.wait() == AwaitedSync::Over {
             self.beats_sent = self.beats;
         }
         self.trace_state(effects);

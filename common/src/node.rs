@@ -61,7 +61,7 @@ use crate::node::wait::ConditionWaits;
 use crate::ops::backup::LastBackup;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::Header;
-use crate::protocol::held_effects::Needs;
+use crate::protocol::held_effects::SyncNeed;
 use crate::protocol::{self, Answer, Delegated, Effects, Protocol};
 use crate::raft::{self, Raft};
 use crate::raft_mode::{self, RaftMode};
@@ -195,7 +195,7 @@ pub struct Node {
     /// See [`Self::delegate_replies`].
     delegates: bool,
     /// The replies for the driver since the last commit.
-    delegated: Vec<(Needs, Delegated)>,
+    delegated: Vec<(SyncNeed, Delegated)>,
     guard: AccessGuard,
     /// Lamport's: counts steps, and is above that of every message received.
     clock: u64,
@@ -221,7 +221,7 @@ impl Protocol for Node {
 
     fn step(&mut self, now: Time, input: Input, effects: &mut Effects<Self>) {
         self.tick_clock(&input, effects);
-        effects.needing(Needs::Visible, |effects| {
+        effects.needing(SyncNeed::Visible, |effects| {
             self.on_input(now, input, effects);
             self.answer_waits(now, effects);
         });
@@ -229,7 +229,7 @@ impl Protocol for Node {
 
     fn flush(&mut self, now: Time, effects: &mut Effects<Self>) {
         self.tick_clock(&Input::Tick, effects);
-        effects.needing(Needs::Visible, |effects| {
+        effects.needing(SyncNeed::Visible, |effects| {
             self.send_probes(now, effects);
             // The node's identity must precede its log.
             self.with_broadcast(effects, |broadcast, inner| broadcast.flush(now, inner));

@@ -29,8 +29,8 @@ use crate::ops::failure::Failure;
 use crate::ops::reply::{Header, Reply};
 use crate::ops::watching::EventKind;
 use crate::ops::watching::WatchLine;
-use crate::protocol::allowance::Allowance;
-use crate::protocol::held_effects::{Needs, Saving};
+use crate::protocol::allowance::LogAllowance;
+use crate::protocol::held_effects::{SyncNeed, SaveMode};
 use crate::storage::Save;
 use crate::storage::snapshot::Kind;
 use crate::time::Time;
@@ -156,20 +156,20 @@ pub struct Change {
 pub struct Effects<P: Protocol> {
     records: Vec<P::Record>,
     early: Outbox<P>,
-    tasks: Vec<(Needs, Task<P::Snapshot>)>,
-    messages: Vec<(Needs, Envelope<P::Message>)>,
-    disconnects: Vec<(Needs, NodeId)>,
+    tasks: Vec<(SyncNeed, Task<P::Snapshot>)>,
+    messages: Vec<(SyncNeed, Envelope<P::Message>)>,
+    disconnects: Vec<(SyncNeed, NodeId)>,
     answers: Vec<(RequestId, Answer)>,
     /// One for each of `answers`. Kept apart, so that watch lines can leave without a copy.
-    answer_needs: Vec<Needs>,
+    answer_needs: Vec<SyncNeed>,
     changes: Vec<Change>,
     events: Vec<Observed>,
     /// The Lamport clock of the current step.
     clock: u64,
-    pub(crate) allowance: Allowance,
+    pub(crate) allowance: LogAllowance,
     /// Of the effects that are added next.
-    needs: Needs,
-    pub(crate) saving: Saving,
+    needs: SyncNeed,
+    pub(crate) saving: SaveMode,
 }
 
 impl<P: Protocol> Default for Effects<P> {
@@ -215,12 +215,12 @@ impl<P: Protocol> Effects<P> {
     /// leader's sync and its followers' overlap (Raft thesis §10.2.1). The events so far leave with
     /// it, or a trace could show the message's effect before its cause.
     pub fn send_early(&mut self, to: Recipients, message: P::Message) {
-        self.tell_early();
+        self.release_early_events();
         self.early.messages.push(Envelope { to, message });
     }
 
     /// The effects that `add` adds wait only until this part of the state is durable.
-    pub(crate) fn needing<T>(&mut self, needs: Needs, add: impl FnOnce(&mut Self) -> T) -> T {
+    pub(crate) fn needing<T>(&mut self, needs: SyncNeed, add: impl FnOnce(&mut Self) -> T) -> T {
         let before = std::mem::replace(&mut self.needs, needs);
         let result = add(self);
         self.needs = before;
@@ -228,14 +228,14 @@ impl<P: Protocol> Effects<P> {
     }
 
     /// A sync has ended, so the events that say what the disk has may leave in their order.
-    pub(crate) fn tell_durable(&mut self) {
+    pub(crate) fn release_durable_events(&mut self) {
         self.early.events.append(&mut self.events);
     }
 
     /// Releases the events so far, except those that say what the disk has.
-    fn tell_early(&mut self) {
-        let told = self.events.extract_if(.., |observed| !observed.event.tells_of_disk());
-        self.early.events.extend(told);
+    fn release_early_events(&mut self) {
+        let released = self.events.extract_if(.., |observed| !observed.event.tells_of_disk());
+        self.early.events.extend(released);
     }
 
     /// Answers a request before the commit: a majority already has the write, so the answer holds
@@ -269,7 +269,7 @@ impl<P: Protocol> Effects<P> {
     /// Adds work for the driver.
     pub fn task(&mut self, task: Task<P::Snapshot>) {
         let only_reads = matches!(task, Task::SendSnapshot(_) | Task::Verify(..));
-        self.tasks.push((if only_reads { Needs::Nothing } else { self.needs }, task));
+        self.tasks.push((if only_reads { SyncNeed::Nothing } else { self.needs }, task));
     }
 
     /// Sends `message` to a connected peer.
@@ -335,7 +335,7 @@ impl<P: Protocol> Effects<P> {
     }
 }
 
-fn all<T>(effects: Vec<(Needs, T)>) -> Vec<T> {
+fn all<T>(effects: Vec<(SyncNeed, T)>) -> Vec<T> {
     effects.into_iter().map(|(_, effect)| effect).collect()
 }
 

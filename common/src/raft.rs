@@ -108,11 +108,11 @@ mod observer_tree;
 mod zones;
 
 pub use state_comparison::Machine;
-pub(crate) use health::{Applying, HANG_TIME};
+pub(crate) use health::{ApplyStatus, HANG_TIME};
 pub use membership::NotNow;
 pub use read_index::Round;
 pub use recovery::RecoverError;
-pub(crate) use recovery::Replay;
+pub(crate) use recovery::LogReplay;
 pub use observer_tree::FED_MAX;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -124,26 +124,26 @@ use rand_chacha::ChaCha8Rng;
 use crate::cluster::hello::Hello;
 use crate::config::{Config, Policy};
 use crate::identity::{NodeId, NodeName};
-use crate::protocol::held_effects::Saving;
+use crate::protocol::held_effects::SaveMode;
 use crate::protocol::{Input, Protocol};
-use crate::raft::absent_members::Absences;
-use crate::raft::state_comparison::{Checkpoints, Compared};
-use crate::raft::append::Acknowledgement;
-use crate::raft::compaction::Snapshots;
+use crate::raft::absent_members::AbsenceTracker;
+use crate::raft::state_comparison::{HashCheckpoints, HashComparison};
+use crate::raft::append::PendingAck;
+use crate::raft::compaction::SnapshotTracker;
 use crate::raft::configuration::Configurations;
-use crate::raft::disk_latency::OwnDisk;
-use crate::raft::feeder_assignment::Feeders;
-use crate::raft::observer_feeding::Feeding;
-use crate::raft::health::Health;
+use crate::raft::disk_latency::LeaderDiskLatency;
+use crate::raft::feeder_assignment::FeederAssignment;
+use crate::raft::observer_feeding::ObserverFeeding;
+use crate::raft::health::HealthMonitor;
 use crate::raft::log::Log;
 use crate::raft::message::Message;
-use crate::raft::progress::Progress;
-use crate::raft::read_index::Rounds;
+use crate::raft::progress::FollowerProgress;
+use crate::raft::read_index::HeartbeatRounds;
 use crate::raft::record::Record;
-use crate::raft::heartbeat_relay::Relay;
-use crate::raft::persistence::{Saved, Syncing, Unsaved};
-use crate::raft::leader_transfer::Transfer;
-use crate::raft::zones::Zones;
+use crate::raft::heartbeat_relay::HeartbeatRelay;
+use crate::raft::persistence::{HardState, RunningSync, UnsavedChanges};
+use crate::raft::leader_transfer::LeaderTransfer;
+use crate::raft::zones::ZoneTracker;
 use crate::storage::FreeSpace;
 use crate::storage::snapshot::Kind;
 use crate::term::{Index, Term};
@@ -156,7 +156,7 @@ type Effects = crate::protocol::Effects<Raft>;
 pub struct Raft {
     config: Config,
     policy: Policy,
-    dice: ChaCha8Rng,
+    rng: ChaCha8Rng,
     // Persistent state (Raft Figure 2).
     term: Term,
     voted_for: Option<NodeId>,
@@ -166,15 +166,15 @@ pub struct Raft {
     last_applied: Index,
     /// What is known of the state after the last applied entry.
     machine: Machine,
-    checkpoints: Checkpoints,
+    checkpoints: HashCheckpoints,
     configurations: Configurations,
-    role: Role,
-    unsaved: Unsaved,
+    role: RaftRole,
+    unsaved: UnsavedChanges,
     /// Whether syncs run beside the node's steps.
     has_writer: bool,
-    syncing: Option<Syncing>,
+    syncing: Option<RunningSync>,
     /// What the last synced frame has.
-    saved: Saved,
+    saved: HardState,
     /// The last synced entry.
     durable: Index,
     /// The last committed entry that all members are known to have.
@@ -182,11 +182,11 @@ pub struct Raft {
     /// The connected peers, and how long each may be silent when it leads.
     peers: BTreeMap<NodeId, Duration>,
     /// What the leader has yet to be told.
-    acknowledgement: Option<Acknowledgement>,
+    acknowledgement: Option<PendingAck>,
     /// The highest round that was acknowledged in this term.
     round: u64,
-    timers: Timers<Timer>,
-    snapshots: Snapshots,
+    timers: Timers<RaftTimer>,
+    snapshots: SnapshotTracker,
     standing: Standing,
     /// The space on the disk; and the term, first entry and size of what it had no space for.
     free_space: FreeSpace,
@@ -196,14 +196,14 @@ pub struct Raft {
     leader_commit: Index,
     /// The node is about to stop: it won't become leader.
     is_retiring: bool,
-    leader_heard: Time,
+    leader_heard_at: Time,
     /// The last removed member that the other protocols were told of.
-    removed_told: Option<NodeId>,
-    feeding: Feeding,
-    relay: Relay,
-    health: Health,
-    absences: Absences,
-    zones: Zones,
+    last_removed_reported: Option<NodeId>,
+    feeding: ObserverFeeding,
+    relay: HeartbeatRelay,
+    health: HealthMonitor,
+    absences: AbsenceTracker,
+    zones: ZoneTracker,
     /// The names of voters that are being replaced, and since when their seats are reserved.
     successors: BTreeMap<NodeName, Time>,
     /// The members that were found to lack entries that they had acknowledged, and when.
@@ -212,7 +212,7 @@ pub struct Raft {
 
 /// The role of a node in its term (Raft Figure 4, with pre-vote).
 #[derive(Debug)]
-enum Role {
+enum RaftRole {
     Follower {
         leader: Option<NodeId>,
     },
@@ -227,27 +227,27 @@ enum Role {
         votes: BTreeSet<NodeId>,
         refusals: BTreeSet<NodeId>,
     },
-    Leader(Box<Leader>),
+    Leader(Box<LeaderState>),
 }
 
 /// The additional state of a leader.
 #[derive(Debug)]
-struct Leader {
+struct LeaderState {
     /// Its first entry; reads wait until it is committed.
     first: Index,
     /// For each other member.
-    progress: BTreeMap<NodeId, Progress>,
-    rounds: Rounds,
-    transfer: Option<Transfer>,
+    progress: BTreeMap<NodeId, FollowerProgress>,
+    rounds: HeartbeatRounds,
+    transfer: Option<LeaderTransfer>,
     /// Whether to send all that was held back.
     is_notice_due: bool,
     /// Whether each member's state equals this node's, as last compared.
-    agreement: BTreeMap<NodeId, Compared>,
+    agreement: BTreeMap<NodeId, HashComparison>,
     since: Time,
     /// When the disks last had space for more keys.
     had_space: Time,
-    disk: OwnDisk,
-    feeders: Feeders,
+    disk: LeaderDiskLatency,
+    feeders: FeederAssignment,
     /// Whether the zones called for other voters at the last heartbeat.
     is_unbalanced: bool,
     /// Until then, it does not try again to hand over for a zone or a swap.
@@ -264,7 +264,7 @@ pub enum Standing {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Timer {
+enum RaftTimer {
     /// No leader was heard for an election timeout.
     Election,
     Heartbeat,
@@ -314,16 +314,16 @@ impl Protocol for Raft {
 
     fn flush(&mut self, now: Time, effects: &mut Effects) {
         self.trim_log();
-        if effects.saving != Saving::Postponed {
+        if effects.saving != SaveMode::Postponed {
             self.let_disk_log_go(effects);
         }
         self.begin_due_round();
         self.replicate(now, effects);
         self.feed(now, effects);
         self.save(now, effects);
-        let way = Way::after_save(effects.saving);
-        self.acknowledge(way, effects);
-        self.advance_commit(now, effects, way);
+        let when = SendWhen::after_save(effects.saving);
+        self.acknowledge(when, effects);
+        self.advance_commit(now, effects, when);
         self.time_feeder(now);
         self.plan_heartbeat(now);
         self.update_links(now, effects);
@@ -341,23 +341,23 @@ impl Protocol for Raft {
 
 /// Whether something may be sent before the commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Way {
-    Early,
-    Late,
+pub(crate) enum SendWhen {
+    Now,
+    AfterSync,
 }
 
-impl Way {
+impl SendWhen {
     /// For what relies on the durable position after a save. A blocking commit moves that position
     /// before its sync.
-    pub(crate) fn after_save(saving: Saving) -> Self {
-        if saving == Saving::Blocking { Self::Late } else { Self::Early }
+    pub(crate) fn after_save(saving: SaveMode) -> Self {
+        if saving == SaveMode::Blocking { Self::AfterSync } else { Self::Now }
     }
 }
 
 impl Raft {
     fn on_start(&mut self, now: Time, effects: &mut Effects) {
-        self.timers.set(Timer::Heartbeat, now.next_beat(self.config.heartbeat_interval));
-        self.leader_heard = now;
+        self.timers.set(RaftTimer::Heartbeat, now.next_beat(self.config.heartbeat_interval));
+        self.leader_heard_at = now;
         self.trace_restart(effects);
         if self.is_sole_voter() {
             self.campaign(now, effects);
@@ -369,10 +369,10 @@ impl Raft {
     fn on_tick(&mut self, now: Time, effects: &mut Effects) {
         while let Some(timer) = self.timers.take_due(now) {
             match timer {
-                Timer::Election => self.on_election_timeout(now, effects),
-                Timer::Heartbeat => self.on_heartbeat_due(now, effects),
-                Timer::Notice => self.tell_all(),
-                Timer::Feed => {} // It is done before each commit.
+                RaftTimer::Election => self.on_election_timeout(now, effects),
+                RaftTimer::Heartbeat => self.on_heartbeat_due(now, effects),
+                RaftTimer::Notice => self.send_held_back(),
+                RaftTimer::Feed => {} // It is done before each commit.
             }
         }
         if self.feeder_deadline().is_some_and(|deadline| deadline <= now) {
@@ -383,7 +383,7 @@ impl Raft {
     /// A member that does not lead sleeps, unless it has a commit index to save.
     fn plan_heartbeat(&mut self, now: Time) {
         if self.leads() || self.unsaved.commit_index < self.commit_index {
-            self.timers.set_first(Timer::Heartbeat, now.next_beat(self.config.heartbeat_interval));
+            self.timers.set_first(RaftTimer::Heartbeat, now.next_beat(self.config.heartbeat_interval));
         }
     }
 
@@ -395,7 +395,7 @@ impl Raft {
         self.consider_demotion(now, effects);
         self.record_profiles(now, effects);
         self.forget_absent(now, effects);
-        self.tell_everywhere(effects);
+        self.announce_everywhere(effects);
         // The commit index is saved even if nothing else is, so that a restart finds it.
         if self.unsaved.commit_index < self.commit_index {
             self.save_commit();
@@ -409,15 +409,15 @@ impl Raft {
         self.health.on_peer_up(now, hello);
         self.note_return(hello, effects);
         self.feeding.on_new_link();
-        if let Role::Leader(leader) = &mut self.role
+        if let RaftRole::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(&node)
         {
             progress.reconnect();
         }
         if self.feeder() == Some(node) {
-            self.ask_feeder(effects);
+            self.request_entries(effects);
         }
-        self.tell_if_removed(node, effects);
+        self.notify_if_removed(node, effects);
     }
 
     fn on_peer_down(&mut self, now: Time, peer: NodeId, effects: &mut Effects) {
@@ -431,16 +431,16 @@ impl Raft {
         if self.feeder() == Some(peer) {
             self.complain(now, Some(peer), effects);
         }
-        if matches!(self.role, Role::Follower { leader: Some(leader) } if leader == peer) {
-            self.role = Role::Follower { leader: None };
+        if matches!(self.role, RaftRole::Follower { leader: Some(leader) } if leader == peer) {
+            self.role = RaftRole::Follower { leader: None };
             // Its process has most likely ended. Nodes that still hear from it refuse pre-votes.
             let soon = self.draw(self.config.heartbeat_interval);
-            self.timers.set(Timer::Election, now + soon);
+            self.timers.set(RaftTimer::Election, now + soon);
         }
     }
 
     fn on_message(&mut self, now: Time, from: NodeId, message: Message, effects: &mut Effects) {
-        if self.standing == Standing::Removed || self.tell_if_removed(from, effects) {
+        if self.standing == Standing::Removed || self.notify_if_removed(from, effects) {
             return;
         }
         match message {

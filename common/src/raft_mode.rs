@@ -48,12 +48,12 @@ mod request_action;
 #[doc(hidden)]
 pub use RaftMode as Desk;
 pub use failures::{awaits, has_keys};
-pub(crate) use partial_reply::{Content, Contribution};
+pub(crate) use partial_reply::{ReplyContent, PartialReply};
 #[doc(hidden)]
 pub use background_jobs::Job;
 pub(crate) use state_reads::compacted;
 pub(crate) use refused_commands::refused;
-pub(crate) use log_replay::Replay;
+pub(crate) use log_replay::StateReplay;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -76,10 +76,10 @@ use crate::ops::Id;
 use crate::ops::request::Call;
 use crate::protocol::{self, Input, Protocol, RequestId};
 use crate::raft::record::Record;
-use crate::raft::{self, Raft, RecoverError, Standing, Way};
-use crate::raft_mode::clients::Clients;
-use crate::raft_mode::partial_reply::Form;
-use crate::raft_mode::leadership::{Leadership, Leading, holds_all_writes};
+use crate::raft::{self, Raft, RecoverError, Standing, SendWhen};
+use crate::raft_mode::clients::ClientRequests;
+use crate::raft_mode::partial_reply::ReplyForm;
+use crate::raft_mode::leadership::{Leadership, LeaderContext, holds_all_writes};
 use crate::raft_mode::message::{Answered, LeasePoll, LeaseQuestion, Message, Newcomer};
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::{Requester, Responder};
@@ -98,25 +98,25 @@ const REPORT_AGAIN: Duration = Duration::from_millis(300);
 #[derive(Debug)]
 pub struct RaftMode {
     replica: Replica,
-    clients: Clients,
+    clients: ClientRequests,
     leadership: Leadership,
-    timers: Timers<Timer>,
+    timers: Timers<RaftModeTimer>,
     /// The term and the leader that the parts were last told of.
     led: (u64, Option<NodeId>),
     /// When this node last reported whether it holds keys that change their mode.
-    holds_told: Option<Time>,
+    holds_reported_at: Option<Time>,
     /// The connection that has last used up the budget for copies. Its turn comes last.
     copier: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Timer {
+enum RaftModeTimer {
     /// The regular work of a leader.
     Maintenance,
     /// Old history can be removed from memory.
     Sweep,
     /// Work that the last commit had no space for continues.
-    Rest,
+    Continue,
 }
 
 impl Protocol for RaftMode {
@@ -130,7 +130,7 @@ impl Protocol for RaftMode {
         let before = effects.observed();
         match input {
             Input::Message { from, message } => self.on_message(now, from, message, effects),
-            Input::Request { id, call } => self.on_request(now, id, call, Form::Reply, effects),
+            Input::Request { id, call } => self.on_request(now, id, call, ReplyForm::Reply, effects),
             Input::Abandoned(request) => self.clients.on_abandoned(request),
             Input::Wall(unix_ms) => self.replica.on_wall(now, unix_ms),
             Input::SnapshotReceived(snapshot) => self.on_snapshot(now, *snapshot, effects),
@@ -186,16 +186,16 @@ impl Protocol for RaftMode {
         self.leading(effects).maintain_leases();
         self.replica.release_history(now, |_| true);
         if self.replica.sweep() {
-            self.timers.set_first(Timer::Sweep, now + SWEEP_PAUSE);
+            self.timers.set_first(RaftModeTimer::Sweep, now + SWEEP_PAUSE);
         }
         self.leading(effects).end_trials(now);
         let is_over_quota = self.raft().leads() && self.leadership.is_over_quota(&self.replica);
         self.replica.raft_mut().note_quota(is_over_quota);
         self.replica.with_raft(effects, |raft, inner| raft.flush(now, inner));
-        self.follow_raft(now, Way::after_save(effects.saving), effects);
+        self.follow_raft(now, SendWhen::after_save(effects.saving), effects);
         self.replica.note_contact(now);
         if self.leadership.has_work(now, self.raft()) {
-            self.timers.set_by(Timer::Rest, now);
+            self.timers.set_by(RaftModeTimer::Continue, now);
         }
         if self.raft().lacking() > 0 && self.raft().may_lag(now) {
             self.clients.on_lag(now, &mut Responder::early(&self.replica, effects));
@@ -214,19 +214,19 @@ impl Protocol for RaftMode {
 
 impl RaftMode {
     /// Restores a node's part from the newest snapshot and the records of its log. If there are
-    /// none, it is the first member of a new cluster if it `founds` one; if not, it has yet to join.
+    /// none, it is the first member of a new cluster if it `bootstraps` one; if not, it has yet to join.
     ///
     /// # Errors
     ///
     /// The files do not belong together.
     pub fn recover(
         config: Config,
-        founds: bool,
+        bootstraps: bool,
         snapshot: Option<Snapshot>,
         records: Vec<Record>,
     ) -> Result<Self, RecoverError> {
         let (covered, state) = Snapshot::split(snapshot, config.mode);
-        let raft = Raft::recover(config.clone(), founds, covered, records)?;
+        let raft = Raft::recover(config.clone(), bootstraps, covered, records)?;
         let mut replica = Replica::new(config, raft, state);
         replica.apply_silently();
         Ok(Self::over(replica))
@@ -237,11 +237,11 @@ impl RaftMode {
         let draw = ChaCha8Rng::seed_from_u64(replica.config().seed).next_u64();
         Self {
             replica,
-            clients: Clients::new(draw),
+            clients: ClientRequests::new(draw),
             leadership: Leadership::default(),
             timers: Timers::default(),
             led: (0, None),
-            holds_told: None,
+            holds_reported_at: None,
             copier: u64::MAX,
         }
     }
@@ -282,8 +282,8 @@ impl RaftMode {
     }
 
     /// A step with a list, a backup or an invitation whose reply the caller builds. Its success
-    /// comes from [`Self::take_contributions`].
-    pub(crate) fn contribute(
+    /// comes from [`Self::take_partial_replies`].
+    pub(crate) fn request_partial_reply(
         &mut self,
         now: Time,
         id: RequestId,
@@ -292,12 +292,12 @@ impl RaftMode {
     ) {
         self.replica.begin_step(now);
         let before = effects.observed();
-        self.on_request(now, id, call, Form::Contribution, effects);
+        self.on_request(now, id, call, ReplyForm::Partial, effects);
         self.trace_state(before, effects);
     }
 
-    pub(crate) fn take_contributions(&mut self) -> Vec<Contribution> {
-        self.clients.reading.take_contributions()
+    pub(crate) fn take_partial_replies(&mut self) -> Vec<PartialReply> {
+        self.clients.reading.take_partial_replies()
     }
 
     fn on_request(
@@ -305,7 +305,7 @@ impl RaftMode {
         now: Time,
         id: RequestId,
         call: Call,
-        form: Form,
+        form: ReplyForm,
         effects: &mut Effects,
     ) {
         if self.clients.on_request(id, call, form, &mut Responder::early(&self.replica, effects)) {
@@ -336,13 +336,13 @@ impl RaftMode {
         self.replica.state().modes.open_change().filter(|change| {
             !change.agreed.contains(&node)
                 && self.replica.raft().saved_commit().0 >= change.index
-                && self.holds_told.is_none_or(is_due)
+                && self.holds_reported_at.is_none_or(is_due)
         })
     }
 
     /// Reports whether this node holds keys that are to change their mode.
     pub fn tell_holds(&mut self, change: u64, has_keys: bool, effects: &mut Effects) {
-        self.holds_told = Some(self.replica.now());
+        self.holds_reported_at = Some(self.replica.now());
         let holds = Command::Holds { change, node: self.replica.config().node, has_keys };
         self.submit_own(&holds, effects);
     }
@@ -415,7 +415,7 @@ impl RaftMode {
                     &mut Responder::early(&self.replica, effects),
                 );
             }
-            Message::AskClaim { name, token } => self.tell_claim(from, &name, token, effects),
+            Message::AskClaim { name, token } => self.answer_claim(from, &name, token, effects),
             Message::ClaimDecided { token, is_granted, revision } => {
                 let out = &mut Responder::early(&self.replica, effects);
                 self.clients.on_claim_decided(token, is_granted, revision, out);
@@ -433,13 +433,13 @@ impl RaftMode {
                 if self.replica.raft().standing() == Standing::Removed
                     || self.replica.raft().has_removed(from) => {}
             Message::Ask { ask, term, what } => {
-                self.leading(effects).on_ask(now, from, ask, term, what);
+                self.leading(effects).on_forwarded(now, from, ask, term, what);
             }
         }
     }
 
     /// Tells a node that lags whether a claim was decided. That is committed, whoever leads by now.
-    fn tell_claim(&self, to: NodeId, name: &Key, token: u64, effects: &mut Effects) {
+    fn answer_claim(&self, to: NodeId, name: &Key, token: u64, effects: &mut Effects) {
         if let Some(is_granted) = clients::is_granted(self.state(), name, token)
             && self.is_in_good_standing()
         {
@@ -454,13 +454,13 @@ impl RaftMode {
             return;
         }
         let Some(ages_ms) = self.replica.on_lease_poll(poll) else { return };
-        let way = match poll.question {
-            LeaseQuestion::Remember => Way::Early,
+        let when = match poll.question {
+            LeaseQuestion::Remember => SendWhen::Now,
             // The term must be on the disk, or a former leader could be heard after a restart.
-            LeaseQuestion::Recall { .. } => Way::Late,
+            LeaseQuestion::Recall { .. } => SendWhen::AfterSync,
         };
         let answer = Message::LeasePolled { term: poll.term, number: poll.number, ages_ms };
-        Responder::new(&self.replica, way, effects).send(from, answer);
+        Responder::new(&self.replica, when, effects).send(from, answer);
     }
 
     fn on_tick(&mut self, now: Time, effects: &mut Effects) {
@@ -469,11 +469,11 @@ impl RaftMode {
         }
         while let Some(timer) = self.timers.take_due(now) {
             match timer {
-                Timer::Maintenance => {
+                RaftModeTimer::Maintenance => {
                     self.leading(effects).maintain();
                     self.dispatch(now, effects);
                 }
-                Timer::Sweep | Timer::Rest => {} // It is done before each commit.
+                RaftModeTimer::Sweep | RaftModeTimer::Continue => {} // It is done before each commit.
             }
         }
     }
@@ -484,7 +484,7 @@ impl RaftMode {
             self.clients.deadline().is_some() || self.state().modes.open_change().is_some();
         if self.raft().leads() || is_waiting {
             let next = now.next_beat(self.replica.config().heartbeat_interval);
-            self.timers.set_first(Timer::Maintenance, next);
+            self.timers.set_first(RaftModeTimer::Maintenance, next);
         }
     }
 
@@ -494,7 +494,7 @@ impl RaftMode {
         if self.replica.install(now, snapshot, effects) {
             self.leading(effects).on_skipped(last);
             self.clients.on_snapshot(&mut Responder::early(&self.replica, effects));
-            self.follow_raft(now, Way::Early, effects);
+            self.follow_raft(now, SendWhen::Now, effects);
         }
     }
 
@@ -505,23 +505,23 @@ impl RaftMode {
         effects: &mut Effects,
     ) {
         self.replica.with_raft(effects, |raft, inner| raft.step(now, input, inner));
-        self.follow_raft(now, Way::Early, effects);
+        self.follow_raft(now, SendWhen::Now, effects);
     }
 
     /// Acts on what consensus has found: entries are committed, reads are confirmed, or another
     /// node leads.
-    fn follow_raft(&mut self, now: Time, way: Way, effects: &mut Effects) {
-        self.apply(way, effects);
-        self.leading(effects).answer_reads(way);
+    fn follow_raft(&mut self, now: Time, when: SendWhen, effects: &mut Effects) {
+        self.apply(when, effects);
+        self.leading(effects).answer_reads(when);
         self.follow_leader(now, effects);
-        self.leading(effects).answer_leases(way);
+        self.leading(effects).answer_leases(when);
         if self.leading(effects).end_handover() {
             self.dispatch(now, effects);
         }
     }
 
     /// Applies what is committed, and answers those who have waited for it.
-    fn apply(&mut self, way: Way, effects: &mut Effects) {
+    fn apply(&mut self, when: SendWhen, effects: &mut Effects) {
         let before = self.raft().applied_index();
         let (now, held_writes, mut spent) = (self.replica.now(), self.replica.copies_much(), 0);
         while let Some((id, applied)) = self.replica.apply_next(&mut spent) {
@@ -530,20 +530,20 @@ impl RaftMode {
                 outcome.cut_at().for_each(|rest| self.clients.reading.expect_rest(now, rest));
                 (outcome, duplicate)
             });
-            self.leading(effects).on_applied(id, result, way);
+            self.leading(effects).on_applied(id, result, when);
         }
         if self.replica.end_applying() {
-            self.timers.set_by(Timer::Rest, now);
+            self.timers.set_by(RaftModeTimer::Continue, now);
         }
         if held_writes && !self.replica.copies_much() {
             self.clients.wake();
-            self.timers.set_by(Timer::Rest, now);
+            self.timers.set_by(RaftModeTimer::Continue, now);
         }
         let index = self.raft().applied_index();
         if index != before {
             let hash = self.replica.describe_state();
             effects.observe(Event::Apply { index, hash });
-            self.clients.on_applied(&mut Responder::new(&self.replica, way, effects));
+            self.clients.on_applied(&mut Responder::new(&self.replica, when, effects));
         }
     }
 
@@ -561,7 +561,7 @@ impl RaftMode {
         if leader == own {
             self.replica.on_elected(now);
             self.leadership.on_elected(now, &self.replica);
-            self.timers.set(Timer::Maintenance, now);
+            self.timers.set(RaftModeTimer::Maintenance, now);
         } else {
             self.leading(effects).on_successor(leader);
         }
@@ -582,7 +582,7 @@ impl RaftMode {
                 raft.leads() && !raft.free_space().is_full() && !holds_all_writes(raft);
             if is_proposed && !effects.may_add(self.clients.log_bytes(id)) {
                 self.clients.defer(id);
-                self.timers.set_by(Timer::Rest, now);
+                self.timers.set_by(RaftModeTimer::Continue, now);
             } else {
                 self.route(now, id, effects);
             }
@@ -591,16 +591,16 @@ impl RaftMode {
 
     fn route(&mut self, now: Time, id: RequestId, effects: &mut Effects) {
         let out = &mut Responder::early(&self.replica, effects);
-        if let Some(duty) = self.clients.route(id, holds_all_writes(self.replica.raft()), out) {
+        if let Some(task) = self.clients.route(id, holds_all_writes(self.replica.raft()), out) {
             let had_budget = !self.replica.copies_much();
-            self.leading(effects).on_duty(now, id, duty);
+            self.leading(effects).on_task(now, id, task);
             if had_budget && self.replica.copies_much() {
                 self.copier = id.connection;
             }
         }
     }
 
-    fn leading<'a>(&'a mut self, effects: &'a mut Effects) -> Leading<'a> {
+    fn leading<'a>(&'a mut self, effects: &'a mut Effects) -> LeaderContext<'a> {
         self.leadership.over(&mut self.replica, &mut self.clients, effects)
     }
 

@@ -7,10 +7,10 @@ const PARTS: u32 = 10;
 
 /// The seeds to play of a test that has `count` in all.
 pub(crate) fn seeds(count: u32) -> Vec<u64> {
-    let asked = number("TEST_SEEDS");
-    let part = number("TEST_PART").filter(|_| asked.is_none());
+    let requested = number("TEST_SEEDS");
+    let part = number("TEST_PART").filter(|_| requested.is_none());
     let is_played = |seed: &u32| part.is_none_or(|it| seed % PARTS == it % PARTS);
-    (1..=asked.unwrap_or(count)).filter(is_played).map(u64::from).collect()
+    (1..=requested.unwrap_or(count)).filter(is_played).map(u64::from).collect()
 }
 
 /// The settings of a property test that has `count` cases in all. Each run draws new cases.

@@ -10,7 +10,7 @@ use crate::cluster::membership::{Action, Gossip, Membership};
 use crate::identity::NodeId;
 use crate::ops::request::Request;
 use crate::ops::served::MembershipOp;
-use crate::protocol::held_effects::Saving;
+use crate::protocol::held_effects::SaveMode;
 use crate::protocol::{Answer, Input, Recipients, RequestId, Task};
 use crate::storage::FreeSpace;
 use crate::time::Time;
@@ -86,8 +86,8 @@ impl Pair<'_> {
     /// Saves the members if they have changed, at most once for each commit.
     pub(crate) fn flush(&mut self, now: Time, effects: &mut Effects) {
         self.act(effects, |it| it.on_flush(now));
-        if effects.saving != Saving::Postponed
-            && let Some(record) = self.membership.take_record(effects.saving == Saving::Begun)
+        if effects.saving != SaveMode::Postponed
+            && let Some(record) = self.membership.take_record(effects.saving == SaveMode::Begun)
         {
             effects.persist(record);
         }

@@ -12,8 +12,8 @@ use crate::observe::CausalDetail;
 use crate::ops::acks::Acks;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::reply::Header;
-use crate::protocol::held_effects::Needs;
-use crate::protocol::waiting_requests::Waiting;
+use crate::protocol::held_effects::SyncNeed;
+use crate::protocol::waiting_requests::WaitingRequests;
 use crate::protocol::{Answer, RequestId};
 use crate::time::Time;
 
@@ -25,7 +25,7 @@ const DOT_TEXT_BYTES: usize = 28;
 /// Invariant: `by_write` has the entries of `all`.
 #[derive(Debug, Default)]
 pub(super) struct Awaited {
-    all: Waiting<Wait>,
+    all: WaitingRequests<Wait>,
     /// Grouped by the required `Acks`, then in the order of writes: the first in a group are done
     /// first.
     by_write: BTreeSet<(Acks, Dot, RequestId)>,
@@ -210,7 +210,7 @@ impl Causal {
         }
         self.trace_durable(|clock| CausalDetail::AnswerDurable { clock }, effects);
         let header = Header { revision: Some(lamport), ..self.header(None) };
-        effects.needing(Needs::Nothing, |it| it.answer(request, Answer::Reply(header, Ok(reply))));
+        effects.needing(SyncNeed::Nothing, |it| it.answer(request, Answer::Reply(header, Ok(reply))));
     }
 
     /// Tells clients at their deadline how many members have their write. It is still being sent to

@@ -9,7 +9,7 @@ use crate::clock::VectorClock;
 use crate::clock::context::Context;
 use crate::key::Key;
 use crate::observe::CausalDetail;
-use crate::protocol::held_effects::Wait;
+use crate::protocol::held_effects::AwaitedSync;
 
 /// The state at the end of a record.
 #[derive(Debug, Clone, Default)]
@@ -61,11 +61,11 @@ impl Causal {
     }
 
     /// What an effect waits for that shows the state as it is.
-    pub(crate) fn wait(&self) -> Wait {
+    pub(crate) fn wait(&self) -> AwaitedSync {
         if !self.steps.is_empty() {
-            return Wait::Next;
+            return AwaitedSync::Next;
         }
-        if self.syncing.is_some() { Wait::Running } else { Wait::Over }
+        if self.syncing.is_some() { AwaitedSync::Running } else { AwaitedSync::Over }
     }
 
     /// The state after all steps so far, and that on the disk.
@@ -84,7 +84,7 @@ impl Causal {
         let clock = &self.durable.clock;
         let running = self.syncing.as_ref().map(|syncing| &syncing.changes);
         let is_apart = |it: &Changes| !it.removes && !it.writers.contains(&connection);
-        self.wait() != Wait::Over
+        self.wait() != AwaitedSync::Over
             && running.is_none_or(is_apart)
             && is_apart(&self.steps.changes)
             && seen.is_none_or(|seen| seen.is_covered_by(clock))

@@ -13,7 +13,7 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::Read;
 use crate::ops::request::{Call, Request};
 use crate::protocol::RequestId;
-use crate::protocol::waiting_requests::Waiting;
+use crate::protocol::waiting_requests::WaitingRequests;
 use crate::time::Time;
 
 /// The most waiting requests. Further ones are refused.
@@ -25,7 +25,7 @@ const PARKED_MAX: usize = 10_000;
 /// only those that may be able to continue.
 #[derive(Debug, Default)]
 pub(super) struct Parked {
-    all: Waiting<Wait>,
+    all: WaitingRequests<Wait>,
     by_write: BTreeSet<(Dot, RequestId)>,
     due: BTreeSet<RequestId>,
 }

@@ -8,7 +8,7 @@ use crate::causal::write::{Tagged, WRITE_BYTES_MAX, Write};
 use crate::causal::{Causal, Effects, Timer};
 use crate::observe::{CausalDetail, CausalEvent};
 use crate::protocol::Task;
-use crate::protocol::held_effects::Saving;
+use crate::protocol::held_effects::SaveMode;
 use crate::sizes::{CAUSAL_COMMIT_BYTES, CAUSAL_RECORD_BYTES_MAX, FRAME_BYTES_MAX};
 use crate::storage::FreeSpace;
 use crate::storage::snapshot::{Kind, PASSED_MAX, is_due, is_passed};
@@ -150,7 +150,7 @@ impl Causal {
         let log_ms = log_ms.unwrap_or(self.sessions.log_ms());
         effects.persist(Record { position: self.position, log_ms, steps });
         self.begin_sync_of(changes);
-        if effects.saving == Saving::Blocking {
+        if effects.saving == SaveMode::Blocking {
             self.on_durable(effects);
         } else {
             self.trace(effects, |causal| CausalDetail::SaveRecord { position: causal.position });

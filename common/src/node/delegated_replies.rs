@@ -5,10 +5,10 @@ use crate::modes::Mode;
 use crate::node::Node;
 use crate::ops::reply::Reply;
 use crate::ops::request::Request;
-use crate::protocol::held_effects::Needs;
+use crate::protocol::held_effects::SyncNeed;
 use crate::protocol::{Answer, Delegated, Effects, ReplyFacts, RequestId};
-use crate::raft::Way;
-use crate::raft_mode::{Content, Contribution, Job};
+use crate::raft::SendWhen;
+use crate::raft_mode::{ReplyContent, PartialReply, Job};
 
 impl Node {
     /// Leaves the successful replies to `member_invite` and `backup` to the driver, which must use
@@ -38,28 +38,28 @@ impl Node {
             )
     }
 
-    pub(super) fn on_contribution(
+    pub(super) fn on_partial_reply(
         &mut self,
-        contribution: Contribution,
+        partial: PartialReply,
         effects: &mut Effects<Self>,
     ) {
-        let Contribution { request, header, way, content } = contribution;
-        let needs = if way == Way::Early { Needs::Nothing } else { Needs::Raft };
+        let PartialReply { request, header, when, content } = partial;
+        let needs = if when == SendWhen::Now { SyncNeed::Nothing } else { SyncNeed::Raft };
         match content {
-            Content::Facts(facts) => {
+            ReplyContent::Facts(facts) => {
                 self.delegated.push((needs, Delegated { request, header, facts }));
             }
             // All its keys are still in raft mode.
-            Content::Page(range, page) if self.mode_of_all(&range.prefix) == Ok(Mode::Raft) => {
+            ReplyContent::Page(range, page) if self.mode_of_all(&range.prefix) == Ok(Mode::Raft) => {
                 let answer = Answer::Reply(header, Ok(Reply::List(page)));
-                match way {
-                    Way::Early => effects.answer_early(request, answer),
-                    Way::Late => effects.needing(needs, |it| it.answer(request, answer)),
+                match when {
+                    SendWhen::Now => effects.answer_early(request, answer),
+                    SendWhen::AfterSync => effects.needing(needs, |it| it.answer(request, answer)),
                 }
             }
-            Content::Page(range, page) => {
+            ReplyContent::Page(range, page) => {
                 let answer = self.mixed_list(header, &range, page);
-                effects.needing(Needs::Visible, |it| it.answer(request, answer));
+                effects.needing(SyncNeed::Visible, |it| it.answer(request, answer));
             }
         }
     }
@@ -69,7 +69,7 @@ impl Node {
         if !self.delegates {
             return Some(facts.into_bare_reply());
         }
-        self.delegated.push((Needs::Visible, Delegated { request, header: self.header(), facts }));
+        self.delegated.push((SyncNeed::Visible, Delegated { request, header: self.header(), facts }));
         None
     }
 }

@@ -304,7 +304,7 @@ fn next_step(
     if !advice.quorum().ok {
         return advice.without_quorum(status);
     }
-    if raft_mode.raft().obstacle() == Some(WriteBlocker::Quota) {
+    if raft_mode.raft().write_blocker() == Some(WriteBlocker::Quota) {
         let how = "delete keys, or raise the leader's --quota, which a quarter of its disk limits";
         return Some(format!("{how}; distdbctl member transfer lets another member lead"));
     }

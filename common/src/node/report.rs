@@ -285,7 +285,7 @@ impl Node {
         if !ok {
             return Check { ok, reason };
         }
-        let led = self.raft_mode.as_ref().filter(|it| it.raft().obstacle().is_some());
+        let led = self.raft_mode.as_ref().filter(|it| it.raft().write_blocker().is_some());
         let refusal = led.and_then(|it| {
             it.takes_writes(now).and_then(|()| it.commits_writes().map_err(str::to_owned)).err()
         });

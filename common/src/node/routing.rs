@@ -14,7 +14,7 @@ use crate::ops::reply::Reply;
 use crate::ops::request::{Call, Request, unknown};
 use crate::ops::served::NodeOp;
 use crate::ops::watching::EventKinds;
-use crate::protocol::held_effects::Needs;
+use crate::protocol::held_effects::SyncNeed;
 use crate::protocol::{Answer, Effects, Input, ReplyFacts, RequestId};
 use crate::raft_mode::{self, RaftMode};
 use crate::time::Time;
@@ -129,7 +129,7 @@ impl Node {
         match target {
             Ok(Mode::Broadcast) => self.step_broadcast(now, Input::Request { id, call }, effects),
             Ok(Mode::Raft) if self.needs_contribution(&call.request) => {
-                self.with_raft_mode(effects, |it, inner| it.contribute(now, id, call, inner));
+                self.with_raft_mode(effects, |it, inner| it.request_partial_reply(now, id, call, inner));
             }
             Ok(Mode::Raft) => self.step_raft_mode(now, Input::Request { id, call }, effects),
             Ok(Mode::Causal) => self.step_causal(now, Input::Request { id, call }, effects),
@@ -311,12 +311,12 @@ impl Node {
 }
 
 /// What the node's own answer waits for. Reports must come when the disk hangs, too.
-fn needs_of(request: &Request) -> Needs {
+fn needs_of(request: &Request) -> SyncNeed {
     let is_report = matches!(request, Request::Status | Request::Members | Request::Explain(_));
     let is_check = matches!(request, Request::Ready | Request::Health | Request::Live);
     if is_report || is_check || matches!(request, Request::Hello | Request::Progress(_)) {
-        Needs::Nothing
+        SyncNeed::Nothing
     } else {
-        Needs::Visible
+        SyncNeed::Visible
     }
 }

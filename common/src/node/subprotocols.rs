@@ -9,7 +9,7 @@ use crate::identity::NodeId;
 use crate::kv::watch::newest::Holder;
 use crate::modes::Mode;
 use crate::node::{Identity, Message, Node, Record, Snapshot, probing};
-use crate::protocol::held_effects::Needs;
+use crate::protocol::held_effects::SyncNeed;
 use crate::protocol::{Change, Effects, Input, Protocol};
 use crate::raft_mode::{self, RaftMode};
 use crate::term::Term;
@@ -110,10 +110,10 @@ impl Node {
             Message::Broadcast,
             record,
             |none| match none {},
-            |inner| inner.needing(Needs::Identity, |inner| step(&mut pair, inner)),
+            |inner| inner.needing(SyncNeed::Identity, |inner| step(&mut pair, inner)),
         );
         effects
-            .needing(Needs::Identity, |effects| self.publish(Mode::Broadcast, &changes, effects));
+            .needing(SyncNeed::Identity, |effects| self.publish(Mode::Broadcast, &changes, effects));
         result
     }
 
@@ -134,9 +134,9 @@ impl Node {
     ) -> Option<T> {
         let raft_mode = self.raft_mode.as_mut()?;
         let step =
-            |inner: &mut Effects<RaftMode>| inner.needing(Needs::Raft, |it| step(raft_mode, it));
+            |inner: &mut Effects<RaftMode>| inner.needing(SyncNeed::Raft, |it| step(raft_mode, it));
         let (result, _) = effects.nested(Message::Raft, Record::Raft, Snapshot::Raft, step);
-        let (removed, contributions) = (raft_mode.take_removed(), raft_mode.take_contributions());
+        let (removed, partial_replies) = (raft_mode.take_removed(), raft_mode.take_partial_replies());
         if let Some(causal) = &mut self.causal
             && raft_mode.knows_modes()
         {
@@ -145,12 +145,12 @@ impl Node {
         let (state, sent_up_to) = (raft_mode.state(), self.watches.position());
         self.waits.on_advance(sent_up_to, state);
         // A majority has these changes.
-        effects.needing(Needs::Nothing, |effects| {
+        effects.needing(SyncNeed::Nothing, |effects| {
             let send = |to, answer| effects.answer(to, answer);
             self.watches.advance(state.revision, &state.history, send);
         });
         self.end_other_modes(sent_up_to, effects);
-        contributions.into_iter().for_each(|it| self.on_contribution(it, effects));
+        partial_replies.into_iter().for_each(|it| self.on_partial_reply(it, effects));
         if let Some(removed) = removed {
             self.membership.retire(&removed);
         }
@@ -174,7 +174,7 @@ impl Node {
         let Some(causal) = &mut self.causal else { return };
         causal.set_watched(!self.watches.is_empty() || self.waits.has_keys());
         let step =
-            |inner: &mut Effects<Causal>| inner.needing(Needs::Causal, |it| step(causal, it));
+            |inner: &mut Effects<Causal>| inner.needing(SyncNeed::Causal, |it| step(causal, it));
         let ((), changes) = effects.nested(Message::Causal, Record::Causal, Snapshot::Causal, step);
         let taken_over = causal.take_jump();
         self.publish(Mode::Causal, &changes, effects);

@@ -19,7 +19,7 @@ use crate::ops::condition::Condition;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::{Header, Reply, Waited};
 use crate::ops::status::PeerState;
-use crate::protocol::waiting_requests::Waiting;
+use crate::protocol::waiting_requests::WaitingRequests;
 use crate::protocol::{Answer, Effects, RequestId};
 use crate::raft_mode::RaftMode;
 use crate::time::Time;
@@ -27,7 +27,7 @@ use crate::time::Time;
 /// The waiting clients and their conditions.
 #[derive(Debug, Default)]
 pub(super) struct ConditionWaits {
-    all: Waiting<WaitingClient>,
+    all: WaitingRequests<WaitingClient>,
     /// The waiting clients, by condition.
     waiting: BTreeMap<Condition, BTreeSet<RequestId>>,
     /// Awaited keys that have changed since they were last checked.

@@ -10,7 +10,7 @@ use crate::ops::reply::{Cancelled, Reply};
 use crate::ops::span::Span;
 use crate::ops::watching::{EventKinds, WatchBegun};
 use crate::ops::{Id, admin};
-use crate::protocol::held_effects::{Needs, Wait};
+use crate::protocol::held_effects::{SyncNeed, AwaitedSync};
 use crate::protocol::{Answer, Effects, RequestId};
 use crate::raft_mode::{compacted, refused};
 use crate::time::Time;
@@ -136,7 +136,7 @@ impl Node {
             let revision = self.revision_of(mode);
             let may = mode != Mode::Raft || is_fresh;
             if may && let Some(line) = self.watches.progress(request, revision) {
-                let needs = if mode == Mode::Raft { Needs::Nothing } else { Needs::Visible };
+                let needs = if mode == Mode::Raft { SyncNeed::Nothing } else { SyncNeed::Visible };
                 effects.needing(needs, |effects| effects.answer(request, line));
             }
         }
@@ -146,7 +146,7 @@ impl Node {
     /// the disk.
     pub fn catching_up(&self) -> impl Iterator<Item = u64> + use<> {
         let all = self.watches.catching_up().into_iter();
-        let free = all.filter(|connection| self.syncing.held.wait_of(*connection) == Wait::Over);
+        let free = all.filter(|connection| self.syncing.held.wait_of(*connection) == AwaitedSync::Over);
         free.collect::<Vec<_>>().into_iter()
     }
 

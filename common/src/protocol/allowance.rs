@@ -11,20 +11,20 @@ use crate::protocol::{Effects, Protocol};
 
 /// How many bytes the node may still add on its own before the next commit.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Allowance {
+pub(crate) struct LogAllowance {
     left: usize,
     /// The longest piece that had to wait, in bytes.
     pub(crate) lacked: usize,
 }
 
-impl Allowance {
+impl LogAllowance {
     pub(crate) fn of(left: u64) -> Self {
         Self { left: usize::try_from(left).unwrap_or(usize::MAX), lacked: 0 }
     }
 }
 
 /// No limit, for drivers without a disk.
-impl Default for Allowance {
+impl Default for LogAllowance {
     fn default() -> Self {
         Self::of(u64::MAX)
     }

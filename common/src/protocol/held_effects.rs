@@ -1,7 +1,7 @@
 //! Effects that wait for a sync while the node continues to work.
 //!
 //! Records are saved in groups, and one group is being synced at a time. So an effect waits for
-//! nothing, for that group, or for the next one. Effects with the same [`Needs`] keep their order,
+//! nothing, for that group, or for the next one. Effects with the same [`SyncNeed`] keep their order,
 //! and so do the answers to one connection.
 
 use std::collections::BTreeSet;
@@ -29,7 +29,7 @@ pub struct Group(pub(crate) u64);
 
 /// The part of a node's state that must be durable before an effect leaves.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Needs {
+pub(crate) enum SyncNeed {
     #[default]
     Nothing,
     /// The node's identity and its members.
@@ -43,7 +43,7 @@ pub(crate) enum Needs {
 
 /// What a flush does with unsaved changes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Saving {
+pub(crate) enum SaveMode {
     /// It saves them, and they are durable before the next step: [`Effects::commit`].
     #[default]
     Blocking,
@@ -55,13 +55,13 @@ pub(crate) enum Saving {
 
 /// The group that an effect waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Wait {
+pub(crate) enum AwaitedSync {
     Over,
     Running,
     Next,
 }
 
-impl Wait {
+impl AwaitedSync {
     /// What an effect waits for that shows this node's identity or its members.
     pub(crate) fn of(membership: &Membership) -> Self {
         match (membership.is_unsaved(), membership.is_syncing()) {
@@ -73,12 +73,12 @@ impl Wait {
 }
 
 /// The effects that have not left yet.
-pub(crate) struct Held<P: Protocol> {
-    /// By [`Wait`].
-    stages: [Stage<P>; 3],
+pub(crate) struct HeldEffects<P: Protocol> {
+    /// By [`AwaitedSync`].
+    stages: [EffectQueue<P>; 3],
 }
 
-struct Stage<P: Protocol> {
+struct EffectQueue<P: Protocol> {
     outbox: Outbox<P>,
     delegated: Vec<Delegated>,
     /// The connections that have answers in it.
@@ -87,16 +87,16 @@ struct Stage<P: Protocol> {
     pages: BTreeSet<RequestId>,
 }
 
-impl<P: Protocol> fmt::Debug for Held<P> {
+impl<P: Protocol> fmt::Debug for HeldEffects<P> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let counts = |it: &Stage<P>| (it.outbox.messages.len(), it.outbox.answers.len());
+        let counts = |it: &EffectQueue<P>| (it.outbox.messages.len(), it.outbox.answers.len());
         formatter.debug_list().entries(self.stages.iter().map(counts)).finish()
     }
 }
 
-impl<P: Protocol> Default for Held<P> {
+impl<P: Protocol> Default for HeldEffects<P> {
     fn default() -> Self {
-        let stage = |_| Stage {
+        let stage = |_| EffectQueue {
             outbox: Outbox::default(),
             delegated: Vec::new(),
             connections: BTreeSet::new(),
@@ -106,16 +106,16 @@ impl<P: Protocol> Default for Held<P> {
     }
 }
 
-impl<P: Protocol> Held<P> {
+impl<P: Protocol> HeldEffects<P> {
     /// Keeps the effects that have to wait, and returns all that may leave.
-    pub(crate) fn pass(&mut self, effects: Effects<P>, wait: impl Fn(Needs) -> Wait) -> Outbox<P> {
+    pub(crate) fn pass(&mut self, effects: Effects<P>, wait: impl Fn(SyncNeed) -> AwaitedSync) -> Outbox<P> {
         let Effects { early, messages, disconnects, answers, answer_needs, tasks, events, .. } =
             effects;
-        self.outbox(Wait::Over).append(early);
-        self.outbox(Wait::Over).events.extend(events);
+        self.outbox(AwaitedSync::Over).append(early);
+        self.outbox(AwaitedSync::Over).events.extend(events);
         for (needs, envelope) in messages {
             let (wait, held) = (wait(needs), &mut self.outbox(wait(needs)).messages);
-            if wait == Wait::Over || held.len() < HELD_MAX {
+            if wait == AwaitedSync::Over || held.len() < HELD_MAX {
                 held.push(envelope);
             }
         }
@@ -126,32 +126,32 @@ impl<P: Protocol> Held<P> {
         for (needs, task) in tasks {
             self.outbox(wait(needs)).tasks.push(task);
         }
-        std::mem::take(self.outbox(Wait::Over))
+        std::mem::take(self.outbox(AwaitedSync::Over))
     }
 
     /// The same for the replies that the driver builds.
     pub(crate) fn pass_delegated(
         &mut self,
-        delegated: Vec<(Needs, Delegated)>,
-        wait: impl Fn(Needs) -> Wait,
+        delegated: Vec<(SyncNeed, Delegated)>,
+        wait: impl Fn(SyncNeed) -> AwaitedSync,
     ) -> Vec<Delegated> {
         for (needs, it) in delegated {
             self.stages[wait(needs) as usize].delegated.push(it);
         }
-        std::mem::take(&mut self.stages[Wait::Over as usize].delegated)
+        std::mem::take(&mut self.stages[AwaitedSync::Over as usize].delegated)
     }
 
     fn pass_answers(
         &mut self,
         mut answers: Vec<(RequestId, Answer)>,
-        needs: &[Needs],
-        wait: impl Fn(Needs) -> Wait,
+        needs: &[SyncNeed],
+        wait: impl Fn(SyncNeed) -> AwaitedSync,
     ) {
         assert_eq!(answers.len(), needs.len(), "each answer has its needs");
         let is_none_held = self.stages.iter().all(|stage| stage.connections.is_empty());
-        if is_none_held && needs.iter().all(|needs| wait(*needs) == Wait::Over) {
+        if is_none_held && needs.iter().all(|needs| wait(*needs) == AwaitedSync::Over) {
             // The larger list keeps its memory, which may hold thousands of watch lines.
-            let earlier = &mut self.outbox(Wait::Over).answers;
+            let earlier = &mut self.outbox(AwaitedSync::Over).answers;
             if earlier.capacity() < answers.capacity() {
                 answers.splice(..0, earlier.drain(..));
                 *earlier = answers;
@@ -162,45 +162,45 @@ impl<P: Protocol> Held<P> {
         }
         for (needs, (request, mut answer)) in needs.iter().zip(answers) {
             let wait = wait(*needs).max(self.wait_of(request.connection));
-            if wait != Wait::Over {
+            if wait != AwaitedSync::Over {
                 self.stages[wait as usize].admit(request, &mut answer);
             }
             self.outbox(wait).answers.push((request, answer));
         }
     }
 
-    fn outbox(&mut self, wait: Wait) -> &mut Outbox<P> {
+    fn outbox(&mut self, wait: AwaitedSync) -> &mut Outbox<P> {
         &mut self.stages[wait as usize].outbox
     }
 
     /// What the last answer to a connection waits for.
-    pub(crate) fn wait_of(&self, connection: u64) -> Wait {
-        let has_it = |wait: &Wait| self.stages[*wait as usize].connections.contains(&connection);
-        [Wait::Next, Wait::Running].into_iter().find(has_it).unwrap_or(Wait::Over)
+    pub(crate) fn wait_of(&self, connection: u64) -> AwaitedSync {
+        let has_it = |wait: &AwaitedSync| self.stages[*wait as usize].connections.contains(&connection);
+        [AwaitedSync::Next, AwaitedSync::Running].into_iter().find(has_it).unwrap_or(AwaitedSync::Over)
     }
 
     /// The next group is being synced.
     pub(crate) fn begin(&mut self) {
-        assert!(self.stages[Wait::Running as usize].connections.is_empty(), "one at a time");
-        self.stages.swap(Wait::Running as usize, Wait::Next as usize);
+        assert!(self.stages[AwaitedSync::Running as usize].connections.is_empty(), "one at a time");
+        self.stages.swap(AwaitedSync::Running as usize, AwaitedSync::Next as usize);
     }
 
     /// The running group is durable.
     pub(crate) fn release(&mut self) {
-        let running = &mut self.stages[Wait::Running as usize];
+        let running = &mut self.stages[AwaitedSync::Running as usize];
         running.connections.clear();
         running.pages.clear();
         let delegated = std::mem::take(&mut running.delegated);
-        self.stages[Wait::Over as usize].delegated.extend(delegated);
-        let released = std::mem::take(self.outbox(Wait::Running));
-        self.outbox(Wait::Over).append(released);
+        self.stages[AwaitedSync::Over as usize].delegated.extend(delegated);
+        let released = std::mem::take(self.outbox(AwaitedSync::Running));
+        self.outbox(AwaitedSync::Over).append(released);
     }
 
     /// Nobody reads the answers to `request` any more.
     pub(crate) fn abandon(&mut self, request: RequestId) {
         self.stages.iter_mut().for_each(|stage| stage.delegated.retain(|it| it.request != request));
-        let has_it = |stage: &&mut Stage<P>| stage.connections.contains(&request.connection);
-        for Stage { outbox, connections, pages, .. } in self.stages.iter_mut().filter(has_it) {
+        let has_it = |stage: &&mut EffectQueue<P>| stage.connections.contains(&request.connection);
+        for EffectQueue { outbox, connections, pages, .. } in self.stages.iter_mut().filter(has_it) {
             outbox.answers.retain(|(to, _)| *to != request);
             pages.remove(&request);
             if outbox.answers.iter().all(|(to, _)| to.connection != request.connection) {
@@ -211,7 +211,7 @@ impl<P: Protocol> Held<P> {
 
     /// There is a new link to `peer`: what was meant for the previous one is dropped.
     pub(crate) fn forget(&mut self, peer: NodeId) {
-        for Stage { outbox, .. } in &mut self.stages {
+        for EffectQueue { outbox, .. } in &mut self.stages {
             outbox.disconnects.retain(|other| *other != peer);
             for envelope in &mut outbox.messages {
                 let all = envelope.to.as_slice();
@@ -226,12 +226,12 @@ impl<P: Protocol> Held<P> {
 
     /// Whether so many answers wait that watches must not add more.
     pub(crate) fn is_full(&self) -> bool {
-        self.stages[Wait::Next as usize].outbox.answers.len() > HELD_MAX
-            || self.stages[Wait::Running as usize].outbox.answers.len() > HELD_MAX
+        self.stages[AwaitedSync::Next as usize].outbox.answers.len() > HELD_MAX
+            || self.stages[AwaitedSync::Running as usize].outbox.answers.len() > HELD_MAX
     }
 }
 
-impl<P: Protocol> Stage<P> {
+impl<P: Protocol> EffectQueue<P> {
     /// Counts an answer that is about to wait here. One page too many becomes a refusal.
     fn admit(&mut self, request: RequestId, answer: &mut Answer) {
         self.connections.insert(request.connection);
@@ -274,9 +274,9 @@ mod tests {
     fn early_answers_leave_first_whichever_list_is_longer() {
         for early in 0..=5 {
             let mut effects = Effects::default();
-            (early..5).for_each(|number| add(&mut effects, Needs::Raft, 1, number));
+            (early..5).for_each(|number| add(&mut effects, SyncNeed::Raft, 1, number));
             (0..early).for_each(|number| effects.answer_early(request(1, number), line()));
-            assert_eq!(pass(&mut Held::default(), effects), [0, 1, 2, 3, 4], "{early} are early");
+            assert_eq!(pass(&mut HeldEffects::default(), effects), [0, 1, 2, 3, 4], "{early} are early");
         }
     }
 
@@ -284,7 +284,7 @@ mod tests {
     fn a_reused_list_keeps_its_memory_and_none_of_its_answers() {
         let mut effects = Effects::<Node>::reusing(vec![(request(1, 9), line()); 1_000]);
         effects.answer_early(request(1, 0), line());
-        let answers = Held::default().pass(effects, |_| Wait::Over).answers;
+        let answers = HeldEffects::default().pass(effects, |_| AwaitedSync::Over).answers;
         assert_eq!(answers, [(request(1, 0), line())]);
         assert!(answers.capacity() >= 1_000);
     }
@@ -292,9 +292,9 @@ mod tests {
     #[test]
     fn an_answer_that_needs_nothing_stays_behind_a_held_one_of_its_connection() {
         let (mut held, mut first, mut second) = Default::default();
-        add(&mut first, Needs::Causal, 1, 0);
-        add(&mut second, Needs::Nothing, 1, 1);
-        add(&mut second, Needs::Nothing, 2, 2);
+        add(&mut first, SyncNeed::Causal, 1, 0);
+        add(&mut second, SyncNeed::Nothing, 1, 1);
+        add(&mut second, SyncNeed::Nothing, 2, 2);
         assert!(pass(&mut held, first).is_empty());
         assert_eq!(pass(&mut held, second), [2]);
         held.release();
@@ -304,24 +304,24 @@ mod tests {
     #[test]
     fn answers_keep_their_needs_when_others_are_dropped() {
         let mut effects = Effects::default();
-        let needs = [Needs::Nothing, Needs::Causal, Needs::Nothing, Needs::Nothing];
+        let needs = [SyncNeed::Nothing, SyncNeed::Causal, SyncNeed::Nothing, SyncNeed::Nothing];
         (0..).zip(needs).for_each(|(number, needs)| add(&mut effects, needs, number, number));
         effects.answer_early(request(4, 4), line());
         effects.retain_answers(|to, _| to.sequence != 0);
-        let mut held = Held::default();
+        let mut held = HeldEffects::default();
         assert_eq!(pass(&mut held, effects), [4, 2, 3]);
         held.release();
         assert_eq!(pass(&mut held, Effects::default()), [1]);
     }
 
     /// The sequence numbers of the answers that leave while a causal write is being synced.
-    fn pass(held: &mut Held<Node>, effects: Effects<Node>) -> Vec<u64> {
-        let waits = |needs| matches!(needs, Needs::Causal | Needs::Visible);
-        let outbox = held.pass(effects, |it| if waits(it) { Wait::Running } else { Wait::Over });
+    fn pass(held: &mut HeldEffects<Node>, effects: Effects<Node>) -> Vec<u64> {
+        let waits = |needs| matches!(needs, SyncNeed::Causal | SyncNeed::Visible);
+        let outbox = held.pass(effects, |it| if waits(it) { AwaitedSync::Running } else { AwaitedSync::Over });
         outbox.answers.iter().map(|(to, _)| to.sequence).collect()
     }
 
-    fn add(effects: &mut Effects<Node>, needs: Needs, connection: u64, sequence: u64) {
+    fn add(effects: &mut Effects<Node>, needs: SyncNeed, connection: u64, sequence: u64) {
         effects.needing(needs, |effects| effects.answer(request(connection, sequence), line()));
     }
 

@@ -11,19 +11,19 @@ const ALWAYS_WAITING: usize = 4;
 /// Waiting requests, in the order in which each connection has sent them. They cost nothing until
 /// their deadlines.
 #[derive(Debug)]
-pub(crate) struct Waiting<W> {
+pub(crate) struct WaitingRequests<W> {
     /// Boxed, because the map moves its values around.
     all: BTreeMap<RequestId, Box<(W, Option<Time>)>>,
     deadlines: BTreeSet<(Time, RequestId)>,
 }
 
-impl<W> Default for Waiting<W> {
+impl<W> Default for WaitingRequests<W> {
     fn default() -> Self {
         Self { all: BTreeMap::new(), deadlines: BTreeSet::new() }
     }
 }
 
-impl<W> Waiting<W> {
+impl<W> WaitingRequests<W> {
     /// Whether another one can be admitted. Even a full table takes a few of each connection:
     /// greedy clients must not shut out others.
     pub(crate) fn admits(&self, request: RequestId, count_max: usize) -> bool {
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn a_full_table_takes_a_few_requests_of_each_connection() {
-        let mut waiting = Waiting::default();
+        let mut waiting = WaitingRequests::default();
         let id = |connection, sequence| RequestId { connection, sequence };
         (0..100).for_each(|sequence| waiting.add(id(1, sequence), (), None));
         assert!(!waiting.admits(id(1, 100), 100));

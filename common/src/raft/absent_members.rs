@@ -17,7 +17,7 @@ use crate::cluster::hello::Hello;
 use crate::identity::{Incarnation, NodeId};
 use crate::observe::Event;
 use crate::raft::message::{Absence, Message};
-use crate::raft::{Effects, Raft, Role, Way};
+use crate::raft::{Effects, Raft, RaftRole, SendWhen};
 use crate::time::{Time, millis};
 
 /// A copy is void after so many election timeouts under a leader that has not repeated it.
@@ -39,7 +39,7 @@ const ARRIVAL_TIMEOUTS: u32 = 3;
 const JOINING_TIMEOUTS: u32 = 10;
 
 #[derive(Debug, Default)]
-pub(super) struct Absences {
+pub(super) struct AbsenceTracker {
     /// The leader's clocks of the members that do not work, or a copy of them.
     clocks: BTreeMap<NodeId, Absence>,
     updated: Time,
@@ -53,7 +53,7 @@ pub(super) struct Absences {
     unlinked: BTreeMap<NodeId, Time>,
 }
 
-impl Absences {
+impl AbsenceTracker {
     /// The clocks worth sending. A new leader has not heard anybody for a moment.
     fn listed(&self, timeout: Duration) -> Vec<(NodeId, Absence)> {
         let all = self.clocks.iter().map(|(node, it)| (*node, *it));
@@ -91,8 +91,8 @@ impl Raft {
 
     /// At the leader: whether a member without a link may just have had no time to connect.
     pub(crate) fn may_be_arriving(&self, member: NodeId) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
-        let is_new = leader.progress.get(&member).is_some_and(|it| it.worked > leader.since);
+        let RaftRole::Leader(leader) = &self.role else { return false };
+        let is_new = leader.progress.get(&member).is_some_and(|it| it.last_working_at > leader.since);
         let timeouts = if is_new { JOINING_TIMEOUTS } else { ARRIVAL_TIMEOUTS };
         !self.absences.unlinked.contains_key(&member)
             && self.down_for(member) < self.config.election_timeout * timeouts
@@ -108,13 +108,13 @@ impl Raft {
     /// Tells the peers, once, that this node is about to stop.
     pub(crate) fn announce_stop(&mut self, effects: &mut Effects) {
         if self.absences.stopping.insert(self.config.node) {
-            self.peers().for_each(|peer| self.tell_at_version_3(peer, Message::Stopping, effects));
+            self.peers().for_each(|peer| self.send_at_version_3(peer, Message::Stopping, effects));
         }
     }
 
-    pub(super) fn tell_at_version_3(&self, to: NodeId, message: Message, effects: &mut Effects) {
+    pub(super) fn send_at_version_3(&self, to: NodeId, message: Message, effects: &mut Effects) {
         if self.version() >= 3 && self.sends_reports(to) {
-            self.tell(to, message, Way::Early, effects);
+            self.send_if_connected(to, message, SendWhen::Now, effects);
         }
     }
 
@@ -123,7 +123,7 @@ impl Raft {
     }
 
     pub(super) fn note_return(&mut self, hello: &Hello, effects: &mut Effects) {
-        let Absences { clocks, stopping, incarnations, unlinked, .. } = &mut self.absences;
+        let AbsenceTracker { clocks, stopping, incarnations, unlinked, .. } = &mut self.absences;
         let peer = hello.node;
         if incarnations.insert(peer, hello.incarnation) != Some(hello.incarnation) {
             stopping.remove(&peer);
@@ -131,7 +131,7 @@ impl Raft {
         unlinked.remove(&peer);
         clocks.entry(peer).and_modify(|it| *it = Absence { idle: it.idle, ..Absence::default() });
         if self.is_stopping(self.config.node) {
-            self.tell_at_version_3(peer, Message::Stopping, effects);
+            self.send_at_version_3(peer, Message::Stopping, effects);
         }
     }
 
@@ -146,7 +146,7 @@ impl Raft {
     /// This node or another has become the leader, and gets this node's copy.
     pub(super) fn pass_on_absences(&mut self, now: Time, leader: NodeId, effects: &mut Effects) {
         let (timeout, updated) = (self.config.election_timeout, self.absences.updated);
-        if self.leader_heard.since(updated) > timeout * COPY_TIMEOUTS
+        if self.leader_heard_at.since(updated) > timeout * COPY_TIMEOUTS
             || now.since(updated) > timeout * LEADERLESS_TIMEOUTS
         {
             self.absences.clocks.clear();
@@ -155,7 +155,7 @@ impl Raft {
         if leader == self.config.node {
             (self.absences.updated, self.absences.sent) = (now, (now, !listed.is_empty()));
         } else if !listed.is_empty() {
-            self.tell_at_version_3(leader, Message::Absent(listed), effects);
+            self.send_at_version_3(leader, Message::Absent(listed), effects);
         }
     }
 
@@ -164,11 +164,11 @@ impl Raft {
             (self.absences.clocks, self.absences.updated) = (listed.into_iter().collect(), now);
             return;
         }
-        let Role::Leader(leader) = &self.role else { return };
+        let RaftRole::Leader(leader) = &self.role else { return };
         self.absences.sent.1 = true;
         for (node, theirs) in listed {
             // What has worked under this leader has begun another absence.
-            if leader.progress.get(&node).is_some_and(|it| it.worked == leader.since) {
+            if leader.progress.get(&node).is_some_and(|it| it.last_working_at == leader.since) {
                 let own = self.absences.clocks.entry(node).or_default();
                 own.idle = own.idle.max(theirs.idle);
                 own.down = own.down.max(theirs.down);
@@ -179,7 +179,7 @@ impl Raft {
 
     /// The leader's work at each heartbeat.
     pub(super) fn time_absences(&mut self, now: Time, effects: &mut Effects) {
-        let Role::Leader(leader) = &self.role else { return };
+        let RaftRole::Leader(leader) = &self.role else { return };
         let timeout = self.config.election_timeout;
         // A pause of this node counts against nobody.
         let passed = now.since(self.absences.updated).min(timeout);
@@ -187,7 +187,7 @@ impl Raft {
         let clocks = failing.map(|(node, progress)| {
             let (before, is_down) = (self.absences.clocks.get(node), !self.is_connected(*node));
             let has_stopped = self.is_stopping(*node) || before.is_some_and(|it| it.has_stopped);
-            let unnoticed = now.since(progress.worked).min(timeout);
+            let unnoticed = now.since(progress.last_working_at).min(timeout);
             let absence = Absence {
                 idle: before.map_or(unnoticed, |it| it.idle + passed),
                 down: before.filter(|_| is_down).map_or(Duration::ZERO, |it| it.down + passed),
@@ -206,7 +206,7 @@ impl Raft {
         let (_, had_any) = std::mem::replace(&mut self.absences.sent, (now, !listed.is_empty()));
         if had_any || !listed.is_empty() {
             for voter in self.other_voters().as_slice() {
-                self.tell_at_version_3(*voter, Message::Absent(listed.clone()), effects);
+                self.send_at_version_3(*voter, Message::Absent(listed.clone()), effects);
             }
         }
     }

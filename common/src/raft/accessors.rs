@@ -8,8 +8,8 @@ use crate::cluster::recovery::prospect::Roster;
 use crate::identity::NodeId;
 use crate::raft::configuration::Configuration;
 use crate::raft::log::Log;
-use crate::raft::progress::Pace;
-use crate::raft::{Raft, Role, Standing};
+use crate::raft::progress::ReplicationPace;
+use crate::raft::{Raft, RaftRole, Standing};
 use crate::storage::FreeSpace;
 use crate::term::{EntryId, Index};
 use crate::time::Time;
@@ -50,29 +50,29 @@ impl Raft {
     /// The leader, if it is known and connected, or this node itself.
     pub fn leader(&self) -> Option<NodeId> {
         match &self.role {
-            Role::Leader(_) => Some(self.config.node),
-            Role::Follower { leader } => *leader,
-            Role::PreCandidate { .. } | Role::Candidate { .. } => None,
+            RaftRole::Leader(_) => Some(self.config.node),
+            RaftRole::Follower { leader } => *leader,
+            RaftRole::PreCandidate { .. } | RaftRole::Candidate { .. } => None,
         }
     }
 
     /// Whether this node leads.
     pub fn leads(&self) -> bool {
-        matches!(self.role, Role::Leader(_))
+        matches!(self.role, RaftRole::Leader(_))
     }
 
     /// The first entry of this node's leadership, if it leads.
     pub fn leads_since(&self) -> Option<Index> {
         match &self.role {
-            Role::Leader(leader) => Some(leader.first),
-            Role::Follower { .. } | Role::PreCandidate { .. } | Role::Candidate { .. } => None,
+            RaftRole::Leader(leader) => Some(leader.first),
+            RaftRole::Follower { .. } | RaftRole::PreCandidate { .. } | RaftRole::Candidate { .. } => None,
         }
     }
 
     /// How long a follower has not heard from its leader.
     pub fn leader_silence(&self, now: Time) -> Option<Duration> {
-        matches!(self.role, Role::Follower { leader: Some(_) })
-            .then(|| now.since(self.leader_heard))
+        matches!(self.role, RaftRole::Follower { leader: Some(_) })
+            .then(|| now.since(self.leader_heard_at))
     }
 
     /// The latest term that this node has seen.
@@ -107,11 +107,11 @@ impl Raft {
 
     /// The entries that a member lacks, as far as this leader knows.
     pub fn lag_of(&self, member: NodeId) -> Option<u64> {
-        let Role::Leader(leader) = &self.role else { return None };
+        let RaftRole::Leader(leader) = &self.role else { return None };
         let progress = leader.progress.get(&member)?;
         // An observer has gone on since its last poll, unless it has not answered two in a row.
-        if progress.pace == Pace::Fed && !progress.source.is_silent && self.is_connected(member) {
-            return Some(progress.source.lag);
+        if progress.pace == ReplicationPace::Fed && !progress.feed.is_silent && self.is_connected(member) {
+            return Some(progress.feed.lag);
         }
         Some(self.log.last().index.0 - progress.match_index().0)
     }
@@ -152,9 +152,9 @@ impl Raft {
     /// The former members, if there are new ones since the last call.
     pub fn take_removed(&mut self) -> Option<BTreeSet<NodeId>> {
         let last = self.removed().last().copied();
-        let is_news = last != self.removed_told;
-        self.removed_told = last;
-        is_news.then(|| self.removed().iter().copied().collect())
+        let is_new = last != self.last_removed_reported;
+        self.last_removed_reported = last;
+        is_new.then(|| self.removed().iter().copied().collect())
     }
 
     /// The former members.
@@ -206,13 +206,13 @@ impl Raft {
     }
 
     fn is_candidate(&self) -> bool {
-        matches!(self.role, Role::PreCandidate { .. } | Role::Candidate { .. })
+        matches!(self.role, RaftRole::PreCandidate { .. } | RaftRole::Candidate { .. })
     }
 
     /// Whether this node hears from a leader: then it is up to date, except for messages under way.
     pub fn is_fresh(&self, now: Time) -> bool {
-        let patience = self.patience() + self.relay_patience();
-        self.leads() || self.leader_silence(now).is_some_and(|silence| silence < patience)
+        let timeout = self.leader_timeout() + self.relay_timeout();
+        self.leads() || self.leader_silence(now).is_some_and(|silence| silence < timeout)
     }
 }
 

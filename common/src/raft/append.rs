@@ -6,13 +6,13 @@ use crate::raft::free_space::cost;
 use crate::raft::log::Payload;
 use crate::raft::message::{Append, Appended, Message};
 use crate::raft::replication::send;
-use crate::raft::{Effects, Raft, Way};
+use crate::raft::{Effects, Raft, SendWhen};
 use crate::term::{EntryId, Index, Match, Term};
 use crate::time::Time;
 
 /// What the leader of the current term has yet to be told.
 #[derive(Debug)]
-pub(super) struct Acknowledgement {
+pub(super) struct PendingAck {
     leader: NodeId,
     /// The logs match up to here. That is acknowledged as it becomes durable.
     matched: Index,
@@ -45,14 +45,14 @@ impl Raft {
             return; // Two leaders in a term: the peer is broken (§5.2).
         }
         self.become_follower(now, append.term, Some(from), effects);
-        (self.leader_heard, self.relay.leader) = (now, Some(from));
+        (self.leader_heard_at, self.relay.leader) = (now, Some(from));
         self.await_leader(now);
         let Append { term, prev, entries, commit, round, has_room: has_space } = append;
         (self.leader_has_space, self.leader_commit) = (has_space, commit);
         let count = entries.len();
         let outcome = match self.take(prev, entries, has_space) {
             Ok(outcome) => outcome,
-            Err(Contradiction) => {
+            Err(CommittedConflict) => {
                 effects.observe(Event::Contradiction { from, index: prev.index.0 });
                 // The leader or this node was restored from an older copy, so this node's state is
                 // in doubt.
@@ -72,7 +72,7 @@ impl Raft {
         if let Match::Up(index) = outcome {
             // "set commitIndex = min(leaderCommit, index of last new entry)" (Figure 2; R7).
             // Entries after the last new one may come from another leader.
-            self.commit_up_to(now, commit.min(index), Way::Early, effects);
+            self.commit_up_to(now, commit.min(index), SendWhen::Now, effects);
         }
         if count > 0 {
             self.set_feeder(now, None, effects);
@@ -95,7 +95,7 @@ impl Raft {
         prev: EntryId,
         entries: Vec<crate::raft::log::Entry>,
         has_space: bool,
-    ) -> Result<Match, Contradiction> {
+    ) -> Result<Match, CommittedConflict> {
         let base = self.log.base();
         let end = Index(prev.index.0 + entries.len() as u64);
         let mut at = prev.index;
@@ -136,9 +136,9 @@ impl Raft {
         &mut self,
         index: Index,
         entry: crate::raft::log::Entry,
-    ) -> Result<(), Contradiction> {
+    ) -> Result<(), CommittedConflict> {
         if entry.term < self.log.last().term {
-            return Err(Contradiction);
+            return Err(CommittedConflict);
         }
         if let Payload::Configuration(configuration) = &entry.payload {
             // "a server always uses the latest configuration in its log" (thesis §4.1; M1).
@@ -148,9 +148,9 @@ impl Raft {
         Ok(())
     }
 
-    fn cut(&mut self, from: Index) -> Result<(), Contradiction> {
+    fn cut(&mut self, from: Index) -> Result<(), CommittedConflict> {
         if from <= self.commit_index {
-            return Err(Contradiction);
+            return Err(CommittedConflict);
         }
         self.log.truncate(from);
         self.configurations.truncate(from);
@@ -163,7 +163,7 @@ impl Raft {
         &mut self,
         now: Time,
         index: Index,
-        way: Way,
+        when: SendWhen,
         effects: &mut Effects,
     ) {
         if index <= self.commit_index {
@@ -172,7 +172,7 @@ impl Raft {
         let before = std::mem::replace(&mut self.commit_index, index);
         effects.observe(Event::AdvanceCommit { index: index.0 });
         for (index, configuration) in self.configurations.between(before, index) {
-            self.on_configuration_committed(now, index, &configuration, way, effects);
+            self.on_configuration_committed(now, index, &configuration, when, effects);
         }
     }
 
@@ -188,12 +188,12 @@ impl Raft {
         };
         let is_urgent = is_urgent || was_urgent;
         self.acknowledgement =
-            Some(Acknowledgement { leader, matched, reported, conflict, is_urgent, is_idle });
+            Some(PendingAck { leader, matched, reported, conflict, is_urgent, is_idle });
     }
 
     /// Tells the leader how much of its log is durable here, if that is news or it waits for an
     /// answer.
-    pub(super) fn acknowledge(&mut self, way: Way, effects: &mut Effects) {
+    pub(super) fn acknowledge(&mut self, when: SendWhen, effects: &mut Effects) {
         let is_term_durable = self.is_term_durable();
         let Some(owed) = self.acknowledgement.as_mut().filter(|_| is_term_durable) else { return };
         let stored = owed.matched.min(self.durable);
@@ -209,7 +209,7 @@ impl Raft {
         let (term, round, free_space) = (self.term, self.round, self.free_space);
         let appended = Appended { term, round, outcome, checkpoint, room: free_space };
         self.trace_appended(leader, &appended, effects);
-        send(leader, Message::Appended(appended), way, effects);
+        send(leader, Message::Appended(appended), when, effects);
     }
 
     /// Answers at once: the leader of an earlier term only needs to learn the current term.
@@ -228,4 +228,4 @@ impl Raft {
 
 /// A leader contradicts committed entries: either it or this node is broken. Nothing was changed.
 #[derive(Debug)]
-pub(super) struct Contradiction;
+pub(super) struct CommittedConflict;

@@ -10,8 +10,8 @@ use crate::protocol::Task;
 use crate::raft::configuration::{Configuration, Configurations};
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::Message;
-use crate::raft::progress::{Pace, Progress};
-use crate::raft::{Effects, Raft, Role, Way};
+use crate::raft::progress::{ReplicationPace, FollowerProgress};
+use crate::raft::{Effects, Raft, RaftRole, SendWhen};
 use crate::storage::snapshot::{Kind, is_due, is_passed};
 use crate::term::{EntryId, Index};
 use crate::time::Time;
@@ -36,7 +36,7 @@ const TRIMMED_MAX: u64 = 8_192;
 
 /// The snapshots on the disk, and those being sent.
 #[derive(Debug)]
-pub(super) struct Snapshots {
+pub(super) struct SnapshotTracker {
     /// The last entry in the newest snapshot on the disk.
     pub(super) index: Index,
     /// The last entry in the snapshot that is being written.
@@ -49,19 +49,19 @@ pub(super) struct Snapshots {
     pub(super) applied_bytes: u64,
     /// The number of snapshots of causal mode written since the last one.
     passed: u32,
-    sending: BTreeMap<NodeId, Sending>,
+    sending: BTreeMap<NodeId, SnapshotTransfer>,
 }
 
 /// The transfer of a snapshot to a member.
 #[derive(Debug, Clone, Copy)]
-enum Sending {
+enum SnapshotTransfer {
     /// Under way since that time; the last pause is kept.
     Since(Time, Duration),
     /// Failed; it is sent again after this time. The pause is kept.
     NotBefore(Time, Duration),
 }
 
-impl Snapshots {
+impl SnapshotTracker {
     pub(super) fn of(index: Index) -> Self {
         let (writing, bytes, is_wanted, applied_bytes, passed, sending) = Default::default();
         Self { index, writing, bytes, is_wanted, applied_bytes, passed, sending }
@@ -86,25 +86,25 @@ impl Snapshots {
     /// Returns the task that sends the newest snapshot, unless one is under way or has just failed.
     pub(super) fn begin_sending(&mut self, now: Time, to: NodeId) -> Option<Task<Infallible>> {
         let pause = match self.sending.get(&to) {
-            Some(Sending::Since(..)) => return None,
-            Some(Sending::NotBefore(time, _)) if now < *time => return None,
-            Some(Sending::NotBefore(_, pause)) => *pause,
+            Some(SnapshotTransfer::Since(..)) => return None,
+            Some(SnapshotTransfer::NotBefore(time, _)) if now < *time => return None,
+            Some(SnapshotTransfer::NotBefore(_, pause)) => *pause,
             None => Duration::ZERO,
         };
-        self.sending.insert(to, Sending::Since(now, pause));
+        self.sending.insert(to, SnapshotTransfer::Since(now, pause));
         Some(Task::SendSnapshot(to))
     }
 
     /// A transfer has failed.
     fn retry_later(&mut self, now: Time, to: NodeId, heartbeat: Duration) {
         let (took, last_pause) = match self.sending.get(&to) {
-            Some(Sending::Since(begun, pause)) => (now.since(*begun), *pause),
-            Some(Sending::NotBefore(..)) | None => Default::default(),
+            Some(SnapshotTransfer::Since(begun, pause)) => (now.since(*begun), *pause),
+            Some(SnapshotTransfer::NotBefore(..)) | None => Default::default(),
         };
         let (first, longest) = (heartbeat * RETRY_HEARTBEATS, heartbeat * RETRY_HEARTBEATS_MAX);
         let pause = (last_pause * 2).clamp(first, longest);
         let not_before = now + pause.max(took * RETRY_SHARE);
-        self.sending.insert(to, Sending::NotBefore(not_before, pause));
+        self.sending.insert(to, SnapshotTransfer::NotBefore(not_before, pause));
     }
 }
 
@@ -138,7 +138,7 @@ impl Raft {
     /// a member may have free space for it; it gets one as soon as the log no longer goes back far
     /// enough.
     fn is_state_shorter(&self) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
+        let RaftRole::Leader(leader) = &self.role else { return false };
         let bytes = self.machine.saved_bytes;
         let mut full = leader.progress.iter().filter(|(_, progress)| progress.free_space.is_full());
         full.any(|(member, progress)| {
@@ -183,17 +183,17 @@ impl Raft {
     }
 
     /// Tells the members which entries all of them have, if the log is long enough to matter.
-    pub(super) fn tell_everywhere(&mut self, effects: &mut Effects) {
-        if let Role::Leader(leader) = &self.role
+    pub(super) fn announce_everywhere(&mut self, effects: &mut Effects) {
+        if let RaftRole::Leader(leader) = &self.role
             && self.log.bytes() > self.config.keeping.log_memory_bytes as u64 / 2
         {
             let awaited = leader.progress.iter().filter(|(member, _)| self.keeps_log_for(**member));
             let matched = awaited.map(|(_, progress)| progress.match_index());
             self.everywhere = matched.fold(self.commit_index, Index::min);
             // Relayed heartbeats tell the others.
-            let is_direct = |it: &Progress| it.pace != Pace::Fed || !self.has_relay();
+            let is_direct = |it: &FollowerProgress| it.pace != ReplicationPace::Fed || !self.has_relay();
             for (member, _) in leader.progress.iter().filter(|(_, it)| is_direct(it)) {
-                self.tell(*member, Message::Everywhere(self.everywhere), Way::Early, effects);
+                self.send_if_connected(*member, Message::Everywhere(self.everywhere), SendWhen::Now, effects);
             }
         }
     }
@@ -272,12 +272,12 @@ impl Raft {
                 self.snapshots.is_wanted |= old == 0 || new < old / 8 * 7;
             }
         }
-        let Role::Leader(leader) = &mut self.role else { return };
+        let RaftRole::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&to) else { return };
-        if progress.pace == Pace::Snapshot {
+        if progress.pace == ReplicationPace::Snapshot {
             let next = index.map_or(progress.next_index(), Index::next);
             progress.probe(next);
-            progress.snapshot_in = index.map(|_| leader.rounds.last);
+            progress.last_snapshot_round = index.map(|_| leader.rounds.last);
         }
     }
 }
@@ -294,7 +294,7 @@ mod tests {
     #[test]
     fn a_snapshot_that_did_not_arrive_is_sent_again_ever_later() {
         let at = |seconds| Time(Duration::from_secs(seconds));
-        let (mut snapshots, to) = (Snapshots::of(Index(1)), NodeId(2));
+        let (mut snapshots, to) = (SnapshotTracker::of(Index(1)), NodeId(2));
         assert!(snapshots.begin_sending(at(0), to).is_some());
         snapshots.retry_later(at(10), to, Duration::from_secs(1));
         assert!(snapshots.begin_sending(at(89), to).is_none());

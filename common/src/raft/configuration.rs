@@ -11,7 +11,7 @@ use crate::cluster::hello::PROTOCOL;
 use crate::cluster::members::REMOVED_MAX;
 use crate::config::Profile;
 use crate::identity::{NAME_BYTES_MAX, NodeId, NodeName, PublicKey};
-use crate::raft::configuration::placement::{PROFILE_BYTES, Placement, Versioned};
+use crate::raft::configuration::placement::{PROFILE_BYTES, VoterPlacement, VersionAndPlacement};
 use crate::sizes::ITEM_BYTES_MAX;
 use crate::term::Index;
 
@@ -50,7 +50,7 @@ pub struct Member {
 /// The members of the cluster. Two consecutive configurations differ by at most one voter, so that
 /// their majorities overlap (thesis §4.1).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Stored", into = "Stored")]
+#[serde(from = "EncodedConfiguration", into = "EncodedConfiguration")]
 pub struct Configuration {
     members: BTreeMap<NodeId, Member>,
     /// Former members, the latest last. They can never come back: an id belongs to one data
@@ -60,32 +60,32 @@ pub struct Configuration {
     seats: usize,
     /// The version that all members know: nothing of a later one is written or sent.
     version: u32,
-    placement: Placement,
+    placement: VoterPlacement,
     /// The members that vote. Each step asks for them, and must not look through all observers.
     voters: Vec<NodeId>,
 }
 
 /// The fields of a [`Configuration`] that are encoded.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct EncodedConfiguration {
     members: BTreeMap<NodeId, Member>,
     removed: Vec<NodeId>,
     seats: usize,
-    version: Versioned,
+    version: VersionAndPlacement,
 }
 
-impl From<Stored> for Configuration {
-    fn from(Stored { members, removed, seats, version }: Stored) -> Self {
-        let Versioned(version, placement) = version;
+impl From<EncodedConfiguration> for Configuration {
+    fn from(EncodedConfiguration { members, removed, seats, version }: EncodedConfiguration) -> Self {
+        let VersionAndPlacement(version, placement) = version;
         Self { members, removed, seats, version, placement, voters: Vec::new() }.recounted()
     }
 }
 
-impl From<Configuration> for Stored {
+impl From<Configuration> for EncodedConfiguration {
     fn from(
         Configuration { members, removed, seats, version, placement, .. }: Configuration,
     ) -> Self {
-        Self { members, removed, seats, version: Versioned(version, placement) }
+        Self { members, removed, seats, version: VersionAndPlacement(version, placement) }
     }
 }
 
@@ -118,8 +118,8 @@ impl Configuration {
     fn recounted(mut self) -> Self {
         let voters = self.members().filter(|(_, member)| member.votes).map(|(node, _)| node);
         self.voters = voters.collect();
-        let is_crowded = self.voters.len() > self.seats;
-        self.placement.outgoing.take_if(|node| !is_crowded || !self.voters.contains(node));
+        let has_extra_voters = self.voters.len() > self.seats;
+        self.placement.outgoing.take_if(|node| !has_extra_voters || !self.voters.contains(node));
         self
     }
 

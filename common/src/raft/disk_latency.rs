@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::raft::configuration::Configuration;
-use crate::raft::{Effects, HANG_TIME, Raft, Role};
+use crate::raft::{Effects, HANG_TIME, Raft, RaftRole};
 use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::{Time, millis};
@@ -33,12 +33,12 @@ const OVERDUE_MIN: Duration = Duration::from_secs(1);
 /// The time from sending an entry until a member has it on its disk, or from sending a round until
 /// its answer. One is timed at a time.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Delay<T = Index> {
+pub(super) struct AckLatency<T = Index> {
     timed: Option<(T, Time)>,
     last: Duration,
 }
 
-impl<T: Copy + Ord> Delay<T> {
+impl<T: Copy + Ord> AckLatency<T> {
     pub(super) fn on_sent(&mut self, now: Time, sent: T) {
         self.timed.get_or_insert((sent, now));
     }
@@ -63,8 +63,8 @@ impl<T: Copy + Ord> Delay<T> {
 
 /// A leader's view of its own disk.
 #[derive(Debug, Default)]
-pub(super) struct OwnDisk {
-    pub(super) delay: Delay,
+pub(super) struct LeaderDiskLatency {
+    pub(super) delay: AckLatency,
     /// The slow syncs in a row, and their total time.
     slow: (u32, Duration),
     not_before: Time,
@@ -74,7 +74,7 @@ impl Raft {
     /// The leader's own disk has stored more.
     pub(super) fn time_own_disk(&mut self, now: Time) {
         let majority = self.fast_majority(now);
-        let Role::Leader(leader) = &mut self.role else { return };
+        let RaftRole::Leader(leader) = &mut self.role else { return };
         let Some(took) = leader.disk.delay.on_stored(now, self.durable) else { return };
         let (count, total) = leader.disk.slow;
         leader.disk.slow = match majority {
@@ -87,11 +87,11 @@ impl Raft {
     pub(super) fn leave_slow_disk(&mut self, now: Time, effects: &mut Effects) {
         let Some((fastest, others)) = self.fast_majority(now) else { return };
         let timeout = self.config.election_timeout;
-        let Role::Leader(leader) = &mut self.role else { return };
-        let (disk, patience) = (&mut leader.disk, timeout * SLOW_TIMEOUTS);
+        let RaftRole::Leader(leader) = &mut self.role else { return };
+        let (disk, slow_limit) = (&mut leader.disk, timeout * SLOW_TIMEOUTS);
         let took = disk.delay.at(now);
-        let stays_slow = disk.slow.0 >= SLOW_TIMEOUTS && disk.slow.1 >= patience;
-        let is_due = stays_slow || disk.delay.pending(now) >= patience;
+        let stays_slow = disk.slow.0 >= SLOW_TIMEOUTS && disk.slow.1 >= slow_limit;
+        let is_due = stays_slow || disk.delay.pending(now) >= slow_limit;
         if is_due && is_slow(took, others) && now >= disk.not_before && leader.transfer.is_none() {
             (disk.slow, disk.not_before) = (Default::default(), now + timeout * RETRY_TIMEOUTS);
             effects.observe(Event::SlowDisk { ms: millis(took), majority_ms: millis(others) });
@@ -102,7 +102,7 @@ impl Raft {
 
     /// If other voters alone are a majority: the fastest, and the time that the majority takes.
     fn fast_majority(&self, now: Time) -> Option<(NodeId, Duration)> {
-        let Role::Leader(leader) = &self.role else { return None };
+        let RaftRole::Leader(leader) = &self.role else { return None };
         let voters = self.configuration();
         let mut delays: Vec<_> = (leader.progress.iter())
             .filter(|(id, it)| voters.is_voter(**id) && it.free_space == FreeSpace::Free)
@@ -116,14 +116,14 @@ impl Raft {
 
     /// Whether a member has owed an entry for much longer than it usually takes.
     pub(crate) fn is_overdue(&self, now: Time, member: NodeId) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
+        let RaftRole::Leader(leader) = &self.role else { return false };
         let delay = leader.progress.get(&member).map(|it| it.delay).unwrap_or_default();
         delay.pending(now) >= OVERDUE_MIN + delay.last * 2
     }
 
     /// The longest time that one of these voters has last taken to store entries.
     pub(crate) fn longest_delay(&self, members: &Configuration) -> Duration {
-        let Role::Leader(leader) = &self.role else { return Duration::ZERO };
+        let RaftRole::Leader(leader) = &self.role else { return Duration::ZERO };
         let of = |voter| leader.progress.get(&voter).map_or(leader.disk.delay, |it| it.delay).last;
         members.voters().map(of).max().unwrap_or_default().min(HANG_TIME)
     }
@@ -131,7 +131,7 @@ impl Raft {
     /// How long a member takes to store entries, including the network; `None` if this node does
     /// not lead.
     pub(super) fn delay_of(&self, now: Time, member: NodeId) -> Option<Duration> {
-        let Role::Leader(leader) = &self.role else { return None };
+        let RaftRole::Leader(leader) = &self.role else { return None };
         if member == self.config.node {
             return Some(leader.disk.delay.at(now));
         }

@@ -9,14 +9,14 @@ use crate::cluster::hello::PROTOCOL;
 use crate::identity::NodeId;
 use crate::observe::{Event, RaftEvent};
 use crate::protocol::Recipients;
-use crate::raft::disk_latency::OwnDisk;
-use crate::raft::feeder_assignment::Feeders;
+use crate::raft::disk_latency::LeaderDiskLatency;
+use crate::raft::feeder_assignment::FeederAssignment;
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::Message;
-use crate::raft::progress::Progress;
-use crate::raft::read_index::Rounds;
+use crate::raft::progress::FollowerProgress;
+use crate::raft::read_index::HeartbeatRounds;
 use crate::raft::replication::send;
-use crate::raft::{Effects, Leader, Raft, Role, Standing, Timer, Way};
+use crate::raft::{Effects, LeaderState, Raft, RaftRole, Standing, RaftTimer, SendWhen};
 use crate::term::{Ballot, EntryId, Index, Term};
 use crate::time::{Time, micros};
 
@@ -27,8 +27,8 @@ impl Raft {
         if self.leads() {
             return;
         }
-        if let Role::Follower { leader: Some(_) } = self.role {
-            self.role = Role::Follower { leader: None };
+        if let RaftRole::Follower { leader: Some(_) } = self.role {
+            self.role = RaftRole::Follower { leader: None };
         }
         if self.may_lead() && self.is_vote_durable() && !self.leaves_it_to_others(now) {
             self.campaign(now, effects);
@@ -50,11 +50,11 @@ impl Raft {
     pub(super) fn campaign(&mut self, now: Time, effects: &mut Effects) {
         let votes = BTreeSet::from([self.config.node]);
         let real = match &mut self.role {
-            Role::Candidate { votes, .. } => Some(std::mem::take(votes)),
-            Role::PreCandidate { real, .. } => real.take(),
-            Role::Follower { .. } | Role::Leader(_) => None,
+            RaftRole::Candidate { votes, .. } => Some(std::mem::take(votes)),
+            RaftRole::PreCandidate { real, .. } => real.take(),
+            RaftRole::Follower { .. } | RaftRole::Leader(_) => None,
         };
-        self.role = Role::PreCandidate { votes, real, is_withdrawn: false };
+        self.role = RaftRole::PreCandidate { votes, real, is_withdrawn: false };
         effects.observe(Event::BecomePreCandidate { term: self.term.0 });
         self.await_leader(now);
         if self.has_won() {
@@ -75,7 +75,7 @@ impl Raft {
         self.round = 0;
         self.acknowledgement = None;
         let votes = BTreeSet::from([self.config.node]);
-        self.role = Role::Candidate { votes, refusals: BTreeSet::new() };
+        self.role = RaftRole::Candidate { votes, refusals: BTreeSet::new() };
         let last = self.log.last();
         effects.observe(Event::BecomeCandidate { term: self.term.0, last });
         self.await_leader(now);
@@ -90,7 +90,7 @@ impl Raft {
     }
 
     fn has_won(&self) -> bool {
-        let (Role::PreCandidate { votes, .. } | Role::Candidate { votes, .. }) = &self.role else {
+        let (RaftRole::PreCandidate { votes, .. } | RaftRole::Candidate { votes, .. }) = &self.role else {
             return false;
         };
         self.configuration().is_majority(|voter| votes.contains(&voter))
@@ -136,7 +136,7 @@ impl Raft {
         if granted && ballot != Ballot::Pre {
             self.voted_for = Some(from);
             self.unsaved.vote = true;
-            self.role = Role::Follower { leader: None };
+            self.role = RaftRole::Follower { leader: None };
             // "... or granting vote to candidate": only a granted vote restarts the timer (Figure
             // 2; R4).
             self.await_leader(now);
@@ -145,8 +145,8 @@ impl Raft {
             self.defer_to(from, last);
         }
         let term = if granted { term } else { self.term };
-        let way = if ballot == Ballot::Pre { Way::Early } else { Way::Late };
-        send(from, Message::Vote { term, ballot, granted }, way, effects);
+        let when = if ballot == Ballot::Pre { SendWhen::Now } else { SendWhen::AfterSync };
+        send(from, Message::Vote { term, ballot, granted }, when, effects);
     }
 
     /// Two pre-candidates whose requests cross would both win the pre-vote, and then split the real
@@ -154,7 +154,7 @@ impl Raft {
     /// id, withdraws until its next timeout.
     fn defer_to(&mut self, rival: NodeId, last: EntryId) {
         let is_preferred = last > self.log.last() || rival < self.config.node;
-        if is_preferred && let Role::PreCandidate { is_withdrawn, .. } = &mut self.role {
+        if is_preferred && let RaftRole::PreCandidate { is_withdrawn, .. } = &mut self.role {
             *is_withdrawn = true;
         }
     }
@@ -162,11 +162,11 @@ impl Raft {
     /// Whether a leader is alive, as far as this node can tell.
     fn hears_leader(&self, now: Time) -> bool {
         match &self.role {
-            Role::Leader(_) => true,
-            Role::Follower { leader: Some(_) } => now.since(self.leader_heard) < self.patience(),
-            Role::Follower { leader: None }
-            | Role::PreCandidate { .. }
-            | Role::Candidate { .. } => false,
+            RaftRole::Leader(_) => true,
+            RaftRole::Follower { leader: Some(_) } => now.since(self.leader_heard_at) < self.leader_timeout(),
+            RaftRole::Follower { leader: None }
+            | RaftRole::PreCandidate { .. }
+            | RaftRole::Candidate { .. } => false,
         }
     }
 
@@ -190,15 +190,15 @@ impl Raft {
             return;
         }
         let next = Term(self.term.0 + 1);
-        if let Role::PreCandidate { real: Some(votes), .. } = &mut self.role
+        if let RaftRole::PreCandidate { real: Some(votes), .. } = &mut self.role
             && ballot != Ballot::Pre
             && term == self.term
             && granted
         {
-            self.role = Role::Candidate { votes: std::mem::take(votes), refusals: BTreeSet::new() };
+            self.role = RaftRole::Candidate { votes: std::mem::take(votes), refusals: BTreeSet::new() };
         }
         match &mut self.role {
-            Role::PreCandidate { votes, is_withdrawn: false, .. }
+            RaftRole::PreCandidate { votes, is_withdrawn: false, .. }
                 if ballot == Ballot::Pre && term == next && granted =>
             {
                 votes.insert(from);
@@ -206,7 +206,7 @@ impl Raft {
                     self.become_candidate(now, Ballot::Real, effects);
                 }
             }
-            Role::Candidate { votes, .. }
+            RaftRole::Candidate { votes, .. }
                 if ballot != Ballot::Pre && term == self.term && granted =>
             {
                 votes.insert(from);
@@ -215,15 +215,15 @@ impl Raft {
                     self.become_leader(now, effects);
                 }
             }
-            Role::Candidate { refusals, .. } if ballot != Ballot::Pre && term == self.term => {
+            RaftRole::Candidate { refusals, .. } if ballot != Ballot::Pre && term == self.term => {
                 refusals.insert(from);
                 self.retry_if_split(now);
             }
             // An answer to an earlier request.
-            Role::PreCandidate { .. }
-            | Role::Candidate { .. }
-            | Role::Follower { .. }
-            | Role::Leader(_) => {}
+            RaftRole::PreCandidate { .. }
+            | RaftRole::Candidate { .. }
+            | RaftRole::Follower { .. }
+            | RaftRole::Leader(_) => {}
         }
     }
 
@@ -231,11 +231,11 @@ impl Raft {
     /// have asked at the same time, waiting is useless: the next attempt comes soon, after a random
     /// pause (§5.2: "split votes").
     fn retry_if_split(&mut self, now: Time) {
-        let Role::Candidate { refusals, .. } = &self.role else { return };
+        let RaftRole::Candidate { refusals, .. } = &self.role else { return };
         let is_there = |voter| voter == self.config.node || self.peers.contains_key(&voter);
         if !self.configuration().is_majority(|it| is_there(it) && !refusals.contains(&it)) {
             let soon = self.draw(self.config.heartbeat_interval * 2);
-            self.timers.set(Timer::Election, now + soon);
+            self.timers.set(RaftTimer::Election, now + soon);
         }
     }
 
@@ -247,23 +247,23 @@ impl Raft {
         // The voters were heard recently, but not by this node as leader: it allows them a whole
         // election timeout.
         let progress: BTreeMap<_, _> =
-            others.map(|node| (node, Progress::new(now, last))).collect();
-        self.role = Role::Leader(Box::new(Leader {
+            others.map(|node| (node, FollowerProgress::new(now, last))).collect();
+        self.role = RaftRole::Leader(Box::new(LeaderState {
             first: last.next(),
             progress,
-            rounds: Rounds::default(),
+            rounds: HeartbeatRounds::default(),
             transfer: None,
             is_notice_due: false,
             agreement: BTreeMap::new(),
             since: now,
             had_space: now,
-            disk: OwnDisk::default(),
-            feeders: Feeders::default(),
+            disk: LeaderDiskLatency::default(),
+            feeders: FeederAssignment::default(),
             is_unbalanced: false,
             stays_until: now,
         }));
-        self.timers.cancel(Timer::Election);
-        self.timers.set(Timer::Heartbeat, now);
+        self.timers.cancel(RaftTimer::Election);
+        self.timers.set(RaftTimer::Heartbeat, now);
         self.pass_on_absences(now, self.config.node, effects);
         // "... by having each leader commit a blank no-op entry into the log at the start of its
         // term" (§8; R3).
@@ -287,22 +287,22 @@ impl Raft {
             self.acknowledgement = None;
             self.trace(effects, |_| RaftEvent::UpdateTerm { term: term.0 });
         }
-        let was_office = !matches!(self.role, Role::Follower { .. });
-        let is_news = !matches!(self.role, Role::Follower { leader: known } if known == leader);
-        self.role = Role::Follower { leader };
-        if was_office {
+        let was_leader_or_candidate = !matches!(self.role, RaftRole::Follower { .. });
+        let is_new_leader = !matches!(self.role, RaftRole::Follower { leader: known } if known == leader);
+        self.role = RaftRole::Follower { leader };
+        if was_leader_or_candidate {
             effects.observe(Event::StepDown { term: self.term.0 });
             self.await_leader(now);
         }
-        if let Some(leader) = leader.filter(|_| is_news) {
+        if let Some(leader) = leader.filter(|_| is_new_leader) {
             effects.observe(Event::Follow { term: self.term.0, leader });
             self.pass_on_absences(now, leader, effects);
         }
     }
 
     /// The election timeout; longer if the leader has a longer heartbeat interval.
-    pub(super) fn patience(&self) -> Duration {
-        let Role::Follower { leader: Some(leader) } = &self.role else {
+    pub(super) fn leader_timeout(&self) -> Duration {
+        let RaftRole::Follower { leader: Some(leader) } = &self.role else {
             return self.config.election_timeout;
         };
         self.peers.get(leader).copied().unwrap_or(self.config.election_timeout)
@@ -310,15 +310,15 @@ impl Raft {
 
     /// Restarts the election timer with a new random timeout (§5.2; R24).
     pub(super) fn await_leader(&mut self, now: Time) {
-        let timeout = self.patience();
-        let after = self.relay_patience() + timeout + self.draw(timeout / 2);
-        self.timers.set(Timer::Election, now + after);
+        let timeout = self.leader_timeout();
+        let after = self.relay_timeout() + timeout + self.draw(timeout / 2);
+        self.timers.set(RaftTimer::Election, now + after);
     }
 
     /// A random time up to `most`.
     pub(super) fn draw(&mut self, most: Duration) -> Duration {
         let microseconds = micros(most).max(1);
-        Duration::from_micros(self.dice.next_u64() % microseconds)
+        Duration::from_micros(self.rng.next_u64() % microseconds)
     }
 
     /// Appends to the leader's own log.

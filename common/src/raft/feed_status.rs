@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::identity::NodeId;
-use crate::raft::disk_latency::Delay;
+use crate::raft::disk_latency::AckLatency;
 use crate::term::Index;
 use crate::time::Time;
 
@@ -28,7 +28,7 @@ const CONGESTED_FACTOR: u32 = 4;
 const USUAL_GROWTH_MAX: Duration = Duration::from_micros(100);
 
 #[derive(Debug, Default)]
-pub(super) struct Source {
+pub(super) struct FeedStatus {
     /// `None` if the leader feeds it.
     pub(super) feeder: Option<NodeId>,
     /// Whether it is polled at the next heartbeat.
@@ -48,7 +48,7 @@ pub(super) struct Source {
     /// The members that it has links to, if it has found that it lacks some.
     pub(super) reachable: Option<BTreeSet<NodeId>>,
     /// Of heartbeats and polls, whose answers do not wait for its disk.
-    pub(super) round_trip: Delay<u64>,
+    pub(super) round_trip: AckLatency<u64>,
     /// The round trip without queues, which only shows the distance.
     usual: Option<Duration>,
     /// How late the last answers were: a single late one is more likely a busy machine.
@@ -57,7 +57,7 @@ pub(super) struct Source {
     moved_at: Option<Index>,
 }
 
-impl Source {
+impl FeedStatus {
     /// The member has the log up to `matched`, and should have had `overdue` for a while. `timeout`
     /// is the election timeout.
     pub(super) fn on_position(

@@ -19,10 +19,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::identity::NodeId;
 use crate::ops::status::MemberProgress;
 use crate::raft::message::{Append, Message, Relayed};
-use crate::raft::progress::{Pace, Progress};
+use crate::raft::progress::{ReplicationPace, FollowerProgress};
 use crate::raft::replication::send;
-use crate::raft::observer_tree::{self, FED_MAX, Observer};
-use crate::raft::{Effects, Raft, Role, trace};
+use crate::raft::observer_tree::{self, FED_MAX, ObserverToPlace};
+use crate::raft::{Effects, Raft, RaftRole, trace};
 use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::{Time, millis};
@@ -40,7 +40,7 @@ const CANDIDATES_MAX: usize = 2;
 const POLLS_MAX: usize = 2;
 
 #[derive(Debug, Default)]
-pub(super) struct Feeders {
+pub(super) struct FeederAssignment {
     /// The commit index at the last [`LAG_BEATS`] heartbeats, the latest last.
     commits: VecDeque<Index>,
     /// The last observer that was polled in turn.
@@ -51,7 +51,7 @@ pub(super) struct Feeders {
     excused_until: Time,
 }
 
-impl Feeders {
+impl FeederAssignment {
     /// A member that lacks this entry lags.
     fn overdue(&self) -> Index {
         let oldest = self.commits.front().filter(|_| self.commits.len() == LAG_BEATS);
@@ -86,20 +86,20 @@ impl Raft {
 
     /// Updates what is known of each member. Returns the commit index at the last heartbeat.
     fn review_members(&mut self, now: Time) -> Index {
-        let Role::Leader(leader) = &mut self.role else { return self.commit_index };
+        let RaftRole::Leader(leader) = &mut self.role else { return self.commit_index };
         let (overdue, timeout) = (leader.feeders.overdue(), self.config.election_timeout);
         for progress in leader.progress.values_mut() {
             let matched = progress.match_index();
-            progress.source.forgive(now, |feeder| self.peers.contains_key(feeder));
+            progress.feed.forgive(now, |feeder| self.peers.contains_key(feeder));
             match progress.pace {
-                Pace::Stream => {
-                    progress.source.on_position(now, matched, overdue, timeout);
+                ReplicationPace::Stream => {
+                    progress.feed.on_position(now, matched, overdue, timeout);
                     // This heartbeat begins the next round.
-                    progress.source.round_trip.on_sent(now, leader.rounds.last + 1);
+                    progress.feed.round_trip.on_sent(now, leader.rounds.last + 1);
                 }
                 // It owes no answer, so its silence means nothing.
-                Pace::Fed if !progress.source.is_polled => progress.heard = Some(now),
-                Pace::Fed | Pace::Probe { .. } | Pace::Snapshot => {}
+                ReplicationPace::Fed if !progress.feed.is_polled => progress.last_heard_at = Some(now),
+                ReplicationPace::Fed | ReplicationPace::Probe { .. } | ReplicationPace::Snapshot => {}
             }
         }
         let commits = &mut leader.feeders.commits;
@@ -111,79 +111,79 @@ impl Raft {
         last
     }
 
-    fn can_feed(&self, now: Time, member: NodeId, progress: &Progress) -> bool {
+    fn can_feed(&self, now: Time, member: NodeId, progress: &FollowerProgress) -> bool {
         self.progress_of(member) == MemberProgress::CaughtUp
             && progress.is_active(now, self.config.election_timeout)
-            && progress.pace != Pace::Snapshot
+            && progress.pace != ReplicationPace::Snapshot
             && !progress.free_space.is_full()
-            && !progress.source.lags(now)
+            && !progress.feed.lags(now)
     }
 
     /// The members at the top of the tree: the followers, or else some observers.
     fn roots(&self, now: Time) -> Vec<NodeId> {
-        let Role::Leader(leader) = &self.role else { return Vec::new() };
+        let RaftRole::Leader(leader) = &self.role else { return Vec::new() };
         let can_feed =
             |id: &NodeId| leader.progress.get(id).is_some_and(|it| self.can_feed(now, *id, it));
         let mut roots: Vec<_> = self.configuration().voters().filter(can_feed).collect();
         if roots.is_empty() {
             roots.extend(leader.progress.keys().copied().filter(can_feed));
-            roots.sort_by_key(|id| leader.progress[id].pace == Pace::Fed);
+            roots.sort_by_key(|id| leader.progress[id].pace == ReplicationPace::Fed);
             roots.truncate(ROOTS);
         }
         roots
     }
 
     /// The members that others may feed. A new one must have had the entry `committed`.
-    fn observers(&self, now: Time, roots: &[NodeId], committed: Index) -> Vec<Observer<'_>> {
-        let Role::Leader(leader) = &self.role else { return Vec::new() };
+    fn observers(&self, now: Time, roots: &[NodeId], committed: Index) -> Vec<ObserverToPlace<'_>> {
+        let RaftRole::Leader(leader) = &self.role else { return Vec::new() };
         let (members, candidates) = (self.configuration(), self.candidates(now));
         // While a seat is free, all observers count as learners.
         let are_many = members.len() - members.voters().count() > FED_MAX;
-        let may_be_fed = |(id, it): &(&NodeId, &Progress)| {
-            (it.pace == Pace::Fed || it.pace == Pace::Stream && it.match_index() >= committed)
+        let may_be_fed = |(id, it): &(&NodeId, &FollowerProgress)| {
+            (it.pace == ReplicationPace::Fed || it.pace == ReplicationPace::Stream && it.match_index() >= committed)
                 && (members.is_observer(**id) || are_many && !members.is_voter(**id))
                 && self.peers.contains_key(*id)
                 && !(roots.contains(*id) || candidates.contains(*id) || self.is_losing_vote(**id))
-                && !(it.free_space.is_full() || it.source.needs_leader(now))
+                && !(it.free_space.is_full() || it.feed.needs_leader(now))
         };
-        let observers = leader.progress.iter().filter(may_be_fed).map(|(id, it)| Observer {
+        let observers = leader.progress.iter().filter(may_be_fed).map(|(id, it)| ObserverToPlace {
             node: *id,
-            feeder: it.source.feeder,
+            feeder: it.feed.feeder,
             is_fit: self.can_feed(now, *id, it),
-            avoided: it.source.avoided(),
-            reachable: it.source.reachable.as_ref(),
+            avoided: it.feed.avoided(),
+            reachable: it.feed.reachable.as_ref(),
         });
         observers.collect()
     }
 
     /// The members that may be promoted next. Their speed is measured by their answers.
     fn candidates(&self, now: Time) -> Vec<NodeId> {
-        let Role::Leader(leader) = &self.role else { return Vec::new() };
+        let RaftRole::Leader(leader) = &self.role else { return Vec::new() };
         if !self.is_seat_open() {
             return Vec::new();
         }
-        let is_eligible = |(id, it): &(&NodeId, &Progress)| {
+        let is_eligible = |(id, it): &(&NodeId, &FollowerProgress)| {
             !self.configuration().is_voter(**id)
                 && it.free_space == FreeSpace::Free
                 && self.is_working(now, **id)
         };
         let mut all: Vec<_> = leader.progress.iter().filter(is_eligible).collect();
-        all.sort_by_key(|(id, it)| (self.progress_of(**id), it.source.lags(now)));
+        all.sort_by_key(|(id, it)| (self.progress_of(**id), it.feed.lags(now)));
         let wanted = all.into_iter().map(|(id, _)| *id).filter(|id| self.has_seat_for(now, *id));
         wanted.take(CANDIDATES_MAX).collect()
     }
 
     /// Gives each member its feeder in `tree`, or else this leader. Returns whether any is new.
     fn assign(&mut self, tree: &BTreeMap<NodeId, NodeId>, effects: &mut Effects) -> bool {
-        let (has_relay, way, own) = (self.has_relay(), self.way_in_term(), self.config.node);
-        let Role::Leader(leader) = &mut self.role else { return false };
+        let (has_relay, when, own) = (self.has_relay(), self.when_term_is_durable(), self.config.node);
+        let RaftRole::Leader(leader) = &mut self.role else { return false };
         let mut is_changed = false;
         for (member, progress) in &mut leader.progress {
             let feeder = tree.get(member).copied();
             if progress.set_feeder(feeder) {
                 is_changed = true;
                 if feeder.is_none() && has_relay && self.peers.contains_key(member) {
-                    send(*member, Message::FeedFrom(own), way, effects);
+                    send(*member, Message::FeedFrom(own), when, effects);
                 }
             }
         }
@@ -193,7 +193,7 @@ impl Raft {
     /// Whether this heartbeat goes down the tree. One does in each election timeout.
     fn begin_relay(&mut self, now: Time, is_changed: bool) -> bool {
         let (timeout, heartbeat) = (self.config.election_timeout, self.config.heartbeat_interval);
-        let Role::Leader(leader) = &mut self.role else { return false };
+        let RaftRole::Leader(leader) = &mut self.role else { return false };
         let (count, last) = leader.feeders.relayed;
         if !is_changed && now.since(last) + heartbeat / 2 < timeout {
             return false;
@@ -206,7 +206,7 @@ impl Raft {
     }
 
     fn relay_to(&self, now: Time, root: NodeId, effects: &mut Effects) {
-        let Role::Leader(leader) = &self.role else { return };
+        let RaftRole::Leader(leader) = &self.role else { return };
         let relayed = Relayed {
             term: self.term,
             round: leader.rounds.last,
@@ -222,8 +222,8 @@ impl Raft {
     /// Repeats `FeedFrom` to the observers that this leader feeds, as polls do for the others. One
     /// that has missed the change does not complain as long as relayed heartbeats reach it.
     fn remind_directly_fed(&self, effects: &mut Effects) {
-        let Role::Leader(leader) = &self.role else { return };
-        for (member, _) in leader.progress.iter().filter(|(_, it)| it.pace != Pace::Fed) {
+        let RaftRole::Leader(leader) = &self.role else { return };
+        for (member, _) in leader.progress.iter().filter(|(_, it)| it.pace != ReplicationPace::Fed) {
             if !self.configuration().is_voter(*member) && self.is_connected(*member) {
                 self.send_in_term(*member, Message::FeedFrom(self.config.node), effects);
             }
@@ -234,14 +234,14 @@ impl Raft {
     /// relayed heartbeat, one more is polled whatever it has.
     fn choose_polls(&mut self, is_relayed: bool) -> BTreeSet<NodeId> {
         let (has_relay, commit) = (self.has_relay(), self.commit_index);
-        let Role::Leader(leader) = &mut self.role else { return BTreeSet::new() };
-        let fed: Vec<_> = leader.progress.iter().filter(|(_, it)| it.pace == Pace::Fed).collect();
-        let due = fed.iter().filter(|(_, it)| !has_relay || it.source.is_poll_due);
+        let RaftRole::Leader(leader) = &mut self.role else { return BTreeSet::new() };
+        let fed: Vec<_> = leader.progress.iter().filter(|(_, it)| it.pace == ReplicationPace::Fed).collect();
+        let due = fed.iter().filter(|(_, it)| !has_relay || it.feed.is_poll_due);
         let mut polls: BTreeSet<_> = due.map(|(id, _)| **id).collect();
         let (before, after) =
             fed.split_at(fed.partition_point(|(id, _)| Some(**id) <= leader.feeders.polled));
         let in_turn = after.iter().chain(before);
-        let open = in_turn.filter(|(_, it)| it.source.is_polled || it.match_index() < commit);
+        let open = in_turn.filter(|(_, it)| it.feed.is_polled || it.match_index() < commit);
         for (id, _) in open.take(POLLS_MAX) {
             polls.insert(**id);
             leader.feeders.polled = Some(**id);
@@ -254,65 +254,65 @@ impl Raft {
 
     /// Asks observers how far they are, and repeats who feeds them.
     fn poll(&mut self, now: Time, observers: &BTreeSet<NodeId>, effects: &mut Effects) {
-        let (has_space, way) = (self.check_disks(now).is_ok(), self.way_in_term());
-        let Role::Leader(leader) = &mut self.role else { return };
+        let (has_space, when) = (self.check_disks(now).is_ok(), self.when_term_is_durable());
+        let RaftRole::Leader(leader) = &mut self.role else { return };
         let (term, commit, round) = (self.term, self.commit_index, leader.rounds.last);
         for member in observers {
             let Some(progress) = leader.progress.get_mut(member) else { continue };
-            let Some(feeder) = progress.source.feeder else { continue };
-            let source = &mut progress.source;
-            (source.is_silent, source.is_polled) = (source.is_polled, true);
-            source.is_poll_due = false;
-            source.round_trip.on_sent(now, round);
+            let Some(feeder) = progress.feed.feeder else { continue };
+            let feed = &mut progress.feed;
+            (feed.is_silent, feed.is_polled) = (feed.is_polled, true);
+            feed.is_poll_due = false;
+            feed.round_trip.on_sent(now, round);
             let prev = self.log.id_at(progress.match_index()).unwrap_or(self.log.base());
             let beat =
                 Append { term, prev, entries: Vec::new(), commit, round, has_room: has_space };
             if self.config.is_traced {
                 effects.observe(trace::sent(*member, &beat));
             }
-            send(*member, Message::Append(beat), way, effects);
-            send(*member, Message::FeedFrom(feeder), way, effects);
+            send(*member, Message::Append(beat), when, effects);
+            send(*member, Message::FeedFrom(feeder), when, effects);
         }
     }
 
     /// A member has answered a poll, or any other `Append`.
     pub(super) fn on_position(&mut self, now: Time, member: NodeId) {
-        let Role::Leader(leader) = &mut self.role else { return };
+        let RaftRole::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&member) else { return };
-        let (matched, source) = (progress.match_index(), &mut progress.source);
-        (source.is_polled, source.is_silent) = (false, false);
-        source.on_answer(now, progress.round);
-        source.lag = self.log.last().index.0 - matched.0;
-        if progress.pace == Pace::Fed {
+        let (matched, feed) = (progress.match_index(), &mut progress.feed);
+        (feed.is_polled, feed.is_silent) = (false, false);
+        feed.on_answer(now, progress.round);
+        feed.lag = self.log.last().index.0 - matched.0;
+        if progress.pace == ReplicationPace::Fed {
             let timeout = self.config.election_timeout;
-            source.on_position(now, matched, leader.feeders.overdue(), timeout);
+            feed.on_position(now, matched, leader.feeders.overdue(), timeout);
         }
     }
 
     /// A member reports that a long message is arriving.
     pub(super) fn on_still_receiving(&mut self, now: Time, member: NodeId) {
-        let Role::Leader(leader) = &mut self.role else { return };
+        let RaftRole::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&member) else { return };
-        progress.source.on_receiving();
+        progress.feed.on_receiving();
         let matched = progress.match_index();
         let lags = matched < leader.feeders.overdue();
-        let Some(feeder) = progress.source.feeder.filter(|_| lags) else { return };
+        let Some(feeder) = progress.feed.feeder.filter(|_| lags) else { return };
         let Some(above) = leader.progress.get_mut(&feeder) else { return };
         // Only polls measure the round trip of an observer.
-        above.source.is_poll_due |= above.pace == Pace::Fed;
-        let source = |node| &leader.progress[&node].source;
-        if source(feeder).is_bottleneck_of(now, source(member)) {
+        above.feed.is_poll_due |= above.pace == ReplicationPace::Fed;
+        let feed = |node| &leader.progress[&node].feed;
+        if feed(feeder).is_bottleneck_of(now, feed(member)) {
             let timeout = self.config.election_timeout;
             let observer = leader.progress.entry(member);
-            observer.and_modify(|it| it.source.leave_feeder(now, matched, timeout));
+            observer.and_modify(|it| it.feed.leave_feeder(now, matched, timeout));
         }
     }
 
     /// An observer has links only to these members.
     pub(super) fn on_reaches(&mut self, from: NodeId, members: Vec<NodeId>) {
-        let Role::Leader(leader) = &mut self.role else { return };
+        let RaftRole::Leader(leader) = &mut self.role else { return };
         let reachable = Some(members.into_iter().collect());
-        leader.progress.entry(from).and_modify(|it| it.source.reachable = reachable);
+        leader.progress.entry(from).and_modify(|it| it.feed.reachable = reachable);
     }
 
     /// An observer gets nothing or too little from `feeder`, or has lost contact and names nobody.
@@ -324,21 +324,21 @@ impl Raft {
         effects: &mut Effects,
     ) {
         let (timeout, heartbeat) = (self.config.election_timeout, self.config.heartbeat_interval);
-        let Role::Leader(leader) = &mut self.role else { return };
+        let RaftRole::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&from) else { return };
-        if progress.pace != Pace::Fed {
+        if progress.pace != ReplicationPace::Fed {
             return self.send_in_term(from, Message::FeedFrom(self.config.node), effects);
         }
-        progress.source.is_poll_due = true;
+        progress.feed.is_poll_due = true;
         let is_late = now.since(leader.feeders.relayed.1) > timeout + heartbeat * 2;
         let is_excused = is_late || now < leader.feeders.excused_until;
-        let Some(feeder) = feeder.filter(|_| feeder == progress.source.feeder && !is_excused)
+        let Some(feeder) = feeder.filter(|_| feeder == progress.feed.feeder && !is_excused)
         else {
             return;
         };
-        progress.source.avoid(now, feeder, timeout);
-        if let Some(blamed) = leader.progress.get_mut(&feeder).filter(|it| it.pace == Pace::Fed) {
-            (blamed.source.is_poll_due, blamed.source.is_polled, blamed.heard) = (true, true, None);
+        progress.feed.avoid(now, feeder, timeout);
+        if let Some(blamed) = leader.progress.get_mut(&feeder).filter(|it| it.pace == ReplicationPace::Fed) {
+            (blamed.feed.is_poll_due, blamed.feed.is_polled, blamed.last_heard_at) = (true, true, None);
         }
     }
 }

@@ -20,8 +20,8 @@ use crate::observe::Event;
 use crate::ops::failure::SNAPSHOT_TIME;
 use crate::raft::configuration::Configuration;
 use crate::raft::log::{Entry, Log};
-use crate::raft::progress::Progress;
-use crate::raft::{Effects, Raft, Role};
+use crate::raft::progress::FollowerProgress;
+use crate::raft::{Effects, Raft, RaftRole};
 use crate::sizes::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
 use crate::storage::{FreeSpace, MAINTENANCE_BYTES};
 use crate::term::Index;
@@ -42,7 +42,7 @@ const FRAME_BYTES: usize = 128;
 
 /// How many election timeouts without a leader a member with a full disk waits for others to become
 /// leader.
-const FULL_PATIENCE: u32 = 2;
+const FULL_DISK_TIMEOUTS: u32 = 2;
 
 impl Raft {
     pub(super) fn on_disk(&mut self, free_space: FreeSpace, effects: &mut Effects) {
@@ -55,8 +55,8 @@ impl Raft {
 
     /// If this leader has had no space for a while, it hands over to a voter that has space, and
     /// all its entries.
-    pub(super) fn make_way(&mut self, now: Time, effects: &mut Effects) {
-        let Role::Leader(leader) = &self.role else { return };
+    pub(super) fn leave_full_disk(&mut self, now: Time, effects: &mut Effects) {
+        let RaftRole::Leader(leader) = &self.role else { return };
         let is_new = now.since(leader.had_space) < SNAPSHOT_TIME;
         if self.free_space == FreeSpace::Free || is_new || leader.transfer.is_some() {
             return;
@@ -74,8 +74,8 @@ impl Raft {
 
     /// Whether other members that can accept writes may be about to lead.
     pub(super) fn leaves_it_to_others(&self, now: Time) -> bool {
-        let patience = self.config.election_timeout * FULL_PATIENCE;
-        self.free_space.is_full() && now.since(self.leader_heard) < patience
+        let timeout = self.config.election_timeout * FULL_DISK_TIMEOUTS;
+        self.free_space.is_full() && now.since(self.leader_heard_at) < timeout
     }
 
     /// Whether the disks of this leader and of a majority have space for writes; if not, why.
@@ -106,8 +106,8 @@ impl Raft {
     /// How long the disks have been full, if this node leads.
     pub fn full_for(&self, now: Time) -> Duration {
         match &self.role {
-            Role::Leader(leader) => now.since(leader.had_space),
-            Role::Follower { .. } | Role::PreCandidate { .. } | Role::Candidate { .. } => {
+            RaftRole::Leader(leader) => now.since(leader.had_space),
+            RaftRole::Follower { .. } | RaftRole::PreCandidate { .. } | RaftRole::Candidate { .. } => {
                 Duration::ZERO
             }
         }
@@ -119,7 +119,7 @@ impl Raft {
         voters: &Configuration,
         has_any: impl Fn(FreeSpace) -> bool,
     ) -> Result<(), String> {
-        let Role::Leader(leader) = &self.role else { return Ok(()) };
+        let RaftRole::Leader(leader) = &self.role else { return Ok(()) };
         if !has_any(self.free_space) {
             return Err(format!("the disk of {}, the leader, is full", self.config.name));
         }
@@ -176,7 +176,7 @@ pub(super) fn cost(bytes: usize) -> u64 {
 
 /// Which entries a member is sent next: none if its disk is full, unless the cluster needs it for a
 /// majority.
-pub(super) fn entries_for(progress: &Progress, log: &Log, cluster_has_space: bool) -> Vec<Entry> {
+pub(super) fn entries_for(progress: &FollowerProgress, log: &Log, cluster_has_space: bool) -> Vec<Entry> {
     let from: Index = progress.next_index();
     match progress.free_space {
         FreeSpace::Free | FreeSpace::Tight => log.slice(from, STREAMED_BYTES_MAX),

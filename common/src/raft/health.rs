@@ -16,7 +16,7 @@
 mod report_exchange;
 mod catch_up;
 
-pub(crate) use catch_up::{Applying, HANG_TIME};
+pub(crate) use catch_up::{ApplyStatus, HANG_TIME};
 
 use std::time::Duration;
 
@@ -25,13 +25,13 @@ use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::ops::status::MemberProgress;
 use crate::protocol::Recipients;
-use crate::protocol::held_effects::Saving;
+use crate::protocol::held_effects::SaveMode;
 use crate::raft::free_space::cost;
-use crate::raft::health::report_exchange::Exchange;
-use crate::raft::health::catch_up::{Gauge, Sample};
+use crate::raft::health::report_exchange::HealthReportExchange;
+use crate::raft::health::catch_up::{CatchUpGauge, ProgressSample};
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::{HealthReport, Message, WriteBlocker};
-use crate::raft::{Effects, Raft, Role, Way};
+use crate::raft::{Effects, Raft, RaftRole, SendWhen};
 use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::Time;
@@ -46,9 +46,9 @@ const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 const SETTLING: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(super) struct Health {
-    gauge: Gauge,
-    exchange: Exchange,
+pub(super) struct HealthMonitor {
+    gauge: CatchUpGauge,
+    exchange: HealthReportExchange,
     reviewed: Time,
     /// Since when this node has known a leader.
     led_since: Option<Time>,
@@ -57,10 +57,10 @@ pub(super) struct Health {
     is_over_quota: bool,
     /// Whether raft mode is busy with committed entries. That is progress, however long it takes.
     is_applying: bool,
-    obstacle: Option<WriteBlocker>,
+    blocker: Option<WriteBlocker>,
 }
 
-impl Health {
+impl HealthMonitor {
     pub(super) fn on_peer_up(&mut self, now: Time, hello: &Hello) {
         self.exchange.on_peer_down(hello.node);
         if hello.protocol_max >= VERSION {
@@ -115,7 +115,7 @@ impl Raft {
         self.health.gauge.was_leaderless(now)
     }
 
-    pub(crate) fn applying(&self) -> Applying {
+    pub(crate) fn applying(&self) -> ApplyStatus {
         self.health.gauge.applying()
     }
 
@@ -125,7 +125,7 @@ impl Raft {
     }
 
     /// What keeps the leader from committing writes, by its own report.
-    pub(crate) fn obstacle(&self) -> Option<WriteBlocker> {
+    pub(crate) fn write_blocker(&self) -> Option<WriteBlocker> {
         self.report_of(self.leader()?).obstacle
     }
 
@@ -152,7 +152,7 @@ impl Raft {
 
     fn report_of(&self, member: NodeId) -> HealthReport {
         if member == self.config.node {
-            let (progress, obstacle) = (self.health.gauge.progress(), self.health.obstacle);
+            let (progress, obstacle) = (self.health.gauge.progress(), self.health.blocker);
             HealthReport { progress, is_disk_full: self.free_space != FreeSpace::Free, obstacle }
         } else if self.is_connected(member) {
             self.health.exchange.of(member)
@@ -174,14 +174,14 @@ impl Raft {
         if self.health.is_applying {
             self.health.gauge.on_receiving(now, self.free_space.is_full());
         }
-        let sample = Sample {
+        let sample = ProgressSample {
             led_in,
             committed: if self.leads() { committed } else { committed.max(self.leader_commit) },
             applied,
             applied_term: self.term_of(applied),
             stored: self.durable,
             is_disk_full: self.free_space.is_full(),
-            is_disk_busy: self.syncing.is_some() || effects.saving == Saving::Postponed,
+            is_disk_busy: self.syncing.is_some() || effects.saving == SaveMode::Postponed,
         };
         let pause = now.since(self.health.reviewed);
         let decides_alone = || self.configuration().is_majority(|voter| voter == self.config.node);
@@ -194,7 +194,7 @@ impl Raft {
         }
         self.health.reviewed = now;
         self.health.led_since = led_in.and(self.health.led_since.or(Some(now)));
-        self.health.obstacle = self.find_obstacle(now);
+        self.health.blocker = self.find_write_blocker(now);
         let (own, members) = (self.report_of(self.config.node), self.configuration().len());
         let peers = self.health.exchange.due(now, own, members);
         if !peers.is_empty() {
@@ -202,18 +202,18 @@ impl Raft {
         }
     }
 
-    fn find_obstacle(&mut self, now: Time) -> Option<WriteBlocker> {
+    fn find_write_blocker(&mut self, now: Time) -> Option<WriteBlocker> {
         let stores = |voter| self.is_heard(now, voter) && self.can_store(voter);
         let is_level = |voter| stores(voter) && self.progress_of(voter) == MemberProgress::CaughtUp;
         let is_short = self.leads() && !self.configuration().is_majority(is_level);
         let since = is_short.then(|| self.health.short_since.unwrap_or(now));
-        let obstacle = match since.filter(|since| now.since(*since) >= SETTLING) {
+        let blocker = match since.filter(|since| now.since(*since) >= SETTLING) {
             Some(_) if self.configuration().is_majority(stores) => Some(WriteBlocker::CatchUp),
             Some(_) => Some(WriteBlocker::NoMajority),
             None => (self.leads() && self.health.is_over_quota).then_some(WriteBlocker::Quota),
         };
         self.health.short_since = since;
-        obstacle
+        blocker
     }
 
     pub(super) fn on_health(
@@ -229,7 +229,7 @@ impl Raft {
             && report.obstacle == Some(WriteBlocker::NoMajority)
             && self.could_take_over()
         {
-            self.tell(from, Message::Volunteer, Way::Early, effects);
+            self.send_if_connected(from, Message::Volunteer, SendWhen::Now, effects);
         }
     }
 
@@ -241,7 +241,7 @@ impl Raft {
     }
 
     pub(super) fn on_volunteer(&mut self, now: Time, from: NodeId, effects: &mut Effects) {
-        if self.health.obstacle == Some(WriteBlocker::NoMajority)
+        if self.health.blocker == Some(WriteBlocker::NoMajority)
             && self.configuration().is_voter(from)
         {
             self.begin_transfer(now, Some(from), effects);
@@ -261,8 +261,8 @@ impl Raft {
 
     /// At the leader: whether a member has the log up to `index` on its disk.
     pub(crate) fn has_stored(&self, member: NodeId, index: Index) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
-        let stored = leader.progress.get(&member).map(super::Progress::match_index);
+        let RaftRole::Leader(leader) = &self.role else { return false };
+        let stored = leader.progress.get(&member).map(super::FollowerProgress::match_index);
         stored.or((member == self.config.node).then_some(self.durable)) >= Some(index)
     }
 }

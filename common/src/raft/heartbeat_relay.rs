@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use crate::identity::NodeId;
 use crate::raft::message::{Message, Relayed};
-use crate::raft::{Effects, Raft, Way};
+use crate::raft::{Effects, Raft, SendWhen};
 use crate::term::Index;
 use crate::time::Time;
 
@@ -22,23 +22,23 @@ use crate::time::Time;
 const HOPS_MAX: u8 = 4;
 
 #[derive(Debug, Default)]
-pub(super) struct Relay {
+pub(super) struct HeartbeatRelay {
     /// The newest heartbeat.
     last: Option<Relayed>,
     /// When it came, if this node has passed it on.
     passed: Option<Time>,
     /// When the feeder was named, last passed on a heartbeat, or was last complained of.
-    heard: Time,
+    last_heard_at: Time,
     /// Since when this node has lacked committed entries without getting any.
     waiting_since: Option<Time>,
     /// The last leader, which may still lead.
     pub(super) leader: Option<NodeId>,
 }
 
-impl Relay {
+impl HeartbeatRelay {
     /// Starts both waits again.
     pub(super) fn restart(&mut self, now: Time) {
-        (self.heard, self.waiting_since) = (now, None);
+        (self.last_heard_at, self.waiting_since) = (now, None);
     }
 
     pub(super) fn on_progress(&mut self) {
@@ -80,11 +80,11 @@ impl Raft {
     }
 
     /// How long the feeder may be silent. The leader may be silent for that much longer than usual.
-    pub(super) fn relay_patience(&self) -> Duration {
+    pub(super) fn relay_timeout(&self) -> Duration {
         if !self.depends_on_relay() {
             return Duration::ZERO;
         }
-        let interval = self.relay.last.map_or(self.patience(), |it| it.interval());
+        let interval = self.relay.last.map_or(self.leader_timeout(), |it| it.interval());
         interval + interval / 2 + interval / 5 * self.relay.hops()
     }
 
@@ -97,12 +97,12 @@ impl Raft {
     ) {
         let is_feeder = self.feeder() == Some(from);
         if !is_feeder && self.leader() != Some(from) {
-            return self.tell(from, Message::Sated, Way::Early, effects);
+            return self.send_if_connected(from, Message::Sated, SendWhen::Now, effects);
         }
         if relayed.term != self.term {
             return;
         }
-        self.relay.heard = now;
+        self.relay.last_heard_at = now;
         let before = self.relay.last;
         if before.is_some_and(|it| (it.term, it.round) >= (relayed.term, relayed.round)) {
             return;
@@ -110,14 +110,14 @@ impl Raft {
         let keeps_up = before.is_none_or(|it| it.commit <= self.commit_index);
         (self.relay.last, self.relay.passed) = (Some(relayed), keeps_up.then_some(now));
         for observer in self.feeding.observers().filter(|_| keeps_up) {
-            self.tell(observer, Message::Relayed(relayed.passed_on()), Way::Early, effects);
+            self.send_if_connected(observer, Message::Relayed(relayed.passed_on()), SendWhen::Now, effects);
         }
         if is_feeder && self.leader().is_some() {
             (self.leader_has_space, self.everywhere) = (relayed.has_space, relayed.everywhere);
             self.expect_commit(relayed.commit);
-            self.leader_heard = now;
+            self.leader_heard_at = now;
             self.await_leader(now);
-            self.ask_again(now, effects);
+            self.repeat_request(now, effects);
         }
     }
 
@@ -139,9 +139,9 @@ impl Raft {
         if !self.depends_on_relay() || self.leader().is_none() {
             return None;
         }
-        let patience = self.patience() + self.patience() / 5 * self.relay.hops();
-        let late = self.relay.waiting_since.map(|since| since + patience);
-        late.into_iter().chain([self.relay.heard + self.relay_patience()]).min()
+        let wait_max = self.leader_timeout() + self.leader_timeout() / 5 * self.relay.hops();
+        let late = self.relay.waiting_since.map(|since| since + wait_max);
+        late.into_iter().chain([self.relay.last_heard_at + self.relay_timeout()]).min()
     }
 
     /// Tells the leader that this node gets nothing from `feeder`, or from anybody.
@@ -151,8 +151,8 @@ impl Raft {
             && let Some(leader) = self.relay.leader
         {
             self.relay.restart(now);
-            self.tell(leader, Message::Unfed(feeder), Way::Early, effects);
-            self.ask_feeder(effects);
+            self.send_if_connected(leader, Message::Unfed(feeder), SendWhen::Now, effects);
+            self.request_entries(effects);
         }
     }
 }

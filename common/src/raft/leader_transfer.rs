@@ -5,8 +5,8 @@ use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::raft::disk_latency::{RETRY_TIMEOUTS, SLOW_TIME_MIN};
 use crate::raft::message::Message;
-use crate::raft::progress::Progress;
-use crate::raft::{Effects, Raft, Role, Way};
+use crate::raft::progress::FollowerProgress;
+use crate::raft::{Effects, Raft, RaftRole, SendWhen};
 use crate::storage::FreeSpace;
 use crate::term::{Ballot, Index, Term};
 use crate::time::Time;
@@ -16,12 +16,12 @@ const DELAYS_MAX: u32 = 3;
 
 /// A transfer that is under way.
 #[derive(Debug)]
-pub(super) struct Transfer {
+pub(super) struct LeaderTransfer {
     target: NodeId,
     /// "If leadership transfer does not complete after about an election timeout, the prior leader
     /// aborts the transfer and resumes accepting client requests."
     deadline: Time,
-    is_asked: bool,
+    is_target_notified: bool,
 }
 
 impl Raft {
@@ -39,11 +39,11 @@ impl Raft {
         }?;
         let (timeout, delay) = (self.config.election_timeout, self.delay_of(now, target)?);
         let deadline = now + timeout + delay.min(timeout * 2) * DELAYS_MAX;
-        let Role::Leader(leader) = &mut self.role else { return None };
+        let RaftRole::Leader(leader) = &mut self.role else { return None };
         if let Some(transfer) = &leader.transfer {
             return Some(transfer.target);
         }
-        leader.transfer = Some(Transfer { target, deadline, is_asked: false });
+        leader.transfer = Some(LeaderTransfer { target, deadline, is_target_notified: false });
         effects.observe(Event::Transfer { to: target });
         self.hand_over_if_ready(effects);
         Some(target)
@@ -56,7 +56,7 @@ impl Raft {
         target: Option<NodeId>,
         effects: &mut Effects,
     ) {
-        if let Role::Leader(leader) = &mut self.role
+        if let RaftRole::Leader(leader) = &mut self.role
             && now >= leader.stays_until
         {
             leader.stays_until = now + self.config.election_timeout * RETRY_TIMEOUTS;
@@ -66,7 +66,7 @@ impl Raft {
 
     /// Whether leadership is being handed over.
     pub fn is_transferring(&self) -> bool {
-        matches!(&self.role, Role::Leader(leader) if leader.transfer.is_some())
+        matches!(&self.role, RaftRole::Leader(leader) if leader.transfer.is_some())
     }
 
     /// Whether the node is about to stop.
@@ -75,14 +75,14 @@ impl Raft {
     }
 
     pub(super) fn best_successor(&self, now: Time) -> Option<NodeId> {
-        let Role::Leader(leader) = &self.role else { return None };
+        let RaftRole::Leader(leader) = &self.role else { return None };
         let voters = self.configuration().voters().filter(|voter| *voter != self.config.node);
         let heard =
             voters.filter(|voter| self.is_working(now, *voter) && !self.is_stopping(*voter));
         heard.max_by_key(|voter| {
             let progress = leader.progress.get(voter);
             // Its own vote has to be synced before it can win, and it must catch up first.
-            let is_fast = |it: &Progress| {
+            let is_fast = |it: &FollowerProgress| {
                 it.delay.at(now) < SLOW_TIME_MIN && it.match_index() >= self.commit_index
             };
             let is_preferred = self.configuration().is_in_leader_zone(*voter);
@@ -95,18 +95,18 @@ impl Raft {
     /// Tells the target to begin once it has all entries of this leader (R27).
     pub(super) fn hand_over_if_ready(&mut self, effects: &mut Effects) {
         let (last, term) = (self.log.last().index, self.term);
-        let Role::Leader(leader) = &mut self.role else { return };
+        let RaftRole::Leader(leader) = &mut self.role else { return };
         let Some(transfer) = &mut leader.transfer else { return };
         let progress = leader.progress.get(&transfer.target);
-        if !transfer.is_asked && progress.map_or(Index(0), Progress::match_index) == last {
-            transfer.is_asked = true;
+        if !transfer.is_target_notified && progress.map_or(Index(0), FollowerProgress::match_index) == last {
+            transfer.is_target_notified = true;
             let target = transfer.target;
-            self.tell(target, Message::TimeoutNow { term }, Way::Early, effects);
+            self.send_if_connected(target, Message::TimeoutNow { term }, SendWhen::Now, effects);
         }
     }
 
     pub(super) fn end_late_transfer(&mut self, now: Time) {
-        if let Role::Leader(leader) = &mut self.role {
+        if let RaftRole::Leader(leader) = &mut self.role {
             leader.transfer.take_if(|transfer| transfer.deadline <= now);
         }
     }
@@ -120,7 +120,7 @@ impl Raft {
         term: Term,
         effects: &mut Effects,
     ) {
-        let is_its = matches!(self.role, Role::Follower { leader: Some(leader) } if leader == from);
+        let is_its = matches!(self.role, RaftRole::Follower { leader: Some(leader) } if leader == from);
         if term == self.term && is_its && self.may_lead() {
             self.become_candidate(now, Ballot::Transfer, effects);
         }

@@ -11,8 +11,8 @@ use crate::raft::configuration::{Change, Configuration};
 use crate::raft::free_space::cost;
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::Message;
-use crate::raft::progress::{Pace, Progress};
-use crate::raft::{Effects, Raft, Role, Standing, Timer, Way};
+use crate::raft::progress::{ReplicationPace, FollowerProgress};
+use crate::raft::{Effects, Raft, RaftRole, Standing, RaftTimer, SendWhen};
 use crate::storage::FreeSpace;
 use crate::term::{EntryId, Index};
 use crate::time::Time;
@@ -40,7 +40,7 @@ impl Raft {
     ///
     /// The reason why not.
     pub fn check_change(&self) -> Result<(), NotNow> {
-        let Role::Leader(leader) = &self.role else { return Err(NotNow::Follower) };
+        let RaftRole::Leader(leader) = &self.role else { return Err(NotNow::Follower) };
         if self.commit_index < leader.first {
             return Err(NotNow::NothingCommitted);
         }
@@ -81,13 +81,13 @@ impl Raft {
             removed,
         });
         let (node, id) = (self.config.node, self.log.last());
-        let Role::Leader(leader) = &mut self.role else { return id };
+        let RaftRole::Leader(leader) = &mut self.role else { return id };
         leader.progress.retain(|member, _| next.get(*member).is_some());
         leader.agreement.retain(|member, _| next.get(*member).is_some());
         for (member, _) in next.members().filter(|(member, _)| *member != node) {
             let progress =
-                leader.progress.entry(member).or_insert_with(|| Progress::new(now, index));
-            if progress.pace == Pace::Fed && next.is_voter(member) {
+                leader.progress.entry(member).or_insert_with(|| FollowerProgress::new(now, index));
+            if progress.pace == ReplicationPace::Fed && next.is_voter(member) {
                 progress.set_feeder(None);
             }
         }
@@ -109,20 +109,20 @@ impl Raft {
 
     /// Whether a member is connected, and was heard within an election timeout.
     pub fn is_heard(&self, now: Time, member: NodeId) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
-        let patience = self.config.election_timeout;
+        let RaftRole::Leader(leader) = &self.role else { return false };
+        let timeout = self.config.election_timeout;
         member == self.config.node
             || self.peers.contains_key(&member)
-                && leader.progress.get(&member).is_some_and(|p| p.is_active(now, patience))
+                && leader.progress.get(&member).is_some_and(|p| p.is_active(now, timeout))
     }
 
     /// Whether connected voters may be alive but had no time to answer yet, because this leadership
     /// is younger than an election timeout.
     pub fn is_yet_to_hear(&self, now: Time) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
+        let RaftRole::Leader(leader) = &self.role else { return false };
         let is_unheard = |voter: NodeId| {
             self.peers.contains_key(&voter)
-                && leader.progress.get(&voter).is_some_and(|progress| progress.heard.is_none())
+                && leader.progress.get(&voter).is_some_and(|progress| progress.last_heard_at.is_none())
         };
         now.since(leader.since) < self.config.election_timeout
             && self.configuration().voters().any(is_unheard)
@@ -146,10 +146,10 @@ impl Raft {
         // A learner need not be faster than the leader's own disk.
         let own = self.delay_of(now, self.config.node).unwrap_or_default();
         let (last, within) = (self.log.last().index, self.config.election_timeout + own);
-        let Role::Leader(leader) = &mut self.role else { return };
+        let RaftRole::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&node) else { return };
         let matched = progress.match_index();
-        let is_proven = now.since(progress.stored_at) <= within;
+        let is_proven = now.since(progress.last_match_at) <= within;
         // Another voter with a full disk could leave no majority with free space.
         if matched > Index(0)
             && progress.free_space == FreeSpace::Free
@@ -171,7 +171,7 @@ impl Raft {
         now: Time,
         index: Index,
         configuration: &Configuration,
-        way: Way,
+        when: SendWhen,
         effects: &mut Effects,
     ) {
         effects.observe(Event::Members { index: index.0, voters: configuration.voters().count() });
@@ -179,7 +179,7 @@ impl Raft {
         // A removed node stops for good when it is told. If this node alone is a majority, it must
         // save the removal first.
         for node in self.peers.keys().filter(|node| configuration.is_removed(**node)) {
-            self.tell(*node, Message::Removed, way, effects);
+            self.send_if_connected(*node, Message::Removed, when, effects);
         }
         if configuration.is_removed(self.config.node) {
             // "... steps down once it has committed the Cnew" (thesis §4.2.2).
@@ -194,18 +194,18 @@ impl Raft {
     pub(super) fn on_removed(&mut self, effects: &mut Effects) {
         if self.standing != Standing::Removed {
             self.standing = Standing::Removed;
-            self.role = Role::Follower { leader: None };
-            self.timers.cancel(Timer::Election);
+            self.role = RaftRole::Follower { leader: None };
+            self.timers.cancel(RaftTimer::Election);
             effects.observe(Event::Removed);
             effects.task(Task::Retire);
         }
     }
 
     /// If `node` was removed, tells it so. Returns whether it was.
-    pub(super) fn tell_if_removed(&self, node: NodeId, effects: &mut Effects) -> bool {
+    pub(super) fn notify_if_removed(&self, node: NodeId, effects: &mut Effects) -> bool {
         let is_removed = self.has_removed(node);
         if is_removed {
-            self.tell(node, Message::Removed, Way::Early, effects);
+            self.send_if_connected(node, Message::Removed, SendWhen::Now, effects);
         }
         is_removed
     }

@@ -38,7 +38,7 @@ use crate::identity::NodeId;
 use crate::raft::free_space::APPEND_BYTES_MAX;
 use crate::raft::log::Entry;
 use crate::raft::message::{Append, Message};
-use crate::raft::{Effects, Raft, Timer, Way};
+use crate::raft::{Effects, Raft, RaftTimer, SendWhen};
 use crate::term::{EntryId, Index, Match};
 use crate::time::Time;
 
@@ -47,7 +47,7 @@ const FEED_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Both ends of feeding.
 #[derive(Debug, Default)]
-pub(super) struct Feeding {
+pub(super) struct ObserverFeeding {
     /// At an observer: the member that feeds it.
     feeder: Option<NodeId>,
     /// When that last brought new entries.
@@ -61,28 +61,28 @@ pub(super) struct Feeding {
     /// Until then it asks for nothing, because it expects another feeder.
     paused_until: Time,
     /// When it last told a leader which members it reaches, and whether it has more links by now.
-    links_told: Option<(Time, bool)>,
+    links_reported: Option<(Time, bool)>,
     /// At a feeder: its observers.
-    hungry: BTreeMap<NodeId, Appetite>,
+    hungry: BTreeMap<NodeId, ObserverProgress>,
     next: Time,
 }
 
 /// What a feeder knows of an observer.
 #[derive(Debug, Default)]
-struct Appetite {
+struct ObserverProgress {
     /// Its last committed entry, while it waits for an answer.
     after: Option<Index>,
     /// The last entry that it was sent.
     sent: Index,
 }
 
-impl Feeding {
+impl ObserverFeeding {
     pub(super) fn observers(&self) -> impl Iterator<Item = NodeId> {
         self.hungry.keys().copied()
     }
 
     pub(super) fn on_new_link(&mut self) {
-        self.links_told = self.links_told.map(|(at, _)| (at, true));
+        self.links_reported = self.links_reported.map(|(at, _)| (at, true));
     }
 
     /// An observer has another feeder, or is disconnected.
@@ -129,31 +129,31 @@ impl Raft {
         let mut feeder = Some(named).filter(|_| named != from);
         let is_unreachable = feeder.is_some() && !self.is_connected(named);
         if is_unreachable {
-            self.tell_links(now, effects);
+            self.report_links(now, effects);
         }
         if is_unreachable && !self.has_relay() {
             // There is no way to complain at version 1.
             feeder = self.configuration().voters().find(|it| *it != from && self.is_connected(*it));
         }
         if self.set_feeder(now, feeder, effects) || !self.has_relay() {
-            self.ask_feeder(effects);
+            self.request_entries(effects);
         } else {
-            self.ask_again(now, effects);
+            self.repeat_request(now, effects);
         }
     }
 
     /// Tells the leader of new links, if it has a list of them; at most once per election timeout.
     pub(super) fn update_links(&mut self, now: Time, effects: &mut Effects) {
         let is_due = |(at, has_more)| has_more && now.since(at) >= self.config.election_timeout;
-        if self.feeding.links_told.is_some_and(is_due) {
-            self.tell_links(now, effects);
+        if self.feeding.links_reported.is_some_and(is_due) {
+            self.report_links(now, effects);
         }
     }
 
-    fn tell_links(&mut self, now: Time, effects: &mut Effects) {
+    fn report_links(&mut self, now: Time, effects: &mut Effects) {
         if let Some(leader) = self.leader().filter(|leader| self.sends_reports(*leader)) {
-            self.feeding.links_told = Some((now, false));
-            self.tell(leader, Message::Reaches(self.peers().collect()), Way::Early, effects);
+            self.feeding.links_reported = Some((now, false));
+            self.send_if_connected(leader, Message::Reaches(self.peers().collect()), SendWhen::Now, effects);
         }
     }
 
@@ -169,7 +169,7 @@ impl Raft {
             return false;
         }
         if let Some(before) = before.filter(|_| self.has_relay()) {
-            self.tell(before, Message::Sated, Way::Early, effects);
+            self.send_if_connected(before, Message::Sated, SendWhen::Now, effects);
         }
         self.feeding.forget_gap();
         (self.feeding.owed, self.feeding.paused_until) = (None, now);
@@ -180,19 +180,19 @@ impl Raft {
 
     /// Reads and watches wait for the answer, so the question waits for the disk only if the
     /// backlog is full.
-    pub(super) fn ask_feeder(&self, effects: &mut Effects) {
+    pub(super) fn request_entries(&self, effects: &mut Effects) {
         if let Some(feeder) = self.feeding.feeder {
-            let way = if self.is_backlog_full() { Way::Late } else { Way::Early };
-            self.tell(feeder, Message::Hungry(self.commit_index), way, effects);
+            let when = if self.is_backlog_full() { SendWhen::AfterSync } else { SendWhen::Now };
+            self.send_if_connected(feeder, Message::Hungry(self.commit_index), when, effects);
         }
     }
 
     /// If entries are missing and none flow, the question or its answer may have been lost.
-    pub(super) fn ask_again(&self, now: Time, effects: &mut Effects) {
+    pub(super) fn repeat_request(&self, now: Time, effects: &mut Effects) {
         let is_flowing = now.since(self.feeding.fed_at) < self.config.heartbeat_interval;
         let is_paused = now < self.feeding.paused_until;
         if !is_flowing && !is_paused && self.commit_index < self.leader_commit {
-            self.ask_feeder(effects);
+            self.request_entries(effects);
         }
     }
 
@@ -207,15 +207,15 @@ impl Raft {
             return;
         }
         let (has_relay, is_new) = (self.has_relay(), !self.feeding.hungry.contains_key(&from));
-        let appetite = self.feeding.hungry.entry(from).or_default();
-        let sent = appetite.sent;
+        let progress = self.feeding.hungry.entry(from).or_default();
+        let sent = progress.sent;
         if has_relay && after < sent {
             let prev = self.log.id_at(sent).unwrap_or(self.log.base());
             return self.send_fed(from, prev, Vec::new(), effects);
         }
-        appetite.after = Some(after);
+        progress.after = Some(after);
         if is_new && let Some(relayed) = self.relay.recent(now) {
-            self.tell(from, Message::Relayed(relayed), Way::Early, effects);
+            self.send_if_connected(from, Message::Relayed(relayed), SendWhen::Now, effects);
         }
     }
 
@@ -226,7 +226,7 @@ impl Raft {
             return;
         }
         if now < self.feeding.next {
-            return self.timers.set(Timer::Feed, self.feeding.next);
+            return self.timers.set(RaftTimer::Feed, self.feeding.next);
         }
         self.feeding.next = now + FEED_INTERVAL;
         let due = self.feeding.hungry.iter_mut().filter_map(|(observer, it)| {
@@ -249,7 +249,7 @@ impl Raft {
     fn send_fed(&self, to: NodeId, prev: EntryId, entries: Vec<Entry>, effects: &mut Effects) {
         let (term, commit, has_room) = (self.term, self.commit_index, self.leader_has_space);
         let fed = Append { term, prev, entries, commit, round: 0, has_room };
-        self.tell(to, Message::Fed(fed), self.way_in_term(), effects);
+        self.send_if_connected(to, Message::Fed(fed), self.when_term_is_durable(), effects);
     }
 
     pub(super) fn on_fed(&mut self, now: Time, from: NodeId, fed: Append, effects: &mut Effects) {
@@ -266,7 +266,7 @@ impl Raft {
         match self.take(fed.prev, fed.entries, fed.has_room) {
             Ok(Match::Up(index)) => {
                 traced.into_iter().for_each(|event| effects.observe(event(index)));
-                self.commit_up_to(now, index, Way::Early, effects);
+                self.commit_up_to(now, index, SendWhen::Now, effects);
             }
             Ok(Match::Conflict { .. }) => self.on_gap(now, from, effects),
             Err(_) => {} // The leader will find that, too.
@@ -275,8 +275,8 @@ impl Raft {
             // These entries have promoted it, and the leader sends no `FeedFrom` to voters.
             self.set_feeder(now, None, effects);
         }
-        let is_news = self.commit_index > before;
-        if is_news {
+        let has_advanced = self.commit_index > before;
+        if has_advanced {
             self.feeding.fed_at = now;
             self.feeding.forget_gap();
             self.relay.on_progress();
@@ -285,8 +285,8 @@ impl Raft {
             }
         }
         // At version 1, two questions may be answered, and each answer would prompt another.
-        if is_news || self.has_relay() && has_entries && end <= self.commit_index {
-            self.ask_feeder(effects);
+        if has_advanced || self.has_relay() && has_entries && end <= self.commit_index {
+            self.request_entries(effects);
         }
     }
 
@@ -297,12 +297,12 @@ impl Raft {
             self.feeding.owed = None; // The next delivery waits for this node's disk.
             return false;
         }
-        let is_slow = self.has_relay() && behind >= self.patience();
+        let is_slow = self.has_relay() && behind >= self.leader_timeout();
         let Some(leader) = self.leader().filter(|it| is_slow && self.is_connected(*it)) else {
             return false;
         };
-        (self.feeding.owed, self.feeding.paused_until) = (None, now + self.patience());
-        self.tell(leader, Message::Unfed(self.feeding.feeder), Way::Early, effects);
+        (self.feeding.owed, self.feeding.paused_until) = (None, now + self.leader_timeout());
+        self.send_if_connected(leader, Message::Unfed(self.feeding.feeder), SendWhen::Now, effects);
         true
     }
 
@@ -311,13 +311,13 @@ impl Raft {
     fn on_gap(&mut self, now: Time, feeder: NodeId, effects: &mut Effects) {
         let before = self.feeding.restarted_at;
         // An earlier report of the gap may have left before the new start arrived.
-        let is_due = before.is_none_or(|it| now.since(it) >= self.patience());
+        let is_due = before.is_none_or(|it| now.since(it) >= self.leader_timeout());
         self.feeding.is_gap_lasting |= is_due && before.is_some();
         self.feeding.owed = None;
         if self.has_relay() && is_due {
             self.feeding.restarted_at = Some(now);
-            self.tell(feeder, Message::Sated, Way::Early, effects);
-            self.ask_feeder(effects);
+            self.send_if_connected(feeder, Message::Sated, SendWhen::Now, effects);
+            self.request_entries(effects);
         }
     }
 }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use crate::identity::NodeId;
 use crate::observe::RaftEvent;
-use crate::protocol::held_effects::{Saving, Wait};
+use crate::protocol::held_effects::{SaveMode, AwaitedSync};
 use crate::raft::record::{Record, Tail};
-use crate::raft::{Effects, Raft, Role, Standing, Way};
+use crate::raft::{Effects, Raft, RaftRole, Standing, SendWhen};
 use crate::sizes::{RAFT_RECORD_BYTES_MAX, UNSYNCED_BYTES_MAX};
 use crate::term::{EntryId, Index, Term};
 use crate::time::Time;
@@ -16,7 +16,7 @@ const VOTING_TIMEOUTS_MAX: u32 = 5;
 
 /// Changes since the last frame.
 #[derive(Debug, Default)]
-pub(super) struct Unsaved {
+pub(super) struct UnsavedChanges {
     /// Whether a frame is needed even without entries: for term, vote or commit index.
     pub(super) vote: bool,
     /// The first changed entry of the log.
@@ -27,7 +27,7 @@ pub(super) struct Unsaved {
 
 /// What a frame has beside its entries.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Saved {
+pub(super) struct HardState {
     pub(super) term: Term,
     pub(super) voted_for: Option<NodeId>,
     pub(super) commit_index: Index,
@@ -35,8 +35,8 @@ pub(super) struct Saved {
 
 /// The frames that are being synced.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Syncing {
-    saved: Saved,
+pub(super) struct RunningSync {
+    saved: HardState,
     /// Their last entry.
     last: EntryId,
     /// Their last entry that is still in the log.
@@ -44,7 +44,7 @@ pub(super) struct Syncing {
     since: Time,
 }
 
-impl Unsaved {
+impl UnsavedChanges {
     pub(super) fn log_from(&mut self, index: Index) {
         self.from = Some(self.from.map_or(index, |from| from.min(index)));
     }
@@ -112,24 +112,24 @@ impl Raft {
 
     /// What an effect waits for that promises the state after a flush. Changes that follow the
     /// save within a flush promise nothing.
-    pub(crate) fn wait(&self, is_postponed: bool) -> Wait {
+    pub(crate) fn wait(&self, is_postponed: bool) -> AwaitedSync {
         if is_postponed && !self.unsaved.is_empty() {
-            return Wait::Next;
+            return AwaitedSync::Next;
         }
-        if self.syncing.is_some() { Wait::Running } else { Wait::Over }
+        if self.syncing.is_some() { AwaitedSync::Running } else { AwaitedSync::Over }
     }
 
     /// Saves term, vote, commit index and new log entries, in one frame, or in several if they are
     /// long. A crash between two frames only loses entries that were not acknowledged yet.
     pub(super) fn save(&mut self, now: Time, effects: &mut Effects) {
-        self.has_writer = effects.saving != Saving::Blocking;
+        self.has_writer = effects.saving != SaveMode::Blocking;
         let last = self.log.last();
-        if let Role::Leader(leader) = &mut self.role
+        if let RaftRole::Leader(leader) = &mut self.role
             && self.durable < last.index
         {
             leader.disk.delay.on_sent(now, last.index);
         }
-        if self.unsaved.is_empty() || effects.saving == Saving::Postponed {
+        if self.unsaved.is_empty() || effects.saving == SaveMode::Postponed {
             return;
         }
         let (term, voted_for, commit_index) = (self.term, self.voted_for, self.commit_index);
@@ -147,10 +147,10 @@ impl Raft {
                 break;
             }
         }
-        self.unsaved = Unsaved { commit_index, ..Unsaved::default() };
-        let saved = Saved { term, voted_for, commit_index };
-        self.syncing = Some(Syncing { saved, last, kept: last.index, since: now });
-        if effects.saving == Saving::Blocking {
+        self.unsaved = UnsavedChanges { commit_index, ..UnsavedChanges::default() };
+        let saved = HardState { term, voted_for, commit_index };
+        self.syncing = Some(RunningSync { saved, last, kept: last.index, since: now });
+        if effects.saving == SaveMode::Blocking {
             self.end_sync(now, effects);
         } else {
             self.trace(effects, |_| RaftEvent::BeginSync);
@@ -170,7 +170,7 @@ impl Raft {
         let took = self.syncing.map_or(Duration::ZERO, |syncing| now.since(syncing.since));
         self.end_sync(now, effects);
         self.health.on_synced(now);
-        effects.tell_durable();
+        effects.release_durable_events();
         // The vote, or the request for votes, leaves only now: the election has just begun. The
         // other voters may have to end a sync as long as this one, and then make their own.
         if was_voting && self.leader().is_none() && self.standing != Standing::Removed {
@@ -178,15 +178,15 @@ impl Raft {
                 now + (took * 2).min(self.config.election_timeout * VOTING_TIMEOUTS_MAX),
             );
         }
-        self.advance_commit(now, effects, Way::Early);
+        self.advance_commit(now, effects, SendWhen::Now);
     }
 
     /// Spec: Sync.
     fn end_sync(&mut self, now: Time, effects: &mut Effects) {
-        let Some(Syncing { saved, last, kept, .. }) = self.syncing.take() else { return };
+        let Some(RunningSync { saved, last, kept, .. }) = self.syncing.take() else { return };
         // A snapshot may have got ahead of these frames.
         (self.saved, self.durable) = (saved, self.durable.max(kept));
-        let Saved { term, voted_for, .. } = saved;
+        let HardState { term, voted_for, .. } = saved;
         self.trace(effects, |_| RaftEvent::Sync { term: term.0, voted_for, last });
         self.time_own_disk(now);
     }

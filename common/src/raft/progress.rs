@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use crate::identity::NodeId;
-use crate::raft::disk_latency::Delay;
-use crate::raft::feed_status::Source;
+use crate::raft::disk_latency::AckLatency;
+use crate::raft::feed_status::FeedStatus;
 use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::Time;
@@ -22,26 +22,26 @@ const IN_FLIGHT_MAX: usize = 4_096;
 /// Invariants: `match_index` is below `next_index`, and only grows while the leader leads, unless
 /// the member's disk loses entries.
 #[derive(Debug)]
-pub(super) struct Progress {
+pub(super) struct FollowerProgress {
     match_index: Index,
     next_index: Index,
-    pub(super) pace: Pace,
+    pub(super) pace: ReplicationPace,
     /// The last index and the size of each unacknowledged message.
     in_flight: VecDeque<(Index, usize)>,
     in_flight_bytes: usize,
-    pub(super) delay: Delay,
+    pub(super) delay: AckLatency,
     /// The leader's round when `match_index` last grew.
-    pub(super) matched_in: u64,
+    pub(super) last_match_round: u64,
     /// The leader's round when it last confirmed a snapshot.
-    pub(super) snapshot_in: Option<u64>,
+    pub(super) last_snapshot_round: Option<u64>,
     /// When it last answered anything.
-    pub(super) heard: Option<Time>,
+    pub(super) last_heard_at: Option<Time>,
     /// When it last answered without being stalled, or else when this leader first knew of it.
-    pub(super) worked: Time,
+    pub(super) last_working_at: Time,
     /// When it was last unfit for a vote, or else when this leader first knew of it.
-    pub(super) unfit_at: Time,
+    pub(super) last_unfit_at: Time,
     /// When `match_index` last grew.
-    pub(super) stored_at: Time,
+    pub(super) last_match_at: Time,
     /// The highest round of reads that it acknowledged.
     pub(super) round: u64,
     /// The highest round that it was sent.
@@ -51,15 +51,15 @@ pub(super) struct Progress {
     /// The messages that it had to answer since the last heartbeat.
     pub(super) messages: u32,
     /// For a learner: whether it has caught up.
-    pub(super) catch_up: CatchUp,
+    pub(super) catch_up: CatchUpRound,
     /// The free space on its disk, by its last answer.
     pub(super) free_space: FreeSpace,
-    pub(super) source: Source,
+    pub(super) feed: FeedStatus,
 }
 
 /// How fast a member is sent entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Pace {
+pub(super) enum ReplicationPace {
     /// It is unknown where its log matches: one message at a time.
     Probe {
         /// Whether that message is under way.
@@ -76,34 +76,34 @@ pub(super) enum Pace {
 /// Measures whether a learner has caught up: within one election timeout, it must get all entries
 /// that were in the log at the start of that time (thesis §4.2.1: rounds).
 #[derive(Debug, Clone, Copy)]
-pub(super) struct CatchUp {
+pub(super) struct CatchUpRound {
     target: Index,
     since: Time,
 }
 
-impl Progress {
+impl FollowerProgress {
     /// For a member of which nothing is known, but that may have everything up to `last`.
     pub(super) fn new(now: Time, last: Index) -> Self {
         Self {
             match_index: Index(0),
             next_index: last.next(),
-            pace: Pace::Probe { is_sent: false },
+            pace: ReplicationPace::Probe { is_sent: false },
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
-            delay: Delay::default(),
-            matched_in: 0,
-            snapshot_in: None,
-            heard: None,
-            worked: now,
-            unfit_at: now,
-            stored_at: now,
+            delay: AckLatency::default(),
+            last_match_round: 0,
+            last_snapshot_round: None,
+            last_heard_at: None,
+            last_working_at: now,
+            last_unfit_at: now,
+            last_match_at: now,
             round: 0,
             round_sent: 0,
             commit_sent: Index(0),
             messages: 0,
-            catch_up: CatchUp { target: last, since: now },
+            catch_up: CatchUpRound { target: last, since: now },
             free_space: FreeSpace::Free,
-            source: Source::default(),
+            feed: FeedStatus::default(),
         }
     }
 
@@ -125,8 +125,8 @@ impl Progress {
     /// The member has connected again: earlier messages don't count.
     pub(super) fn reconnect(&mut self) {
         self.probe(self.next_index);
-        self.delay = Delay::default();
-        self.source.reachable = None;
+        self.delay = AckLatency::default();
+        self.feed.reachable = None;
         self.round_sent = self.round;
         self.commit_sent = Index(0);
     }
@@ -134,35 +134,35 @@ impl Progress {
     /// Checks whether the logs match before `next`.
     pub(super) fn probe(&mut self, next: Index) {
         self.next_index = next.max(self.match_index.next());
-        self.pace = Pace::Probe { is_sent: false };
+        self.pace = ReplicationPace::Probe { is_sent: false };
         self.in_flight.clear();
         self.in_flight_bytes = 0;
     }
 
     /// Lets another member feed it, or else the leader. Returns whether that is a change.
     pub(super) fn set_feeder(&mut self, feeder: Option<NodeId>) -> bool {
-        let was_fed = self.pace == Pace::Fed;
-        if feeder == self.source.feeder && feeder.is_some() == was_fed {
+        let was_fed = self.pace == ReplicationPace::Fed;
+        if feeder == self.feed.feeder && feeder.is_some() == was_fed {
             return false;
         }
         if was_fed || feeder.is_some() {
             self.probe(self.match_index.next());
         }
         if feeder.is_some() {
-            self.pace = Pace::Fed;
+            self.pace = ReplicationPace::Fed;
         }
-        self.source.set_feeder(feeder);
+        self.feed.set_feeder(feeder);
         true
     }
 
     /// Whether more entries may be sent.
     pub(super) fn can_send(&self) -> bool {
         match self.pace {
-            Pace::Probe { is_sent } => !is_sent,
-            Pace::Stream => {
+            ReplicationPace::Probe { is_sent } => !is_sent,
+            ReplicationPace::Stream => {
                 self.in_flight.len() < IN_FLIGHT_MAX && self.in_flight_bytes < IN_FLIGHT_BYTES_MAX
             }
-            Pace::Snapshot | Pace::Fed => false,
+            ReplicationPace::Snapshot | ReplicationPace::Fed => false,
         }
     }
 
@@ -172,7 +172,7 @@ impl Progress {
     }
 
     /// It was sent a message that it has to answer.
-    pub(super) fn on_told(&mut self, round: u64, commit: Index) {
+    pub(super) fn on_append_sent(&mut self, round: u64, commit: Index) {
         (self.round_sent, self.commit_sent) = (round, commit);
         self.messages = self.messages.saturating_add(1);
     }
@@ -180,9 +180,9 @@ impl Progress {
     /// Entries up to `last` were sent.
     pub(super) fn on_sent(&mut self, last: Index, bytes: usize) {
         match &mut self.pace {
-            Pace::Probe { is_sent } => *is_sent = true,
-            Pace::Stream => self.next_index = last.next(),
-            Pace::Snapshot | Pace::Fed => return,
+            ReplicationPace::Probe { is_sent } => *is_sent = true,
+            ReplicationPace::Stream => self.next_index = last.next(),
+            ReplicationPace::Snapshot | ReplicationPace::Fed => return,
         }
         self.in_flight.push_back((last, bytes));
         self.in_flight_bytes += bytes;
@@ -197,24 +197,24 @@ impl Progress {
             self.in_flight.pop_front();
             self.in_flight_bytes -= bytes;
         }
-        let is_news = index > self.match_index;
+        let is_new = index > self.match_index;
         self.match_index = self.match_index.max(index);
         self.next_index = self.next_index.max(self.match_index.next());
         match self.pace {
-            Pace::Probe { .. } if index.next() >= self.next_index => {
-                self.pace = Pace::Stream;
+            ReplicationPace::Probe { .. } if index.next() >= self.next_index => {
+                self.pace = ReplicationPace::Stream;
                 // The probe's own entries may still wait for the member's disk.
                 self.next_index = self.last_sent().next();
             }
-            Pace::Probe { .. } | Pace::Stream | Pace::Snapshot | Pace::Fed => {}
+            ReplicationPace::Probe { .. } | ReplicationPace::Stream | ReplicationPace::Snapshot | ReplicationPace::Fed => {}
         }
-        is_news
+        is_new
     }
 
     /// Whether a refusal at `prev` shows that the member lacks entries that it has acknowledged. Its
     /// `round` tells it from a late copy of an earlier refusal.
     pub(super) fn has_fallen_back(&self, prev: Index, round: u64) -> bool {
-        prev <= self.match_index && round > self.matched_in
+        prev <= self.match_index && round > self.last_match_round
     }
 
     /// Nothing is known of the member's log any more; the search begins before `next`.
@@ -226,25 +226,25 @@ impl Progress {
     /// Whether a refusal at `prev` belongs to a current message, and not to an old one.
     pub(super) fn concerns(&self, prev: Index) -> bool {
         match self.pace {
-            Pace::Probe { .. } => prev.next() == self.next_index || prev == self.last_sent(),
-            Pace::Stream | Pace::Fed => prev > self.match_index,
-            Pace::Snapshot => false,
+            ReplicationPace::Probe { .. } => prev.next() == self.next_index || prev == self.last_sent(),
+            ReplicationPace::Stream | ReplicationPace::Fed => prev > self.match_index,
+            ReplicationPace::Snapshot => false,
         }
     }
 
     /// Whether an answer in `round` may be older than the member's last snapshot, which is confirmed
     /// on another connection. If the refusal is true, the next heartbeat gets it again.
     pub(super) fn may_precede_snapshot(&self, round: u64) -> bool {
-        self.snapshot_in.is_some_and(|confirmed| round <= confirmed)
+        self.last_snapshot_round.is_some_and(|confirmed| round <= confirmed)
     }
 
     /// Whether it was heard recently.
     pub(super) fn is_active(&self, now: Time, within: std::time::Duration) -> bool {
-        self.heard.is_some_and(|heard| now.since(heard) <= within)
+        self.last_heard_at.is_some_and(|last_heard_at| now.since(last_heard_at) <= within)
     }
 }
 
-impl CatchUp {
+impl CatchUpRound {
     /// Updates the measurement. Returns whether the learner has caught up. `last` is the end of the
     /// log.
     pub(super) fn is_over(
@@ -272,8 +272,8 @@ mod tests {
     /// R8: "matchIndex ... increases monotonically", Raft Figure 2.
     #[test]
     fn late_answers_move_nothing_back() {
-        let mut progress = Progress::new(Time::default(), Index(0));
-        assert!(progress.on_match(Index(0)) || progress.pace == Pace::Stream);
+        let mut progress = FollowerProgress::new(Time::default(), Index(0));
+        assert!(progress.on_match(Index(0)) || progress.pace == ReplicationPace::Stream);
         for last in [3, 6, 9] {
             progress.on_sent(Index(last), 10);
         }
@@ -287,7 +287,7 @@ mod tests {
 
     #[test]
     fn a_member_that_does_not_answer_is_sent_no_more() {
-        let mut progress = Progress::new(Time::default(), Index(0));
+        let mut progress = FollowerProgress::new(Time::default(), Index(0));
         progress.on_match(Index(0));
         progress.on_sent(Index(1), IN_FLIGHT_BYTES_MAX);
         assert!(!progress.can_send());
@@ -300,7 +300,7 @@ mod tests {
     fn a_slow_learner_is_not_caught_up() {
         let at = |seconds| Time(Duration::from_secs(seconds));
         let within = Duration::from_secs(1);
-        let mut catch_up = CatchUp { target: Index(100), since: at(0) };
+        let mut catch_up = CatchUpRound { target: Index(100), since: at(0) };
         assert!(!catch_up.is_over(at(0), Index(99), Index(200), within));
         assert!(!catch_up.is_over(at(9), Index(100), Index(200), within));
         assert!(catch_up.is_over(at(10), Index(200), Index(201), within));

@@ -7,12 +7,12 @@
 //!    So no other leader had committed anything after the recorded index by then.
 //! 4. The reads are answered from a state that includes that index.
 
-use crate::raft::{Raft, Role};
+use crate::raft::{Raft, RaftRole};
 use crate::term::Index;
 
 /// A leader's rounds of messages to all members.
 #[derive(Debug, Default)]
-pub(super) struct Rounds {
+pub(super) struct HeartbeatRounds {
     /// The last one that was begun.
     pub(super) last: u64,
     /// Whether to begin one even without reads, so that the leader hears from its members.
@@ -33,7 +33,7 @@ impl Raft {
     /// not know yet what is committed.
     pub fn begin_read(&mut self) -> Option<Round> {
         let index = self.commit_index;
-        let Role::Leader(leader) = &mut self.role else { return None };
+        let RaftRole::Leader(leader) = &mut self.role else { return None };
         (index >= leader.first).then(|| {
             leader.rounds.is_due = false;
             leader.rounds.last += 1;
@@ -42,7 +42,7 @@ impl Raft {
     }
 
     pub(super) fn begin_due_round(&mut self) {
-        if let Role::Leader(leader) = &mut self.role
+        if let RaftRole::Leader(leader) = &mut self.role
             && std::mem::take(&mut leader.rounds.is_due)
         {
             leader.rounds.last += 1;
@@ -51,7 +51,7 @@ impl Raft {
 
     /// The last round that a majority has acknowledged; `None` if this node does not lead.
     pub fn confirmed_round(&self) -> Option<u64> {
-        let Role::Leader(leader) = &self.role else { return None };
+        let RaftRole::Leader(leader) = &self.role else { return None };
         Some(self.configurations.latest().reached_by_majority(|voter| {
             if voter == self.config.node {
                 return u64::MAX;

@@ -6,14 +6,14 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
 use crate::config::Config;
-use crate::raft::state_comparison::{Checkpoints, Machine};
-use crate::raft::compaction::Snapshots;
+use crate::raft::state_comparison::{HashCheckpoints, Machine};
+use crate::raft::compaction::SnapshotTracker;
 use crate::raft::configuration::{Configuration, Configurations};
-use crate::raft::observer_feeding::Feeding;
+use crate::raft::observer_feeding::ObserverFeeding;
 use crate::raft::log::{Entry, Log, Payload};
 use crate::raft::record::Record;
-use crate::raft::persistence::{Saved, Unsaved};
-use crate::raft::{Raft, Role, Standing};
+use crate::raft::persistence::{HardState, UnsavedChanges};
+use crate::raft::{Raft, RaftRole, Standing};
 use crate::storage::FreeSpace;
 use crate::term::{EntryId, Index, Term};
 use crate::time::{Time, Timers};
@@ -39,7 +39,7 @@ pub enum RecoverError {
 ///
 /// Invariant: until the end, the member's log has only committed entries.
 #[derive(Debug, Default)]
-pub(crate) struct Replay {
+pub(crate) struct LogReplay {
     /// The log as the records so far describe it, without what the member has. It need not continue
     /// the member's: a snapshot may have replaced it, or a later record may fill a gap.
     log: Log,
@@ -47,7 +47,7 @@ pub(crate) struct Replay {
     has_records: bool,
 }
 
-impl Replay {
+impl LogReplay {
     /// Repeats the next record.
     pub(crate) fn add(&mut self, raft: &mut Raft, record: Record) {
         (raft.term, raft.voted_for) = (record.term, record.voted_for);
@@ -79,7 +79,7 @@ impl Replay {
     }
 
     /// Gives the member the rest of the log, after the last record. See [`Raft::recover`].
-    pub(crate) fn finish(mut self, raft: &mut Raft, founds: bool) -> Result<(), RecoverError> {
+    pub(crate) fn finish(mut self, raft: &mut Raft, bootstraps: bool) -> Result<(), RecoverError> {
         let held = raft.log.last();
         if self.log.base().index > held.index {
             let (log, snapshot) = (self.log.base().index.0, raft.snapshots.index.0);
@@ -89,20 +89,20 @@ impl Replay {
         self.pass_up_to(raft, self.log.last().index);
         raft.commit_index = raft.commit_index.max(self.commit_index.min(raft.log.last().index));
         let (term, voted_for) = (raft.term.max(raft.log.last().term), raft.voted_for);
-        if founds && !self.has_records {
-            raft.found();
+        if bootstraps && !self.has_records {
+            raft.bootstrap();
         }
         raft.term = raft.term.max(raft.log.last().term);
         raft.durable = raft.unsaved.from.map_or(raft.log.last().index, |_| Index(0));
         raft.unsaved.commit_index = raft.commit_index;
-        raft.saved = Saved { term, voted_for, commit_index: raft.commit_index };
+        raft.saved = HardState { term, voted_for, commit_index: raft.commit_index };
         Ok(())
     }
 }
 
 impl Raft {
     /// Restores the member from `records`, and the last entry and the members of the newest
-    /// snapshot. If there are none, it is the first member of a new cluster if it `founds` one; if
+    /// snapshot. If there are none, it is the first member of a new cluster if it `bootstraps` one; if
     /// not, it has yet to join.
     ///
     /// # Errors
@@ -110,28 +110,28 @@ impl Raft {
     /// The files do not belong together.
     pub fn recover(
         config: Config,
-        founds: bool,
+        bootstraps: bool,
         snapshot: Option<(EntryId, Configuration)>,
         records: Vec<Record>,
     ) -> Result<Self, RecoverError> {
-        let founds = founds && snapshot.is_none();
-        let (mut raft, mut replay) = (Self::blank(config, snapshot), Replay::default());
+        let bootstraps = bootstraps && snapshot.is_none();
+        let (mut raft, mut replay) = (Self::blank(config, snapshot), LogReplay::default());
         records.into_iter().for_each(|record| replay.add(&mut raft, record));
-        replay.finish(&mut raft, founds)?;
+        replay.finish(&mut raft, bootstraps)?;
         Ok(raft)
     }
 
-    /// Drops applied entries during a [`Replay`], as a running member does once all members have
+    /// Drops applied entries during a [`LogReplay`], as a running member does once all members have
     /// them. A member that lacks them gets a snapshot.
     pub(crate) fn drop_replayed(&mut self) {
         self.log.release(self.last_applied, self.config.keeping.log_memory_bytes);
     }
 
-    /// The member as of its snapshot, before a [`Replay`].
+    /// The member as of its snapshot, before a [`LogReplay`].
     pub(crate) fn blank(config: Config, snapshot: Option<(EntryId, Configuration)>) -> Self {
         let (last, configuration) = snapshot.unwrap_or_default();
         Self {
-            dice: ChaCha8Rng::seed_from_u64(config.seed),
+            rng: ChaCha8Rng::seed_from_u64(config.seed),
             config,
             term: last.term,
             voted_for: None,
@@ -139,41 +139,41 @@ impl Raft {
             commit_index: last.index,
             last_applied: last.index,
             machine: Machine::default(),
-            checkpoints: Checkpoints::default(),
+            checkpoints: HashCheckpoints::default(),
             configurations: Configurations::behind(last.index, configuration),
-            role: Role::Follower { leader: None },
-            unsaved: Unsaved::default(),
+            role: RaftRole::Follower { leader: None },
+            unsaved: UnsavedChanges::default(),
             has_writer: false,
             syncing: None,
-            saved: Saved::default(),
+            saved: HardState::default(),
             durable: last.index,
             everywhere: Index(0),
             peers: BTreeMap::new(),
             acknowledgement: None,
             round: 0,
             timers: Timers::default(),
-            snapshots: Snapshots::of(last.index),
+            snapshots: SnapshotTracker::of(last.index),
             standing: Standing::Good,
             free_space: FreeSpace::Free,
             lacked: Default::default(),
             leader_has_space: true,
             leader_commit: Index(0),
             is_retiring: false,
-            leader_heard: Time::default(),
-            removed_told: None,
+            leader_heard_at: Time::default(),
+            last_removed_reported: None,
             relay: Default::default(),
             health: Default::default(),
             policy: Default::default(),
             absences: Default::default(),
             zones: Default::default(),
-            feeding: Feeding::default(),
+            feeding: ObserverFeeding::default(),
             successors: BTreeMap::new(),
             fell_back: BTreeMap::new(),
         }
     }
 
     /// Writes the first configuration of a new cluster, which needs no votes.
-    fn found(&mut self) {
+    fn bootstrap(&mut self) {
         let configuration =
             Configuration::alone(self.config.node, self.config.name.clone(), self.config.key)
                 .with_seats(self.config.seating.seats);

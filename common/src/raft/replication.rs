@@ -8,13 +8,13 @@ use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::ops::status::MemberProgress;
 use crate::protocol::Recipients;
-use crate::protocol::held_effects::Saving;
+use crate::protocol::held_effects::SaveMode;
 use crate::raft::slow_link_liveness::STILL_RECEIVING;
 use crate::raft::free_space::{cost, entries_for};
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::{Append, Appended, Message};
-use crate::raft::progress::{Pace, Progress};
-use crate::raft::{Effects, Raft, Role, Timer, Way, trace};
+use crate::raft::progress::{ReplicationPace, FollowerProgress};
+use crate::raft::{Effects, Raft, RaftRole, RaftTimer, SendWhen, trace};
 use crate::term::{EntryId, Index, Match, Stamp};
 use crate::time::Time;
 
@@ -34,13 +34,13 @@ impl Raft {
     /// The regular work of a leader: checks that a majority still follows (thesis §6.2), and sends
     /// heartbeats.
     pub(super) fn lead_on(&mut self, now: Time, effects: &mut Effects) {
-        let patience = self.config.election_timeout;
+        let timeout = self.config.election_timeout;
         let node = self.config.node;
-        let Role::Leader(leader) = &mut self.role else { return };
+        let RaftRole::Leader(leader) = &mut self.role else { return };
         let is_active = |voter: NodeId| {
             voter == node
-                || now.since(leader.since) < patience
-                || leader.progress.get(&voter).is_some_and(|p| p.is_active(now, patience))
+                || now.since(leader.since) < timeout
+                || leader.progress.get(&voter).is_some_and(|p| p.is_active(now, timeout))
         };
         if !self.configurations.latest().is_majority(is_active) {
             effects.observe(Event::LoseQuorum { term: self.term.0 });
@@ -52,22 +52,22 @@ impl Raft {
         leader.rounds.is_due = true;
         leader.progress.values_mut().for_each(|progress| progress.messages = 0);
         self.end_late_transfer(now);
-        self.make_way(now, effects);
+        self.leave_full_disk(now, effects);
         self.leave_slow_disk(now, effects);
     }
 
     /// Sends each member what it lacks: entries, the commit index, the round of reads.
     pub(super) fn replicate(&mut self, now: Time, effects: &mut Effects) {
-        if !self.is_term_durable() && effects.saving != Saving::Blocking {
+        if !self.is_term_durable() && effects.saving != SaveMode::Blocking {
             return;
         }
         let has_space = self.check_disks(now).is_ok();
         for member in self.choose_members(now) {
             if self.replicate_to(now, member, has_space, effects) {
-                self.timers.set_first(Timer::Notice, now + NOTICE_DELAY);
+                self.timers.set_first(RaftTimer::Notice, now + NOTICE_DELAY);
             }
         }
-        if let Role::Leader(leader) = &mut self.role {
+        if let RaftRole::Leader(leader) = &mut self.role {
             leader.is_notice_due = false;
             leader.had_space = if has_space { now } else { leader.had_space };
         }
@@ -76,22 +76,22 @@ impl Raft {
     /// A client of this member waits until it has all that is committed.
     pub fn tell_commit(&mut self, member: NodeId) {
         let commit = self.commit_index;
-        if let Role::Leader(leader) = &self.role
+        if let RaftRole::Leader(leader) = &self.role
             && leader.progress.get(&member).is_some_and(|it| it.lacks(commit, commit, 0))
         {
-            self.tell_all();
+            self.send_held_back();
         }
     }
 
     /// Whether this node leads, and has found where the member's log matches its own.
     pub fn is_streaming_to(&self, member: NodeId) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
-        leader.progress.get(&member).is_some_and(|it| it.pace == Pace::Stream)
+        let RaftRole::Leader(leader) = &self.role else { return false };
+        leader.progress.get(&member).is_some_and(|it| it.pace == ReplicationPace::Stream)
     }
 
     /// Sends the members what was held back.
-    pub(super) fn tell_all(&mut self) {
-        if let Role::Leader(leader) = &mut self.role {
+    pub(super) fn send_held_back(&mut self) {
+        if let RaftRole::Leader(leader) = &mut self.role {
             leader.is_notice_due = true;
         }
     }
@@ -104,8 +104,8 @@ impl Raft {
         has_space: bool,
         effects: &mut Effects,
     ) -> bool {
-        let way = self.way_in_term();
-        let Role::Leader(leader) = &mut self.role else { return false };
+        let when = self.when_term_is_durable();
+        let RaftRole::Leader(leader) = &mut self.role else { return false };
         let (round, is_notice_due) = (leader.rounds.last, leader.is_notice_due);
         let Some(progress) = leader.progress.get_mut(&to) else { return false };
         let (last, base, commit) =
@@ -116,14 +116,14 @@ impl Raft {
             if is_traced {
                 effects.observe(trace::sent(to, &append));
             }
-            send(to, Message::Append(append), way, effects);
+            send(to, Message::Append(append), when, effects);
         };
         if progress.next_index().previous() < base
-            && progress.pace != Pace::Snapshot
+            && progress.pace != ReplicationPace::Snapshot
             && self.snapshots.reach(base)
             && let Some(task) = self.snapshots.begin_sending(now, to)
         {
-            progress.pace = Pace::Snapshot;
+            progress.pace = ReplicationPace::Snapshot;
             effects.observe(Event::SendSnapshot { to });
             effects.task(task);
         }
@@ -138,16 +138,16 @@ impl Raft {
             let end = Index(prev.index.0 + entries.len() as u64);
             progress.on_sent(end, bytes);
             progress.delay.on_sent(now, end);
-            progress.on_told(round, commit);
+            progress.on_append_sent(round, commit);
             send(prev, entries, effects);
         }
         let prev = progress.last_sent().min(last).max(base);
         let prev = self.log.id_at(prev).expect("it is between the log's ends");
-        let (is_begun, is_news) = (progress.round_sent < round, progress.commit_sent < commit);
+        let (is_begun, is_new) = (progress.round_sent < round, progress.commit_sent < commit);
         if is_begun {
-            progress.on_told(round, commit);
+            progress.on_append_sent(round, commit);
             send(prev, Vec::new(), effects);
-        } else if is_news && is_notice_due {
+        } else if is_new && is_notice_due {
             progress.commit_sent = commit;
             send(prev, Vec::new(), effects);
         }
@@ -167,32 +167,32 @@ impl Raft {
         }
         let last = self.log.last().index;
         let is_stalled = self.progress_of(from) == MemberProgress::Stalled;
-        let Role::Leader(leader) = &mut self.role else {
+        let RaftRole::Leader(leader) = &mut self.role else {
             return self.on_stray_answer(from, &appended, effects);
         };
         let Some(progress) = leader.progress.get_mut(&from) else { return };
         if appended.term < self.term {
             return; // It answers an earlier leader, maybe this node (R8).
         }
-        (progress.heard, progress.free_space) = (Some(now), appended.room);
-        progress.worked = if is_stalled { progress.worked } else { now };
+        (progress.last_heard_at, progress.free_space) = (Some(now), appended.room);
+        progress.last_working_at = if is_stalled { progress.last_working_at } else { now };
         if appended.round <= leader.rounds.last {
             progress.round = progress.round.max(appended.round);
         }
         match appended.outcome {
             Match::Up(index) if index <= last => {
-                let is_news = progress.on_match(index);
+                let is_new = progress.on_match(index);
                 progress.delay.on_stored(now, index);
-                if is_news {
-                    (progress.matched_in, progress.stored_at) = (leader.rounds.last, now);
+                if is_new {
+                    (progress.last_match_round, progress.last_match_at) = (leader.rounds.last, now);
                 }
                 if appended.room.is_full() {
                     // Other messages that are under way will be refused as well.
                     progress.probe(progress.match_index().next());
                 }
                 effects.observe(handled(from, &appended, true, index));
-                if is_news {
-                    self.advance_commit(now, effects, Way::Early);
+                if is_new {
+                    self.advance_commit(now, effects, SendWhen::Now);
                 }
             }
             STILL_RECEIVING => self.on_still_receiving(now, from),
@@ -228,42 +228,42 @@ impl Raft {
     /// Commits the entries that a majority has on disk. "Only log entries from the leader's current
     /// term are committed by counting replicas" (Raft §5.4.2, Figure 8; R2); earlier ones follow by
     /// Log Matching. Spec: AdvanceCommit.
-    pub(super) fn advance_commit(&mut self, now: Time, effects: &mut Effects, way: Way) {
-        let Role::Leader(leader) = &self.role else { return };
+    pub(super) fn advance_commit(&mut self, now: Time, effects: &mut Effects, when: SendWhen) {
+        let RaftRole::Leader(leader) = &self.role else { return };
         let (node, durable) = (self.config.node, self.durable);
         let stored = |voter: NodeId| {
             if voter == node {
                 return durable;
             }
-            leader.progress.get(&voter).map_or(Index(0), Progress::match_index)
+            leader.progress.get(&voter).map_or(Index(0), FollowerProgress::match_index)
         };
         let index = self.configurations.latest().stored_by_majority(stored);
         if index > self.commit_index && self.term_of(index) == self.term {
-            self.commit_up_to(now, index, way, effects);
+            self.commit_up_to(now, index, when, effects);
         }
     }
 
     /// Sends a message to a node, if it is connected.
-    pub(super) fn tell(&self, to: NodeId, message: Message, way: Way, effects: &mut Effects) {
+    pub(super) fn send_if_connected(&self, to: NodeId, message: Message, when: SendWhen, effects: &mut Effects) {
         if self.peers.contains_key(&to) {
-            send(to, message, way, effects);
+            send(to, message, when, effects);
         }
     }
 
     /// Sends a message that promises only the current term.
     pub(super) fn send_in_term(&self, to: NodeId, message: Message, effects: &mut Effects) {
-        send(to, message, self.way_in_term(), effects);
+        send(to, message, self.when_term_is_durable(), effects);
     }
 
-    pub(super) fn way_in_term(&self) -> Way {
-        if self.is_term_durable() { Way::Early } else { Way::Late }
+    pub(super) fn when_term_is_durable(&self) -> SendWhen {
+        if self.is_term_durable() { SendWhen::Now } else { SendWhen::AfterSync }
     }
 }
 
-pub(super) fn send(to: NodeId, message: Message, way: Way, effects: &mut Effects) {
-    match way {
-        Way::Early => effects.send_early(Recipients::One(to), message),
-        Way::Late => effects.send(to, message),
+pub(super) fn send(to: NodeId, message: Message, when: SendWhen, effects: &mut Effects) {
+    match when {
+        SendWhen::Now => effects.send_early(Recipients::One(to), message),
+        SendWhen::AfterSync => effects.send(to, message),
     }
 }
 

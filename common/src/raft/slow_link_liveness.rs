@@ -7,7 +7,7 @@
 
 use crate::identity::NodeId;
 use crate::raft::message::{Appended, Message, NUMBER_MAX};
-use crate::raft::{Effects, Raft, Role};
+use crate::raft::{Effects, Raft, RaftRole};
 use crate::term::{Index, Match, Term};
 use crate::time::Time;
 
@@ -20,14 +20,14 @@ const NOT_LEADING: Match = Match::Up(Index(NUMBER_MAX - 2));
 
 impl Raft {
     pub(super) fn on_receiving(&mut self, now: Time, from: NodeId, effects: &mut Effects) {
-        if let Role::Leader(leader) = &mut self.role {
+        if let RaftRole::Leader(leader) = &mut self.role {
             // The member's answers wait behind this message.
-            leader.progress.entry(from).and_modify(|progress| progress.heard = Some(now));
+            leader.progress.entry(from).and_modify(|progress| progress.last_heard_at = Some(now));
             return;
         }
         let Some(leader) = self.leader() else { return };
         if from == leader {
-            self.leader_heard = now;
+            self.leader_heard_at = now;
         } else if self.has_relay() && self.feeding.is_awaited(from) {
             // Entries and relayed heartbeats may be behind these bytes.
             self.relay.restart(now);
@@ -52,7 +52,7 @@ impl Raft {
             && answer.term == self.term
             && self.leader() == Some(from)
         {
-            self.role = Role::Follower { leader: None };
+            self.role = RaftRole::Follower { leader: None };
         }
     }
 

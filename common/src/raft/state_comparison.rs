@@ -8,7 +8,7 @@ use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::raft::log::Entry;
 use crate::raft::message::Message;
-use crate::raft::{Effects, Raft, Role, Standing, Way};
+use crate::raft::{Effects, Raft, RaftRole, Standing, SendWhen};
 use crate::term::{EntryId, Index};
 use crate::time::Time;
 
@@ -32,18 +32,18 @@ pub struct Machine {
 
 /// The result of comparing a member's state with the leader's.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Compared {
+pub(super) struct HashComparison {
     index: Index,
     agrees: bool,
 }
 
 /// Hashes of the state at certain indexes, the latest last.
 #[derive(Debug, Default)]
-pub(super) struct Checkpoints {
+pub(super) struct HashCheckpoints {
     all: VecDeque<(Index, u64)>,
 }
 
-impl Checkpoints {
+impl HashCheckpoints {
     fn note(&mut self, index: Index, hash: u64) {
         if self.all.len() == CHECKPOINTS_MAX {
             self.all.pop_front();
@@ -113,8 +113,8 @@ impl Raft {
         let ours = if is_now { Some(self.machine.hash) } else { self.checkpoints.at(index) };
         let Some(ours) = ours else { return };
         let node = self.config.node;
-        let Role::Leader(leader) = &mut self.role else { return };
-        leader.agreement.insert(from, Compared { index, agrees: ours == theirs });
+        let RaftRole::Leader(leader) = &mut self.role else { return };
+        leader.agreement.insert(from, HashComparison { index, agrees: ours == theirs });
         let compared = &leader.agreement;
         let Some(first) = compared.values().filter(|c| !c.agrees).map(|c| c.index).min() else {
             return;
@@ -131,7 +131,7 @@ impl Raft {
             let wrong: Vec<_> =
                 compared.keys().copied().filter(|member| differs(*member)).collect();
             for member in wrong {
-                self.tell(member, Message::Diverged { index: first }, Way::Early, effects);
+                self.send_if_connected(member, Message::Diverged { index: first }, SendWhen::Now, effects);
             }
         } else if configuration.is_majority(differs) {
             self.on_diverged(now, first, effects);

@@ -1,7 +1,7 @@
 //! Scenarios from the paper, and bugs of other systems. Messages are delivered by hand.
 //!
 //! Ids such as `R6` and `M1` refer to the cases in `spec/PROPERTIES.md`; tests quote the
-//! requirement. The tests of [`crate::raft_mode`] use the same [`Members`].
+//! requirement. The tests of [`crate::raft_mode`] use the same [`TestCluster`].
 
 mod disks;
 mod elections;
@@ -24,7 +24,7 @@ use crate::modes::Mode;
 use crate::node;
 use crate::observe::Event;
 use crate::peer::frame;
-use crate::protocol::allowance::Allowance;
+use crate::protocol::allowance::LogAllowance;
 use crate::protocol::{Answer, Outbox, RequestId, Task};
 use crate::raft::configuration::{Change, Configuration};
 use crate::raft::log::{Entry, Payload};
@@ -37,7 +37,7 @@ pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
 pub(crate) const ELECTION: Duration = Duration::from_millis(500);
 
 /// Consensus alone, or raft mode above it.
-pub(crate) trait Member: Protocol<Record = Record> {
+pub(crate) trait TestMember: Protocol<Record = Record> {
     fn restart(config: Config, records: Vec<Record>) -> Self;
 
     fn consensus(&self) -> &Raft;
@@ -45,7 +45,7 @@ pub(crate) trait Member: Protocol<Record = Record> {
     fn to_frame(message: Self::Message) -> node::Message;
 }
 
-impl Member for Raft {
+impl TestMember for Raft {
     fn restart(config: Config, records: Vec<Record>) -> Self {
         Self::recover(config, false, None, records).expect("records of one node")
     }
@@ -61,9 +61,9 @@ impl Member for Raft {
 
 /// The content of a node's disk.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Saved(pub(crate) Vec<Record>);
+pub(crate) struct MemoryDisk(pub(crate) Vec<Record>);
 
-impl Save<Record> for Saved {
+impl Save<Record> for MemoryDisk {
     fn save(&mut self, records: &[Record]) -> io::Result<()> {
         self.0.extend_from_slice(records);
         Ok(())
@@ -72,10 +72,10 @@ impl Save<Record> for Saved {
 
 /// Members, and the messages between them. Messages arrive and time passes only when a test says
 /// so: see [`Self::time_out`] and [`Self::tick`].
-pub(crate) struct Members<P: Member> {
+pub(crate) struct TestCluster<P: TestMember> {
     pub(crate) now: Time,
     pub(crate) nodes: BTreeMap<u64, P>,
-    pub(crate) disks: BTreeMap<u64, Saved>,
+    pub(crate) disks: BTreeMap<u64, MemoryDisk>,
     slow: BTreeMap<u64, disks::SlowDisk<P>>,
     /// Sender, receiver, message.
     pub(crate) pool: Vec<(u64, u64, P::Message)>,
@@ -91,7 +91,7 @@ pub(crate) struct Members<P: Member> {
     pub(crate) free_bytes: u64,
 }
 
-impl<P: Member<Message: Clone + From<Message>>> Members<P> {
+impl<P: TestMember<Message: Clone + From<Message>>> TestCluster<P> {
     /// A cluster with one voter for each log. A log is a list of terms. Its first entry, of term 1,
     /// has the members, and is committed; the others are no-ops.
     pub(crate) fn with_logs(logs: &[&[u64]]) -> Self {
@@ -119,7 +119,7 @@ impl<P: Member<Message: Clone + From<Message>>> Members<P> {
             let tail = Some(Tail { prev: EntryId::default(), entries });
             let term = Term(*log.last().expect("there is a first entry"));
             let record = Record { term, voted_for: None, commit_index: Index(1), tail };
-            cluster.disks.insert(node, Saved(vec![record]));
+            cluster.disks.insert(node, MemoryDisk(vec![record]));
             cluster.start(node);
         }
         for node in 1..=voters {
@@ -211,7 +211,7 @@ impl<P: Member<Message: Clone + From<Message>>> Members<P> {
 
     /// Several inputs with one commit.
     pub(crate) fn step_all(&mut self, node: u64, inputs: Vec<Input<P::Message, P::Snapshot>>) {
-        for outbox in self.commit(node, inputs) {
+        for outbox in self.run_batch(node, inputs) {
             for envelope in outbox.messages {
                 let message = P::to_frame(envelope.message.clone());
                 frame::encode(&message, &mut Vec::new()); // It fits into one.
@@ -226,14 +226,14 @@ impl<P: Member<Message: Clone + From<Message>>> Members<P> {
     }
 
     /// Sends the messages of a node, those before its commit and those after it.
-    pub(crate) fn commit(
+    pub(crate) fn run_batch(
         &mut self,
         node: u64,
         inputs: Vec<Input<P::Message, P::Snapshot>>,
     ) -> [Outbox<P>; 2] {
         let raft = self.nodes.get_mut(&node).expect("it is up");
         let mut effects = crate::protocol::Effects::default();
-        effects.allowance = Allowance::of(self.free_bytes);
+        effects.allowance = LogAllowance::of(self.free_bytes);
         inputs.into_iter().for_each(|input| raft.step(self.now, input, &mut effects));
         if let Some(disk) = self.slow.get_mut(&node) {
             return [disk.submit(self.now, raft, effects), Outbox::default()];
@@ -344,7 +344,7 @@ impl Raft {
     }
 }
 
-type Cluster = Members<Raft>;
+type Cluster = TestCluster<Raft>;
 
 impl Cluster {
     fn propose(&mut self, node: u64) {

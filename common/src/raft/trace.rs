@@ -4,7 +4,7 @@ use crate::identity::NodeId;
 use crate::observe::{Held, RaftEvent};
 use crate::raft::log::Entry;
 use crate::raft::message::{Append, Appended};
-use crate::raft::{Effects, Raft, Role};
+use crate::raft::{Effects, Raft, RaftRole};
 use crate::term::{Index, Match};
 
 impl Raft {
@@ -22,10 +22,10 @@ impl Raft {
             term: self.term.0,
             voted_for: self.voted_for,
             role: match self.role {
-                Role::Follower { .. } => "follower",
-                Role::PreCandidate { .. } => "pre_candidate",
-                Role::Candidate { .. } => "candidate",
-                Role::Leader(_) => "leader",
+                RaftRole::Follower { .. } => "follower",
+                RaftRole::PreCandidate { .. } => "pre_candidate",
+                RaftRole::Candidate { .. } => "candidate",
+                RaftRole::Leader(_) => "leader",
             },
             last,
             holds: self.log.get(last.index).map(held),

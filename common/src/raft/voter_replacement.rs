@@ -21,9 +21,9 @@ use std::time::Duration;
 
 use crate::identity::{NodeId, NodeName};
 use crate::ops::status::MemberProgress;
-use crate::raft::voter_selection::{Candidate, Fitness, Rank, choose_voters};
+use crate::raft::voter_selection::{VoterCandidate, VoterFitness, VoterRank, choose_voters};
 use crate::raft::configuration::{Change, Configuration, Member};
-use crate::raft::{Effects, Raft, Role};
+use crate::raft::{Effects, Raft, RaftRole};
 use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::Time;
@@ -49,17 +49,17 @@ impl Raft {
         }
         let is_urgent = self.has_vacancy();
         let rank_of = |other| match (other == node, is_urgent) {
-            (true, true) => Some(Rank::Applicant),
-            (false, true) => self.is_fit(now, other).then_some(Rank::Observer),
-            (true, false) => self.is_steady(now, other).then_some(Rank::Applicant),
-            (false, false) => self.is_steady(now, other).then_some(Rank::Observer),
+            (true, true) => Some(VoterRank::Applicant),
+            (false, true) => self.is_fit(now, other).then_some(VoterRank::Observer),
+            (true, false) => self.is_steady(now, other).then_some(VoterRank::Applicant),
+            (false, false) => self.is_steady(now, other).then_some(VoterRank::Observer),
         };
         self.wanted_voters(members, rank_of).contains(&node)
     }
 
     /// Whether a member should be promoted.
     pub(super) fn is_seat_open(&self) -> bool {
-        self.has_vacancy() || matches!(&self.role, Role::Leader(leader) if leader.is_unbalanced)
+        self.has_vacancy() || matches!(&self.role, RaftRole::Leader(leader) if leader.is_unbalanced)
     }
 
     /// Whether a seat is free, or its voter is away.
@@ -71,22 +71,22 @@ impl Raft {
     fn is_away(&self, voter: NodeId) -> bool {
         let absence = self.absence_of(voter);
         let after_stop = self.policy.seat_after_stop.filter(|_| absence.has_stopped);
-        absence.idle >= self.seat_patience() || after_stop.is_some_and(|it| absence.down >= it)
+        absence.idle >= self.seat_timeout() || after_stop.is_some_and(|it| absence.down >= it)
     }
 
     /// Whether a member could take a vote or the leadership now.
     fn is_fit(&self, now: Time, node: NodeId) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
+        let RaftRole::Leader(leader) = &self.role else { return false };
         self.is_heard(now, node)
             && self.progress_of(node) == MemberProgress::CaughtUp
             && self.can_store(node)
             && !self.is_stopping(node)
-            && leader.progress.get(&node).is_none_or(|it| !it.source.lags(now))
+            && leader.progress.get(&node).is_none_or(|it| !it.feed.lags(now))
     }
 
     pub(super) fn is_steady(&self, now: Time, node: NodeId) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
-        let fit_for = leader.progress.get(&node).map(|it| now.since(it.unfit_at));
+        let RaftRole::Leader(leader) = &self.role else { return false };
+        let fit_for = leader.progress.get(&node).map(|it| now.since(it.last_unfit_at));
         fit_for >= Some(self.config.election_timeout * STEADY_TIMEOUTS) && self.is_fit(now, node)
     }
 
@@ -96,13 +96,13 @@ impl Raft {
         let (mut unfit, mut is_unbalanced) = (Vec::new(), false);
         if self.leads() && members.has_zones() {
             unfit.extend(members.members().map(|it| it.0).filter(|it| !self.is_fit(now, *it)));
-            let rank_of = |node| self.is_steady(now, node).then_some(Rank::Observer);
+            let rank_of = |node| self.is_steady(now, node).then_some(VoterRank::Observer);
             is_unbalanced = !self.wanted_voters(members, rank_of).into_iter().eq(members.voters());
         }
-        let Role::Leader(leader) = &mut self.role else { return };
+        let RaftRole::Leader(leader) = &mut self.role else { return };
         leader.is_unbalanced = is_unbalanced;
         for node in unfit {
-            leader.progress.entry(node).and_modify(|it| it.unfit_at = now);
+            leader.progress.entry(node).and_modify(|it| it.last_unfit_at = now);
         }
     }
 
@@ -114,7 +114,7 @@ impl Raft {
         zone: Option<&str>,
     ) -> bool {
         let wanted =
-            self.wanted_voters(members, |it| self.is_working(now, it).then_some(Rank::Observer));
+            self.wanted_voters(members, |it| self.is_working(now, it).then_some(VoterRank::Observer));
         wanted.iter().any(|node| !members.is_voter(*node) && members.zone_of(*node) == zone)
     }
 
@@ -122,46 +122,46 @@ impl Raft {
     fn wanted_voters(
         &self,
         members: &Configuration,
-        rank_of: impl Fn(NodeId) -> Option<Rank>,
+        rank_of: impl Fn(NodeId) -> Option<VoterRank>,
     ) -> BTreeSet<NodeId> {
         let others = members.members().filter(|(_, it)| !it.votes && !it.is_observer);
         let others = others.filter_map(|(node, _)| {
             let (zone, idle) = (members.zone_of(node), Duration::ZERO);
-            Some(Candidate { node, zone, fitness: Fitness::Fit, rank: rank_of(node)?, idle })
+            Some(VoterCandidate { node, zone, fitness: VoterFitness::Fit, rank: rank_of(node)?, idle })
         });
         let all = members.voters().map(|voter| self.incumbent(members, voter)).chain(others);
         choose_voters(members.seats(), members.leader_zone(), all.collect())
     }
 
     /// A voter counts as fit until it is away, so that a restart moves no vote.
-    fn incumbent<'a>(&self, members: &'a Configuration, node: NodeId) -> Candidate<'a> {
+    fn incumbent<'a>(&self, members: &'a Configuration, node: NodeId) -> VoterCandidate<'a> {
         let fitness = match (self.is_away(node), members.outgoing() == Some(node)) {
-            (true, _) => Fitness::Away,
-            (false, true) => Fitness::Outgoing,
-            (false, false) => Fitness::Fit,
+            (true, _) => VoterFitness::Away,
+            (false, true) => VoterFitness::Outgoing,
+            (false, false) => VoterFitness::Fit,
         };
         let rank = match (node == self.config.node, self.progress_of(node)) {
-            (true, _) => Rank::Leader,
-            (false, MemberProgress::CaughtUp) => Rank::Voter,
-            (false, _) => Rank::LaggingVoter,
+            (true, _) => VoterRank::Leader,
+            (false, MemberProgress::CaughtUp) => VoterRank::Voter,
+            (false, _) => VoterRank::LaggingVoter,
         };
         let (zone, idle) = (members.zone_of(node), self.absence_of(node).idle);
-        Candidate { node, zone, fitness, rank, idle }
+        VoterCandidate { node, zone, fitness, rank, idle }
     }
 
-    fn seat_patience(&self) -> Duration {
+    fn seat_timeout(&self) -> Duration {
         self.config.seating.seat_after.max(self.config.election_timeout)
     }
 
     /// A successor keeps its reservation as long as a voter would keep its seat, and beyond that
     /// while it is catching up.
     fn has_reservation(&self, now: Time, name: &NodeName) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
+        let RaftRole::Leader(leader) = &self.role else { return false };
         let (members, node) = (self.configuration(), self.configuration().named(name));
         let has_space =
             |node| leader.progress.get(&node).is_some_and(|it| it.free_space == FreeSpace::Free);
         let is_catching_up = node.is_some_and(|node| has_space(node) && self.is_working(now, node));
-        let is_coming = |since: &Time| now.since(*since) < self.seat_patience() || is_catching_up;
+        let is_coming = |since: &Time| now.since(*since) < self.seat_timeout() || is_catching_up;
         let needs_seat = |member: &Member| !member.votes && !member.is_observer;
         self.successors.get(name).is_some_and(is_coming)
             && node.and_then(|node| members.get(node)).is_none_or(needs_seat)
@@ -175,12 +175,12 @@ impl Raft {
         index: Index,
         joining_as: impl Fn(&NodeName) -> Vec<NodeId>,
     ) {
-        let patience = self.seat_patience();
+        let timeout = self.seat_timeout();
         let (before, after) =
             (self.configurations.at(index.previous()), self.configurations.at(index));
         self.successors.retain(|name, since| match after.named(name) {
             Some(node) => !after.is_voter(node),
-            None => before.named(name).is_none() && now.since(*since) < patience,
+            None => before.named(name).is_none() && now.since(*since) < timeout,
         });
         let removed = before.members().filter(|(id, it)| it.votes && after.get(*id).is_none());
         let is_new = |node: &NodeId| after.get(*node).is_none() && !after.is_removed(*node);
@@ -194,8 +194,8 @@ impl Raft {
         let voters = members.voters().map(|node| {
             let it = self.incumbent(members, node);
             let works = self.is_working(now, node) && !self.is_stopping(node);
-            let fails = !works && it.rank != Rank::Leader;
-            if fails { Candidate { fitness: it.fitness.max(Fitness::Failing), ..it } } else { it }
+            let fails = !works && it.rank != VoterRank::Leader;
+            if fails { VoterCandidate { fitness: it.fitness.max(VoterFitness::Failing), ..it } } else { it }
         });
         let voters: Vec<_> = voters.collect();
         let kept = choose_voters(voters.len() - 1, members.leader_zone(), voters);
@@ -205,8 +205,8 @@ impl Raft {
     /// If there are too many voters, demotes one. If that is this leader, its successor does.
     pub(super) fn consider_demotion(&mut self, now: Time, effects: &mut Effects) {
         let members = self.configuration();
-        let is_crowded = members.voters().count() > members.seats();
-        if !is_crowded || self.check_change().is_err() || self.is_transferring() {
+        let has_extra_voters = members.voters().count() > members.seats();
+        if !has_extra_voters || self.check_change().is_err() || self.is_transferring() {
             return;
         }
         let least = self.least_wanted(now);

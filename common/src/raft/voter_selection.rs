@@ -9,19 +9,19 @@ use crate::identity::NodeId;
 
 /// A voter, or a member that could become one.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Candidate<'a> {
+pub(super) struct VoterCandidate<'a> {
     pub(super) node: NodeId,
     /// Members without a zone may all be in the same, so they count as one.
     pub(super) zone: Option<&'a str>,
-    pub(super) fitness: Fitness,
-    pub(super) rank: Rank,
+    pub(super) fitness: VoterFitness,
+    pub(super) rank: VoterRank,
     /// How long it has not worked.
     pub(super) idle: Duration,
 }
 
 /// What matters more than zones. Better is less.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Fitness {
+pub(super) enum VoterFitness {
     Fit,
     /// It does not work at the moment.
     Failing,
@@ -33,7 +33,7 @@ pub(super) enum Fitness {
 
 /// What matters less than zones. Better is less.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Rank {
+pub(super) enum VoterRank {
     Leader,
     Voter,
     LaggingVoter,
@@ -48,7 +48,7 @@ pub(super) enum Rank {
 pub(super) fn choose_voters(
     seats: usize,
     leader_zone: Option<&str>,
-    mut candidates: Vec<Candidate<'_>>,
+    mut candidates: Vec<VoterCandidate<'_>>,
 ) -> BTreeSet<NodeId> {
     candidates.sort_by_key(|it| (it.fitness, it.rank, it.idle, Reverse(it.node)));
     let mut counts: BTreeMap<Option<&str>, usize> = BTreeMap::new();
@@ -104,19 +104,19 @@ mod tests {
                 let wanted = choose_voters(seats, preferred, candidates(&zones, &voters));
                 voters.extend(wanted.difference(&voters).next().copied());
                 let mut crowd = candidates(&zones, &voters);
-                crowd.retain(|it| it.rank == Rank::Voter);
+                crowd.retain(|it| it.rank == VoterRank::Voter);
                 voters = choose_voters(seats, preferred, crowd);
             }
             prop_assert_eq!(choose_voters(seats, preferred, candidates(&zones, &voters)), voters);
         }
     }
 
-    fn candidates(zones: &[&'static str], voters: &BTreeSet<NodeId>) -> Vec<Candidate<'static>> {
-        let all = (0..).map(NodeId).zip(zones).map(|(node, zone)| Candidate {
+    fn candidates(zones: &[&'static str], voters: &BTreeSet<NodeId>) -> Vec<VoterCandidate<'static>> {
+        let all = (0..).map(NodeId).zip(zones).map(|(node, zone)| VoterCandidate {
             node,
             zone: Some(*zone),
-            fitness: Fitness::Fit,
-            rank: if voters.contains(&node) { Rank::Voter } else { Rank::Observer },
+            fitness: VoterFitness::Fit,
+            rank: if voters.contains(&node) { VoterRank::Voter } else { VoterRank::Observer },
             idle: Duration::ZERO,
         });
         all.collect()

@@ -18,7 +18,7 @@ use crate::time::Time;
 const SLOW_DISK_PAUSE: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Default)]
-pub(super) struct Zones {
+pub(super) struct ZoneTracker {
     /// At the leader: the profiles that wait for the next change of the configuration.
     unrecorded: BTreeMap<NodeId, Profile>,
     /// When this node may next send its profile or volunteer.
@@ -26,7 +26,7 @@ pub(super) struct Zones {
     volunteers_from: Time,
 }
 
-impl Zones {
+impl ZoneTracker {
     pub(super) fn on_slow_disk(&mut self, now: Time) {
         self.volunteers_from = now + SLOW_DISK_PAUSE;
     }
@@ -57,14 +57,14 @@ impl Raft {
             if leader == own {
                 self.on_profile(own, profile);
             } else {
-                self.tell_at_version_3(leader, Message::Profile(profile), effects);
+                self.send_at_version_3(leader, Message::Profile(profile), effects);
             }
         } else if members.is_in_leader_zone(own)
             && !members.is_in_leader_zone(leader)
             && now >= self.zones.volunteers_from
             && self.could_take_over()
         {
-            self.tell_at_version_3(leader, Message::Volunteer, effects);
+            self.send_at_version_3(leader, Message::Volunteer, effects);
         }
     }
 

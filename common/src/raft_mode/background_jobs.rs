@@ -12,11 +12,11 @@ pub struct Job(AssertUnwindSafe<Box<dyn FnOnce() + Send + Sync>>);
 
 /// Where a job leaves its result.
 #[derive(Debug)]
-pub(super) struct Promise<T>(Arc<Mutex<Option<T>>>);
+pub(super) struct JobHandle<T>(Arc<Mutex<Option<T>>>);
 
 /// The jobs that the driver has yet to take.
 #[derive(Debug, Default)]
-pub(super) struct Jobs {
+pub(super) struct JobQueue {
     /// `None` if the driver takes none.
     cost_max: Option<u64>,
     waiting: Vec<Job>,
@@ -35,14 +35,14 @@ impl fmt::Debug for Job {
     }
 }
 
-impl<T> Promise<T> {
+impl<T> JobHandle<T> {
     /// The result, once, when the job has ended.
     pub(super) fn take(&self) -> Option<T> {
         self.0.lock().expect("no holder panics").take()
     }
 }
 
-impl Jobs {
+impl JobQueue {
     /// The most work that a step should do itself.
     pub(super) fn cost_max(&self) -> u64 {
         self.cost_max.unwrap_or(u64::MAX)
@@ -51,14 +51,14 @@ impl Jobs {
     pub(super) fn begin<T: Send + 'static>(
         &mut self,
         work: impl FnOnce() -> T + Send + Sync + 'static,
-    ) -> Promise<T> {
+    ) -> JobHandle<T> {
         let slot = Arc::new(Mutex::new(None));
-        let promise = Promise(Arc::clone(&slot));
+        let handle = JobHandle(Arc::clone(&slot));
         self.waiting.push(Job(AssertUnwindSafe(Box::new(move || {
             let result = work();
             *slot.lock().expect("no holder panics") = Some(result);
         }))));
-        promise
+        handle
     }
 
     /// Drops something that may be the last owner of a million allocations.

@@ -40,24 +40,24 @@ use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::reply::{Claimed, Header, Reply, Served, Unlocked};
 use crate::ops::request::{Call, Request};
 use crate::protocol::{ReplyFacts, RequestId};
-use crate::raft::Applying;
+use crate::raft::ApplyStatus;
 use crate::raft::log::Entry;
 use crate::raft_mode::failures::{RETRY_AFTER_MS, lost};
-use crate::raft_mode::clients::forwarding::Forwarding;
-use crate::raft_mode::clients::lock_waiters::Grants;
-use crate::raft_mode::clients::pending::{Pending, Requests};
+use crate::raft_mode::clients::forwarding::ForwardedRequests;
+use crate::raft_mode::clients::lock_waiters::LockWaiters;
+use crate::raft_mode::clients::pending::{PendingRequest, PendingRequests};
 use crate::raft_mode::clients::permissions::{
     check_omission, check_rules, depends_on_rules, rules_to_confirm,
 };
-use crate::raft_mode::clients::waiting_reads::Reads;
-use crate::raft_mode::partial_reply::{Content, Contribution, Form};
+use crate::raft_mode::clients::waiting_reads::WaitingReads;
+use crate::raft_mode::partial_reply::{ReplyContent, PartialReply, ReplyForm};
 use crate::raft_mode::message::{Answered, Ask, LeaseRange, Message};
 use crate::raft_mode::refused_commands::{incomparable, refused};
-use crate::raft_mode::query::{Query, check_reached};
-use crate::raft_mode::read_executor::Reading;
+use crate::raft_mode::query::{StateQuery, check_reached};
+use crate::raft_mode::read_executor::ReadExecutor;
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::Responder;
-use crate::raft_mode::request_action::{Freshness, Work};
+use crate::raft_mode::request_action::{ReadFreshness, RequestAction};
 use crate::time::Time;
 
 /// The timeout of a request that has none.
@@ -70,28 +70,28 @@ const FOREVER: Duration = Duration::from_secs(366 * 24 * 3_600);
 ///
 /// Invariant: a request is answered once, when it is removed from all four parts.
 #[derive(Debug)]
-pub(super) struct Clients {
-    requests: Requests,
-    forwarding: Forwarding,
-    reads: Reads,
-    grants: Grants,
+pub(super) struct ClientRequests {
+    requests: PendingRequests,
+    forwarding: ForwardedRequests,
+    reads: WaitingReads,
+    grants: LockWaiters,
     /// It gets the reads for which the state is fresh enough.
-    pub(super) reading: Reading,
+    pub(super) reading: ReadExecutor,
 }
 
 /// What this node has to do for a request, as the leader.
 #[expect(clippy::large_enum_variant, reason = "it is matched at once, and never stored")]
-pub(super) enum Duty {
+pub(super) enum LeaderTask {
     Write(Bytes),
     Read(Option<LeaseRange>),
     Lead(Request),
 }
 
-impl Clients {
+impl ClientRequests {
     /// `draw` is a random number.
     pub(super) fn new(draw: u64) -> Self {
         let (requests, reads, grants, reading) = Default::default();
-        Self { requests, forwarding: Forwarding::new(draw), reads, grants, reading }
+        Self { requests, forwarding: ForwardedRequests::new(draw), reads, grants, reading }
     }
 
     /// Answers a request at once, or keeps it. Returns whether it needs the leader.
@@ -99,7 +99,7 @@ impl Clients {
         &mut self,
         id: RequestId,
         call: Call,
-        form: Form,
+        form: ReplyForm,
         out: &mut Responder<'_>,
     ) -> bool {
         self.accept(id, call, form, out).unwrap_or_else(|failure| {
@@ -112,7 +112,7 @@ impl Clients {
         &mut self,
         id: RequestId,
         mut call: Call,
-        form: Form,
+        form: ReplyForm,
         out: &mut Responder<'_>,
     ) -> Result<bool, Failure> {
         let replica = out.replica();
@@ -128,33 +128,33 @@ impl Clients {
         let timeout = if is_remembered { timeout.min(session::REMEMBERED) } else { timeout };
         let (name, feature) = (call.id.clone(), call.request.newest_feature());
         let rules = depends_on_rules(&call).then(|| replica.rules_digest());
-        let (work, freshness) = Work::of(call, etcd_user.as_ref(), &replica.state().rules);
-        work.check_size()?;
+        let (action, freshness) = RequestAction::of(call, etcd_user.as_ref(), &replica.state().rules);
+        action.check_size()?;
         let session = match freshness {
-            Freshness::Stale => {
-                self.read_local(id, &work, etcd_user, form, Served::Stale, out);
+            ReadFreshness::Stale => {
+                self.read_local(id, &action, etcd_user, form, Served::Stale, out);
                 return Ok(false);
             }
-            Freshness::Session(revision) | Freshness::Seen(revision)
+            ReadFreshness::Session(revision) | ReadFreshness::Seen(revision)
                 if replica.has_reached(revision) =>
             {
-                self.read_local(id, &work, etcd_user, form, Served::Session, out);
+                self.read_local(id, &action, etcd_user, form, Served::Session, out);
                 return Ok(false);
             }
-            Freshness::Session(revision) | Freshness::Seen(revision) => Some(revision),
-            Freshness::Linearizable => None,
+            ReadFreshness::Session(revision) | ReadFreshness::Seen(revision) => Some(revision),
+            ReadFreshness::Linearizable => None,
         };
         if !self.requests.admits(id) {
             let message = "too many requests are waiting on this node";
             return Err(Failure::new(ErrorCode::Overloaded, message).retry_after_ms(RETRY_AFTER_MS));
         }
-        let mut pending = Pending::new(name, work, form, feature, session, lock);
+        let mut pending = PendingRequest::new(name, action, form, feature, session, lock);
         (pending.rules, pending.etcd_user, pending.omits_user) = (rules, etcd_user, omits_user);
         self.requests.add(id, pending, replica.now() + timeout);
         if let Some(revision) = session {
             self.reads.await_revision(id, revision);
         }
-        Ok(!matches!(freshness, Freshness::Session(_)))
+        Ok(!matches!(freshness, ReadFreshness::Session(_)))
     }
 
     /// Forwards a request to the leader, or lets it wait. If this node leads, returns its duty;
@@ -164,10 +164,10 @@ impl Clients {
         id: RequestId,
         holds_writes: bool,
         out: &mut Responder<'_>,
-    ) -> Option<Duty> {
+    ) -> Option<LeaderTask> {
         let (replica, pending) = (out.replica(), self.requests.get(id)?);
         let (term, own) = (replica.raft().term(), replica.config().node);
-        let is_write = matches!(pending.work, Work::Write { .. });
+        let is_write = matches!(pending.action, RequestAction::Write { .. });
         let is_held = || holds_writes || replica.copies_much() && pending.copies();
         let may_go = |leader: &NodeId| {
             !is_write || self.requests.follows(id, term) && !(*leader == own && is_held())
@@ -182,16 +182,16 @@ impl Clients {
             self.fail_try(id, failure, out);
             return None;
         }
-        let duty = match &pending.work {
-            Work::Write { command, .. } => Duty::Write(command.clone()),
-            Work::Read(query) => Duty::Read(query.leases(replica)),
-            Work::Lead(request) => Duty::Lead(request.clone()),
-            Work::Await(_) => return None,
+        let task = match &pending.action {
+            RequestAction::Write { command, .. } => LeaderTask::Write(command.clone()),
+            RequestAction::Read(query) => LeaderTask::Read(query.leases(replica)),
+            RequestAction::Lead(request) => LeaderTask::Lead(request.clone()),
+            RequestAction::Await(_) => return None,
         };
         if leader == own {
-            return Some(duty);
+            return Some(task);
         }
-        if matches!(duty, Duty::Lead(_))
+        if matches!(task, LeaderTask::Lead(_))
             && let Err(failure) = check_rules(pending, replica)
         {
             self.fail_try(id, failure, out);
@@ -199,17 +199,17 @@ impl Clients {
         }
         let rules = rules_to_confirm(pending, replica, leader);
         self.requests.give(id, term);
-        match duty {
-            Duty::Write(command) => {
+        match task {
+            LeaderTask::Write(command) => {
                 let ask = match rules {
                     Some(rules) => Ask::ProposeUnder { rules, command },
                     None => Ask::Propose(command),
                 };
-                self.forwarding.ask(leader, vec![id], ask, out);
+                self.forwarding.send(leader, vec![id], ask, out);
             }
-            Duty::Lead(it) => self.forwarding.ask(leader, vec![id], Ask::Lead(Box::new(it)), out),
-            Duty::Read(Some(it)) => self.forwarding.ask(leader, vec![id], Ask::LeaseTimes(it), out),
-            Duty::Read(None) => self.forwarding.collect_read(id),
+            LeaderTask::Lead(it) => self.forwarding.send(leader, vec![id], Ask::Lead(Box::new(it)), out),
+            LeaderTask::Read(Some(it)) => self.forwarding.send(leader, vec![id], Ask::LeaseTimes(it), out),
+            LeaderTask::Read(None) => self.forwarding.collect_read(id),
         }
         None
     }
@@ -242,9 +242,9 @@ impl Clients {
 
     /// The bytes that a request takes in the log.
     pub(super) fn log_bytes(&self, request: RequestId) -> usize {
-        match self.requests.get(request).map(|pending| &pending.work) {
-            Some(Work::Write { command, .. }) => Entry::OVERHEAD + command.len(),
-            Some(Work::Read(_) | Work::Lead(_) | Work::Await(_)) | None => 0,
+        match self.requests.get(request).map(|pending| &pending.action) {
+            Some(RequestAction::Write { command, .. }) => Entry::OVERHEAD + command.len(),
+            Some(RequestAction::Read(_) | RequestAction::Lead(_) | RequestAction::Await(_)) | None => 0,
         }
     }
 
@@ -255,14 +255,14 @@ impl Clients {
             return;
         }
         match replica.raft().leader().filter(|leader| *leader != replica.config().node) {
-            Some(leader) => self.forwarding.ask(leader, reads, Ask::Read, out),
+            Some(leader) => self.forwarding.send(leader, reads, Ask::Read, out),
             None => reads.into_iter().for_each(|id| self.on_passed_back(id, replica)),
         }
     }
 
     /// Forwards a command of this node itself. No client waits for the answer.
     pub(super) fn forward_own(&mut self, leader: NodeId, command: Bytes, out: &mut Responder<'_>) {
-        self.forwarding.ask(leader, Vec::new(), Ask::Propose(command), out);
+        self.forwarding.send(leader, Vec::new(), Ask::Propose(command), out);
     }
 
     pub(super) fn awaited_leader(&self) -> Option<NodeId> {
@@ -281,7 +281,7 @@ impl Clients {
         match outcome {
             Answered::Applied { outcome: Outcome::ModeSet, duplicate: false, revision } => {
                 self.requests.on_applied(id, revision);
-                self.show(id, Query::ModeSetAt(revision), &mut out.late());
+                self.show(id, StateQuery::ModeSetAt(revision), &mut out.late());
             }
             Answered::Applied { outcome, duplicate, revision } => {
                 self.requests.on_applied(id, revision);
@@ -332,7 +332,7 @@ impl Clients {
 
     /// The leader that had a request is gone. It is tried again if a repetition is harmless.
     pub(super) fn on_lost(&mut self, id: RequestId, out: &mut Responder<'_>) {
-        if self.requests.get(id).is_some_and(|pending| pending.work.is_repeatable()) {
+        if self.requests.get(id).is_some_and(|pending| pending.action.is_repeatable()) {
             self.requests.retry_uncertain(id);
         } else {
             self.fail(id, lost(), out);
@@ -343,7 +343,7 @@ impl Clients {
     /// harmless.
     pub(super) fn on_new_leader(&mut self, term: u64) {
         let is_repeatable =
-            |id: &RequestId| self.requests.get(*id).is_none_or(|it| it.work.is_repeatable());
+            |id: &RequestId| self.requests.get(*id).is_none_or(|it| it.action.is_repeatable());
         for id in self.forwarding.on_new_term(term, is_repeatable) {
             self.requests.retry_uncertain(id);
         }
@@ -389,13 +389,13 @@ impl Clients {
                     out.send(leader, Message::AskClaim { name, token });
                 }
             }
-        } else if raft.leader().is_some() && raft.applying() == Applying::Stuck {
+        } else if raft.leader().is_some() && raft.applying() == ApplyStatus::Stuck {
             // An older leader tells of the grant when the client repeats its claim.
             for (_, id) in self.grants.take_due(now) {
                 self.fail_try(id, out.replica().cannot_apply(), out);
             }
         }
-        if raft.applying() == Applying::Stuck {
+        if raft.applying() == ApplyStatus::Stuck {
             for id in self.reads.take_all_observers() {
                 self.fail(id, out.replica().cannot_apply(), out);
             }
@@ -429,7 +429,7 @@ impl Clients {
                 return true;
             }
             if let Some(pending) = self.requests.get(id) {
-                let awaits_holder = self.reads.awaits_holder(id, &pending.work);
+                let awaits_holder = self.reads.awaits_holder(id, &pending.action);
                 let failure = timeout::late(out.replica(), pending, awaits_holder);
                 self.fail(id, failure, out);
             }
@@ -468,15 +468,15 @@ impl Clients {
     ) {
         match outcome {
             // The commit index must be on the disk first.
-            Outcome::ModeSet => self.show(id, Query::ModesSet(None), &mut out.late()),
-            Outcome::RulesSet => self.show(id, Query::RulesSet, &mut out.late()),
+            Outcome::ModeSet => self.show(id, StateQuery::ModesSet(None), &mut out.late()),
+            Outcome::RulesSet => self.show(id, StateQuery::RulesSet, &mut out.late()),
             Outcome::ModeAwaited { change } => {
-                self.show(id, Query::ModesSet(Some(change)), &mut out.late());
+                self.show(id, StateQuery::ModesSet(Some(change)), &mut out.late());
             }
             Outcome::Refused(why @ Refused::NotANumber) => {
-                let work = self.requests.get(id).map(|pending| &pending.work);
-                let named = match work {
-                    Some(Work::Write { command, .. }) => incomparable(command),
+                let action = self.requests.get(id).map(|pending| &pending.action);
+                let named = match action {
+                    Some(RequestAction::Write { command, .. }) => incomparable(command),
                     _ => None,
                 };
                 let failure = named.unwrap_or_else(|| refused(why));
@@ -503,7 +503,7 @@ impl Clients {
 
     /// Answers once this node has applied a change of modes or rules, so that it holds for the
     /// client's next request.
-    fn show(&mut self, id: RequestId, query: Query, out: &mut Responder<'_>) {
+    fn show(&mut self, id: RequestId, query: StateQuery, out: &mut Responder<'_>) {
         if self.requests.get(id).is_none() {
             return;
         }
@@ -527,12 +527,12 @@ impl Clients {
     /// Answers a read for which the state is fresh enough.
     fn read_now(&mut self, id: RequestId, out: &mut Responder<'_>) {
         let replica = out.replica();
-        let Some(Pending { work: Work::Read(query), .. }) = self.requests.get(id) else { return };
+        let Some(PendingRequest { action: RequestAction::Read(query), .. }) = self.requests.get(id) else { return };
         if self.reads.await_event(id, query, replica.state()) {
             return;
         }
         let Some(pending) = self.take(id) else { return };
-        let Work::Read(query) = &pending.work else { return };
+        let RequestAction::Read(query) = &pending.action else { return };
         let seen = pending.session.unwrap_or(0);
         let served = if pending.session.is_some() { Served::Session } else { Served::Linearizable };
         let header = replica.header(Some(served));
@@ -551,13 +551,13 @@ impl Clients {
     fn read_local(
         &mut self,
         id: RequestId,
-        work: &Work,
+        action: &RequestAction,
         etcd_user: Option<EtcdUser>,
-        form: Form,
+        form: ReplyForm,
         served: Served,
         out: &mut Responder<'_>,
     ) {
-        let (replica, Work::Read(query)) = (out.replica(), work) else { return };
+        let (replica, RequestAction::Read(query)) = (out.replica(), action) else { return };
         let header = replica.header(Some(served));
         if let Err(failure) = query.authorize(etcd_user.as_ref(), replica.state()) {
             out.answer(id, header, Err(failure));
@@ -570,12 +570,12 @@ impl Clients {
 
     fn on_facts(&mut self, request: RequestId, facts: ReplyFacts, out: &mut Responder<'_>) {
         let Some(pending) = self.take(request) else { return };
-        let (header, way) = (header_of(&pending, out.replica()), out.way());
+        let (header, when) = (header_of(&pending, out.replica()), out.when());
         match pending.form {
-            Form::Reply => out.answer(request, header, Ok(facts.into_bare_reply())),
-            Form::Contribution => {
-                let content = Content::Facts(facts);
-                self.reading.contribute(Contribution { request, header, way, content });
+            ReplyForm::Reply => out.answer(request, header, Ok(facts.into_bare_reply())),
+            ReplyForm::Partial => {
+                let content = ReplyContent::Facts(facts);
+                self.reading.queue_partial_reply(PartialReply { request, header, when, content });
             }
         }
     }
@@ -638,10 +638,10 @@ impl Clients {
         }
     }
 
-    fn take(&mut self, id: RequestId) -> Option<Pending> {
+    fn take(&mut self, id: RequestId) -> Option<PendingRequest> {
         let pending = self.requests.take(id)?;
         self.reads.forget(id, &pending);
-        if let Work::Await(token) = pending.work {
+        if let RequestAction::Await(token) = pending.action {
             self.grants.forget(id, token);
         }
         Some(pending)
@@ -650,14 +650,14 @@ impl Clients {
 
 /// The leader may tell the outcome of a write before this node has applied it; the header's revision
 /// must then still be at least that of the reply.
-fn header_of(pending: &Pending, replica: &Replica) -> Header {
+fn header_of(pending: &PendingRequest, replica: &Replica) -> Header {
     let header = replica.header(None);
     Header { revision: header.revision.max(Some(pending.judged_at)), ..header }
 }
 
 #[cfg(test)]
-impl Clients {
-    pub(super) fn last_question(&self) -> u64 {
+impl ClientRequests {
+    pub(super) fn last_forward_number(&self) -> u64 {
         self.forwarding.last()
     }
 

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::kv::state::State;
-use crate::raft_mode::background_jobs::Jobs;
+use crate::raft_mode::background_jobs::JobQueue;
 use crate::time::Time;
 
 /// A reader that is further behind a compaction does not keep up.
@@ -22,8 +22,8 @@ const COMPACTIONS_MAX: usize = 1_024;
 
 /// Invariant: the revisions of `all` ascend, and do not overlap.
 #[derive(Debug, Default)]
-pub(super) struct Retention {
-    all: VecDeque<Retained>,
+pub(super) struct HistoryRetention {
+    all: VecDeque<RetainedHistory>,
     /// The bytes of history that were ever removed from the replicated state.
     swept: u64,
     /// When there last was a watch that may pause, and when one last needed any of `all`.
@@ -32,7 +32,7 @@ pub(super) struct Retention {
 }
 
 #[derive(Debug)]
-struct Retained {
+struct RetainedHistory {
     /// The revisions that were compacted.
     revisions: Range<u64>,
     state: State,
@@ -40,14 +40,14 @@ struct Retained {
     swept_before: u64,
 }
 
-impl Retention {
+impl HistoryRetention {
     /// An entry was applied, before which history began at `floor`.
     pub(super) fn on_applied(&mut self, now: Time, floor: u64, state: &State) {
         let revisions = floor..state.history.floor();
         if !revisions.is_empty() {
             let mut state = state.clone();
             state.history.lower_floor(floor);
-            self.all.push_back(Retained { revisions, state, since: now, swept_before: self.swept });
+            self.all.push_back(RetainedHistory { revisions, state, since: now, swept_before: self.swept });
         }
     }
 
@@ -79,7 +79,7 @@ impl Retention {
         now: Time,
         extra_bytes: u64,
         is_needed: impl Fn(&Range<u64>) -> bool,
-        jobs: &mut Jobs,
+        jobs: &mut JobQueue,
     ) {
         let mut garbage = Vec::new();
         while let Some(first) = self.all.front() {

@@ -1,6 +1,6 @@
 //! What a node does as the leader, for its own clients and for those of other nodes.
 //!
-//! Each part below has its own state and one rule, and answers nobody. [`Leading`] connects them
+//! Each part below has its own state and one rule, and answers nobody. [`LeaderContext`] connects them
 //! with consensus, and sends each outcome to its requester.
 
 mod admission;
@@ -26,19 +26,19 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::request::Request;
 use crate::protocol::RequestId;
 use crate::raft::configuration::Configuration;
-use crate::raft::{Raft, Way};
+use crate::raft::{Raft, SendWhen};
 use crate::raft_mode::Effects;
 use crate::raft_mode::failures::lost;
-use crate::raft_mode::clients::{Clients, Duty};
-use crate::raft_mode::leadership::admission::Admission;
-use crate::raft_mode::leadership::handover::Handover;
-use crate::raft_mode::leadership::join_requests::Joining;
+use crate::raft_mode::clients::{ClientRequests, LeaderTask};
+use crate::raft_mode::leadership::admission::WriteAdmission;
+use crate::raft_mode::leadership::handover::HandoverQueue;
+use crate::raft_mode::leadership::join_requests::JoinRequests;
 use crate::raft_mode::leadership::leases::UnloggedLeases;
-use crate::raft_mode::leadership::maintenance::Maintenance;
-use crate::raft_mode::leadership::members::Plan;
-use crate::raft_mode::leadership::proposals::{Proposal, Proposals};
-use crate::raft_mode::leadership::read_rounds::{Reader, Rounds};
-use crate::raft_mode::leadership::pending_voter_changes::{Trial, Trials};
+use crate::raft_mode::leadership::maintenance::MaintenanceSchedule;
+use crate::raft_mode::leadership::members::MembershipPlan;
+use crate::raft_mode::leadership::proposals::{PendingProposal, PendingProposals};
+use crate::raft_mode::leadership::read_rounds::{QueuedRead, ReadRounds};
+use crate::raft_mode::leadership::pending_voter_changes::{PendingVoterChange, PendingVoterChanges};
 use crate::raft_mode::message::{Answered, Ask, Message, Newcomer};
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::{Requester, Responder};
@@ -50,16 +50,16 @@ use crate::time::Time;
 /// proposals.
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
-    admission: Admission,
-    proposals: Proposals,
-    rounds: Rounds,
-    handover: Handover,
-    joining: Joining,
-    trials: Trials,
-    maintenance: Maintenance,
+    admission: WriteAdmission,
+    proposals: PendingProposals,
+    rounds: ReadRounds,
+    handover: HandoverQueue,
+    joining: JoinRequests,
+    trials: PendingVoterChanges,
+    maintenance: MaintenanceSchedule,
     leases: UnloggedLeases,
     /// Each peer's last request: duplicates are ignored (R26), since connections keep the order.
-    asked: BTreeMap<NodeId, u64>,
+    last_forwarded: BTreeMap<NodeId, u64>,
 }
 
 impl Leadership {
@@ -67,21 +67,21 @@ impl Leadership {
     pub(super) fn over<'a>(
         &'a mut self,
         replica: &'a mut Replica,
-        clients: &'a mut Clients,
+        clients: &'a mut ClientRequests,
         effects: &'a mut Effects,
-    ) -> Leading<'a> {
-        Leading { parts: self, replica, clients, effects }
+    ) -> LeaderContext<'a> {
+        LeaderContext { parts: self, replica, clients, effects }
     }
 
     pub(super) fn on_elected(&mut self, now: Time, replica: &Replica) {
         self.leases = UnloggedLeases::new(replica);
-        self.maintenance = Maintenance::new(now);
+        self.maintenance = MaintenanceSchedule::new(now);
         self.admission.on_elected();
     }
 
     /// A connection has begun or ended.
     pub(super) fn forget_peer(&mut self, peer: NodeId) {
-        self.asked.remove(&peer);
+        self.last_forwarded.remove(&peer);
     }
 
     /// The leader has refused a node that has asked this member.
@@ -93,7 +93,7 @@ impl Leadership {
         self.proposals.has_forwarded()
     }
 
-    /// Whether [`Leading::end_trials`] or [`Leading::maintain_leases`] has work.
+    /// Whether [`LeaderContext::end_trials`] or [`LeaderContext::maintain_leases`] has work.
     pub(super) fn has_work(&self, now: Time, raft: &Raft) -> bool {
         self.trials.first_ended(now, raft).is_some() || self.leases.has_work(now, raft)
     }
@@ -120,24 +120,24 @@ pub(super) fn holds_all_writes(raft: &Raft) -> bool {
 }
 
 /// A leader during one step.
-pub(super) struct Leading<'a> {
+pub(super) struct LeaderContext<'a> {
     parts: &'a mut Leadership,
     replica: &'a mut Replica,
-    clients: &'a mut Clients,
+    clients: &'a mut ClientRequests,
     effects: &'a mut Effects,
 }
 
-impl Leading<'_> {
+impl LeaderContext<'_> {
     /// A client of this node needs the leader.
-    pub(super) fn on_duty(&mut self, now: Time, id: RequestId, duty: Duty) {
+    pub(super) fn on_task(&mut self, now: Time, id: RequestId, task: LeaderTask) {
         let (requester, term) = (Requester::Client(id), self.replica.raft().term());
-        match duty {
-            Duty::Read(leases) => self.parts.rounds.queue(Reader(requester, leases)),
-            Duty::Lead(request) => {
+        match task {
+            LeaderTask::Read(leases) => self.parts.rounds.queue(QueuedRead(requester, leases)),
+            LeaderTask::Lead(request) => {
                 self.clients.on_accepted(id, term);
                 self.lead(now, requester, request, None);
             }
-            Duty::Write(command) => {
+            LeaderTask::Write(command) => {
                 if self.parts.leases.renew(self.replica, &command, requester) {
                     return self.clients.on_accepted(id, term);
                 }
@@ -156,15 +156,15 @@ impl Leading<'_> {
     }
 
     /// Another node forwards a request of its client.
-    pub(super) fn on_ask(&mut self, now: Time, node: NodeId, ask: u64, term: Term, what: Ask) {
-        let last = self.parts.asked.entry(node).or_default();
+    pub(super) fn on_forwarded(&mut self, now: Time, node: NodeId, ask: u64, term: Term, what: Ask) {
+        let last = self.parts.last_forwarded.entry(node).or_default();
         if ask <= *last {
             return;
         }
         *last = ask;
         let requester = Requester::Peer { node, ask };
         if !self.replica.raft().leads() || term.0 != self.replica.raft().term() {
-            return self.respond(requester, Answered::NotLeader, Way::Early);
+            return self.respond(requester, Answered::NotLeader, SendWhen::Now);
         }
         match what {
             Ask::ProposeUnder { rules, command } if rules != self.replica.rules_digest() => {
@@ -176,8 +176,8 @@ impl Leading<'_> {
             Ask::Propose(command) | Ask::ProposeUnder { command, .. } => {
                 self.on_write(command, requester);
             }
-            Ask::Read => self.parts.rounds.queue(Reader(requester, None)),
-            Ask::LeaseTimes(leases) => self.parts.rounds.queue(Reader(requester, Some(leases))),
+            Ask::Read => self.parts.rounds.queue(QueuedRead(requester, None)),
+            Ask::LeaseTimes(leases) => self.parts.rounds.queue(QueuedRead(requester, Some(leases))),
             Ask::Lead(request) => self.lead(now, requester, *request, None),
         }
     }
@@ -212,7 +212,7 @@ impl Leading<'_> {
             }
             None => Answered::refused(failure),
         };
-        self.respond(requester, answered, Way::Early);
+        self.respond(requester, answered, SendWhen::Now);
     }
 
     /// Proposes the maintenance that is due.
@@ -247,13 +247,13 @@ impl Leading<'_> {
 
     pub(super) fn on_polled(&mut self, voter: NodeId, term: Term, number: u64, ages_ms: &[u64]) {
         self.parts.leases.on_polled(voter, term, number, ages_ms);
-        self.answer_leases(Way::Early);
+        self.answer_leases(SendWhen::Now);
     }
 
     /// Answers the confirmed renewals, and the reads of remaining times.
-    pub(super) fn answer_leases(&mut self, way: Way) {
+    pub(super) fn answer_leases(&mut self, when: SendWhen) {
         while let Some((requester, answered)) = self.parts.leases.next_answer(self.replica) {
-            self.respond(requester, answered, way);
+            self.respond(requester, answered, when);
         }
     }
 
@@ -262,11 +262,11 @@ impl Leading<'_> {
         &mut self,
         id: EntryId,
         mut result: Option<(Outcome, bool)>,
-        way: Way,
+        when: SendWhen,
     ) {
         self.parts.admission.on_applied(id.index);
         self.parts.leases.on_applied(self.replica, result.is_some());
-        while let Some((proposed, Proposal { requester, change })) =
+        while let Some((proposed, PendingProposal { requester, change })) =
             self.parts.proposals.take_up_to(id.index)
         {
             let revision = self.replica.state().revision;
@@ -279,23 +279,23 @@ impl Leading<'_> {
                 // (R12).
                 _ => Answered::NotLeader,
             };
-            self.respond(requester, answered, way);
+            self.respond(requester, answered, when);
         }
-        self.pass_back_outdated(id, way);
+        self.pass_back_outdated(id, when);
     }
 
     /// A snapshot has skipped the entries up to `last`: their clients won't learn the outcomes.
     pub(super) fn on_skipped(&mut self, last: EntryId) {
-        while let Some((_, Proposal { requester, .. })) =
+        while let Some((_, PendingProposal { requester, .. })) =
             self.parts.proposals.take_up_to(last.index)
         {
             if let Requester::Client(id) = requester {
                 self.clients.on_lost(id, &mut Responder::early(self.replica, self.effects));
             } else {
-                self.respond(requester, Answered::refused(lost()), Way::Early);
+                self.respond(requester, Answered::refused(lost()), SendWhen::Now);
             }
         }
-        self.pass_back_outdated(last, Way::Early);
+        self.pass_back_outdated(last, SendWhen::Now);
     }
 
     pub(super) fn begin_reads(&mut self) {
@@ -305,17 +305,17 @@ impl Leading<'_> {
     }
 
     /// Answers the reads whose round was acknowledged by a majority.
-    pub(super) fn answer_reads(&mut self, way: Way) {
+    pub(super) fn answer_reads(&mut self, when: SendWhen) {
         while let Some((round, readers)) = self.parts.rounds.next_confirmed(self.replica.raft()) {
             self.effects.observe(Event::ServeRead { round: round.number, index: round.index.0 });
-            for Reader(reader, leases) in readers {
+            for QueuedRead(reader, leases) in readers {
                 if let Requester::Peer { node, .. } = reader {
                     // The node must first know that this much is committed.
                     self.replica.raft_mut().tell_commit(node);
                 }
                 match leases {
                     Some(leases) => self.parts.leases.read(reader, leases),
-                    None => self.respond(reader, Answered::ReadAt(round.index), way),
+                    None => self.respond(reader, Answered::ReadAt(round.index), when),
                 }
             }
         }
@@ -324,9 +324,9 @@ impl Leading<'_> {
     /// This node has lost its leadership. Its reads and renewals go to the next leader, since they
     /// are harmless.
     pub(super) fn resign(&mut self) {
-        let readers = self.parts.rounds.take_all().map(|Reader(reader, _)| reader);
+        let readers = self.parts.rounds.take_all().map(|QueuedRead(reader, _)| reader);
         for requester in readers.chain(self.parts.leases.resign()) {
-            self.respond(requester, Answered::NotLeader, Way::Early);
+            self.respond(requester, Answered::NotLeader, SendWhen::Now);
         }
         self.await_successor();
     }
@@ -336,7 +336,7 @@ impl Leading<'_> {
         self.parts.handover.on_resigned();
         let held = self.parts.handover.take_held().into_iter().map(|(_, requester)| requester);
         for requester in held.chain(self.parts.trials.take_requesters()) {
-            self.respond(requester, Answered::NotLeader, Way::Early);
+            self.respond(requester, Answered::NotLeader, SendWhen::Now);
         }
     }
 
@@ -345,7 +345,7 @@ impl Leading<'_> {
         let Some(member) = self.replica.raft().configuration().get(leader) else { return };
         let name = member.name.clone();
         for requester in self.parts.handover.on_successor() {
-            self.respond(requester, Answered::Transferred(name.clone()), Way::Early);
+            self.respond(requester, Answered::Transferred(name.clone()), SendWhen::Now);
         }
     }
 
@@ -359,7 +359,7 @@ impl Leading<'_> {
         for requester in self.parts.handover.on_failed() {
             let message = "the other node did not take over within an election timeout";
             let outcome = Answered::refused(Failure::new(ErrorCode::Timeout, message));
-            self.respond(requester, outcome, Way::Early);
+            self.respond(requester, outcome, SendWhen::Now);
         }
         if holds_writes(self.replica) {
             return false;
@@ -431,7 +431,7 @@ impl Leading<'_> {
     fn lead(&mut self, now: Time, requester: Requester, request: Request, trial: Option<Index>) {
         let plan = members::plan(self.replica, now, &request, trial);
         if let Err(failure) = plan.and_then(|plan| self.carry_out(now, requester, request, plan)) {
-            self.respond(requester, Answered::refused(failure), Way::Early);
+            self.respond(requester, Answered::refused(failure), SendWhen::Now);
         }
     }
 
@@ -440,20 +440,20 @@ impl Leading<'_> {
         now: Time,
         requester: Requester,
         request: Request,
-        plan: Plan,
+        plan: MembershipPlan,
     ) -> Result<(), Failure> {
         match plan {
-            Plan::Answer(answered) => self.respond(requester, answered, Way::Late),
-            Plan::Configure(next, answered) => {
+            MembershipPlan::Answer(answered) => self.respond(requester, answered, SendWhen::AfterSync),
+            MembershipPlan::Configure(next, answered) => {
                 let entry = self.configure(now, next);
                 self.parts.proposals.add(entry, requester, Some(answered));
             }
-            Plan::Try(next) => {
+            MembershipPlan::Try(next) => {
                 self.parts.trials.check_limit()?;
                 let entry = self.replica.with_raft(self.effects, Raft::append_trial);
-                self.parts.trials.add(Trial { requester, request, next, entry, since: now });
+                self.parts.trials.add(PendingVoterChange { requester, request, next, entry, since: now });
             }
-            Plan::Transfer(target) => {
+            MembershipPlan::Transfer(target) => {
                 let chosen = self.hand_over(now, target)?;
                 if target.is_some_and(|target| target != chosen) {
                     let message = "leadership is already being transferred to another node";
@@ -461,9 +461,9 @@ impl Leading<'_> {
                 }
                 self.parts.handover.on_requested(requester);
             }
-            Plan::Leave => {
+            MembershipPlan::Leave => {
                 self.hand_over(now, None)?;
-                self.respond(requester, Answered::NotLeader, Way::Early);
+                self.respond(requester, Answered::NotLeader, SendWhen::Now);
             }
         }
         Ok(())
@@ -513,15 +513,15 @@ impl Leading<'_> {
             .with_raft(self.effects, |raft, inner| raft.propose_configuration(now, next, inner))
     }
 
-    fn pass_back_outdated(&mut self, applied: EntryId, way: Way) {
+    fn pass_back_outdated(&mut self, applied: EntryId, when: SendWhen) {
         for requester in self.parts.proposals.take_outdated(applied) {
-            self.respond(requester, Answered::NotLeader, way);
+            self.respond(requester, Answered::NotLeader, when);
         }
     }
 
     /// Sends the outcome of a request to where it came from.
-    fn respond(&mut self, requester: Requester, outcome: Answered, way: Way) {
-        let out = &mut Responder::new(self.replica, way, self.effects);
+    fn respond(&mut self, requester: Requester, outcome: Answered, when: SendWhen) {
+        let out = &mut Responder::new(self.replica, when, self.effects);
         match requester {
             Requester::Client(id) => self.clients.on_outcome(id, outcome, out),
             Requester::Peer { node, ask } => out.send(node, Message::Answer { ask, outcome }),

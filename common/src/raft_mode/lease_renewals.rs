@@ -15,13 +15,13 @@ use crate::time::{Time, millis};
 /// Invariants: no age is greater than the time since a renewal that this node has acknowledged or
 /// applied, in this process or an earlier one; `renewed` has only leases of the state.
 #[derive(Debug, Default)]
-pub(super) struct Renewals {
+pub(super) struct LeaseRenewalTimes {
     renewed: BTreeMap<LeaseId, Time>,
     /// When all leases counted as renewed; `None` before the first step.
     all_renewed: Option<Time>,
 }
 
-impl Renewals {
+impl LeaseRenewalTimes {
     /// An earlier process may have acknowledged any renewal. Spec: Restart.
     pub(super) fn begin_step(&mut self, now: Time) {
         self.all_renewed.get_or_insert(now);

@@ -10,26 +10,26 @@ use crate::raft_mode::snapshot::Snapshot;
 
 /// A [`RaftMode`] that gets the records of its log one at a time. See [`RaftMode::recover`].
 #[derive(Debug)]
-pub(crate) struct Replay {
+pub(crate) struct StateReplay {
     replica: Replica,
-    log: raft::Replay,
-    founds: bool,
+    log: raft::LogReplay,
+    bootstraps: bool,
     /// Whether applied entries stay in memory.
     keeps_log: bool,
 }
 
-impl Replay {
+impl StateReplay {
     pub(crate) fn new(
         config: Config,
-        founds: bool,
+        bootstraps: bool,
         snapshot: Option<Snapshot>,
         keeps_log: bool,
     ) -> Self {
-        let founds = founds && snapshot.is_none();
+        let bootstraps = bootstraps && snapshot.is_none();
         let (covered, state) = Snapshot::split(snapshot, config.mode);
         let raft = Raft::blank(config.clone(), covered);
         let replica = Replica::new(config, raft, state);
-        Self { replica, log: raft::Replay::default(), founds, keeps_log }
+        Self { replica, log: raft::LogReplay::default(), bootstraps, keeps_log }
     }
 
     /// Repeats the next record.
@@ -45,7 +45,7 @@ impl Replay {
 
     /// The result, after the last record.
     pub(crate) fn finish(mut self) -> Result<RaftMode, RecoverError> {
-        self.log.finish(self.replica.raft_mut(), self.founds)?;
+        self.log.finish(self.replica.raft_mut(), self.bootstraps)?;
         self.replica.apply_silently();
         Ok(RaftMode::over(self.replica))
     }

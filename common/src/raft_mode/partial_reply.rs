@@ -3,26 +3,26 @@
 use crate::ops::keys::Range;
 use crate::ops::reply::{Header, List};
 use crate::protocol::{ReplyFacts, RequestId};
-use crate::raft::Way;
+use crate::raft::SendWhen;
 
 /// In which form the success of a request is wanted. A failure is always a reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum ReplyForm {
     Reply,
-    Contribution,
+    Partial,
 }
 
 /// A request that has succeeded in raft mode, and is not answered yet.
 #[derive(Debug)]
-pub(crate) struct Contribution {
+pub(crate) struct PartialReply {
     pub(crate) request: RequestId,
     pub(crate) header: Header,
-    pub(crate) way: Way,
-    pub(crate) content: Content,
+    pub(crate) when: SendWhen,
+    pub(crate) content: ReplyContent,
 }
 
 #[derive(Debug)]
-pub(crate) enum Content {
+pub(crate) enum ReplyContent {
     /// The keys of a range that are in raft mode.
     Page(Box<Range>, List),
     Facts(ReplyFacts),

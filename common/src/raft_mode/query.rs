@@ -18,9 +18,9 @@ use crate::raft_mode::replica::Replica;
 
 /// A query of the state.
 #[derive(Debug)]
-pub(super) enum Query {
+pub(super) enum StateQuery {
     /// A client's request.
-    Asked(Request),
+    Client(Request),
     /// The same about leases, with their remaining milliseconds by the leader's clock.
     Timed(Request, Vec<(LeaseId, u64)>),
     /// The mode table after a request that was sent twice, or after this change was decided.
@@ -31,11 +31,11 @@ pub(super) enum Query {
     RulesSet,
 }
 
-impl Query {
+impl StateQuery {
     /// The answer from this node's state.
     pub(super) fn answer(&self, replica: &Replica) -> Result<Reply, Failure> {
         match self {
-            Self::Asked(request) => look_up(replica.state(), replica.read_stamp(), request),
+            Self::Client(request) => look_up(replica.state(), replica.read_stamp(), request),
             Self::RulesSet => look_up(replica.state(), replica.read_stamp(), &Request::AccessList),
             Self::Timed(request, times) => {
                 look_up(replica.state(), replica.read_stamp(), request).map(|it| timed(it, times))
@@ -55,7 +55,7 @@ impl Query {
     /// Checks the permissions of an etcd user in the state that will answer.
     pub(super) fn authorize(&self, user: Option<&EtcdUser>, state: &State) -> Result<(), Failure> {
         match self {
-            Self::Asked(request) | Self::Timed(request, _) => Ok(state.authorize(user, request)?),
+            Self::Client(request) | Self::Timed(request, _) => Ok(state.authorize(user, request)?),
             Self::ModesSet(_) | Self::ModeSetAt(_) | Self::RulesSet => Ok(()),
         }
     }
@@ -64,8 +64,8 @@ impl Query {
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others show no leases")]
     pub(super) fn leases(&self, replica: &Replica) -> Option<LeaseRange> {
         let (start, count) = match self {
-            Self::Asked(Request::LeaseShow(show)) => (Some(show.lease), 1),
-            Self::Asked(Request::LeaseList(list)) => (list.start, PAGE_ITEMS_MAX),
+            Self::Client(Request::LeaseShow(show)) => (Some(show.lease), 1),
+            Self::Client(Request::LeaseList(list)) => (list.start, PAGE_ITEMS_MAX),
             _ => return None,
         };
         (replica.raft().version() >= 3).then_some(LeaseRange { start, count })
@@ -73,7 +73,7 @@ impl Query {
 
     /// The lock for whose next holder it waits.
     pub(super) fn holder_awaited(&self, state: &State) -> Option<&Key> {
-        let Self::Asked(Request::Leader(Leader { name, after: Some(after), .. })) = self else {
+        let Self::Client(Request::Leader(Leader { name, after: Some(after), .. })) = self else {
             return None;
         };
         let token = state.locks.held(name).first.map_or(0, |(token, _)| token);

@@ -12,15 +12,15 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::{Header, Reply};
 use crate::ops::request::Request;
 use crate::protocol::{ReplyFacts, RequestId};
-use crate::raft::Way;
+use crate::raft::SendWhen;
 use crate::raft_mode::Effects;
 use crate::raft_mode::failures::RETRY_AFTER_MS;
-use crate::raft_mode::partial_reply::{Content, Contribution, Form};
-use crate::raft_mode::background_jobs::Promise;
+use crate::raft_mode::partial_reply::{ReplyContent, PartialReply, ReplyForm};
+use crate::raft_mode::background_jobs::JobHandle;
 use crate::raft_mode::state_reads::{as_scan, look_up};
 use crate::raft_mode::refused_commands::refused;
-use crate::raft_mode::query::Query;
-use crate::raft_mode::read_executor::pagination::{Pages, is_cut};
+use crate::raft_mode::query::StateQuery;
+use crate::raft_mode::read_executor::pagination::{PaginationCache, is_cut};
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::Responder;
 use crate::term::Stamp;
@@ -36,67 +36,67 @@ const WAITING_MAX: usize = 1_024;
 const READS_PER_STEP: u64 = 5;
 
 /// The answer, and the rows that were sorted for it.
-type Found = (Result<Reply, Failure>, Option<Arc<SortedScan>>);
+type ReadResult = (Result<Reply, Failure>, Option<Arc<SortedScan>>);
 
 #[derive(Debug, Default)]
-pub(super) struct Reading {
-    waiting: VecDeque<(Reader, Request, State)>,
-    running: Vec<Running>,
-    pages: Pages,
+pub(super) struct ReadExecutor {
+    waiting: VecDeque<(ReadRecipient, Request, State)>,
+    running: Vec<RunningRead>,
+    pages: PaginationCache,
     /// The node takes them after each step.
-    contributions: Vec<Contribution>,
+    partial_replies: Vec<PartialReply>,
 }
 
 /// Who gets the answer, and how.
 #[derive(Debug)]
-struct Reader {
+struct ReadRecipient {
     request: RequestId,
-    form: Form,
+    form: ReplyForm,
     header: Header,
-    way: Way,
+    when: SendWhen,
     /// The revision at which its further pages are read.
     revision: u64,
 }
 
 #[derive(Debug)]
-struct Running {
-    reader: Reader,
-    asked: Request,
-    found: Promise<Found>,
+struct RunningRead {
+    reader: ReadRecipient,
+    operation: Request,
+    found: JobHandle<ReadResult>,
     is_abandoned: bool,
 }
 
-impl Reading {
+impl ReadExecutor {
     pub(super) fn read(
         &mut self,
         request: RequestId,
-        query: &Query,
-        form: Form,
+        query: &StateQuery,
+        form: ReplyForm,
         header: Header,
         out: &mut Responder<'_>,
     ) {
         let replica = out.replica();
-        let Query::Asked(asked) = query else {
+        let StateQuery::Client(operation) = query else {
             return out.answer(request, header, query.answer(replica));
         };
-        let scan = as_scan(replica.state(), asked);
+        let scan = as_scan(replica.state(), operation);
         let revision = scan.as_ref().and_then(|it| it.revision).unwrap_or(replica.state().revision);
         let is_under_way =
-            revision < replica.state().history.floor() && self.pages.is_rest(asked, revision);
-        let newest = if let Request::Diff(it) = asked { it.to.max(Some(it.from)) } else { None };
+            revision < replica.state().history.floor() && self.pages.is_rest(operation, revision);
+        let newest = if let Request::Diff(it) = operation { it.to.max(Some(it.from)) } else { None };
         let retained = is_under_way.then(|| replica.state_with(revision));
         let state = retained.filter(|it| newest <= Some(it.revision)).unwrap_or(replica.state());
-        let sorted = self.pages.sorted_for(asked);
+        let sorted = self.pages.sorted_for(operation);
         let cost = match &scan {
             Some(_) if sorted.is_some() => 0,
             Some(scan) => state.cost_of_scan(scan),
-            None => state.cost_of_accesses(asked),
+            None => state.cost_of_accesses(operation),
         };
-        let reader = Reader { request, form, header, way: out.way(), revision };
+        let reader = ReadRecipient { request, form, header, when: out.when(), revision };
         if cost <= replica.cost_max() / READS_PER_STEP {
-            self.deliver(reader, asked, find(state, replica.read_stamp(), asked, sorted), out);
+            self.deliver(reader, operation, find(state, replica.read_stamp(), operation, sorted), out);
         } else if self.waiting.len() < WAITING_MAX {
-            self.waiting.push_back((reader, asked.clone(), state.clone()));
+            self.waiting.push_back((reader, operation.clone(), state.clone()));
         } else {
             let failure = Failure::new(ErrorCode::Overloaded, "too many long reads are waiting");
             out.answer(request, reader.header, Err(failure.retry_after_ms(RETRY_AFTER_MS)));
@@ -110,15 +110,15 @@ impl Reading {
                 None => self.running.push(job),
                 Some(found) if job.is_abandoned => replica.jobs().discard(found),
                 Some(found) => {
-                    let out = &mut Responder::new(replica, job.reader.way, effects);
-                    self.deliver(job.reader, &job.asked, found, out);
+                    let out = &mut Responder::new(replica, job.reader.when, effects);
+                    self.deliver(job.reader, &job.operation, found, out);
                 }
             }
         }
-        while let Some((reader, asked, state)) = self.next_waiting() {
-            let (stamp, its) = (replica.read_stamp(), asked.clone());
+        while let Some((reader, operation, state)) = self.next_waiting() {
+            let (stamp, its) = (replica.read_stamp(), operation.clone());
             let found = replica.jobs().begin(move || find(&state, stamp, &its, None));
-            self.running.push(Running { reader, asked, found, is_abandoned: false });
+            self.running.push(RunningRead { reader, operation, found, is_abandoned: false });
         }
         self.pages.expire(replica.now(), replica.jobs());
     }
@@ -140,27 +140,27 @@ impl Reading {
     }
 
     pub(super) fn on_stop(&mut self, out: &mut Responder<'_>) {
-        for Reader { request, header, .. } in self.readers() {
+        for ReadRecipient { request, header, .. } in self.readers() {
             let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
             out.answer(*request, header.clone(), Err(failure));
         }
         (self.waiting, self.running) = Default::default();
     }
 
-    pub(super) fn contribute(&mut self, contribution: Contribution) {
-        self.contributions.push(contribution);
+    pub(super) fn queue_partial_reply(&mut self, reply: PartialReply) {
+        self.partial_replies.push(reply);
     }
 
-    pub(super) fn take_contributions(&mut self) -> Vec<Contribution> {
-        std::mem::take(&mut self.contributions)
+    pub(super) fn take_partial_replies(&mut self) -> Vec<PartialReply> {
+        std::mem::take(&mut self.partial_replies)
     }
 
-    fn readers(&self) -> impl Iterator<Item = &Reader> {
+    fn readers(&self) -> impl Iterator<Item = &ReadRecipient> {
         let running = self.running.iter().filter(|it| !it.is_abandoned).map(|it| &it.reader);
         running.chain(self.waiting.iter().map(|(reader, ..)| reader))
     }
 
-    fn next_waiting(&mut self) -> Option<(Reader, Request, State)> {
+    fn next_waiting(&mut self) -> Option<(ReadRecipient, Request, State)> {
         if self.running.len() == RUNNING_MAX {
             return None;
         }
@@ -172,37 +172,37 @@ impl Reading {
 
     fn deliver(
         &mut self,
-        reader: Reader,
-        asked: &Request,
-        (outcome, sorted): Found,
+        reader: ReadRecipient,
+        operation: &Request,
+        (outcome, sorted): ReadResult,
         out: &mut Responder<'_>,
     ) {
-        let (Reader { request, form, header, way, revision }, now) = (reader, out.replica().now());
+        let (ReadRecipient { request, form, header, when, revision }, now) = (reader, out.replica().now());
         if let Ok(Reply::Transacted(done)) = &outcome {
             self.pages.expect_rests(now, &done.results);
-        } else if outcome.as_ref().is_ok_and(|reply| is_cut(asked, reply)) {
+        } else if outcome.as_ref().is_ok_and(|reply| is_cut(operation, reply)) {
             self.pages.expect(now, (revision, false));
         }
         sorted.into_iter().for_each(|sorted| self.pages.keep(now, sorted));
-        let content = match (form, asked, outcome) {
-            (Form::Contribution, Request::List(range), Ok(Reply::List(page))) => {
-                Content::Page(Box::new(range.clone()), page)
+        let content = match (form, operation, outcome) {
+            (ReplyForm::Partial, Request::List(range), Ok(Reply::List(page))) => {
+                ReplyContent::Page(Box::new(range.clone()), page)
             }
-            (Form::Contribution, Request::Backup(asked), Ok(_)) => {
-                Content::Facts(ReplyFacts::BackupAllowed(asked.clone()))
+            (ReplyForm::Partial, Request::Backup(operation), Ok(_)) => {
+                ReplyContent::Facts(ReplyFacts::BackupAllowed(operation.clone()))
             }
             (_, _, outcome) => return out.answer(request, header, outcome),
         };
-        self.contribute(Contribution { request, header, way, content });
+        self.queue_partial_reply(PartialReply { request, header, when, content });
     }
 }
 
-fn find(state: &State, stamp: Stamp, asked: &Request, sorted: Option<Arc<SortedScan>>) -> Found {
-    if let Request::Scan(scan) = asked
+fn find(state: &State, stamp: Stamp, operation: &Request, sorted: Option<Arc<SortedScan>>) -> ReadResult {
+    if let Request::Scan(scan) = operation
         && SortedScan::is_needed_by(scan)
         && let Some(sorted) = sorted.or_else(|| state.sort(scan).ok().map(Arc::new))
     {
         return (state.scan_sorted(scan, &sorted).map(Reply::Page).map_err(refused), Some(sorted));
     }
-    (look_up(state, stamp, asked), None)
+    (look_up(state, stamp, operation), None)
 }

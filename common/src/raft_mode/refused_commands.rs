@@ -16,12 +16,12 @@ pub(super) fn incomparable(command: &[u8]) -> Option<Failure> {
     const NAMED_MAX: usize = 8;
     let request = Proposal::read(command)?.command.into_request()?;
     let (mut keys, mut counted) = (BTreeSet::new(), Vec::new());
-    request.view().each(|touch| {
-        let name = || match touch.keys.cover() {
+    request.view().each(|access| {
+        let name = || match access.keys.cover() {
             Selection::Key(key) => key.to_string(),
             Selection::Prefix(prefix) => format!("a key with the prefix {prefix:?}"),
         };
-        match (touch.is_numeric, touch.writes()) {
+        match (access.is_numeric, access.writes()) {
             (true, true) => counted.push(name()),
             (true, false) => keys.extend([name()]),
             (false, _) => {}

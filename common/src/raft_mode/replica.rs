@@ -26,11 +26,11 @@ use crate::protocol::{self, Task};
 use crate::raft::log::Payload;
 use crate::raft::{Machine, Raft, Standing};
 use crate::raft_mode::Effects;
-use crate::raft_mode::log_clock::Clock;
-use crate::raft_mode::background_jobs::{Jobs, Promise};
+use crate::raft_mode::log_clock::LogClock;
+use crate::raft_mode::background_jobs::{JobQueue, JobHandle};
 use crate::raft_mode::message::{LeasePoll, Message};
-use crate::raft_mode::lease_renewals::Renewals;
-use crate::raft_mode::history_retention::Retention;
+use crate::raft_mode::lease_renewals::LeaseRenewalTimes;
+use crate::raft_mode::history_retention::HistoryRetention;
 use crate::raft_mode::snapshot::Snapshot;
 use crate::sizes::{RAFT_VALUE_BYTES_MAX, UNCOMMITTED_BYTES_MAX};
 use crate::term::{EntryId, Index, Stamp};
@@ -46,16 +46,16 @@ pub(super) struct Replica {
     raft: Raft,
     state: State,
     journal: Journal,
-    clock: Clock,
-    renewals: Renewals,
+    clock: LogClock,
+    renewals: LeaseRenewalTimes,
     /// The newest version that each connected peer knows.
     versions: BTreeMap<NodeId, u32>,
     /// The access rules of `state`, and their digest.
     rules: (Arc<Rules>, u64),
-    jobs: Jobs,
+    jobs: JobQueue,
     /// The job that applies the next entry. Meanwhile, `state` serves local reads.
-    applying: Option<Promise<(State, Journal, Applied, u64)>>,
-    retention: Retention,
+    applying: Option<JobHandle<(State, Journal, Applied, u64)>>,
+    retention: HistoryRetention,
     /// The changes that the loop has made since its last sweep.
     changes: usize,
     /// The size of the values that this leader's entries up to an index will copy.
@@ -89,7 +89,7 @@ impl Replica {
             state,
             journal,
             clock,
-            renewals: Renewals::default(),
+            renewals: LeaseRenewalTimes::default(),
             versions,
             rules,
             jobs,
@@ -128,11 +128,11 @@ impl Replica {
         self.retention.release(now, bytes / 2, is_needed, &mut self.jobs);
     }
 
-    pub(super) fn retention(&mut self) -> &mut Retention {
+    pub(super) fn retention(&mut self) -> &mut HistoryRetention {
         &mut self.retention
     }
 
-    pub(super) fn jobs(&mut self) -> &mut Jobs {
+    pub(super) fn jobs(&mut self) -> &mut JobQueue {
         &mut self.jobs
     }
 
@@ -145,8 +145,8 @@ impl Replica {
     pub(super) fn on_proposed(&mut self, index: Index, request: &Request) {
         // An entry before it may store a longer value.
         let coming = self.raft.unapplied_bytes().min(RAFT_VALUE_BYTES_MAX as u64);
-        request.view().each(|touch| {
-            if let Some(key) = touch.keys.key().filter(|_| touch.copies()) {
+        request.view().each(|access| {
+            if let Some(key) = access.keys.key().filter(|_| access.copies()) {
                 let bytes = self.state.store.get(key).map_or(0, |item| item.bytes().len() as u64);
                 self.copying = (index, self.copying_bytes() + bytes.max(coming));
             }
@@ -197,12 +197,12 @@ impl Replica {
     pub(super) fn note_contact(&mut self, now: Time) {
         let own = self.raft.leads().then_some(Duration::ZERO);
         if let Some(silence) = own.or_else(|| self.raft.leader_silence(now)) {
-            let (at, patience) =
+            let (at, timeout) =
                 (Time(now.0.saturating_sub(silence)), self.config.election_timeout);
             // A node that has missed the election was cut off while the others had a leader.
             let was_present =
                 self.clock.had_contact_in(self.raft.term()) || self.raft.voted_for().is_some();
-            let outage = self.clock.on_contact(at, self.raft.term(), patience);
+            let outage = self.clock.on_contact(at, self.raft.term(), timeout);
             if was_present && outage > self.config.heartbeat_interval * 2 {
                 self.renewals.on_outage(now, outage);
             }
@@ -243,7 +243,7 @@ impl Replica {
 
     pub(super) fn on_elected(&mut self, now: Time) {
         self.copying = Default::default();
-        self.clock.begin_office(now, self.last_log_ms());
+        self.clock.begin_leadership(now, self.last_log_ms());
     }
 
     pub(super) fn on_peer_up(&mut self, peer: NodeId, version: u32) {

@@ -10,27 +10,27 @@ use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::keys::Read;
 use crate::ops::request::{Call, Kind, Request};
 use crate::raft::log::Entry;
-use crate::raft_mode::query::Query;
+use crate::raft_mode::query::StateQuery;
 use crate::sizes::ENTRY_BYTES_MAX;
 
 /// The work for a request.
 #[derive(Debug)]
-pub(super) enum Work {
+pub(super) enum RequestAction {
     /// An encoded proposal.
     Write { command: Bytes, is_tagged: bool },
     /// A query of the state.
-    Read(Query),
+    Read(StateQuery),
     /// An operation that only the leader does.
     Lead(Request),
     /// A claim with this token that waits for the lock.
     Await(u64),
 }
 
-impl Work {
+impl RequestAction {
     /// The work for a call, and how fresh the state must be.
-    pub(super) fn of(call: Call, etcd_user: Option<&EtcdUser>, rules: &Rules) -> (Self, Freshness) {
+    pub(super) fn of(call: Call, etcd_user: Option<&EtcdUser>, rules: &Rules) -> (Self, ReadFreshness) {
         let Call { tag, once, user, request, .. } = call;
-        let read = |request, freshness| (Self::Read(Query::Asked(request)), freshness);
+        let read = |request, freshness| (Self::Read(StateQuery::Client(request)), freshness);
         match request.kind() {
             Kind::Write if request.is_write() => {
                 let tag = tag.as_ref().and_then(Tag::of);
@@ -41,13 +41,13 @@ impl Work {
                     None => Command::Asked(request),
                 };
                 let command = command.encode(&Origin { tag, actor, is_limited, once });
-                (Self::Write { command, is_tagged: tag.is_some() }, Freshness::Linearizable)
+                (Self::Write { command, is_tagged: tag.is_some() }, ReadFreshness::Linearizable)
             }
-            Kind::Lead => (Self::Lead(request), Freshness::Linearizable),
+            Kind::Lead => (Self::Lead(request), ReadFreshness::Linearizable),
             // This node's own knowledge is enough, and it can be asked without a majority.
-            Kind::Own => read(request, Freshness::Stale),
+            Kind::Own => read(request, ReadFreshness::Stale),
             Kind::Write | Kind::Read => {
-                let freshness = Freshness::of(request.read(), request.min_revision());
+                let freshness = ReadFreshness::of(request.read(), request.min_revision());
                 read(request, freshness)
             }
         }
@@ -68,7 +68,7 @@ impl Work {
 
     /// The lock for whose next holder it may wait.
     pub(super) fn observed_lock(&self) -> Option<&Key> {
-        let Self::Read(Query::Asked(Request::Leader(it))) = self else { return None };
+        let Self::Read(StateQuery::Client(Request::Leader(it))) = self else { return None };
         Some(&it.name)
     }
 
@@ -76,7 +76,7 @@ impl Work {
     pub(super) fn changes(&self) -> bool {
         match self {
             Self::Read(query) => {
-                matches!(query, Query::ModesSet(_) | Query::ModeSetAt(_) | Query::RulesSet)
+                matches!(query, StateQuery::ModesSet(_) | StateQuery::ModeSetAt(_) | StateQuery::RulesSet)
             }
             Self::Write { .. } | Self::Lead(_) | Self::Await(_) => true,
         }
@@ -85,7 +85,7 @@ impl Work {
 
 /// How fresh the state must be for an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Freshness {
+pub(super) enum ReadFreshness {
     /// It has every write that was acknowledged before the request came.
     Linearizable,
     /// It has this revision.
@@ -96,7 +96,7 @@ pub(super) enum Freshness {
     Stale,
 }
 
-impl Freshness {
+impl ReadFreshness {
     pub(super) fn of(read: Option<Read>, min_revision: Option<u64>) -> Self {
         match read {
             None | Some(Read::Linearizable) => Self::Linearizable,

@@ -4,7 +4,7 @@ use crate::identity::NodeId;
 use crate::ops::failure::Failure;
 use crate::ops::reply::{Header, Reply};
 use crate::protocol::{Answer, Recipients, RequestId};
-use crate::raft::Way;
+use crate::raft::SendWhen;
 use crate::raft_mode::Effects;
 use crate::raft_mode::message::Message;
 use crate::raft_mode::replica::Replica;
@@ -23,27 +23,27 @@ pub(super) enum Requester {
 /// Sends answers and messages, either at once or after the next sync.
 pub(super) struct Responder<'a> {
     replica: &'a Replica,
-    way: Way,
+    when: SendWhen,
     effects: &'a mut Effects,
 }
 
 impl<'a> Responder<'a> {
-    pub(super) fn new(replica: &'a Replica, way: Way, effects: &'a mut Effects) -> Self {
-        Self { replica, way, effects }
+    pub(super) fn new(replica: &'a Replica, when: SendWhen, effects: &'a mut Effects) -> Self {
+        Self { replica, when, effects }
     }
 
     /// One that sends at once.
     pub(super) fn early(replica: &'a Replica, effects: &'a mut Effects) -> Self {
-        Self::new(replica, Way::Early, effects)
+        Self::new(replica, SendWhen::Now, effects)
     }
 
     /// The same, but it waits for the next sync.
     pub(super) fn late(&mut self) -> Responder<'_> {
-        Responder::new(self.replica, Way::Late, self.effects)
+        Responder::new(self.replica, SendWhen::AfterSync, self.effects)
     }
 
-    pub(super) fn way(&self) -> Way {
-        self.way
+    pub(super) fn when(&self) -> SendWhen {
+        self.when
     }
 
     /// The state that the answers are about.
@@ -58,18 +58,18 @@ impl<'a> Responder<'a> {
         outcome: Result<Reply, Failure>,
     ) {
         let answer = Answer::Reply(header, outcome);
-        match self.way {
-            Way::Early => self.effects.answer_early(to, answer),
-            Way::Late => self.effects.answer(to, answer),
+        match self.when {
+            SendWhen::Now => self.effects.answer_early(to, answer),
+            SendWhen::AfterSync => self.effects.answer(to, answer),
         }
     }
 
     /// Sends a message to a node, if it is connected.
     pub(super) fn send(&mut self, to: NodeId, message: Message) {
-        match self.way {
+        match self.when {
             _ if !self.replica.raft().is_connected(to) => {}
-            Way::Early => self.effects.send_early(Recipients::One(to), message),
-            Way::Late => self.effects.send(to, message),
+            SendWhen::Now => self.effects.send_early(Recipients::One(to), message),
+            SendWhen::AfterSync => self.effects.send(to, message),
         }
     }
 }

@@ -39,7 +39,7 @@ impl Snapshot {
 
 /// The first item of a snapshot.
 #[derive(Debug, Serialize, Deserialize)]
-struct Head {
+struct RaftSnapshotHead {
     last: EntryId,
     configuration: Configuration,
     state: part::Head,
@@ -54,12 +54,12 @@ impl Content for Snapshot {
 
     fn frames(&self) -> impl Iterator<Item = Vec<u8>> {
         let (configuration, state) = (self.configuration.clone(), self.state.head());
-        snapshot::frames(Head { last: self.last, configuration, state }, self.state.parts())
+        snapshot::frames(RaftSnapshotHead { last: self.last, configuration, state }, self.state.parts())
     }
 
     fn read(input: &mut impl Read) -> Result<Self, SnapshotError> {
         let mut assembly = Assembly::default();
-        let head: Head = snapshot::read(input, |part| assembly.add(part))?;
+        let head: RaftSnapshotHead = snapshot::read(input, |part| assembly.add(part))?;
         let state = assembly
             .finish(&head.state)
             .ok_or(SnapshotError::Damaged("its parts are inconsistent"))?;
@@ -106,7 +106,7 @@ mod tests {
             let (configuration, head) = (configuration.clone(), state.head());
             let key = || state.parts().filter(|part| matches!(part, Part::Key(..)));
             let parts = state.parts().chain((1..times).flat_map(|_| key()));
-            let frames = snapshot::frames(Head { last, configuration, state: head }, parts);
+            let frames = snapshot::frames(RaftSnapshotHead { last, configuration, state: head }, parts);
             Snapshot::read(&mut frames.flatten().collect::<Vec<u8>>().as_slice())
         };
         assert!(read(1).is_ok());

@@ -31,7 +31,7 @@ use crate::term::Stamp;
 
 pub(super) fn look_up(state: &State, stamp: Stamp, request: &Request) -> Result<Reply, Failure> {
     Ok(match QueryOp::of(request).ok_or_else(|| unknown(request.name()))? {
-        QueryOp::Get(asked) => Reply::Get(Box::new(get(state, asked)?)),
+        QueryOp::Get(args) => Reply::Get(Box::new(get(state, args)?)),
         QueryOp::List(range) => Reply::List(list(state, range)?),
         QueryOp::Scan(scan) if scan.at_ms.is_some() => {
             Reply::Page(state.scan(&dated(state, scan)).map_err(refused)?)
@@ -44,21 +44,21 @@ pub(super) fn look_up(state: &State, stamp: Stamp, request: &Request) -> Result<
         QueryOp::History(History { key, from, limit, .. }) => {
             Reply::History(history_of(state, key, *from, *limit)?)
         }
-        QueryOp::Diff(asked @ Diff { from, to, .. }) => {
+        QueryOp::Diff(args @ Diff { from, to, .. }) => {
             let (from, to) = (check_revision(state, *from)?, to.unwrap_or(state.revision));
             let to = check_revision(state, to)?;
-            Reply::Diff(diff(state, asked, from, to))
+            Reply::Diff(diff(state, args, from, to))
         }
-        QueryOp::LeaseShow(asked @ LeaseShow { lease: id, .. }) => {
+        QueryOp::LeaseShow(args @ LeaseShow { lease: id, .. }) => {
             let lease = state.leases.get(*id).ok_or_else(no_lease)?;
-            let (keys, next) = keys_of(lease, asked);
+            let (keys, next) = keys_of(lease, args);
             let (keys, more) = (Some(keys), next.is_some());
-            Reply::Lease(Lease { keys, more, next, ..told(stamp, *id, lease) })
+            Reply::Lease(Lease { keys, more, next, ..lease_reply(stamp, *id, lease) })
         }
         QueryOp::LeaseList(LeaseList { start, .. }) => {
             let mut leases = state.leases.since(*start);
             let page = leases.by_ref().take(PAGE_ITEMS_MAX);
-            let page = page.map(|(id, lease)| told(stamp, id, lease)).collect();
+            let page = page.map(|(id, lease)| lease_reply(stamp, id, lease)).collect();
             let next = leases.next().map(|(id, _)| id);
             Reply::Leases(Leases { leases: page, more: next.is_some(), next })
         }
@@ -81,7 +81,7 @@ pub(super) fn look_up(state: &State, stamp: Stamp, request: &Request) -> Result<
         QueryOp::AccessList => {
             Reply::AccessRules(AccessRules { rules: state.rules.rows().collect() })
         }
-        QueryOp::Backup(asked) => ReplyFacts::BackupAllowed(asked.clone()).into_bare_reply(),
+        QueryOp::Backup(args) => ReplyFacts::BackupAllowed(args.clone()).into_bare_reply(),
     })
 }
 
@@ -247,7 +247,7 @@ fn diff(
     reply::Diff { items, more: false, next: None, to }
 }
 
-fn told(stamp: Stamp, id: LeaseId, lease: &lease::Lease) -> Lease {
+fn lease_reply(stamp: Stamp, id: LeaseId, lease: &lease::Lease) -> Lease {
     Lease {
         lease: id,
         ttl_ms: lease.ttl_ms,
@@ -262,10 +262,10 @@ fn told(stamp: Stamp, id: LeaseId, lease: &lease::Lease) -> Lease {
 }
 
 /// A page of a lease's keys, and the start of the next page.
-fn keys_of(lease: &lease::Lease, asked: &LeaseShow) -> (Vec<Key>, Option<Key>) {
+fn keys_of(lease: &lease::Lease, args: &LeaseShow) -> (Vec<Key>, Option<Key>) {
     let (mut keys, mut bytes) = (Vec::new(), 0);
-    let binary = asked.start_bytes();
-    let start = binary.as_deref().or(asked.start.as_deref().map(str::as_bytes)).unwrap_or_default();
+    let binary = args.start_bytes();
+    let start = binary.as_deref().or(args.start.as_deref().map(str::as_bytes)).unwrap_or_default();
     let from = Key::from_bytes(start).map_or(Bound::Unbounded, Bound::Included);
     let is_shown = |key: &&Key| key.as_bytes() >= start && (binary.is_some() || !key.is_binary());
     for key in lease.keys.range((from, Bound::Unbounded)).filter(is_shown) {

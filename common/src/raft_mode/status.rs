@@ -9,7 +9,7 @@ use crate::ops::failure::Failure;
 use crate::ops::reply::{Header, Served};
 use crate::ops::status::{RaftStatus, Status};
 use crate::raft::message::WriteBlocker;
-use crate::raft::{Applying, Standing};
+use crate::raft::{ApplyStatus, Standing};
 use crate::raft_mode::RaftMode;
 use crate::storage::FreeSpace;
 use crate::term::Stamp;
@@ -114,7 +114,7 @@ impl RaftMode {
     /// Whether the node can serve clients, with the reason.
     pub fn readiness(&self) -> Result<String, String> {
         let reason = self.participation()?;
-        if self.raft().falls_behind() || self.raft().applying() == Applying::Stuck {
+        if self.raft().falls_behind() || self.raft().applying() == ApplyStatus::Stuck {
             return Err(self.replica.cannot_apply().message);
         }
         if !self.raft().has_caught_up() {
@@ -129,7 +129,7 @@ impl RaftMode {
 
     /// Fails while this node knows that it can't apply committed entries.
     pub(crate) fn check_applying(&self) -> Result<(), Failure> {
-        let applies = self.raft().applying() == Applying::Advancing;
+        let applies = self.raft().applying() == ApplyStatus::Advancing;
         if applies { Ok(()) } else { Err(self.replica.cannot_apply()) }
     }
 
@@ -177,7 +177,7 @@ impl RaftMode {
         // Only the leader's quota counts. If it does not report that, it probably has the same.
         let reporting = raft.leader().filter(|it| !raft.leads() && raft.sends_reports(*it));
         match reporting.and_then(|leader| raft.configuration().get(leader)) {
-            Some(leader) if raft.obstacle() == Some(WriteBlocker::Quota) => {
+            Some(leader) if raft.write_blocker() == Some(WriteBlocker::Quota) => {
                 Err(format!("the quota of {}, the leader, is used up", leader.name))
             }
             None if self.leadership.is_over_quota(&self.replica) => {
@@ -190,7 +190,7 @@ impl RaftMode {
 
     /// Whether the leader has a majority that stores writes without delay; if not, why.
     pub(crate) fn commits_writes(&self) -> Result<(), &'static str> {
-        match self.raft().obstacle() {
+        match self.raft().write_blocker() {
             Some(WriteBlocker::NoMajority) => {
                 Err("the leader reaches no majority that can store writes")
             }

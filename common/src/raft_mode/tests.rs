@@ -35,15 +35,15 @@ use crate::raft::configuration::Change;
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::{Append, Appended, Message as Consensus};
 use crate::raft::tests::{
-    ELECTION, HEARTBEAT, Member, Members, Saved, append, appended, name, voters_up_to,
+    ELECTION, HEARTBEAT, TestMember, TestCluster, MemoryDisk, append, appended, name, voters_up_to,
 };
 use crate::storage::FreeSpace;
 use crate::term::{EntryId, Index, Match, Term};
 use crate::value::Value;
 
-type Cluster = Members<RaftMode>;
+type Cluster = TestCluster<RaftMode>;
 
-impl Member for RaftMode {
+impl TestMember for RaftMode {
     fn restart(config: Config, records: Vec<Record>) -> Self {
         Self::recover(config, false, None, records).expect("records of one node")
     }
@@ -58,7 +58,7 @@ impl Member for RaftMode {
 }
 
 impl Cluster {
-    fn ask(&mut self, node: u64, request: Request, seq: Option<u64>) -> RequestId {
+    fn request(&mut self, node: u64, request: Request, seq: Option<u64>) -> RequestId {
         let tag = seq.map(|seq| RequestTag { client: "7".to_owned(), seq });
         self.call(node, Call { tag, ..Call::new(request) })
     }
@@ -72,11 +72,11 @@ impl Cluster {
 
     fn put(&mut self, node: u64, value: &str, seq: Option<u64>) -> RequestId {
         let value = Value::try_from(value.as_bytes().to_vec()).expect("short");
-        self.ask(node, Request::put(key(), value), seq)
+        self.request(node, Request::put(key(), value), seq)
     }
 
     fn get(&mut self, node: u64) -> RequestId {
-        self.ask(node, Request::get(key(), Some(Read::Linearizable)), None)
+        self.request(node, Request::get(key(), Some(Read::Linearizable)), None)
     }
 
     /// The answer to a request, if there was one.

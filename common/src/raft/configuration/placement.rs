@@ -14,7 +14,7 @@ pub(super) const PROFILE_BYTES: usize = NAME_BYTES_MAX + 24;
 
 /// The inputs for the choice of voters and leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Placement {
+pub(super) struct VoterPlacement {
     /// Only those that differ from the default.
     pub(super) profiles: BTreeMap<NodeId, Profile>,
     pub(super) leader_zone: Option<String>,
@@ -22,7 +22,7 @@ pub(super) struct Placement {
     pub(super) outgoing: Option<NodeId>,
 }
 
-impl Placement {
+impl VoterPlacement {
     pub(super) fn bytes(&self) -> usize {
         if *self == Self::default() { 0 } else { PROFILE_BYTES * (self.profiles.len() + 1) }
     }
@@ -32,50 +32,50 @@ impl Placement {
 ///
 /// The encoding is positional, and more data follows a configuration. So a bit of the version says
 /// whether a placement follows. Without one, the bytes are those of the earlier versions.
-pub(super) struct Versioned(pub(super) u32, pub(super) Placement);
+pub(super) struct VersionAndPlacement(pub(super) u32, pub(super) VoterPlacement);
 
 const HAS_PLACEMENT: u32 = 1 << 31;
 
-impl Serialize for Versioned {
+impl Serialize for VersionAndPlacement {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self(version, placement) = self;
-        if *placement == Placement::default() {
+        if *placement == VoterPlacement::default() {
             return version.serialize(serializer);
         }
         (version | HAS_PLACEMENT, placement).serialize(serializer)
     }
 }
 
-impl<'de> Deserialize<'de> for Versioned {
+impl<'de> Deserialize<'de> for VersionAndPlacement {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {
-            deserializer.deserialize_any(Reader)
+            deserializer.deserialize_any(VersionVisitor)
         } else {
-            deserializer.deserialize_tuple(2, Reader)
+            deserializer.deserialize_tuple(2, VersionVisitor)
         }
     }
 }
 
-struct Reader;
+struct VersionVisitor;
 
-impl<'de> Visitor<'de> for Reader {
-    type Value = Versioned;
+impl<'de> Visitor<'de> for VersionVisitor {
+    type Value = VersionAndPlacement;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a cluster version, with or without a placement")
     }
 
-    fn visit_u64<E: de::Error>(self, version: u64) -> Result<Versioned, E> {
-        Ok(Versioned(version.try_into().map_err(E::custom)?, Placement::default()))
+    fn visit_u64<E: de::Error>(self, version: u64) -> Result<VersionAndPlacement, E> {
+        Ok(VersionAndPlacement(version.try_into().map_err(E::custom)?, VoterPlacement::default()))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut fields: A) -> Result<Versioned, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut fields: A) -> Result<VersionAndPlacement, A::Error> {
         let missing = <A::Error as de::Error>::missing_field;
         let version: u32 = fields.next_element()?.ok_or_else(|| missing("version"))?;
         if version & HAS_PLACEMENT == 0 {
-            return Ok(Versioned(version, Placement::default()));
+            return Ok(VersionAndPlacement(version, VoterPlacement::default()));
         }
         let placement = fields.next_element()?.ok_or_else(|| missing("placement"))?;
-        Ok(Versioned(version & !HAS_PLACEMENT, placement))
+        Ok(VersionAndPlacement(version & !HAS_PLACEMENT, placement))
     }
 }

@@ -36,7 +36,7 @@ const OLD_MESSAGES: Duration = Duration::from_millis(400);
 
 /// A node's position at the end of a commit.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Sample {
+pub(super) struct ProgressSample {
     /// The term of the leader, if one is known.
     pub(super) led_in: Option<Term>,
     /// The commit index, by the leader's last message.
@@ -50,7 +50,7 @@ pub(super) struct Sample {
 
 /// Whether a node applies the entries that it knows to be committed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Applying {
+pub(crate) enum ApplyStatus {
     #[default]
     Advancing,
     /// Its disk keeps them out, so its state is out of date.
@@ -61,7 +61,7 @@ pub(crate) enum Applying {
 
 /// How close a node is to its leader. A node is ready from `Lagging` on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Phase {
+enum CatchUpPhase {
     #[default]
     Started,
     /// It was stuck, paused, or without a leader.
@@ -71,9 +71,9 @@ enum Phase {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Gauge {
-    phase: Phase,
-    applying: Applying,
+pub(super) struct CatchUpGauge {
+    phase: CatchUpPhase,
+    applying: ApplyStatus,
     is_stalled: bool,
     /// The highest commit index of the latest leader: a heartbeat can overtake older entries.
     committed: (Term, Index),
@@ -89,21 +89,21 @@ pub(super) struct Gauge {
     last_sync: Duration,
 }
 
-impl Gauge {
+impl CatchUpGauge {
     pub(super) fn progress(&self) -> MemberProgress {
         match self.phase {
             _ if self.is_stalled => MemberProgress::Stalled,
-            Phase::Level => MemberProgress::CaughtUp,
-            Phase::Started | Phase::Returning | Phase::Lagging => MemberProgress::CatchingUp,
+            CatchUpPhase::Level => MemberProgress::CaughtUp,
+            CatchUpPhase::Started | CatchUpPhase::Returning | CatchUpPhase::Lagging => MemberProgress::CatchingUp,
         }
     }
 
     /// Whether the node has caught up, and has kept advancing since then.
     pub(super) fn has_caught_up(&self) -> bool {
-        self.phase >= Phase::Lagging
+        self.phase >= CatchUpPhase::Lagging
     }
 
-    pub(super) fn applying(&self) -> Applying {
+    pub(super) fn applying(&self) -> ApplyStatus {
         self.applying
     }
 
@@ -138,7 +138,7 @@ impl Gauge {
 
     /// The node has not run for some time, while others may have gone on.
     pub(super) fn on_paused(&mut self, now: Time, pause: Duration) {
-        if pause >= LAG_MAX && self.phase > Phase::Started {
+        if pause >= LAG_MAX && self.phase > CatchUpPhase::Started {
             self.resumed = Some(now);
         }
     }
@@ -155,14 +155,14 @@ impl Gauge {
         }
     }
 
-    pub(super) fn update(&mut self, now: Time, sample: &Sample) {
+    pub(super) fn update(&mut self, now: Time, sample: &ProgressSample) {
         if let Some(term) = sample.led_in {
             self.committed = self.committed.max((term, sample.committed));
         }
         self.syncing_since = sample.is_disk_busy.then(|| self.syncing_since.unwrap_or(now));
         self.time_applying(now, sample);
-        self.is_stalled = self.applying == Applying::Stuck
-            || self.applying == Applying::Blocked && sample.is_disk_full
+        self.is_stalled = self.applying == ApplyStatus::Stuck
+            || self.applying == ApplyStatus::Blocked && sample.is_disk_full
             || elapsed(now, self.syncing_since) >= HANG_TIME
             || self.has_hung() && !sample.is_disk_full;
         self.resumed.take_if(|at| now.since(*at) >= LAG_MAX);
@@ -170,8 +170,8 @@ impl Gauge {
         let was_away =
             self.resumed.is_some_and(|at| now.since(at) < OLD_MESSAGES || sample.led_in.is_none());
         let is_cut_off = was_away || elapsed(now, self.leaderless_since) >= LAG_MAX;
-        if is_cut_off || self.applying == Applying::Stuck {
-            (self.phase, self.round) = (self.phase.min(Phase::Returning), None);
+        if is_cut_off || self.applying == ApplyStatus::Stuck {
+            (self.phase, self.round) = (self.phase.min(CatchUpPhase::Returning), None);
         }
         match sample.led_in {
             Some(_) if was_away => {}
@@ -180,7 +180,7 @@ impl Gauge {
         }
     }
 
-    fn time_applying(&mut self, now: Time, sample: &Sample) {
+    fn time_applying(&mut self, now: Time, sample: &ProgressSample) {
         if std::mem::replace(&mut self.applied, sample.applied) < sample.applied {
             self.starved_since = None;
         }
@@ -192,15 +192,15 @@ impl Gauge {
         let starved = elapsed(now, self.starved_since);
         let is_behind_disk = is_sync_late && starved >= MOMENT;
         self.applying = if starved >= if sample.is_disk_full { BLOCKED_MIN } else { HANG_TIME } {
-            Applying::Stuck
+            ApplyStatus::Stuck
         } else if is_starved && sample.is_disk_full || is_behind_disk {
-            Applying::Blocked
+            ApplyStatus::Blocked
         } else {
-            Applying::Advancing
+            ApplyStatus::Advancing
         };
     }
 
-    fn time_round(&mut self, now: Time, term: Term, sample: &Sample) {
+    fn time_round(&mut self, now: Time, term: Term, sample: &ProgressSample) {
         let (position, committed) = (sample.applied.min(sample.stored), self.committed.1);
         // What it lacks may have been committed as soon as it lost its leader.
         let begun = self.leaderless_since.take().filter(|_| self.has_caught_up()).unwrap_or(now);
@@ -208,13 +208,13 @@ impl Gauge {
         // An entry waits for the running sync, and then for its own.
         let lag = now.since(since).saturating_sub(self.last_sync * 2);
         // A new leader knows the commit index only when an entry of its term is committed (Raft §8).
-        let is_known = self.phase > Phase::Started || sample.applied_term == term;
+        let is_known = self.phase > CatchUpPhase::Started || sample.applied_term == term;
         if is_known && (position >= committed || position >= target && lag <= LAG_REGAINED) {
-            self.phase = Phase::Level;
-        } else if self.phase == Phase::Returning && sample.applied >= committed {
-            self.phase = Phase::Lagging; // Its clients need not wait for its disk.
+            self.phase = CatchUpPhase::Level;
+        } else if self.phase == CatchUpPhase::Returning && sample.applied >= committed {
+            self.phase = CatchUpPhase::Lagging; // Its clients need not wait for its disk.
         } else if lag >= LAG_MAX {
-            self.phase = self.phase.min(Phase::Lagging);
+            self.phase = self.phase.min(CatchUpPhase::Lagging);
         }
         if position >= target.min(committed) {
             self.round = (position < committed).then_some((committed, now));

@@ -21,7 +21,7 @@ const MEMBERS_MIN: u32 = 10;
 const REPEATS_MISSED_MAX: u32 = 5;
 
 #[derive(Debug, Default)]
-pub(super) struct Exchange {
+pub(super) struct HealthReportExchange {
     /// The connected peers that know reports.
     peers: BTreeSet<NodeId>,
     /// Those that have not had one yet.
@@ -32,7 +32,7 @@ pub(super) struct Exchange {
     received: BTreeMap<NodeId, (HealthReport, Time)>,
 }
 
-impl Exchange {
+impl HealthReportExchange {
     /// A peer counts as catching up until its first report arrives.
     pub(super) fn on_peer_up(&mut self, now: Time, peer: NodeId) {
         self.peers.insert(peer);

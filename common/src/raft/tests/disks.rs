@@ -2,15 +2,15 @@
 
 use super::*;
 use crate::protocol::Group;
-use crate::protocol::held_effects::{Held, Saving};
+use crate::protocol::held_effects::{HeldEffects, SaveMode};
 
 /// A disk that is synced beside its node.
-pub(crate) struct SlowDisk<P: Member> {
-    held: Held<P>,
+pub(crate) struct SlowDisk<P: TestMember> {
+    held: HeldEffects<P>,
     syncing: Option<Vec<Record>>,
 }
 
-impl<P: Member> SlowDisk<P> {
+impl<P: TestMember> SlowDisk<P> {
     /// Ends a round, as [`crate::node::Node::submit`] does.
     pub(super) fn submit(
         &mut self,
@@ -19,7 +19,7 @@ impl<P: Member> SlowDisk<P> {
         mut effects: crate::protocol::Effects<P>,
     ) -> Outbox<P> {
         let is_busy = self.syncing.is_some();
-        effects.saving = if is_busy { Saving::Postponed } else { Saving::Begun };
+        effects.saving = if is_busy { SaveMode::Postponed } else { SaveMode::Begun };
         node.flush(now, &mut effects);
         if !effects.records().is_empty() {
             self.syncing = Some(effects.records().to_vec());
@@ -29,9 +29,9 @@ impl<P: Member> SlowDisk<P> {
     }
 }
 
-impl<P: Member<Message: Clone + From<Message>>> Members<P> {
+impl<P: TestMember<Message: Clone + From<Message>>> TestCluster<P> {
     pub(crate) fn slow_down(&mut self, node: u64) {
-        self.slow.insert(node, SlowDisk { held: Held::default(), syncing: None });
+        self.slow.insert(node, SlowDisk { held: HeldEffects::default(), syncing: None });
     }
 
     /// Ends the node's running sync, if there is one. The next one begins.

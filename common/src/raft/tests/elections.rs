@@ -195,7 +195,7 @@ fn a_split_vote_is_repeated_soon_beside_a_voter_that_is_down() {
     cluster.receive(2, 1, Message::Vote { term, ballot: Ballot::Real, granted: false });
     cluster.now = cluster.now + HEARTBEAT * 2;
     cluster.live(1);
-    assert!(matches!(cluster.raft(1).role, Role::PreCandidate { .. }));
+    assert!(matches!(cluster.raft(1).role, RaftRole::PreCandidate { .. }));
 }
 
 #[test]

@@ -41,8 +41,8 @@ fn an_entry_of_an_old_term_is_not_committed_by_counting() {
     cluster.pool.clear();
     for follower in [2, 3] {
         cluster.receive(1, follower, append(term, (1, 1), &[2], 1));
-        let told = cluster.take(follower, 1);
-        told.into_iter().for_each(|message| cluster.receive(follower, 1, message));
+        let sent = cluster.take(follower, 1);
+        sent.into_iter().for_each(|message| cluster.receive(follower, 1, message));
     }
     assert_eq!(cluster.log(3), [1, 2]);
     cluster.pool.clear();
@@ -80,8 +80,8 @@ fn an_old_leaders_append_is_refused() {
     cluster.pool.clear();
     cluster.receive(1, 2, append(4, (1, 1), &[4, 4], 3));
     assert_eq!((cluster.log(2), cluster.node(2).commit_index()), (vec![1, 5], 1));
-    let told = cluster.take(2, 1);
-    assert!(matches!(&told[..], [Message::Appended(a)] if a.term == Term(5)), "{told:?}");
+    let sent = cluster.take(2, 1);
+    assert!(matches!(&sent[..], [Message::Appended(a)] if a.term == Term(5)), "{sent:?}");
 }
 
 /// "If leaderCommit > commitIndex, set commitIndex = min(leaderCommit, index of last new entry)"
@@ -100,9 +100,9 @@ fn a_gap_is_refused() {
     let mut cluster = Cluster::of(3);
     cluster.receive(1, 2, append(2, (2, 4), &[2], 5));
     assert_eq!((cluster.log(2), cluster.node(2).commit_index()), (vec![1], 1));
-    let told = cluster.take(2, 1);
+    let sent = cluster.take(2, 1);
     let is_refusal = |a: &Appended| matches!(a.outcome, Match::Conflict { prev: Index(4), .. });
-    assert!(matches!(&told[..], [Message::Appended(a)] if is_refusal(a)), "{told:?}");
+    assert!(matches!(&sent[..], [Message::Appended(a)] if is_refusal(a)), "{sent:?}");
 }
 
 /// A refusal that arrives after a later success, a duplicate acknowledgement, and one of another

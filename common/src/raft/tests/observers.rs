@@ -5,7 +5,7 @@ use crate::raft::FED_MAX;
 
 #[test]
 fn observers_that_reach_only_the_voters_keep_to_them_until_they_have_links() {
-    let mut tree = Tree::of(24, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(24, 3, PROTOCOL);
     let pairs = || (4..=24).flat_map(|a| (4..=24).map(move |b| (a, b))).filter(|(a, b)| a != b);
     pairs().for_each(|(a, b)| tree.cluster.step(a, Input::PeerDown(NodeId(b))));
     tree.run(ELECTION * 4, &[]);
@@ -22,7 +22,7 @@ fn observers_that_reach_only_the_voters_keep_to_them_until_they_have_links() {
 
 #[test]
 fn entries_reach_every_level_and_the_leader_sends_them_only_to_its_followers() {
-    let mut tree = Tree::of(30, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(30, 3, PROTOCOL);
     assert_eq!(tree.all().into_iter().map(|node| tree.depth(node)).max(), Some(2));
     tree.cluster.propose(1);
     let sent = tree.run(HEARTBEAT, &[]);
@@ -36,7 +36,7 @@ fn entries_reach_every_level_and_the_leader_sends_them_only_to_its_followers() {
 #[test]
 fn the_leaders_messages_do_not_grow_with_the_observers_and_idle_observers_are_silent() {
     let counts = [5, 30].map(|members| {
-        let mut tree = Tree::of(members, 3, PROTOCOL);
+        let mut tree = ObserverCluster::of(members, 3, PROTOCOL);
         let sent = tree.run(ELECTION * 10, &[]);
         tree.assert_current(&[]);
         let from = |nodes: std::ops::Range<u64>| {
@@ -51,7 +51,7 @@ fn the_leaders_messages_do_not_grow_with_the_observers_and_idle_observers_are_si
 #[test]
 fn the_observers_of_a_feeder_that_hangs_get_another_and_keep_their_leader() {
     for is_follower in [false, true] {
-        let mut tree = Tree::of(30, 3, PROTOCOL);
+        let mut tree = ObserverCluster::of(30, 3, PROTOCOL);
         let hung = if is_follower { 2 } else { tree.feeder(tree.deepest()) };
         tree.cluster.propose(1);
         for _ in 0..12 {
@@ -68,7 +68,7 @@ fn the_observers_of_a_feeder_that_hangs_get_another_and_keep_their_leader() {
 
 #[test]
 fn a_feeder_that_disconnects_is_replaced_at_the_next_heartbeat() {
-    let mut tree = Tree::of(30, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(30, 3, PROTOCOL);
     let (leaf, feeder) = (tree.deepest(), tree.feeder(tree.deepest()));
     tree.cluster.step(leaf, Input::PeerDown(NodeId(feeder)));
     tree.cluster.step(feeder, Input::PeerDown(NodeId(leaf)));
@@ -80,7 +80,7 @@ fn a_feeder_that_disconnects_is_replaced_at_the_next_heartbeat() {
 
 #[test]
 fn a_feeder_that_answers_but_gets_no_entries_loses_its_observers() {
-    let mut tree = Tree::of(30, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(30, 3, PROTOCOL);
     let (leaf, slow) = (tree.deepest(), tree.feeder(tree.deepest()));
     tree.starved = Some(slow);
     tree.cluster.propose(1);
@@ -92,7 +92,7 @@ fn a_feeder_that_answers_but_gets_no_entries_loses_its_observers() {
 
 #[test]
 fn a_read_that_waits_for_a_hung_feeder_hastens_its_replacement() {
-    let mut tree = Tree::of(30, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(30, 3, PROTOCOL);
     let leaf = tree.deepest();
     let before = tree.cluster.raft(leaf).feeder_deadline();
     let raft = tree.cluster.nodes.get_mut(&leaf).expect("it runs");
@@ -105,7 +105,7 @@ fn a_read_that_waits_for_a_hung_feeder_hastens_its_replacement() {
 
 #[test]
 fn observers_notice_that_the_leader_hangs_and_follow_the_next_at_once() {
-    let mut tree = Tree::of(30, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(30, 3, PROTOCOL);
     tree.run(ELECTION * 2, &[1]);
     let leader = tree.cluster.raft(2).leader().filter(|it| *it != NodeId(1)).expect("elected");
     assert!((2..=30).all(|node| tree.cluster.raft(node).leader() == Some(leader)));
@@ -115,7 +115,7 @@ fn observers_notice_that_the_leader_hangs_and_follow_the_next_at_once() {
 
 #[test]
 fn an_observer_gets_an_entry_once_however_long_it_takes_to_arrive() {
-    let mut tree = Tree::of(4, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
     let feeder = tree.feeder(4);
     tree.starved = Some(4);
     tree.cluster.propose(1);
@@ -131,7 +131,7 @@ fn an_observer_gets_an_entry_once_however_long_it_takes_to_arrive() {
 
 #[test]
 fn an_observer_that_stays_behind_gets_another_feeder_and_each_entry_once() {
-    let mut tree = Tree::of(4, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
     let (feeder, mut sent) = (tree.feeder(4), Vec::new());
     tree.starved = Some(4);
     tree.cluster.propose(1);
@@ -159,7 +159,7 @@ fn a_slow_transfer_moves_to_another_feeder_only_if_the_feeders_link_is_the_conge
     for (is_feeder_late, is_observer_late) in [(true, false), (false, true), (true, true)] {
         // The feeder is a follower, or an observer.
         for members in [4, 30] {
-            let mut tree = Tree::of(members, 3, PROTOCOL);
+            let mut tree = ObserverCluster::of(members, 3, PROTOCOL);
             let node = tree.deepest();
             let feeder = tree.feeder(node);
             let late = [(is_feeder_late, feeder), (is_observer_late, node)];
@@ -175,7 +175,7 @@ fn a_slow_transfer_moves_to_another_feeder_only_if_the_feeders_link_is_the_conge
 
 #[test]
 fn a_distant_feeder_does_not_count_as_congested() {
-    let mut tree = Tree::of(4, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
     tree.congested = vec![2, 3];
     // The longer route becomes the usual one.
     tree.run(Duration::from_secs(1_000), &[]);
@@ -188,7 +188,7 @@ fn a_distant_feeder_does_not_count_as_congested() {
 
 #[test]
 fn a_transfer_moves_only_once_even_if_the_next_feeder_is_congested_too() {
-    let mut tree = Tree::of(4, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
     (tree.congested, tree.starved) = (vec![2, 3], Some(4));
     tree.cluster.propose(1);
     let mut feeders = vec![tree.feeder(4)];
@@ -203,7 +203,7 @@ fn a_transfer_moves_only_once_even_if_the_next_feeder_is_congested_too() {
 
 #[test]
 fn an_observer_is_fed_while_its_disk_syncs() {
-    let mut tree = Tree::of(4, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
     tree.cluster.slow_down(4);
     for _ in 0..3 {
         tree.cluster.propose(1);
@@ -215,7 +215,7 @@ fn an_observer_is_fed_while_its_disk_syncs() {
 
 #[test]
 fn a_late_report_of_a_gap_does_not_end_a_slow_resend() {
-    let mut tree = Tree::of(4, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
     let feeder = tree.feeder(4);
     tree.starved = Some(4);
     tree.cluster.propose(1);
@@ -229,7 +229,7 @@ fn a_late_report_of_a_gap_does_not_end_a_slow_resend() {
 
 #[test]
 fn a_lost_entry_is_fed_again_while_bytes_of_another_mode_arrive() {
-    let mut tree = Tree::of(4, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
     let feeder = tree.feeder(4);
     for _ in 0..2 {
         tree.starved = Some(4);
@@ -244,7 +244,7 @@ fn a_lost_entry_is_fed_again_while_bytes_of_another_mode_arrive() {
 
 #[test]
 fn bytes_of_a_feeder_that_has_dropped_the_entries_do_not_starve_an_observer() {
-    let mut tree = Tree::of(4, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
     let feeder = tree.feeder(4);
     tree.starved = Some(4);
     tree.cluster.propose(1);
@@ -260,7 +260,7 @@ fn bytes_of_a_feeder_that_has_dropped_the_entries_do_not_starve_an_observer() {
 
 #[test]
 fn an_observer_that_cannot_reach_the_leader_is_fed_after_a_long_lack_of_space() {
-    let mut tree = Tree::of(4, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
     tree.cut_off = Some(4);
     tree.cluster.step(4, Input::Disk(FreeSpace::Reserve(0)));
     tree.cluster.propose(1);
@@ -273,7 +273,7 @@ fn an_observer_that_cannot_reach_the_leader_is_fed_after_a_long_lack_of_space() 
 
 #[test]
 fn an_observer_that_is_receiving_forgets_a_leader_that_has_stepped_down() {
-    let mut tree = Tree::of(6, 5, PROTOCOL);
+    let mut tree = ObserverCluster::of(6, 5, PROTOCOL);
     let feeder = tree.feeder(6);
     let hung: Vec<_> = (2..=5).filter(|it| *it != feeder).collect();
     tree.assert_current(&[]);
@@ -284,7 +284,7 @@ fn an_observer_that_is_receiving_forgets_a_leader_that_has_stepped_down() {
 
 #[test]
 fn without_followers_the_leader_feeds_two_observers_and_they_feed_the_rest() {
-    let tree = Tree::of(12, 1, PROTOCOL);
+    let tree = ObserverCluster::of(12, 1, PROTOCOL);
     tree.assert_current(&[]);
     assert_eq!((2..=12).filter(|node| tree.depth(*node) == 0).count(), 2);
 }
@@ -292,7 +292,7 @@ fn without_followers_the_leader_feeds_two_observers_and_they_feed_the_rest() {
 /// The message that ends a feeding may be lost, and in an idle cluster no entry replaces it.
 #[test]
 fn an_observer_that_the_leader_feeds_drops_a_stale_feeder() {
-    let mut tree = Tree::of(12, 1, PROTOCOL);
+    let mut tree = ObserverCluster::of(12, 1, PROTOCOL);
     let child = (2..=12).find(|node| tree.depth(*node) == 1).expect("a root feeds it");
     let root = tree.feeder(child);
     tree.cluster.receive(1, root, Message::FeedFrom(NodeId(child)));
@@ -304,7 +304,7 @@ fn an_observer_that_the_leader_feeds_drops_a_stale_feeder() {
 
 #[test]
 fn an_observer_that_is_fed_its_own_promotion_drops_its_feeder() {
-    let mut tree = Tree::of(4, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
     tree.cut_off = Some(4);
     let (now, leader) = (tree.cluster.now, tree.cluster.nodes.get_mut(&1).expect("it runs"));
     let next = leader.configuration().after(&Change::Promote(NodeId(4))).expect("a change");
@@ -316,7 +316,7 @@ fn an_observer_that_is_fed_its_own_promotion_drops_its_feeder() {
 
 #[test]
 fn a_free_seat_is_taken_without_the_leader_feeding_all() {
-    let mut tree = Tree::of(30, 3, PROTOCOL);
+    let mut tree = ObserverCluster::of(30, 3, PROTOCOL);
     let (now, leader) = (tree.cluster.now, tree.cluster.nodes.get_mut(&1).expect("it runs"));
     let next = leader.configuration().after(&Change::Seats(4)).expect("a change");
     leader.propose_configuration(now, next, &mut Effects::default());
@@ -329,7 +329,7 @@ fn a_free_seat_is_taken_without_the_leader_feeding_all() {
 
 #[test]
 fn at_version_1_the_tree_needs_only_released_messages() {
-    let mut tree = Tree::of(30, 3, 1);
+    let mut tree = ObserverCluster::of(30, 3, 1);
     let hung = tree.feeder(tree.deepest());
     tree.cluster.propose(1);
     let sent = tree.run(ELECTION * 2, &[hung]);
@@ -340,7 +340,7 @@ fn at_version_1_the_tree_needs_only_released_messages() {
 }
 
 /// A cluster whose first members vote. Node 1 leads.
-struct Tree {
+struct ObserverCluster {
     cluster: Cluster,
     /// The member that gets no `Fed`.
     starved: Option<u64>,
@@ -362,7 +362,7 @@ fn entries_for(node: u64, sent: &[(u64, u64, Message)]) -> usize {
     entries.sum()
 }
 
-impl Tree {
+impl ObserverCluster {
     fn of(members: u64, seats: u64, version: u32) -> Self {
         let add = |all: Configuration, node| {
             let (name, key) = (name(node), Default::default());

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn change(cluster: &mut Members<Raft>, change: &Change) {
+fn change(cluster: &mut TestCluster<Raft>, change: &Change) {
     let (now, mut effects) = (cluster.now, Effects::default());
     let leader = cluster.nodes.get_mut(&1).expect("it runs");
     let next = leader.configuration().after(change).expect("it is a change");
@@ -11,8 +11,8 @@ fn change(cluster: &mut Members<Raft>, change: &Change) {
 }
 
 /// Five members with three seats; node 1 leads. Returns a follower and the observers.
-fn seated() -> (Members<Raft>, u64, Vec<u64>) {
-    let mut cluster = Members::<Raft>::led(5);
+fn seated() -> (TestCluster<Raft>, u64, Vec<u64>) {
+    let mut cluster = TestCluster::<Raft>::led(5);
     change(&mut cluster, &Change::Seats(3));
     (0..8).for_each(|_| cluster.beat(1));
     let (voters, observers): (Vec<u64>, Vec<u64>) =
@@ -68,7 +68,7 @@ fn an_observer_is_promoted_before_an_absent_voter_is_demoted() {
 /// Found by `make sim LAB=causal SEED=5574`: the seat stayed empty until the reservation ended.
 #[test]
 fn a_reserved_seat_goes_to_a_successor_that_has_started_over() {
-    let mut cluster = Members::<Raft>::led(3);
+    let mut cluster = TestCluster::<Raft>::led(3);
     change(&mut cluster, &Change::Seats(3));
     (0..2).for_each(|_| cluster.beat(1));
     let lost = cluster.raft(1).configuration().get(NodeId(3)).expect("a member").clone();
@@ -87,7 +87,7 @@ fn a_reserved_seat_goes_to_a_successor_that_has_started_over() {
 /// With that entry it could not lead, and would not vote for those that lack it.
 #[test]
 fn a_voter_hears_of_its_demotion_only_when_that_is_committed() {
-    let mut cluster = Members::<Raft>::led(4);
+    let mut cluster = TestCluster::<Raft>::led(4);
     change(&mut cluster, &Change::Demote(NodeId(4)));
     assert!(!has_entries(&cluster.take(1, 4)));
     cluster.settle();
@@ -96,7 +96,7 @@ fn a_voter_hears_of_its_demotion_only_when_that_is_committed() {
 
 #[test]
 fn a_member_stops_before_a_version_that_it_does_not_know() {
-    let mut cluster = Members::<Raft>::led(3);
+    let mut cluster = TestCluster::<Raft>::led(3);
     let before = cluster.raft(1).log().last().index.0;
     change(&mut cluster, &Change::Version(PROTOCOL + 1));
     cluster.propose(1);
@@ -112,7 +112,7 @@ fn a_member_stops_before_a_version_that_it_does_not_know() {
 /// A removed member can name a made-up node to one that has not heard of the removal.
 #[test]
 fn a_node_that_the_log_does_not_have_is_shut_out() {
-    let mut cluster = Members::<Raft>::led(3);
+    let mut cluster = TestCluster::<Raft>::led(3);
     for node in [2, 9] {
         let leader = cluster.nodes.get_mut(&1).expect("it runs");
         leader.expel(cluster.now, NodeId(node), &mut Effects::default());

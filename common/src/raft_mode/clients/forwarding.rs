@@ -11,34 +11,34 @@ use crate::raft_mode::responder::Responder;
 use crate::term::Term;
 
 /// More questions than a process ever asks, so that each process can have its own range of numbers.
-const ASKS_MAX: u64 = 1_000_000_000;
+const FORWARDS_MAX: u64 = 1_000_000_000;
 
 /// The open questions to leaders.
 ///
 /// Invariant: their numbers only grow, so a leader can ignore duplicates (R26).
 #[derive(Debug)]
-pub(super) struct Forwarding {
+pub(super) struct ForwardedRequests {
     /// Reads for the next question: they share one.
     reads: Vec<RequestId>,
-    open: BTreeMap<u64, Asked>,
+    open: BTreeMap<u64, OpenForward>,
     /// The number of the last question.
     last: u64,
 }
 
 /// A question to another node.
 #[derive(Debug)]
-struct Asked {
+struct OpenForward {
     node: NodeId,
     /// The term in which that node leads.
     term: Term,
     requests: Vec<RequestId>,
 }
 
-impl Forwarding {
+impl ForwardedRequests {
     /// The number of the first question is random, so that an answer for an earlier process of this
     /// node is not taken for a new one.
     pub(super) fn new(draw: u64) -> Self {
-        let last = draw % (u64::MAX / ASKS_MAX) * ASKS_MAX;
+        let last = draw % (u64::MAX / FORWARDS_MAX) * FORWARDS_MAX;
         Self { reads: Vec::new(), open: BTreeMap::new(), last }
     }
 
@@ -51,7 +51,7 @@ impl Forwarding {
     }
 
     /// Sends a question. Without `requests`, its answer is ignored.
-    pub(super) fn ask(
+    pub(super) fn send(
         &mut self,
         node: NodeId,
         requests: Vec<RequestId>,
@@ -61,24 +61,24 @@ impl Forwarding {
         self.last += 1;
         let (ask, term) = (self.last, Term(out.replica().raft().term()));
         if !requests.is_empty() {
-            self.open.insert(ask, Asked { node, term, requests });
+            self.open.insert(ask, OpenForward { node, term, requests });
         }
         out.send(node, Message::Ask { ask, term, what });
     }
 
     /// The node that has the latest open question.
     pub(super) fn awaited(&self) -> Option<NodeId> {
-        self.open.values().next_back().map(|asked| asked.node)
+        self.open.values().next_back().map(|forward| forward.node)
     }
 
     /// Closes a question that was answered, and returns its requests.
     pub(super) fn on_answer(&mut self, ask: u64) -> Vec<RequestId> {
-        self.open.remove(&ask).map(|asked| asked.requests).unwrap_or_default()
+        self.open.remove(&ask).map(|forward| forward.requests).unwrap_or_default()
     }
 
     /// Closes the questions to a node that was disconnected, and returns their requests.
     pub(super) fn on_unreachable(&mut self, node: NodeId) -> Vec<RequestId> {
-        self.close(|asked| asked.node == node)
+        self.close(|forward| forward.node == node)
     }
 
     /// Closes the questions to leaders before `term` whose requests can all be repeated, and
@@ -88,12 +88,12 @@ impl Forwarding {
         term: u64,
         is_repeatable: impl Fn(&RequestId) -> bool,
     ) -> Vec<RequestId> {
-        self.close(|asked| asked.term.0 < term && asked.requests.iter().all(&is_repeatable))
+        self.close(|forward| forward.term.0 < term && forward.requests.iter().all(&is_repeatable))
     }
 
-    fn close(&mut self, is_over: impl Fn(&Asked) -> bool) -> Vec<RequestId> {
-        let closed = self.open.extract_if(.., |_, asked| is_over(asked));
-        closed.flat_map(|(_, asked)| asked.requests).collect()
+    fn close(&mut self, is_over: impl Fn(&OpenForward) -> bool) -> Vec<RequestId> {
+        let closed = self.open.extract_if(.., |_, forward| is_over(forward));
+        closed.flat_map(|(_, forward)| forward.requests).collect()
     }
 
     #[cfg(test)]

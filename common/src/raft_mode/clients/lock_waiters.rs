@@ -20,20 +20,20 @@ use crate::protocol::RequestId;
 use crate::time::Time;
 
 /// A lock that is granted to a waiter on a lagging node stays unused for at most this long.
-const ASK_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The waiting claims of this node's clients. Each is also a pending request.
 #[derive(Debug, Default)]
-pub(super) struct Grants {
+pub(super) struct LockWaiters {
     /// By their tokens. A client that has lost its connection may repeat a claim before the old
     /// connection is closed, so a token may have several requests.
     waiting: BTreeSet<(u64, RequestId)>,
     /// The claims of all nodes that were granted, or have ended, since the last check.
     decisions: Vec<GrantEvent>,
-    next_question: Time,
+    next_poll_at: Time,
 }
 
-impl Grants {
+impl LockWaiters {
     pub(super) fn wait(&mut self, id: RequestId, token: u64) {
         self.waiting.insert((token, id));
     }
@@ -52,10 +52,10 @@ impl Grants {
 
     /// The claims about which a node that lags asks its leader now.
     pub(super) fn take_due(&mut self, now: Time) -> BTreeSet<(u64, RequestId)> {
-        if self.waiting.is_empty() || now < self.next_question {
+        if self.waiting.is_empty() || now < self.next_poll_at {
             return BTreeSet::new();
         }
-        self.next_question = now + ASK_INTERVAL;
+        self.next_poll_at = now + POLL_INTERVAL;
         self.waiting.clone()
     }
 

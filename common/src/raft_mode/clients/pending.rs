@@ -22,10 +22,10 @@ use crate::ops::Id;
 use crate::ops::etcd_auth::EtcdUser;
 use crate::ops::version::Feature;
 use crate::protocol::RequestId;
-use crate::protocol::waiting_requests::Waiting;
-use crate::raft_mode::partial_reply::Form;
-use crate::raft_mode::query::Query;
-use crate::raft_mode::request_action::Work;
+use crate::protocol::waiting_requests::WaitingRequests;
+use crate::raft_mode::partial_reply::ReplyForm;
+use crate::raft_mode::query::StateQuery;
+use crate::raft_mode::request_action::RequestAction;
 use crate::term::Index;
 use crate::time::Time;
 
@@ -36,8 +36,8 @@ const PENDING_MAX: usize = 20_000;
 ///
 /// Invariant: each request in `waiting` is in `all`.
 #[derive(Debug, Default)]
-pub(super) struct Requests {
-    all: Waiting<Pending>,
+pub(super) struct PendingRequests {
+    all: WaitingRequests<PendingRequest>,
     /// Those that no leader has.
     waiting: BTreeSet<RequestId>,
     /// Whether any of them may have become ready to go since the last check.
@@ -45,13 +45,13 @@ pub(super) struct Requests {
 }
 
 #[derive(Debug)]
-pub(super) struct Pending {
+pub(super) struct PendingRequest {
     /// What its client calls it.
     name: Option<Id>,
     /// A cancelled claim is withdrawn as soon as it is in the log.
     pub(super) is_cancelled: bool,
-    pub(super) work: Work,
-    pub(super) form: Form,
+    pub(super) action: RequestAction,
+    pub(super) form: ReplyForm,
     /// What it uses that version 1 lacks.
     pub(super) feature: Option<&'static Feature>,
     /// If rules can limit its user: the digest of those that have allowed it.
@@ -75,11 +75,11 @@ pub(super) struct Pending {
     pub(super) is_uncertain: bool,
 }
 
-impl Pending {
+impl PendingRequest {
     pub(super) fn new(
         name: Option<Id>,
-        work: Work,
-        form: Form,
+        action: RequestAction,
+        form: ReplyForm,
         feature: Option<&'static Feature>,
         session: Option<u64>,
         lock: Option<(Key, LeaseId)>,
@@ -87,7 +87,7 @@ impl Pending {
         Self {
             name,
             is_cancelled: false,
-            work,
+            action,
             form,
             feature,
             rules: None,
@@ -105,42 +105,42 @@ impl Pending {
 
     /// Whether it is a write that stores copies of values.
     pub(super) fn copies(&self) -> bool {
-        let Work::Write { command, .. } = &self.work else { return false };
+        let RequestAction::Write { command, .. } = &self.action else { return false };
         let request = Proposal::read(command).and_then(|it| it.command.into_request());
-        request.is_some_and(|it| it.view().any(|touch| touch.copies()))
+        request.is_some_and(|it| it.view().any(|access| access.copies()))
     }
 
     pub(super) fn may_be_applied(&self) -> bool {
-        self.work.changes() && (self.given.is_some() || self.is_uncertain)
+        self.action.changes() && (self.given.is_some() || self.is_uncertain)
     }
 }
 
 /// The timeout for withdrawing a claim.
 const WITHDRAWAL: Duration = Duration::from_secs(5);
 
-impl Requests {
+impl PendingRequests {
     pub(super) fn admits(&self, id: RequestId) -> bool {
         self.all.admits(id, PENDING_MAX)
     }
 
-    pub(super) fn add(&mut self, id: RequestId, pending: Pending, deadline: Time) {
+    pub(super) fn add(&mut self, id: RequestId, pending: PendingRequest, deadline: Time) {
         self.all.add(id, pending, Some(deadline));
     }
 
-    pub(super) fn get(&self, id: RequestId) -> Option<&Pending> {
+    pub(super) fn get(&self, id: RequestId) -> Option<&PendingRequest> {
         self.all.get(id)
     }
 
     /// Removes a request that was answered or abandoned.
-    pub(super) fn take(&mut self, id: RequestId) -> Option<Pending> {
+    pub(super) fn take(&mut self, id: RequestId) -> Option<PendingRequest> {
         let pending = self.all.take(id)?;
         // The next write may have waited for this one.
-        self.may_go |= matches!(pending.work, Work::Write { .. });
+        self.may_go |= matches!(pending.action, RequestAction::Write { .. });
         self.waiting.remove(&id);
         Some(pending)
     }
 
-    pub(super) fn take_all(&mut self) -> impl Iterator<Item = (RequestId, Pending)> + use<> {
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = (RequestId, PendingRequest)> + use<> {
         self.waiting.clear();
         self.all.take_all()
     }
@@ -175,7 +175,7 @@ impl Requests {
     /// Whether the leader of `term` got the previous write, if that is not answered.
     pub(super) fn follows(&self, request: RequestId, term: u64) -> bool {
         let mut before = self.all.before(request).rev();
-        let write = before.find(|(_, pending)| matches!(pending.work, Work::Write { .. }));
+        let write = before.find(|(_, pending)| matches!(pending.action, RequestAction::Write { .. }));
         write.is_none_or(|(_, pending)| pending.given == Some(term))
     }
 
@@ -210,16 +210,16 @@ impl Requests {
     /// The leader has told the remaining times of the leases that a read shows.
     pub(super) fn on_lease_times(&mut self, id: RequestId, times: Vec<(LeaseId, u64)>) {
         self.change(id, |pending| {
-            if let Work::Read(Query::Asked(request)) = &pending.work {
-                pending.work = Work::Read(Query::Timed(request.clone(), times));
+            if let RequestAction::Read(StateQuery::Client(request)) = &pending.action {
+                pending.action = RequestAction::Read(StateQuery::Timed(request.clone(), times));
             }
         });
     }
 
     /// A write was applied, and its answer is the result of a query.
-    pub(super) fn become_read(&mut self, id: RequestId, query: Query) {
+    pub(super) fn become_read(&mut self, id: RequestId, query: StateQuery) {
         self.change(id, |pending| {
-            pending.work = Work::Read(query);
+            pending.action = RequestAction::Read(query);
             pending.is_uncertain = true; // Then a failure never says that nothing was done.
         });
     }
@@ -230,7 +230,7 @@ impl Requests {
         let (name, _) = pending.lock.clone()?;
         pending.given = None;
         pending.is_uncertain = true; // A failure must not say that nothing was done.
-        pending.work = Work::Await(token);
+        pending.action = RequestAction::Await(token);
         if pending.is_cancelled {
             self.all.postpone(id, now);
         }
@@ -241,12 +241,12 @@ impl Requests {
     /// token of that.
     pub(super) fn withdraw(&mut self, now: Time, id: RequestId) -> Option<u64> {
         let pending = self.all.get_mut(id)?;
-        let (&Work::Await(token), Some((name, _))) = (&pending.work, pending.lock.clone()) else {
+        let (&RequestAction::Await(token), Some((name, _))) = (&pending.action, pending.lock.clone()) else {
             return None;
         };
         let command = Command::Withdraw { name, token }.encode(&Origin::default());
         // Withdrawing a claim twice is harmless.
-        pending.work = Work::Write { command, is_tagged: true };
+        pending.action = RequestAction::Write { command, is_tagged: true };
         (pending.is_withdrawn, pending.rules) = (true, None);
         self.all.postpone(id, now + WITHDRAWAL);
         self.retry(id);
@@ -256,16 +256,16 @@ impl Requests {
     /// Ends a read or a claim as its deadline would. Returns whether there is one of that name.
     pub(super) fn cancel(&mut self, now: Time, connection: u64, name: &Id) -> bool {
         let all = &mut self.all;
-        let waits = |it: &Pending| !it.is_cancelled && (it.lock.is_some() || !it.work.changes());
+        let waits = |it: &PendingRequest| !it.is_cancelled && (it.lock.is_some() || !it.action.changes());
         let found = all.find(connection, |it| it.name.as_ref() == Some(name) && waits(it));
         let Some((id, pending)) = found else { return false };
         pending.is_cancelled = true;
-        let is_under_way = matches!(pending.work, Work::Write { .. }) && pending.may_be_applied();
+        let is_under_way = matches!(pending.action, RequestAction::Write { .. }) && pending.may_be_applied();
         all.postpone(id, if is_under_way { now + WITHDRAWAL } else { now });
         true
     }
 
-    fn change(&mut self, id: RequestId, change: impl FnOnce(&mut Pending)) {
+    fn change(&mut self, id: RequestId, change: impl FnOnce(&mut PendingRequest)) {
         if let Some(pending) = self.all.get_mut(id) {
             change(pending);
         }

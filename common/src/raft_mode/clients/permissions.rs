@@ -4,22 +4,22 @@ use crate::identity::NodeId;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::request::{Call, Request};
 use crate::raft_mode::failures::RETRY_AFTER_MS;
-use crate::raft_mode::clients::pending::Pending;
+use crate::raft_mode::clients::pending::PendingRequest;
 use crate::raft_mode::replica::Replica;
 
 /// The digest that the leader must compare with its own before it accepts a write.
 pub(super) fn rules_to_confirm(
-    pending: &Pending,
+    pending: &PendingRequest,
     replica: &Replica,
     leader: NodeId,
 ) -> Option<u64> {
     let (raft, current) = (replica.raft(), replica.rules_digest());
-    let doubted = pending.rules.filter(|it| *it != current || raft.may_lag(replica.now()));
-    doubted.or(pending.omits_user.then_some(current)).filter(|_| raft.sends_reports(leader))
+    let unconfirmed = pending.rules.filter(|it| *it != current || raft.may_lag(replica.now()));
+    unconfirmed.or(pending.omits_user.then_some(current)).filter(|_| raft.sends_reports(leader))
 }
 
 /// For requests that go to the leader without a digest.
-pub(super) fn check_rules(pending: &Pending, replica: &Replica) -> Result<(), Failure> {
+pub(super) fn check_rules(pending: &PendingRequest, replica: &Replica) -> Result<(), Failure> {
     if pending.rules.is_some_and(|it| it != replica.rules_digest() || lags(replica)) {
         return Err(not_ready("the node lags, and may have outdated access rules"));
     }
@@ -28,7 +28,7 @@ pub(super) fn check_rules(pending: &Pending, replica: &Replica) -> Result<(), Fa
 
 /// A write that omits its etcd user must not reach a cluster that may have users by now.
 pub(super) fn check_omission(
-    pending: &Pending,
+    pending: &PendingRequest,
     replica: &Replica,
     leader: NodeId,
 ) -> Result<(), Failure> {

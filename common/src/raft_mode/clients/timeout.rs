@@ -1,12 +1,12 @@
 //! Explains why a request was not answered in time.
 
 use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::raft_mode::clients::pending::Pending;
+use crate::raft_mode::clients::pending::PendingRequest;
 use crate::raft_mode::replica::Replica;
 
 /// The failure for a request whose time is over. It tells whether the request may have taken
 /// effect.
-pub(super) fn late(replica: &Replica, pending: &Pending, awaits_holder: bool) -> Failure {
+pub(super) fn late(replica: &Replica, pending: &PendingRequest, awaits_holder: bool) -> Failure {
     if pending.may_be_applied() {
         let message = "timed out waiting for the write to commit";
         let failure = Failure::new(ErrorCode::Timeout, message);
@@ -18,7 +18,7 @@ pub(super) fn late(replica: &Replica, pending: &Pending, awaits_holder: bool) ->
     if awaits_holder {
         return Failure::new(ErrorCode::Timeout, "timed out waiting for the holder to change");
     }
-    if pending.work.changes() && replica.raft().leads() && replica.copies_much() {
+    if pending.action.changes() && replica.raft().leads() && replica.copies_much() {
         let message = "too many writes that copy long values are waiting";
         return Failure::new(ErrorCode::Overloaded, message);
     }

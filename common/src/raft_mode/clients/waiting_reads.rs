@@ -13,15 +13,15 @@ use std::collections::BTreeSet;
 use crate::key::Key;
 use crate::kv::state::State;
 use crate::protocol::RequestId;
-use crate::raft_mode::clients::pending::Pending;
-use crate::raft_mode::query::Query;
+use crate::raft_mode::clients::pending::PendingRequest;
+use crate::raft_mode::query::StateQuery;
 use crate::raft_mode::replica::Replica;
-use crate::raft_mode::request_action::Work;
+use crate::raft_mode::request_action::RequestAction;
 use crate::term::Index;
 
 /// The waiting reads, by what they wait for. Each is also a pending request.
 #[derive(Debug, Default)]
-pub(super) struct Reads {
+pub(super) struct WaitingReads {
     at_index: BTreeSet<(Index, RequestId)>,
     at_revision: BTreeSet<(u64, RequestId)>,
     /// For the decision on a change of modes.
@@ -30,7 +30,7 @@ pub(super) struct Reads {
     at_holder: BTreeSet<(Key, RequestId)>,
 }
 
-impl Reads {
+impl WaitingReads {
     pub(super) fn await_index(&mut self, id: RequestId, index: Index) {
         self.at_index.insert((index, id));
     }
@@ -41,7 +41,7 @@ impl Reads {
 
     /// Lets a read wait if the state is fresh enough, but lacks what the query waits for. Returns
     /// whether it waits.
-    pub(super) fn await_event(&mut self, id: RequestId, query: &Query, state: &State) -> bool {
+    pub(super) fn await_event(&mut self, id: RequestId, query: &StateQuery, state: &State) -> bool {
         if let Some(name) = query.holder_awaited(state) {
             self.at_holder.insert((name.clone(), id));
         } else if query.awaits_change(state) {
@@ -52,8 +52,8 @@ impl Reads {
         true
     }
 
-    pub(super) fn awaits_holder(&self, id: RequestId, work: &Work) -> bool {
-        work.observed_lock().is_some_and(|name| self.at_holder.contains(&(name.clone(), id)))
+    pub(super) fn awaits_holder(&self, id: RequestId, action: &RequestAction) -> bool {
+        action.observed_lock().is_some_and(|name| self.at_holder.contains(&(name.clone(), id)))
     }
 
     /// Removes the next read whose entry or revision the state has.
@@ -87,14 +87,14 @@ impl Reads {
     }
 
     /// A request was answered or abandoned.
-    pub(super) fn forget(&mut self, id: RequestId, pending: &Pending) {
+    pub(super) fn forget(&mut self, id: RequestId, pending: &PendingRequest) {
         if let Some(revision) = pending.session {
             self.at_revision.remove(&(revision, id));
         }
         if let Some(index) = pending.index {
             self.at_index.remove(&(index, id));
         }
-        if let Some(name) = pending.work.observed_lock() {
+        if let Some(name) = pending.action.observed_lock() {
             self.at_holder.remove(&(name.clone(), id));
         }
         self.at_change.remove(&id);

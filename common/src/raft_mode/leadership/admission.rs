@@ -34,7 +34,7 @@ const RESULT_BYTES: u64 = 16;
 ///
 /// Invariant: `once_bytes` is the sum of `once`.
 #[derive(Debug, Default)]
-pub(super) struct Admission {
+pub(super) struct WriteAdmission {
     refusals: Refusals,
     /// The answers that the proposed writes with `once` will add when they are applied.
     once: VecDeque<(Index, u64)>,
@@ -44,7 +44,7 @@ pub(super) struct Admission {
     refused_at: Time,
 }
 
-impl Admission {
+impl WriteAdmission {
     /// Checks whether this leader can accept a write, while it holds back `held_bytes` of others.
     pub(super) fn check(
         &mut self,
@@ -180,7 +180,7 @@ fn once_bytes(proposal: &[u8]) -> Option<u64> {
     origin.once?;
     let request = Proposal::read(proposal)?.command.into_request()?;
     let view = request.view();
-    let answered = match view.any(|touch| touch.returns) {
+    let answered = match view.any(|access| access.returns) {
         true => once::OUTCOME_BYTES_MAX,
         false => view.results() as u64 * RESULT_BYTES,
     };

@@ -9,7 +9,7 @@ use crate::raft_mode::responder::Requester;
 
 /// Invariant: `held_bytes` is the size of the commands in `held`.
 #[derive(Debug, Default)]
-pub(super) struct Handover {
+pub(super) struct HandoverQueue {
     /// The requests that asked for it.
     requesters: Vec<Requester>,
     /// Writes forwarded by other nodes meanwhile, or while the leader's backlog is full.
@@ -21,7 +21,7 @@ pub(super) struct Handover {
     successor_awaited: Vec<Requester>,
 }
 
-impl Handover {
+impl HandoverQueue {
     /// Adds a request that is answered at the end of the transfer.
     pub(super) fn on_requested(&mut self, requester: Requester) {
         self.requesters.push(requester);

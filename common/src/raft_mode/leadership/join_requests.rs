@@ -29,14 +29,14 @@ const REFUSED_MAX: usize = 64;
 
 /// The nodes that want to join.
 #[derive(Debug, Default)]
-pub(super) struct Joining {
+pub(super) struct JoinRequests {
     /// Those whose addresses are being checked, and the member that each one has asked.
     verifying: BTreeMap<NodeId, (Newcomer, NodeId)>,
     /// Those that have asked this member, and that the leader has refused.
     refused: BTreeMap<PublicKey, (Newcomer, Refusal)>,
 }
 
-impl Joining {
+impl JoinRequests {
     /// Remembers that the address of a newcomer, which has asked the member `via`, is being checked.
     /// Returns the task for that, unless it is under way, or too many others are.
     pub(super) fn verify<S>(&mut self, newcomer: Newcomer, via: NodeId) -> Option<Task<S>> {
@@ -55,8 +55,8 @@ impl Joining {
 
     /// Why the leader has refused the same request before. It may have come back with another token.
     pub(super) fn take_refusal(&mut self, newcomer: &Newcomer) -> Option<Refusal> {
-        let (asked, refusal) = self.refused.remove(&newcomer.key)?;
-        (asked == *newcomer).then_some(refusal)
+        let (earlier, refusal) = self.refused.remove(&newcomer.key)?;
+        (earlier == *newcomer).then_some(refusal)
     }
 
     pub(super) fn on_refused(&mut self, newcomer: Newcomer, refusal: Refusal) {

@@ -45,9 +45,9 @@ use crate::kv::command::Command;
 use crate::kv::lease::Lease;
 use crate::kv::page::PAGE_ITEMS_MAX;
 use crate::raft::Raft;
-use crate::raft_mode::leadership::leases::deadlines::Deadlines;
-use crate::raft_mode::leadership::leases::age_recovery::Recall;
-use crate::raft_mode::leadership::leases::pending_renewals::Renewing;
+use crate::raft_mode::leadership::leases::deadlines::LeaseDeadlines;
+use crate::raft_mode::leadership::leases::age_recovery::LeaseAgeRecovery;
+use crate::raft_mode::leadership::leases::pending_renewals::PendingRenewals;
 use crate::raft_mode::leadership::maintenance::expiry_pause;
 use crate::raft_mode::message::{Answered, LeaseRange};
 use crate::raft_mode::replica::Replica;
@@ -62,9 +62,9 @@ const EXPIRED_MAX: usize = 256;
 #[derive(Debug, Default)]
 pub(super) struct UnloggedLeases {
     term: Term,
-    deadlines: Deadlines,
-    renewing: Renewing,
-    recall: Recall,
+    deadlines: LeaseDeadlines,
+    renewing: PendingRenewals,
+    recall: LeaseAgeRecovery,
     /// The number of the last poll.
     polls: u64,
     /// The confirmed reads of remaining times, which wait for the recall.
@@ -77,7 +77,7 @@ pub(super) struct UnloggedLeases {
 impl UnloggedLeases {
     /// For a node that was just elected.
     pub(super) fn new(replica: &Replica) -> Self {
-        Self { term: Term(replica.raft().term()), recall: Recall::new(replica), ..Self::default() }
+        Self { term: Term(replica.raft().term()), recall: LeaseAgeRecovery::new(replica), ..Self::default() }
     }
 
     /// Takes a write if it is a renewal that needs no entry. Spec: Renew.

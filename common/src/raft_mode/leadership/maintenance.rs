@@ -25,7 +25,7 @@ const FULL_TICK: Duration = Duration::from_secs(30);
 
 /// When a leader last proposed something on its own.
 #[derive(Debug, Default)]
-pub(super) struct Maintenance {
+pub(super) struct MaintenanceSchedule {
     ticked: Time,
     /// The first tick of a term comes early, so that the clock also advances in short terms.
     has_ticked: bool,
@@ -33,7 +33,7 @@ pub(super) struct Maintenance {
     proposed: Index,
 }
 
-impl Maintenance {
+impl MaintenanceSchedule {
     pub(super) fn new(now: Time) -> Self {
         Self { ticked: now, has_ticked: false, proposed: Index(0) }
     }

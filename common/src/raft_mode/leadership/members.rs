@@ -25,7 +25,7 @@ use crate::time::Time;
 const PROMOTE_LAG_MAX: u64 = 1_000;
 
 /// What the leader does for a request.
-pub(super) enum Plan {
+pub(super) enum MembershipPlan {
     /// Nothing has to change.
     Answer(Answered),
     /// It proposes this configuration, and gives the answer once that is committed.
@@ -38,13 +38,13 @@ pub(super) enum Plan {
     Leave,
 }
 
-/// `trial` is the entry of an earlier [`Plan::Try`].
+/// `trial` is the entry of an earlier [`MembershipPlan::Try`].
 pub(super) fn plan(
     replica: &Replica,
     now: Time,
     request: &Request,
     trial: Option<Index>,
-) -> Result<Plan, Failure> {
+) -> Result<MembershipPlan, Failure> {
     request.check_version(replica.raft().configuration().version())?;
     match LeaderOp::of(request).ok_or_else(|| unknown(request.name()))? {
         LeaderOp::MemberRemove(it) => change_member(replica, now, Change::Remove, it, trial),
@@ -82,7 +82,7 @@ fn change_member(
     change: fn(NodeId) -> Change,
     OfMember { member, dry_run }: &OfMember,
     trial: Option<Index>,
-) -> Result<Plan, Failure> {
+) -> Result<MembershipPlan, Failure> {
     let node = member_called(replica, member)?;
     let change = change(node);
     let Some(next) = replica.raft().configuration().after(&change) else {
@@ -94,45 +94,45 @@ fn change_member(
         let failure = Failure::new(ErrorCode::ConditionFailed, message);
         return Err(failure.with_hint("raise that number with distdbctl member seats"));
     }
-    let told = consequences(replica, now, node, &next, trial);
-    if !told.safe && replica.raft().is_yet_to_hear(now) {
+    let change_report = consequences(replica, now, node, &next, trial);
+    if !change_report.safe && replica.raft().is_yet_to_hear(now) {
         let message = "the leader was just elected and has not heard from all voters yet";
         return Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(100));
     }
     let needs_trial = trial.is_none()
-        && told.safe
-        && told.voters_before != told.voters_after
+        && change_report.safe
+        && change_report.voters_before != change_report.voters_after
         && replica.raft().check_reserves(now, &next).is_ok();
     if *dry_run {
         return Ok(if needs_trial {
-            Plan::Try(next)
+            MembershipPlan::Try(next)
         } else {
-            Plan::Answer(Answered::Member(told))
+            MembershipPlan::Answer(Answered::Member(change_report))
         });
     }
     replica.raft().check_change()?;
     check_reserves(replica, now, &next)?;
-    if !told.safe {
-        return Err(Failure::new(ErrorCode::NoQuorum, format!("refused: {}", told.summary)));
+    if !change_report.safe {
+        return Err(Failure::new(ErrorCode::NoQuorum, format!("refused: {}", change_report.summary)));
     }
     if matches!(change, Change::Promote(_)) {
         check_lag(replica, node, member)?;
     }
     if needs_trial {
-        return Ok(Plan::Try(next));
+        return Ok(MembershipPlan::Try(next));
     }
     if node == replica.config().node {
         // "... a leader that is removed": it hands over first, and the new leader gets the
         // request (M5).
-        return Ok(Plan::Leave);
+        return Ok(MembershipPlan::Leave);
     }
-    Ok(Plan::Configure(next, Answered::Member(MemberChanged { changed: true, ..told })))
+    Ok(MembershipPlan::Configure(next, Answered::Member(MemberChanged { changed: true, ..change_report })))
 }
 
-fn transfer(replica: &Replica, now: Time, member: Option<&str>) -> Result<Plan, Failure> {
+fn transfer(replica: &Replica, now: Time, member: Option<&str>) -> Result<MembershipPlan, Failure> {
     let target = member.map(|member| member_called(replica, member)).transpose()?;
     if target == Some(replica.config().node) {
-        return Ok(Plan::Answer(Answered::Transferred(replica.config().name.clone())));
+        return Ok(MembershipPlan::Answer(Answered::Transferred(replica.config().name.clone())));
     }
     if target.is_some_and(|target| !replica.raft().configuration().is_voter(target)) {
         return Err(Failure::bad_request("only a voter can become leader"));
@@ -141,18 +141,18 @@ fn transfer(replica: &Replica, now: Time, member: Option<&str>) -> Result<Plan, 
     if let Some((node, member)) = target.zip(member) {
         check_progress(replica, node, member, "the leader")?;
     }
-    Ok(Plan::Transfer(target))
+    Ok(MembershipPlan::Transfer(target))
 }
 
-fn change_settings(replica: &Replica, now: Time, change: &Change) -> Result<Plan, Failure> {
+fn change_settings(replica: &Replica, now: Time, change: &Change) -> Result<MembershipPlan, Failure> {
     replica.raft().check_change()?;
     let current = replica.raft().configuration();
     let Some(next) = current.after(change) else {
-        return Ok(Plan::Answer(settings(current, false)));
+        return Ok(MembershipPlan::Answer(settings(current, false)));
     };
     check_reserves(replica, now, &next)?;
     let answer = settings(&next, true);
-    Ok(Plan::Configure(next, answer))
+    Ok(MembershipPlan::Configure(next, answer))
 }
 
 fn next_seats(replica: &Replica, seats: Option<usize>) -> Result<Change, Failure> {

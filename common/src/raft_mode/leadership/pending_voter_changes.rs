@@ -12,18 +12,18 @@ use crate::term::Index;
 use crate::time::Time;
 
 /// How long the voters have, beside the time of their last syncs. A client waits longer by default.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Changes are made by operators, one at a time.
 const WAITING_MAX: usize = 64;
 
 #[derive(Debug, Default)]
-pub(super) struct Trials {
-    waiting: Vec<Trial>,
+pub(super) struct PendingVoterChanges {
+    waiting: Vec<PendingVoterChange>,
 }
 
 #[derive(Debug)]
-pub(super) struct Trial {
+pub(super) struct PendingVoterChange {
     pub(super) requester: Requester,
     pub(super) request: Request,
     /// The members after the change.
@@ -32,7 +32,7 @@ pub(super) struct Trial {
     pub(super) since: Time,
 }
 
-impl Trials {
+impl PendingVoterChanges {
     pub(super) fn check_limit(&self) -> Result<(), Failure> {
         if self.waiting.len() < WAITING_MAX {
             return Ok(());
@@ -41,19 +41,19 @@ impl Trials {
         Err(Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100))
     }
 
-    pub(super) fn add(&mut self, trial: Trial) {
+    pub(super) fn add(&mut self, trial: PendingVoterChange) {
         self.waiting.push(trial);
     }
 
     /// Removes one that has succeeded, or whose time is over.
-    pub(super) fn take_ended(&mut self, now: Time, raft: &Raft) -> Option<Trial> {
+    pub(super) fn take_ended(&mut self, now: Time, raft: &Raft) -> Option<PendingVoterChange> {
         self.first_ended(now, raft).map(|at| self.waiting.remove(at))
     }
 
     pub(super) fn first_ended(&self, now: Time, raft: &Raft) -> Option<usize> {
-        let has_ended = |it: &Trial| {
+        let has_ended = |it: &PendingVoterChange| {
             it.next.is_majority(|voter| defect_of(raft, now, voter, Some(it.entry)).is_none())
-                || now.since(it.since) >= PATIENCE + raft.longest_delay(&it.next) * 2
+                || now.since(it.since) >= TRIAL_TIMEOUT + raft.longest_delay(&it.next) * 2
         };
         self.waiting.iter().position(has_ended)
     }

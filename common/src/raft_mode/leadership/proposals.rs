@@ -10,15 +10,15 @@ use crate::term::{EntryId, Index, Term};
 /// log may still be in another one, and be committed. The entry that is committed at a position
 /// decides.
 #[derive(Debug, Default)]
-pub(super) struct Proposals {
-    waiting: BTreeMap<(Index, Term), Proposal>,
+pub(super) struct PendingProposals {
+    waiting: BTreeMap<(Index, Term), PendingProposal>,
     /// The latest term with an applied entry.
     applied: Term,
 }
 
-impl Proposals {
+impl PendingProposals {
     pub(super) fn add(&mut self, entry: EntryId, requester: Requester, change: Option<Answered>) {
-        let proposal = Proposal { requester, change: change.map(Box::new) };
+        let proposal = PendingProposal { requester, change: change.map(Box::new) };
         self.waiting.insert((entry.index, entry.term), proposal);
     }
 
@@ -28,7 +28,7 @@ impl Proposals {
     }
 
     /// Removes the next proposal at or before `index`.
-    pub(super) fn take_up_to(&mut self, index: Index) -> Option<(EntryId, Proposal)> {
+    pub(super) fn take_up_to(&mut self, index: Index) -> Option<(EntryId, PendingProposal)> {
         let first = self.waiting.first_entry()?;
         let (index_of_it, term) = *first.key();
         if index_of_it > index {
@@ -45,7 +45,7 @@ impl Proposals {
             return Vec::new();
         }
         self.applied = term;
-        let is_outdated = |(_, its): &(Index, Term), _: &mut Proposal| *its < term;
+        let is_outdated = |(_, its): &(Index, Term), _: &mut PendingProposal| *its < term;
         let behind = (index.next(), Term(0))..;
         self.waiting
             .extract_if(behind, is_outdated)
@@ -55,7 +55,7 @@ impl Proposals {
 }
 
 #[derive(Debug)]
-pub(super) struct Proposal {
+pub(super) struct PendingProposal {
     pub(super) requester: Requester,
     /// What to answer if it changes the members.
     pub(super) change: Option<Box<Answered>>,

@@ -12,22 +12,22 @@ use crate::raft_mode::responder::Requester;
 
 /// Who reads, and the leases whose remaining times the read needs.
 #[derive(Debug)]
-pub(super) struct Reader(pub(super) Requester, pub(super) Option<LeaseRange>);
+pub(super) struct QueuedRead(pub(super) Requester, pub(super) Option<LeaseRange>);
 
 /// The reads that wait at a leader.
 #[derive(Debug, Default)]
-pub(super) struct Rounds {
-    queued: Vec<Reader>,
+pub(super) struct ReadRounds {
+    queued: Vec<QueuedRead>,
     /// In the order of their rounds.
-    waiting: VecDeque<(Round, Vec<Reader>)>,
+    waiting: VecDeque<(Round, Vec<QueuedRead>)>,
 }
 
-impl Rounds {
-    pub(super) fn queue(&mut self, reader: Reader) {
+impl ReadRounds {
+    pub(super) fn queue(&mut self, reader: QueuedRead) {
         self.queued.push(reader);
     }
 
-    pub(super) fn take_all(&mut self) -> impl Iterator<Item = Reader> + use<> {
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = QueuedRead> + use<> {
         let Self { queued, waiting } = std::mem::take(self);
         queued.into_iter().chain(waiting.into_iter().flat_map(|(_, readers)| readers))
     }
@@ -43,7 +43,7 @@ impl Rounds {
     }
 
     /// Removes the next round that a majority has acknowledged, and whose entry is applied.
-    pub(super) fn next_confirmed(&mut self, raft: &Raft) -> Option<(Round, Vec<Reader>)> {
+    pub(super) fn next_confirmed(&mut self, raft: &Raft) -> Option<(Round, Vec<QueuedRead>)> {
         let (round, _) = self.waiting.front()?;
         if round.number > raft.confirmed_round()? || round.index.0 > raft.applied_index() {
             return None;

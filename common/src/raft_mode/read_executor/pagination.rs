@@ -10,7 +10,7 @@ use crate::ops::reply::Reply;
 use crate::ops::request::Request;
 use crate::ops::scan::Scan;
 use crate::ops::transaction::StepDone;
-use crate::raft_mode::background_jobs::Jobs;
+use crate::raft_mode::background_jobs::JobQueue;
 use crate::raft_mode::history_retention::PAUSE_MAX;
 use crate::time::Time;
 
@@ -22,13 +22,13 @@ const SORTED_MAX: usize = 4;
 
 /// Invariant: both are in the order of their last use.
 #[derive(Debug, Default)]
-pub(super) struct Pages {
+pub(super) struct PaginationCache {
     /// Each with whether its page was empty: the rest of such a list looks like a new one.
     revisions: VecDeque<(Time, (u64, bool))>,
     sorted: VecDeque<(Time, Arc<SortedScan>)>,
 }
 
-impl Pages {
+impl PaginationCache {
     pub(super) fn expect(&mut self, now: Time, rest: (u64, bool)) {
         self.revisions.retain(|(_, other)| *other != rest);
         self.revisions.push_back((now, rest));
@@ -71,7 +71,7 @@ impl Pages {
         self.sorted.iter().map(|(_, sorted)| sorted).find(|it| it.serves(scan)).cloned()
     }
 
-    pub(super) fn expire(&mut self, now: Time, jobs: &mut Jobs) {
+    pub(super) fn expire(&mut self, now: Time, jobs: &mut JobQueue) {
         while take_unused(&mut self.revisions, now, REVISIONS_MAX).is_some() {}
         while let Some(sorted) = take_unused(&mut self.sorted, now, SORTED_MAX) {
             jobs.discard(sorted);
@@ -98,8 +98,8 @@ fn is_later_page(request: &Request) -> bool {
 pub(super) fn is_cut(request: &Request, reply: &Reply) -> bool {
     match (request, reply) {
         (_, Reply::Page(page)) => page.cut,
-        (Request::List(asked), Reply::List(it)) => it.more && it.items.len() < at_most(asked.limit),
-        (Request::Diff(asked), Reply::Diff(it)) => it.more && it.items.len() < at_most(asked.limit),
+        (Request::List(operation), Reply::List(it)) => it.more && it.items.len() < at_most(operation.limit),
+        (Request::Diff(operation), Reply::Diff(it)) => it.more && it.items.len() < at_most(operation.limit),
         (_, _) => false,
     }
 }

@@ -9,7 +9,7 @@ use crate::raft_mode::message::Newcomer;
 /// A node with a new invitation from node 1.
 pub(super) fn invited(cluster: &mut Cluster, node: u8, invite: Invite) -> Newcomer {
     let invite = Invite { verifier: Verifier([node; 32]), ..invite };
-    let id = cluster.ask(1, Request::MemberInvite(invite), None);
+    let id = cluster.request(1, Request::MemberInvite(invite), None);
     cluster.settle();
     let Some(Answer::Reply(_, Ok(Reply::Invited(it)))) = cluster.answer(id) else {
         panic!("no token")
@@ -31,8 +31,8 @@ fn assert_kept_out(cluster: &mut Cluster, who: Newcomer, denial: Option<Denial>)
     let before = (cluster.log(1), cluster.tasks.len());
     join(cluster, &who);
     assert_eq!((cluster.log(1), cluster.tasks.len()), before);
-    let told = denial.map(|denial| Message::JoinRefused(Box::new(who), denial.into()));
-    assert_eq!(cluster.take(1, 2), Vec::from_iter(told));
+    let sent = denial.map(|denial| Message::JoinRefused(Box::new(who), denial.into()));
+    assert_eq!(cluster.take(1, 2), Vec::from_iter(sent));
 }
 
 fn another(who: &Newcomer) -> Newcomer {
@@ -66,7 +66,7 @@ fn nobody_is_dialled_without_a_good_invitation() {
     assert_kept_out(&mut cluster, another(&who), Some(Denial::OtherName(name(4))));
     (0..3).for_each(|_| cluster.beat(1));
     assert_kept_out(&mut cluster, who.clone(), Some(Denial::Expired));
-    cluster.ask(1, Request::MemberWithdraw(Withdraw::new(who.ticket.invitation)), None);
+    cluster.request(1, Request::MemberWithdraw(Withdraw::new(who.ticket.invitation)), None);
     cluster.settle();
     assert_kept_out(&mut cluster, who, Some(Denial::Withdrawn));
 }

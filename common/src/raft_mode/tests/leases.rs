@@ -12,7 +12,7 @@ const TICK: Duration = Duration::from_millis(250);
 const LEASE: LeaseId = LeaseId(7);
 
 fn grant(cluster: &mut Cluster, ttl: Duration) {
-    cluster.ask_kv(1, grant_of(Some(LEASE), ttl), None);
+    cluster.request_kv(1, grant_of(Some(LEASE), ttl), None);
     cluster.settle();
 }
 
@@ -52,7 +52,7 @@ fn the_clock_runs_between_ticks() {
     cluster.pass(Duration::from_secs(8));
     cluster.elect_among(2, &[2, 3]);
     cluster.pass(Duration::from_secs(8));
-    let id = cluster.ask_kv(3, Request::LeaseShow(LeaseShow::new(LEASE)), None);
+    let id = cluster.request_kv(3, Request::LeaseShow(LeaseShow::new(LEASE)), None);
     cluster.settle();
     let Reply::Lease(lease) = cluster.kv_reply(id) else { panic!("it is no lease") };
     assert!((15_700..=16_000).contains(&(lease.ttl_ms - lease.remaining_ms)), "{lease:?}");
@@ -88,7 +88,7 @@ fn a_keep_alive_at_a_deposed_leader_does_not_count() {
     let mut cluster = Cluster::led(3);
     grant(&mut cluster, Duration::from_secs(3));
     cluster.pass(Duration::from_secs(1));
-    let kept = cluster.ask_kv(1, Request::LeaseKeepAlive(NamedLease::new(LEASE)), None);
+    let kept = cluster.request_kv(1, Request::LeaseKeepAlive(NamedLease::new(LEASE)), None);
     cluster.pool.clear();
     cluster.elect_among(2, &[2, 3]);
     cluster.pass_among(&[2, 3], Duration::from_secs(3));

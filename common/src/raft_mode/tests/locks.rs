@@ -20,20 +20,20 @@ fn cluster() -> Cluster {
 }
 
 fn grant(cluster: &mut Cluster, lease: u64, ttl: Duration) {
-    cluster.ask_kv(1, grant_of(Some(LeaseId(lease)), ttl), None);
+    cluster.request_kv(1, grant_of(Some(LeaseId(lease)), ttl), None);
     cluster.settle();
 }
 
 fn claim(cluster: &mut Cluster, node: u64, lease: u64, timeout: Option<Duration>) -> RequestId {
     let lock = Lock::new(key(), LeaseId(lease));
-    let id = cluster.ask_kv(node, Request::Lock(lock), timeout);
+    let id = cluster.request_kv(node, Request::Lock(lock), timeout);
     cluster.settle();
     id
 }
 
 fn unlock(cluster: &mut Cluster, lease: u64) {
     let by = Claimant::Lease(LeaseId(lease));
-    cluster.ask_kv(1, Request::Unlock(Unlock::new(key(), by)), None);
+    cluster.request_kv(1, Request::Unlock(Unlock::new(key(), by)), None);
 }
 
 /// T8: claims are granted in order, and a release wakes one waiting client.
@@ -89,7 +89,7 @@ fn to_wait_in_vain_for_the_next_holder_is_no_outage() {
     let mut cluster = cluster();
     for node in [1, 3] {
         let next = Request::Leader(Leader { after: Some(2), ..Leader::new(key()) });
-        let waits = cluster.ask_kv(node, next, Some(Duration::from_secs(1)));
+        let waits = cluster.request_kv(node, next, Some(Duration::from_secs(1)));
         cluster.pass(Duration::from_millis(1_500));
         assert_eq!(cluster.failure(waits).code, ErrorCode::Timeout);
     }
@@ -102,7 +102,7 @@ fn a_snapshot_grants_what_waits_for_its_turn() {
     let mut cluster = cluster();
     let waits = claim(&mut cluster, 3, 3, None);
     let next = Request::Leader(Leader { after: Some(2), ..Leader::new(key()) });
-    let other_holder = cluster.ask_kv(3, next, None);
+    let other_holder = cluster.request_kv(3, next, None);
     cluster.pass(HEARTBEAT);
     assert!(cluster.answer(other_holder).is_none());
     unlock(&mut cluster, 1);

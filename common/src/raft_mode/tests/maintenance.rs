@@ -33,7 +33,7 @@ fn fill(cluster: &mut Cluster) -> usize {
     let mut store = |number: u64| {
         let key = Key::try_from(format!("k{number}").as_str()).expect("a key");
         let value = Value::try_from(vec![1; 500]).expect("short");
-        let id = cluster.ask(1, Request::put(key, value), None);
+        let id = cluster.request(1, Request::put(key, value), None);
         has_succeeded(cluster, id)
     };
     (0..1_000).take_while(|number| store(*number)).count()
@@ -43,7 +43,7 @@ fn fill(cluster: &mut Cluster) -> usize {
 fn a_full_store_takes_what_frees_space_and_nothing_else() {
     let mut cluster = cluster(Keeping { quota_bytes: Some(10_000), ..Keeping::default() });
     let lease = LeaseId(7);
-    cluster.ask_kv(1, grant_of(Some(lease), ELECTION * 100), None);
+    cluster.request_kv(1, grant_of(Some(lease), ELECTION * 100), None);
     assert!(fill(&mut cluster) > 5);
     let refused = cluster.put(1, &"v".repeat(500), None);
     assert_eq!(cluster.failure(refused).code, ErrorCode::Quota);
@@ -54,10 +54,10 @@ fn a_full_store_takes_what_frees_space_and_nothing_else() {
         Request::Compact(Compact::To(revision)),
     ];
     for kv in all {
-        let id = cluster.ask_kv(1, kv.clone(), None);
+        let id = cluster.request_kv(1, kv.clone(), None);
         assert!(has_succeeded(&cluster, id), "{kv:?}");
     }
-    let delete = cluster.ask(1, Request::delete(Selection::Key(key())), None);
+    let delete = cluster.request(1, Request::delete(Selection::Key(key())), None);
     assert!(has_succeeded(&cluster, delete));
 }
 
@@ -67,20 +67,20 @@ fn claims_count_in_the_quota_and_can_be_given_back() {
     let mut cluster = cluster(Keeping { quota_bytes: Some(10_000), ..Keeping::default() });
     let name = |n: u64| Key::try_from(format!("l{n}").as_str()).expect("a key");
     let (lease, value) = (LeaseId(7), Value::try_from(vec![1; 900]).expect("short"));
-    cluster.ask_kv(1, grant_of(Some(lease), ELECTION * 100), None);
+    cluster.request_kv(1, grant_of(Some(lease), ELECTION * 100), None);
     let claim = |n| {
         let value = value.clone();
         Request::Lock(Lock { value, no_wait: true, ..Lock::new(name(n), lease) })
     };
-    let claims = (0..20).map(|n| cluster.ask_kv(1, claim(n), None)).collect::<Vec<_>>();
+    let claims = (0..20).map(|n| cluster.request_kv(1, claim(n), None)).collect::<Vec<_>>();
     assert!(has_succeeded(&cluster, claims[0]));
     assert_eq!(cluster.failure(claims[19]).code, ErrorCode::Quota);
     for n in 0..5 {
         let id =
-            cluster.ask_kv(1, Request::Unlock(Unlock::new(name(n), Claimant::Lease(lease))), None);
+            cluster.request_kv(1, Request::Unlock(Unlock::new(name(n), Claimant::Lease(lease))), None);
         assert!(has_succeeded(&cluster, id));
     }
-    let id = cluster.ask_kv(1, claim(20), None);
+    let id = cluster.request_kv(1, claim(20), None);
     assert!(has_succeeded(&cluster, id));
 }
 
@@ -103,7 +103,7 @@ fn a_full_store_that_was_emptied_takes_writes_again() {
         let stored = fill(&mut cluster);
         assert!((100..200).contains(&stored), "round {round}: {stored}");
         let all = Request::delete(Selection::Prefix(String::new()));
-        let delete = cluster.ask(1, all, None);
+        let delete = cluster.request(1, all, None);
         assert!(has_succeeded(&cluster, delete));
         cluster.pass(Duration::from_secs(3));
         assert!(put(&mut cluster));
@@ -156,10 +156,10 @@ fn history_goes_by_the_clock_as_soon_as_that_is_right() {
     }
     for (ms, revision) in [(1_000, 2), (2_500, 4)] {
         let at = Moment::UnixMs(MONTH_MS + ms);
-        let get = cluster.ask_kv(1, Request::Get(Get { at: Some(at), ..Get::new(key()) }), None);
+        let get = cluster.request_kv(1, Request::Get(Get { at: Some(at), ..Get::new(key()) }), None);
         assert_eq!(cluster.revision_read(get), Some(revision));
     }
-    cluster.ask_kv(1, Request::Compact(Compact::Older(600_000)), None);
+    cluster.request_kv(1, Request::Compact(Compact::Older(600_000)), None);
     assert_eq!(cluster.node(1).state().history.floor(), 1);
 }
 
@@ -180,7 +180,7 @@ fn a_clock_that_jumps_makes_nobody_forget_history() {
 #[test]
 fn history_is_forgotten_while_leases_run() {
     let mut cluster = cluster(Keeping { events: 100, ..Keeping::default() });
-    cluster.ask_kv(1, grant_of(None, ELECTION * 1_000), None);
+    cluster.request_kv(1, grant_of(None, ELECTION * 1_000), None);
     (0..300).for_each(|_| assert!(put(&mut cluster)));
     for _ in 0..10 {
         cluster.now = cluster.now + Duration::from_millis(300);
@@ -199,11 +199,11 @@ fn a_time_before_the_floor_is_not_told() {
     let lock = Request::Lock(Lock::new(key(), LeaseId(7)));
     let grant = grant_of(Some(LeaseId(7)), ELECTION * 100);
     for kv in [grant, lock, Request::Compact(Compact::To(4))] {
-        cluster.ask_kv(1, kv, None);
+        cluster.request_kv(1, kv, None);
     }
     cluster.pass(Duration::from_secs(1));
     let get = |unix_ms| Request::Get(Get { at: Some(Moment::UnixMs(unix_ms)), ..Get::new(key()) });
-    let [before, since] = [100, 5_000].map(|unix_ms| cluster.ask_kv(1, get(unix_ms), None));
+    let [before, since] = [100, 5_000].map(|unix_ms| cluster.request_kv(1, get(unix_ms), None));
     assert_eq!(cluster.failure(before).code, ErrorCode::Compacted);
     assert_eq!(cluster.revision_read(since), Some(3));
 }
@@ -261,7 +261,7 @@ fn answered_values_hold_up_nobody() {
 
 /// Sends a request 20 times in each of some commits. Returns the most changes in memory.
 fn peak_of(mut cluster: Cluster, line: &str, commits: u64) -> usize {
-    cluster.ask(1, Request::UpgradeFinalize, None);
+    cluster.request(1, Request::UpgradeFinalize, None);
     let call = Call::parse(line.as_bytes()).expect("it is valid");
     let all: Vec<_> =
         (0..20 * commits).map(|sequence| RequestId { connection: 2, sequence }).collect();
@@ -280,29 +280,29 @@ fn peak_of(mut cluster: Cluster, line: &str, commits: u64) -> usize {
 fn touches_of_a_long_value_do_not_outrun_the_compaction() {
     let mut cluster = cluster(Keeping { bytes: 1 << 20, ..Keeping::default() });
     cluster.put(1, &"v".repeat(1 << 20), None);
-    let touch = r#"{"op":"transact","then":[{"op":"put","key":"k","keep_value":true}]}"#;
-    let peak = peak_of(cluster, touch, 10);
+    let access = r#"{"op":"transact","then":[{"op":"put","key":"k","keep_value":true}]}"#;
+    let peak = peak_of(cluster, access, 10);
     assert!(peak < 24, "{peak} versions of 1 MiB");
 }
 
 #[test]
 fn touches_that_wait_hold_up_no_other_client() {
     let mut cluster = cluster(Keeping::default());
-    cluster.ask(1, Request::UpgradeFinalize, None);
+    cluster.request(1, Request::UpgradeFinalize, None);
     cluster.put(1, &"v".repeat(1 << 20), None);
-    let touch = r#"{"op":"transact","then":[{"op":"put","key":"k","keep_value":true}]}"#;
+    let access = r#"{"op":"transact","then":[{"op":"put","key":"k","keep_value":true}]}"#;
     let id = |connection, sequence| RequestId { connection, sequence };
     let input =
         |id, line: &str| Input::Request { id, call: Call::parse(line.as_bytes()).expect(line) };
     let put = input(id(3, 0), r#"{"op":"put","key":"other","value":""}"#);
-    cluster.step_all(1, (0..20).map(|it| input(id(2, it), touch)).chain([put]).collect());
+    cluster.step_all(1, (0..20).map(|it| input(id(2, it), access)).chain([put]).collect());
     assert!(has_succeeded(&cluster, id(3, 0)) && !has_succeeded(&cluster, id(2, 19)));
 }
 
 #[test]
 fn others_pass_a_flood_of_touches_at_the_leader_and_through_a_follower() {
-    let touch = r#"{"op":"transact","then":[{"op":"put","key":"k","keep_value":true}]}"#;
-    for (node, other) in [(1, touch), (2, r#"{"op":"put","key":"other","value":""}"#)] {
+    let access = r#"{"op":"transact","then":[{"op":"put","key":"k","keep_value":true}]}"#;
+    for (node, other) in [(1, access), (2, r#"{"op":"put","key":"other","value":""}"#)] {
         let mut cluster = Cluster::led(3);
         cluster.put(1, &"v".repeat(1 << 20), None);
         cluster.settle();
@@ -313,7 +313,7 @@ fn others_pass_a_flood_of_touches_at_the_leader_and_through_a_follower() {
             let call = Call { user, ..Call::parse(line.as_bytes()).expect(line) };
             Input::Request { id: id(uid, sequence), call }
         };
-        let flood = (0..20).map(|it| input(2, it, touch));
+        let flood = (0..20).map(|it| input(2, it, access));
         cluster.step_all(node, flood.chain([input(3, 0, other)]).collect());
         cluster.pass(HEARTBEAT * 10);
         assert!(has_succeeded(&cluster, id(3, 0)) && has_succeeded(&cluster, id(2, 19)));

@@ -9,7 +9,7 @@ use crate::raft_mode::message::Ask;
 
 fn remove(cluster: &mut Cluster, at: u64, member: &str) -> RequestId {
     let request = Request::MemberRemove(OfMember::new(member.to_owned()));
-    cluster.ask(at, request, None)
+    cluster.request(at, request, None)
 }
 
 /// Delivers messages until node 1 has ended its trial, and has changed the number of voters.
@@ -60,8 +60,8 @@ fn who_was_removed_is_told_and_ends() {
     let mut cluster = Cluster::led(3);
     let removed = remove(&mut cluster, 1, "n3");
     cluster.settle();
-    let told = cluster.answer(removed);
-    assert!(matches!(told, Some(Answer::Reply(_, Ok(Reply::MemberChanged(_))))), "{told:?}");
+    let sent = cluster.answer(removed);
+    assert!(matches!(sent, Some(Answer::Reply(_, Ok(Reply::MemberChanged(_))))), "{sent:?}");
     assert!(cluster.tasks.iter().any(|(node, task)| *node == 3 && matches!(task, Task::Retire)));
     let deadline = cluster.node(3).deadline().expect("heartbeats go on");
     cluster.now = deadline + ELECTION * 3;
@@ -103,7 +103,7 @@ fn nobody_joins_a_leader_without_space() {
 #[test]
 fn who_joins_knows_the_modes_once_it_has_seen_that_it_is_a_member() {
     let mut cluster = Cluster::of(3);
-    cluster.disks.insert(4, Saved::default());
+    cluster.disks.insert(4, MemoryDisk::default());
     cluster.start(4);
     cluster.connect(4, 1);
     for (index, voters) in [(1, 3), (2, 4)] {
@@ -125,11 +125,11 @@ fn a_removal_is_durable_before_it_is_told() {
     let mut cluster = Cluster::led(2);
     remove(&mut cluster, 1, "n2");
     // That has stored the trial entry.
-    let [early, late] = cluster.commit(1, vec![Input::Tick]);
-    let tells = |outbox: &Outbox<RaftMode>| {
+    let [early, late] = cluster.run_batch(1, vec![Input::Tick]);
+    let reports_removal = |outbox: &Outbox<RaftMode>| {
         outbox.messages.iter().any(|envelope| envelope.message == Message::Raft(Consensus::Removed))
     };
-    assert!(!tells(&early) && tells(&late));
+    assert!(!reports_removal(&early) && reports_removal(&late));
 }
 
 /// A cluster with one voter and one learner.
@@ -151,15 +151,15 @@ fn the_only_voter_leads_no_term_that_it_may_forget() {
     cluster.receive(2, 1, appended(term + 1, Match::Up(Index(1)), 0));
     assert!(!cluster.raft(1).leads());
     cluster.now = cluster.now + ELECTION * 3;
-    let [early, late] = cluster.commit(1, vec![Input::Tick]);
+    let [early, late] = cluster.run_batch(1, vec![Input::Tick]);
     assert!(cluster.raft(1).leads());
-    let tells = |outbox: &Outbox<RaftMode>| {
+    let reports_removal = |outbox: &Outbox<RaftMode>| {
         outbox
             .messages
             .iter()
             .any(|envelope| matches!(envelope.message, Message::Raft(Consensus::Append(_))))
     };
-    assert!(!tells(&early) && tells(&late));
+    assert!(!reports_removal(&early) && reports_removal(&late));
 }
 
 /// What others have of the log proves nothing about the disk of the only voter (R23).
@@ -179,11 +179,11 @@ fn the_only_voter_answers_nothing_that_it_has_not_synced() {
     // So it stays a learner.
     let appended = Consensus::Appended(Appended { room: FreeSpace::Tight, ..appended }).into();
     let inputs = [ask, appended].map(|message| Input::Message { from: NodeId(2), message });
-    let [early, late] = cluster.commit(1, inputs.into());
-    let tells = |outbox: &Outbox<RaftMode>| {
+    let [early, late] = cluster.run_batch(1, inputs.into());
+    let reports_removal = |outbox: &Outbox<RaftMode>| {
         outbox.messages.iter().any(|envelope| matches!(envelope.message, Message::Answer { .. }))
     };
-    assert!(!tells(&early) && tells(&late));
+    assert!(!reports_removal(&early) && reports_removal(&late));
 }
 
 /// A new leader knows which nodes are alive only by what it has heard since. A node that it has not
@@ -197,13 +197,13 @@ fn a_new_leader_refuses_nothing_before_it_can_have_heard_of_all() {
     let transfer = Request::TransferLeader(TransferLeader { member: Some("n1".to_owned()) });
     let mut cluster = Cluster::led(3);
     cluster.elect_among(3, &[2, 3]);
-    let early = [remove(&mut cluster, 3, "n2"), cluster.ask(3, transfer.clone(), None)];
+    let early = [remove(&mut cluster, 3, "n2"), cluster.request(3, transfer.clone(), None)];
     assert!(early.into_iter().all(|id| code(&cluster, id) == Some(ErrorCode::NotReady)));
     // After an election timeout it knows which nodes can't be reached.
     for _ in 0..=ELECTION.as_millis() / HEARTBEAT.as_millis() {
         cluster.beat_among(3, &[2, 3]);
     }
-    let late = [remove(&mut cluster, 3, "n2"), cluster.ask(3, transfer, None)];
+    let late = [remove(&mut cluster, 3, "n2"), cluster.request(3, transfer, None)];
     assert!(late.into_iter().all(|id| code(&cluster, id) == Some(ErrorCode::NoQuorum)));
     cluster.pool.clear();
     cluster.beat(3);
@@ -220,13 +220,13 @@ fn leadership_is_handed_to_who_has_all() {
     cluster.put(1, "v", None);
     cluster.settle_among(&[1, 3]);
     let request = Request::TransferLeader(TransferLeader { member: Some("n2".to_owned()) });
-    let transfer = cluster.ask(1, request, None);
+    let transfer = cluster.request(1, request, None);
     let asked = |message: &Message| matches!(message, Message::Raft(Consensus::TimeoutNow { .. }));
     assert!(!cluster.take(1, 2).iter().any(asked));
     cluster.now = cluster.now + HEARTBEAT;
     cluster.tick(1);
     cluster.settle();
     assert!(cluster.raft(2).leads() && !cluster.raft(1).leads());
-    let told = cluster.answer(transfer);
-    assert!(matches!(told, Some(Answer::Reply(_, Ok(Reply::Transferred(_))))), "{told:?}");
+    let sent = cluster.answer(transfer);
+    assert!(matches!(sent, Some(Answer::Reply(_, Ok(Reply::Transferred(_))))), "{sent:?}");
 }

@@ -13,7 +13,7 @@ pub(super) fn grant_of(lease: Option<LeaseId>, ttl: Duration) -> Request {
 
 impl Cluster {
     /// Sends a request on a new connection.
-    pub(super) fn ask_kv(
+    pub(super) fn request_kv(
         &mut self,
         node: u64,
         request: Request,

@@ -12,7 +12,7 @@ fn read(cluster: &mut Cluster, node: u64, min_revision: Option<u64>) -> RequestI
 
 fn read_as(cluster: &mut Cluster, node: u64, read: Read, min_revision: Option<u64>) -> RequestId {
     let read = Some(read);
-    cluster.ask(node, Request::Get(Get { read, min_revision, ..Get::new(key()) }), None)
+    cluster.request(node, Request::Get(Get { read, min_revision, ..Get::new(key()) }), None)
 }
 
 fn served(cluster: &Cluster, id: RequestId) -> Option<Served> {
@@ -76,7 +76,7 @@ fn a_session_sees_the_key_for_whose_sake_its_write_was_refused() {
     cluster.settle_among(&[1, 3]);
     let conditions = Conditions { if_absent: true, ..Conditions::default() };
     let put = Put { conditions, ..Put::new(key(), Value::default()) };
-    let refused = cluster.ask(2, Request::Put(put), None);
+    let refused = cluster.request(2, Request::Put(put), None);
     cluster.settle_between(&[1, 3]);
     for message in cluster.take(2, 1) {
         cluster.receive(2, 1, message);

@@ -26,9 +26,9 @@ fn what_fits_into_a_line_reaches_every_member() {
     let swap = Put { conditions, previous: true, ..Put::new(key(), long.clone()) };
     let swap = Request::Put(swap);
     let mut cluster = Cluster::led(3);
-    cluster.ask(1, Request::put(key(), long), None);
+    cluster.request(1, Request::put(key(), long), None);
     for (node, kv) in [(1, puts(3, 900_000)), (2, puts(3, 900_000)), (1, swap.clone()), (2, swap)] {
-        let id = cluster.ask_kv(node, kv, None);
+        let id = cluster.request_kv(node, kv, None);
         cluster.settle();
         cluster.beat(1);
         assert!(matches!(cluster.answer(id), Some(Answer::Reply(_, Ok(_)))), "node {node}");
@@ -40,7 +40,7 @@ fn what_fits_into_a_line_reaches_every_member() {
 fn what_is_longer_than_an_entry_is_refused_and_not_done() {
     let mut cluster = Cluster::led(3);
     for node in [1, 2] {
-        let id = cluster.ask_kv(node, puts(5, VALUE_BYTES_MAX), None);
+        let id = cluster.request_kv(node, puts(5, VALUE_BYTES_MAX), None);
         let failure = cluster.failure(id);
         assert_eq!((failure.code, failure.applied), (ErrorCode::TooLarge, Some(Applied::No)));
     }
@@ -48,7 +48,7 @@ fn what_is_longer_than_an_entry_is_refused_and_not_done() {
 
 /// A new leader has thousands of waiting writes, and accepts them all in one step.
 #[test]
-fn a_long_commit_has_several_records() {
+fn a_long_batch_has_several_records() {
     let mut cluster = Cluster::of(1);
     let long = value(b'v', VALUE_BYTES_MAX);
     let put = |sequence| {
@@ -100,10 +100,10 @@ fn what_a_txn_reads_fits_into_an_answer() {
         let mut cluster = Cluster::of(1);
         let name = |n: usize| Key::try_from(format!("k{n}").as_str()).expect("a key");
         for n in 0..count {
-            cluster.ask(1, Request::put(name(n), value(1, VALUE_BYTES_MAX / count)), None);
+            cluster.request(1, Request::put(name(n), value(1, VALUE_BYTES_MAX / count)), None);
         }
         let then = (0..count).map(|n| Request::get(name(n), None)).collect();
-        let id = cluster.ask_kv(1, Request::Txn(Txn { then, ..Txn::default() }), None);
+        let id = cluster.request_kv(1, Request::Txn(Txn { then, ..Txn::default() }), None);
         let Some(Answer::Reply(_, outcome)) = cluster.answer(id) else { panic!("no answer") };
         match outcome {
             Ok(reply @ Reply::Txn(_)) => {

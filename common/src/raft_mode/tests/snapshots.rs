@@ -56,11 +56,11 @@ fn a_read_is_served_from_a_snapshot() {
     let asked = cluster.take(2, 1);
     asked.into_iter().for_each(|message| cluster.receive(2, 1, message));
     cluster.settle_among(&[1, 3]);
-    let told = Message::Answer {
-        ask: cluster.node(2).clients.last_question(),
+    let sent = Message::Answer {
+        ask: cluster.node(2).clients.last_forward_number(),
         outcome: message::Answered::ReadAt(Index(5)),
     };
-    cluster.receive(1, 2, told);
+    cluster.receive(1, 2, sent);
     assert_eq!(cluster.revision_read(read), None);
     let state = cluster.node(1).state().clone();
     cluster.step(2, received(Snapshot { state, ..snapshot(2, 5) }));

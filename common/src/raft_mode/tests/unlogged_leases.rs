@@ -27,7 +27,7 @@ fn renewals_through_any_node_write_nothing() {
     let before = saved(&cluster);
     for seq in 0..9 {
         cluster.pass(TTL / 3);
-        let id = cluster.ask(1 + seq % 3, renewal(LEASE), Some(seq));
+        let id = cluster.request(1 + seq % 3, renewal(LEASE), Some(seq));
         cluster.settle();
         assert_eq!(remaining(&cluster, id), TTL, "no time passes before the answer");
     }
@@ -55,7 +55,7 @@ fn a_voter_that_restarts_counts_all_as_renewed() {
 fn a_voter_that_installs_a_snapshot_counts_all_as_renewed() {
     let mut cluster = Cluster::led(3);
     cluster.pass(TTL);
-    cluster.ask_kv(1, grant(LEASE, TTL), None);
+    cluster.request_kv(1, grant(LEASE, TTL), None);
     cluster.settle_among(&[1, 2]);
     let (last, state) = (cluster.raft(1).log().last(), cluster.node(1).state().clone());
     let snapshot = Snapshot { last, configuration: voters_up_to(3), state };
@@ -69,7 +69,7 @@ fn a_renewal_outlasts_the_voters_that_remember_it() {
     cluster.pass(TTL / 2);
     renew_among(&mut cluster, &[1, 2, 3]);
     for member in ["n2", "n3"] {
-        cluster.ask_kv(1, Request::MemberRemove(OfMember::new(member.to_owned())), None);
+        cluster.request_kv(1, Request::MemberRemove(OfMember::new(member.to_owned())), None);
         cluster.pass(HEARTBEAT);
     }
     cluster.elect_among(4, &[4, 5]);
@@ -83,7 +83,7 @@ fn elections_keep_no_lease_alive() {
     let end = cluster.now + TTL + SECOND;
     while has_lease(&cluster, 1) {
         assert!(cluster.now < end, "it lasts too long");
-        cluster.ask_kv(1, Request::TransferLeader(TransferLeader::new()), None);
+        cluster.request_kv(1, Request::TransferLeader(TransferLeader::new()), None);
         cluster.pass(HEARTBEAT * 3);
     }
     assert!(cluster.raft(1).term() > 30);
@@ -96,7 +96,7 @@ fn the_time_without_a_leader_does_not_count() {
     cluster.now = cluster.now + TTL * 3;
     cluster.elect_among(2, &[2, 3]);
     cluster.pass_among(&[2, 3], SECOND);
-    cluster.ask_kv(2, Request::TransferLeader(TransferLeader::new()), None);
+    cluster.request_kv(2, Request::TransferLeader(TransferLeader::new()), None);
     assert_lasts(&mut cluster, &[3, 2], TTL / 2 - SECOND);
     assert!(cluster.raft(3).leads());
 }
@@ -120,7 +120,7 @@ fn leases_end_although_a_full_disk_has_no_space_to_name_them() {
     let mut cluster = Cluster::of(1);
     cluster.pass(HEARTBEAT);
     for lease in 0..1_000 {
-        cluster.ask_kv(1, grant(LeaseId(u64::MAX - lease), SECOND), None);
+        cluster.request_kv(1, grant(LeaseId(u64::MAX - lease), SECOND), None);
     }
     cluster.step(1, Input::Disk(FreeSpace::Reserve(2_000)));
     cluster.pass(TTL);
@@ -131,9 +131,9 @@ fn leases_end_although_a_full_disk_has_no_space_to_name_them() {
 fn dead_leases_on_a_full_disk_leave_a_live_one_unlogged() {
     let mut cluster = Cluster::of(1);
     cluster.pass(HEARTBEAT);
-    cluster.ask_kv(1, grant(LEASE, TTL * 2), None);
+    cluster.request_kv(1, grant(LEASE, TTL * 2), None);
     for lease in 0..1_000 {
-        cluster.ask_kv(1, grant(LeaseId(u64::MAX - lease), SECOND), None);
+        cluster.request_kv(1, grant(LeaseId(u64::MAX - lease), SECOND), None);
     }
     cluster.step(1, Input::Disk(FreeSpace::Reserve(2_000)));
     cluster.pass(TTL);
@@ -161,7 +161,7 @@ fn a_renewal_of_a_lease_that_has_become_logged_may_be_repeated() {
     let mut cluster = granted(3);
     let all =
         [Request::LeaseRevoke(NamedLease::new(LEASE)), grant_of(Some(LEASE), TTL), renewal(LEASE)];
-    let [.., id] = all.map(|request| cluster.ask(1, request, None));
+    let [.., id] = all.map(|request| cluster.request(1, request, None));
     cluster.settle();
     assert_eq!(cluster.failure(id).code, ErrorCode::Overloaded);
 }
@@ -171,7 +171,7 @@ fn a_renewal_of_a_lease_that_has_become_logged_may_be_repeated() {
 fn a_deposed_leader_confirms_no_renewal() {
     let mut cluster = granted(3);
     cluster.elect_among(2, &[2, 3]);
-    let id = cluster.ask_kv(1, renewal(LEASE), None);
+    let id = cluster.request_kv(1, renewal(LEASE), None);
     let leases = vec![LEASE];
     let poll = LeasePoll { term: Term(2), number: 1, question: LeaseQuestion::Remember, leases };
     cluster.pool = vec![(1, 3, Message::LeasePoll(poll))];
@@ -186,7 +186,7 @@ fn no_renewal_is_confirmed_once_the_expiry_is_proposed() {
     let mut cluster = granted(3);
     cluster.pass(TTL - HEARTBEAT);
     await_proposal(&mut cluster);
-    let id = cluster.ask_kv(1, renewal(LEASE), None);
+    let id = cluster.request_kv(1, renewal(LEASE), None);
     cluster.settle();
     assert_eq!(cluster.failure(id).code, ErrorCode::LeaseLost);
 }
@@ -208,7 +208,7 @@ fn renewals_keep_their_place_among_the_writes_of_a_connection() {
     let mut cluster = granted(3);
     let revoke = Request::LeaseRevoke(NamedLease::new(LEASE));
     let all = [renewal(LEASE), revoke, renewal(LEASE), grant(LEASE, SECOND), renewal(LEASE)];
-    let [before, _, between, _, after] = all.map(|request| cluster.ask(2, request, None));
+    let [before, _, between, _, after] = all.map(|request| cluster.request(2, request, None));
     cluster.settle();
     assert_eq!([before, after].map(|id| remaining(&cluster, id)), [TTL, SECOND]);
     assert_eq!(cluster.failure(between).code, ErrorCode::LeaseLost);
@@ -217,7 +217,7 @@ fn renewals_keep_their_place_among_the_writes_of_a_connection() {
 #[test]
 fn a_lost_poll_is_repeated() {
     let mut cluster = granted(3);
-    let id = cluster.ask_kv(1, renewal(LEASE), None);
+    let id = cluster.request_kv(1, renewal(LEASE), None);
     cluster.pool.clear();
     cluster.pass(HEARTBEAT * 3);
     assert_eq!(remaining(&cluster, id), TTL);
@@ -228,8 +228,8 @@ fn every_node_shows_the_remaining_time() {
     let mut cluster = renewed_without_3();
     cluster.pass(SECOND * 2);
     for node in 1..=3 {
-        let show = cluster.ask_kv(node, Request::LeaseShow(LeaseShow::new(LEASE)), None);
-        let list = cluster.ask_kv(node, Request::LeaseList(LeaseList::new()), None);
+        let show = cluster.request_kv(node, Request::LeaseShow(LeaseShow::new(LEASE)), None);
+        let list = cluster.request_kv(node, Request::LeaseList(LeaseList::new()), None);
         cluster.settle();
         assert_eq!(remaining(&cluster, show), TTL - SECOND * 2);
         let Reply::Leases(page) = cluster.kv_reply(list) else { panic!("it is no list") };
@@ -254,10 +254,10 @@ fn another_user_renews_nothing() {
 #[test]
 fn a_logged_lease_becomes_unlogged_with_one_entry() {
     let mut cluster = Cluster::led(3);
-    cluster.ask_kv(1, grant_of(Some(LEASE), TTL), None);
+    cluster.request_kv(1, grant_of(Some(LEASE), TTL), None);
     let before = cluster.log(1).len();
     for _ in 0..3 {
-        cluster.ask_kv(2, Request::LeaseKeepAliveUnlogged(NamedLease::new(LEASE)), None);
+        cluster.request_kv(2, Request::LeaseKeepAliveUnlogged(NamedLease::new(LEASE)), None);
         cluster.pass(TTL / 2);
     }
     assert_eq!(cluster.log(1).len(), before + 1);
@@ -270,7 +270,7 @@ fn more_leases_than_a_poll_holds_end_in_time_after_a_restart() {
     cluster.pass(HEARTBEAT);
     let count = POLLED_LEASES_MAX + 1;
     for lease in 1..=count {
-        cluster.ask_kv(1, grant(LeaseId(lease as u64), TTL), None);
+        cluster.request_kv(1, grant(LeaseId(lease as u64), TTL), None);
     }
     cluster.restart(1);
     cluster.pass(TTL - HEARTBEAT);
@@ -289,7 +289,7 @@ fn renewal(lease: LeaseId) -> Request {
 
 fn granted(voters: usize) -> Cluster {
     let mut cluster = Cluster::led(voters);
-    cluster.ask_kv(1, grant(LEASE, TTL), None);
+    cluster.request_kv(1, grant(LEASE, TTL), None);
     cluster.settle();
     cluster
 }
@@ -302,7 +302,7 @@ fn renewed_without_3() -> Cluster {
 }
 
 fn renew_among(cluster: &mut Cluster, nodes: &[u64]) {
-    let id = cluster.ask_kv(1, renewal(LEASE), None);
+    let id = cluster.request_kv(1, renewal(LEASE), None);
     cluster.settle_among(nodes);
     assert_eq!(remaining(cluster, id), TTL);
 }

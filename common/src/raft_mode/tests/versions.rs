@@ -11,7 +11,7 @@ fn a_numeric_comparison_stays_out_of_the_log_until_the_upgrade_is_finalized() {
     let mut cluster = upgraded();
     let length = cluster.log(1).len();
     for node in [1, 2] {
-        let id = cluster.ask(node, comparison(), Some(node));
+        let id = cluster.request(node, comparison(), Some(node));
         cluster.settle();
         let failure = outcome(&cluster, id).expect_err("too early");
         assert_eq!((failure.code, failure.applied), (ErrorCode::Version, Some(Applied::No)));
@@ -50,7 +50,7 @@ fn so_do_general_transactions_deleted_ranges_client_urls_and_long_values() {
 fn a_leader_that_knows_only_version_1_is_not_sent_one() {
     let mut cluster = upgraded();
     cluster.nodes.get_mut(&2).expect("it runs").replica.on_peer_up(NodeId(1), 1);
-    let id = cluster.ask(2, comparison(), None);
+    let id = cluster.request(2, comparison(), None);
     assert_eq!(cluster.take(2, 1), []);
     assert_eq!(outcome(&cluster, id).map_err(|it| it.code), Err(ErrorCode::Version));
 }
@@ -58,10 +58,10 @@ fn a_leader_that_knows_only_version_1_is_not_sent_one() {
 #[test]
 fn a_follower_that_has_not_heard_of_the_finalization_accepts_one() {
     let mut cluster = upgraded();
-    let finalize = cluster.ask(1, Request::UpgradeFinalize, None);
+    let finalize = cluster.request(1, Request::UpgradeFinalize, None);
     cluster.settle_between(&[1, 2]);
     assert!(outcome(&cluster, finalize).is_ok() && cluster.raft(3).version() == 1);
-    let id = cluster.ask(3, comparison(), None);
+    let id = cluster.request(3, comparison(), None);
     cluster.settle();
     cluster.beat(1);
     assert!(matches!(outcome(&cluster, id), Ok(Reply::Txn(done)) if done.succeeded));
@@ -74,12 +74,12 @@ fn a_write_without_its_etcd_user_is_refused_if_it_has_waited_through_the_finaliz
         let mut cluster = upgraded();
         let put = Call::parse(br#"{"op":"put","key":"k","value":"v"}"#).expect("a request");
         let put = put.request.of_etcd_user(EtcdUser::default());
-        let early = cluster.ask(3, put.clone(), None);
+        let early = cluster.request(3, put.clone(), None);
         cluster.settle();
         cluster.beat(1);
         assert!(outcome(&cluster, early).is_ok());
 
-        let finalize = cluster.ask(1, Request::UpgradeFinalize, None);
+        let finalize = cluster.request(1, Request::UpgradeFinalize, None);
         cluster.settle_between(&[1, 2]);
         assert!(outcome(&cluster, finalize).is_ok());
         if !gets_entries_first {
@@ -87,7 +87,7 @@ fn a_write_without_its_etcd_user_is_refused_if_it_has_waited_through_the_finaliz
             cluster.put(1, "next", None);
         }
         cluster.time_out(3);
-        let late = cluster.ask(3, put, None);
+        let late = cluster.request(3, put, None);
         cluster.now = cluster.now + 2 * ELECTION;
         cluster.settle();
 
@@ -107,13 +107,13 @@ fn it_is_also_refused_by_the_leader_if_the_follower_has_noticed_nothing() {
     ];
     let changes = changes.map(|it| Request::EtcdAuthChange(serde_json::from_str(it).expect(it)));
     for request in [Request::UpgradeFinalize].into_iter().chain(changes) {
-        let id = cluster.ask(1, request, None);
+        let id = cluster.request(1, request, None);
         cluster.settle_between(&[1, 2]);
         outcome(&cluster, id).expect("a change");
     }
 
     let put = Call::parse(br#"{"op":"put","key":"k","value":"v"}"#).expect("a request");
-    let id = cluster.ask(3, put.request.of_etcd_user(EtcdUser::default()), None);
+    let id = cluster.request(3, put.request.of_etcd_user(EtcdUser::default()), None);
     cluster.settle();
 
     let failure = outcome(&cluster, id).expect_err("it has no login");

@@ -34,7 +34,7 @@ fn writes_keep_their_order_where_a_leader_hands_over_in_vain() {
     cluster.put(3, "first", None);
     cluster.put(3, "second", None);
     let mut asked = cluster.take(3, 1);
-    cluster.ask(1, Request::TransferLeader(TransferLeader { member: Some("n2".to_owned()) }), None);
+    cluster.request(1, Request::TransferLeader(TransferLeader { member: Some("n2".to_owned()) }), None);
     cluster.receive(3, 1, asked.remove(0));
     cluster.take(1, 2);
     let is_leaving = |cluster: &Cluster| cluster.raft(1).is_transferring();
@@ -69,18 +69,18 @@ fn a_proposal_of_a_former_leader_is_proposed_again_as_soon_as_the_next_one_leads
 #[test]
 fn writes_keep_their_order_whatever_becomes_of_leaders_and_links() {
     let seeds = crate::test_sampling::seeds(300);
-    let applied: usize = seeds.iter().map(|seed| Pipelines::new(*seed).run()).sum();
+    let applied: usize = seeds.iter().map(|seed| WritePipelines::new(*seed).run()).sum();
     assert!(applied > seeds.len() * 50, "{applied} writes say too little");
 }
 
 /// A connection to each of three nodes. Each write has its own key, which contains its position.
-struct Pipelines {
+struct WritePipelines {
     cluster: Cluster,
     dice: ChaCha8Rng,
     seed: u64,
 }
 
-impl Pipelines {
+impl WritePipelines {
     fn new(seed: u64) -> Self {
         Self { cluster: Cluster::led(3), dice: ChaCha8Rng::seed_from_u64(seed), seed }
     }
@@ -124,11 +124,11 @@ impl Pipelines {
         let key = Key::try_from(format!("{node}/{number:04}").as_str()).expect("a key");
         let value = Value::try_from(Vec::new()).expect("short");
         let is_tagged = self.below(3) == 0;
-        self.cluster.ask(node, Request::put(key, value), is_tagged.then_some(number));
+        self.cluster.request(node, Request::put(key, value), is_tagged.then_some(number));
     }
 
     fn hand_over(&mut self, node: u64) {
-        self.cluster.ask(node, Request::TransferLeader(TransferLeader::new()), None);
+        self.cluster.request(node, Request::TransferLeader(TransferLeader::new()), None);
     }
 
     /// Delivers messages. Those between two nodes keep their order.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::identity::{LeaseId, NodeId};
 use crate::raft::Raft;
-use crate::raft_mode::leadership::leases::deadlines::Deadlines;
-use crate::raft_mode::leadership::leases::poll::Poll;
+use crate::raft_mode::leadership::leases::deadlines::LeaseDeadlines;
+use crate::raft_mode::leadership::leases::poll::OpenLeasePoll;
 use crate::raft_mode::message::{LeaseQuestion, POLLED_LEASES_MAX};
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::Responder;
@@ -14,22 +14,22 @@ use crate::time::Time;
 
 /// For so many election timeouts, reads wait for the recall. Then they report the TTL of the leases
 /// that it has not reached.
-const PATIENCE: u32 = 2;
+const READ_WAIT_TIMEOUTS: u32 = 2;
 
 /// The progress of a leader's recall.
 #[derive(Debug, Default)]
-pub(super) struct Recall {
+pub(super) struct LeaseAgeRecovery {
     awaited_until: Time,
     /// The position of the last lease that was asked for.
     cursor: Option<(u64, LeaseId)>,
     /// The open poll, and the lowest ages in its answers.
-    page: Option<(Poll, Vec<u64>)>,
+    page: Option<(OpenLeasePoll, Vec<u64>)>,
     is_complete: bool,
 }
 
-impl Recall {
+impl LeaseAgeRecovery {
     pub(super) fn new(replica: &Replica) -> Self {
-        let awaited_until = replica.now() + replica.config().election_timeout * PATIENCE;
+        let awaited_until = replica.now() + replica.config().election_timeout * READ_WAIT_TIMEOUTS;
         Self { awaited_until, ..Self::default() }
     }
 
@@ -51,7 +51,7 @@ impl Recall {
     /// Sets the deadlines of a page that a majority has answered, and asks for the next one.
     pub(super) fn advance(
         &mut self,
-        deadlines: &mut Deadlines,
+        deadlines: &mut LeaseDeadlines,
         polls: &mut u64,
         out: &mut Responder<'_>,
     ) {
@@ -72,7 +72,7 @@ impl Recall {
         if !self.is_complete {
             let question = LeaseQuestion::Recall { applied: Index(replica.raft().applied_index()) };
             let ages_ms = vec![u64::MAX; leases.len()];
-            self.page = Some((Poll::begin(polls, question, leases, out), ages_ms));
+            self.page = Some((OpenLeasePoll::begin(polls, question, leases, out), ages_ms));
         }
     }
 
@@ -93,7 +93,7 @@ impl Recall {
     }
 
     /// A deadline of this term stays: its renewal is later than all that former leaders confirmed.
-    fn conclude(&self, id: LeaseId, age: Duration, deadlines: &mut Deadlines, replica: &Replica) {
+    fn conclude(&self, id: LeaseId, age: Duration, deadlines: &mut LeaseDeadlines, replica: &Replica) {
         if let (Some(lease), None) = (replica.state().leases.unlogged(id), deadlines.get(id)) {
             let age = age.min(replica.age_of(id));
             let remaining = Duration::from_millis(lease.ttl_ms).saturating_sub(age);

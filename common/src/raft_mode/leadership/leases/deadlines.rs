@@ -9,12 +9,12 @@ use crate::time::Time;
 ///
 /// Invariant: both collections have the same pairs.
 #[derive(Debug, Default)]
-pub(super) struct Deadlines {
+pub(super) struct LeaseDeadlines {
     by_lease: BTreeMap<LeaseId, Time>,
     by_time: BTreeSet<(Time, LeaseId)>,
 }
 
-impl Deadlines {
+impl LeaseDeadlines {
     pub(super) fn get(&self, lease: LeaseId) -> Option<Time> {
         self.by_lease.get(&lease).copied()
     }

@@ -12,7 +12,7 @@ use crate::ops::locks::NamedLease;
 use crate::ops::request::Request;
 use crate::raft::Raft;
 use crate::raft_mode::failures::RETRY_AFTER_MS;
-use crate::raft_mode::leadership::leases::poll::Poll;
+use crate::raft_mode::leadership::leases::poll::OpenLeasePoll;
 use crate::raft_mode::message::{Answered, LeaseQuestion, POLLED_LEASES_MAX};
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::{Requester, Responder};
@@ -29,17 +29,17 @@ const RENEWAL_BYTES_MAX: usize = 1_024;
 /// Invariant: `judged` and `unjudged` together have the same renewals, in the same order, as
 /// `remembered`, `polls` and `unpolled`.
 #[derive(Debug, Default)]
-pub(super) struct Renewing {
+pub(super) struct PendingRenewals {
     judged: VecDeque<(Requester, Answered)>,
-    unjudged: VecDeque<Renewal>,
+    unjudged: VecDeque<PendingRenewal>,
     /// How many a majority remembers.
     remembered: usize,
-    polls: VecDeque<Poll>,
+    polls: VecDeque<OpenLeasePoll>,
     unpolled: Vec<LeaseId>,
 }
 
 #[derive(Debug)]
-struct Renewal {
+struct PendingRenewal {
     requester: Requester,
     origin: Origin,
     etcd_user: Option<EtcdUser>,
@@ -48,7 +48,7 @@ struct Renewal {
     after: Index,
 }
 
-impl Renewing {
+impl PendingRenewals {
     /// Takes a renewal of an unlogged lease, and returns the lease with its TTL. One that would be
     /// refused is left to the log, where an entry under way may yet grant its lease.
     pub(super) fn accept(
@@ -73,7 +73,7 @@ impl Renewing {
         // A request id needs no entry, since a repeated renewal is harmless. A `once` id does.
         let ttl_ms = state.renewable(&origin, it.lease).filter(|_| origin.once.is_none())?.ttl_ms;
         let after = replica.raft().log().last().index;
-        self.unjudged.push_back(Renewal { requester, origin, etcd_user, lease: it.lease, after });
+        self.unjudged.push_back(PendingRenewal { requester, origin, etcd_user, lease: it.lease, after });
         self.unpolled.push(it.lease);
         self.judge(replica);
         Some((it.lease, Duration::from_millis(ttl_ms)))
@@ -88,7 +88,7 @@ impl Renewing {
     pub(super) fn judge(&mut self, replica: &Replica) {
         let (state, applied) = (replica.state(), Index(replica.raft().applied_index()));
         let count = self.unjudged.partition_point(|it| it.after <= applied);
-        for Renewal { requester, origin, etcd_user, lease, .. } in self.unjudged.drain(..count) {
+        for PendingRenewal { requester, origin, etcd_user, lease, .. } in self.unjudged.drain(..count) {
             let outcome = match state.renewable(&origin, lease) {
                 Some(it) => {
                     Outcome::Leased { lease, ttl_ms: it.ttl_ms, keys: it.keys.len() as u64 }
@@ -112,7 +112,7 @@ impl Renewing {
     /// Tells the voters of the renewals that have arrived.
     pub(super) fn poll(&mut self, polls: &mut u64, out: &mut Responder<'_>) {
         for leases in std::mem::take(&mut self.unpolled).chunks(POLLED_LEASES_MAX) {
-            self.polls.push_back(Poll::begin(polls, LeaseQuestion::Remember, leases.to_vec(), out));
+            self.polls.push_back(OpenLeasePoll::begin(polls, LeaseQuestion::Remember, leases.to_vec(), out));
         }
     }
 
@@ -121,7 +121,7 @@ impl Renewing {
     }
 
     pub(super) fn on_polled(&mut self, voter: NodeId, number: u64) {
-        if let Ok(at) = self.polls.binary_search_by_key(&number, Poll::number) {
+        if let Ok(at) = self.polls.binary_search_by_key(&number, OpenLeasePoll::number) {
             self.polls[at].on_answer(voter);
         }
     }

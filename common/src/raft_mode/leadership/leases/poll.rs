@@ -11,7 +11,7 @@ use crate::time::Time;
 
 /// An open poll.
 #[derive(Debug)]
-pub(super) struct Poll {
+pub(super) struct OpenLeasePoll {
     message: LeasePoll,
     /// Including the leader.
     answered: BTreeSet<NodeId>,
@@ -19,7 +19,7 @@ pub(super) struct Poll {
     sent: Time,
 }
 
-impl Poll {
+impl OpenLeasePoll {
     /// Sends the poll that follows number `last`.
     pub(super) fn begin(
         last: &mut u64,
@@ -63,9 +63,9 @@ impl Poll {
         }
     }
 
-    fn send(&self, is_asked: impl Fn(NodeId) -> bool, out: &mut Responder<'_>) {
+    fn send(&self, is_recipient: impl Fn(NodeId) -> bool, out: &mut Responder<'_>) {
         for voter in out.replica().raft().configuration().voters() {
-            if !self.answered.contains(&voter) && is_asked(voter) {
+            if !self.answered.contains(&voter) && is_recipient(voter) {
                 out.send(voter, Message::LeasePoll(self.message.clone()));
             }
         }

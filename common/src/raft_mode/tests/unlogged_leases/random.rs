@@ -14,7 +14,7 @@ proptest! {
 
     #[test]
     fn no_lease_ends_early_and_all_end_at_last(seed in any::<u64>().no_shrink()) {
-        let mut run = Run::new(seed);
+        let mut run = LeaseSimulation::new(seed);
         for _ in 0..1_000 {
             run.act();
             run.deliver();
@@ -26,7 +26,7 @@ proptest! {
     }
 }
 
-struct Run {
+struct LeaseSimulation {
     cluster: Cluster,
     rng: ChaCha8Rng,
     /// A bit for each node: its side of the partition.
@@ -38,7 +38,7 @@ struct Run {
     applied: u64,
 }
 
-impl Run {
+impl LeaseSimulation {
     fn new(seed: u64) -> Self {
         let cluster = Cluster::led(if seed.is_multiple_of(3) { 5 } else { 3 });
         let (sides, leases, sent, promised, applied) = Default::default();
@@ -75,7 +75,7 @@ impl Run {
             15..45 => renewal(LeaseId(self.leases.saturating_sub(recent))),
             _ => return,
         };
-        self.sent.insert(self.cluster.ask_kv(node, request, None), self.cluster.now);
+        self.sent.insert(self.cluster.request_kv(node, request, None), self.cluster.now);
     }
 
     fn deliver(&mut self) {
