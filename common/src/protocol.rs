@@ -250,7 +250,7 @@ impl<P: Protocol> Effects<P> {
         answers.for_each(|(request, answer)| amend(*request, answer));
     }
 
-    /// The same, but drops the answers for which `keep` returns false.
+    /// Like [`Self::amend_answers`], but drops the answers for which `keep` returns false.
     pub fn retain_answers(&mut self, mut keep: impl FnMut(RequestId, &mut Answer) -> bool) {
         self.early.answers.retain_mut(|(request, answer)| keep(*request, answer));
         let mut needs = std::mem::take(&mut self.answer_needs).into_iter();

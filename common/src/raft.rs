@@ -22,8 +22,8 @@
 //!    and asks for votes. A node has one vote in each term, and gives it only to a log that is at
 //!    least as up to date as its own (§5.4.1). While it hears from a leader, it ignores candidates
 //!    (thesis §4.2.3). A leader that does not hear from a majority for an election timeout steps
-//!    down. Bytes of a long message count as contact (`slow_link_liveness`). The time that a vote takes to
-//!    sync does not count against an election.
+//!    down. Bytes of a long message count as contact (`slow_link_liveness`). The time that a vote
+//!    takes to sync does not count against an election.
 //! 3. **Replication** (`replication`, `append`). A leader begins its term with an entry of its own
 //!    (§8). It appends proposals, and sends them while it syncs its own disk (thesis §10.2.1),
 //!    several messages ahead. A follower accepts entries only after one that both have (§5.3), and
@@ -32,22 +32,23 @@
 //! 4. **Commit.** An entry of the leader's own term is committed once a majority has it on disk,
 //!    and all earlier ones with it (§5.4.2). The leader need not be part of that majority
 //!    (`disk_latency`). Committed entries are applied in order, even before they are durable here.
-//! 5. **Reads** (`read_index`). A leader records its commit index. What is read from a state with that
-//!    index is up to date once a majority has acknowledged a round that began later (thesis §6.4).
+//! 5. **Reads** (`read_index`). A leader records its commit index. What is read from a state with
+//!    that index is up to date once a majority has acknowledged a round that began later (thesis
+//!    §6.4).
 //! 6. **Membership** (`membership`). Voters are added or removed one at a time (thesis §4.1), and
 //!    only after the leader has committed an entry of its term (erratum of 2015). New nodes are
 //!    learners first (§4.2.1). A configuration is in use as soon as it is in the log.
 //! 7. **Snapshots** (`compaction`). A snapshot of the state replaces the beginning of the log (§7).
 //!    A member that needs dropped entries gets a snapshot, on a separate connection.
-//! 8. **Transfer** (`leader_transfer`). A leader brings another member up to date, and asks it to begin an
-//!    election at once (thesis §3.10).
-//! 9. **Observers** (`voter_replacement`, `observer_feeding`). The number of voters is limited. The other members get
-//!    committed entries through a tree of followers and observers, and can replace a voter that
-//!    stays absent or stalled.
+//! 8. **Transfer** (`leader_transfer`). A leader brings another member up to date, and asks it to
+//!    begin an election at once (thesis §3.10).
+//! 9. **Observers** (`voter_replacement`, `observer_feeding`). The number of voters is limited. The
+//!    other members get committed entries through a tree of followers and observers, and can
+//!    replace a voter that stays absent or stalled.
 //! 10. **Health** (`health`). A member works if it stores and applies entries. Only such members
 //!     are promoted, feed others, or count for a change of the voters.
-//! 11. **Placement** (`voter_selection`, `zones`, `absent_members`). The voters are spread over the zones. Those that
-//!     stop are soon replaced, and absent non-voters can be removed.
+//! 11. **Placement** (`voter_selection`, `zones`, `absent_members`). The voters are spread over the
+//!     zones. Those that stop are soon replaced, and absent non-voters can be removed.
 //!
 //! ```text
 //!          leader                       follower
@@ -181,7 +182,7 @@ pub struct Raft {
     everywhere: Index,
     /// The connected peers, and how long each may be silent when it leads.
     peers: BTreeMap<NodeId, Duration>,
-    /// What the leader has yet to be told.
+    /// The acknowledgement that this node still owes the leader.
     acknowledgement: Option<PendingAck>,
     /// The highest round that was acknowledged in this term.
     round: u64,
@@ -197,7 +198,7 @@ pub struct Raft {
     /// The node is about to stop: it won't become leader.
     is_retiring: bool,
     leader_heard_at: Time,
-    /// The last removed member that the other protocols were told of.
+    /// The last removed member that the other protocols were notified of.
     last_removed_reported: Option<NodeId>,
     feeding: ObserverFeeding,
     relay: HeartbeatRelay,
@@ -220,7 +221,7 @@ enum RaftRole {
     PreCandidate {
         votes: BTreeSet<NodeId>,
         real: Option<BTreeSet<NodeId>>,
-        /// It leaves this attempt to a rival, and counts no more pre-votes.
+        /// The node leaves this attempt to a rival, and counts no more pre-votes.
         is_withdrawn: bool,
     },
     Candidate {
@@ -233,7 +234,7 @@ enum RaftRole {
 /// The additional state of a leader.
 #[derive(Debug)]
 struct LeaderState {
-    /// Its first entry; reads wait until it is committed.
+    /// The first entry of this leader's term; reads wait until it is committed.
     first: Index,
     /// For each other member.
     progress: BTreeMap<NodeId, FollowerProgress>,
@@ -258,7 +259,7 @@ struct LeaderState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
     Good,
-    /// Its state differs from that of the others: it serves nothing.
+    /// The node's state differs from that of the others: it serves nothing.
     Diverged,
     Removed,
 }
@@ -339,7 +340,7 @@ impl Protocol for Raft {
     }
 }
 
-/// Whether something may be sent before the commit.
+/// When a message or an answer leaves: at once, or after this batch's records are synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SendWhen {
     Now,
@@ -347,7 +348,7 @@ pub(crate) enum SendWhen {
 }
 
 impl SendWhen {
-    /// For what relies on the durable position after a save. A blocking commit moves that position
+    /// For what relies on the durable position after a save. A blocking save moves that position
     /// before its sync.
     pub(crate) fn after_save(saving: SaveMode) -> Self {
         if saving == SaveMode::Blocking { Self::AfterSync } else { Self::Now }
@@ -372,7 +373,7 @@ impl Raft {
                 RaftTimer::Election => self.on_election_timeout(now, effects),
                 RaftTimer::Heartbeat => self.on_heartbeat_due(now, effects),
                 RaftTimer::Notice => self.send_held_back(),
-                RaftTimer::Feed => {} // It is done before each commit.
+                RaftTimer::Feed => {} // Each batch ends with this work.
             }
         }
         if self.feeder_deadline().is_some_and(|deadline| deadline <= now) {

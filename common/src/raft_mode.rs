@@ -101,7 +101,7 @@ pub struct RaftMode {
     clients: ClientRequests,
     leadership: Leadership,
     timers: Timers<RaftModeTimer>,
-    /// The term and the leader that the parts were last told of.
+    /// The term and the leader that the parts were last notified of.
     led: (u64, Option<NodeId>),
     /// When this node last reported whether it holds keys that change their mode.
     holds_reported_at: Option<Time>,
@@ -115,7 +115,7 @@ enum RaftModeTimer {
     Maintenance,
     /// Old history can be removed from memory.
     Sweep,
-    /// Work that the last commit had no space for continues.
+    /// Work that the last batch had no space for continues.
     Continue,
 }
 
@@ -214,7 +214,8 @@ impl Protocol for RaftMode {
 
 impl RaftMode {
     /// Restores a node's part from the newest snapshot and the records of its log. If there are
-    /// none, it is the first member of a new cluster if it `bootstraps` one; if not, it has yet to join.
+    /// none, it is the first member of a new cluster if it `bootstraps` one; if not, it has yet to
+    /// join.
     ///
     /// # Errors
     ///
@@ -276,7 +277,7 @@ impl RaftMode {
         self.replica.jobs().take(cost_max)
     }
 
-    /// Its recent changes, for continuous backups.
+    /// The state's recent changes, for continuous backups.
     pub(crate) fn journal(&mut self) -> &mut Journal {
         self.replica.journal()
     }
@@ -404,7 +405,7 @@ impl RaftMode {
             Message::Raft(message) => {
                 self.step_raft(now, Input::Message { from, message }, effects);
             }
-            // It may tell a client that this node was removed, as requested.
+            // The answer may inform a client that this node was removed, as requested.
             Message::Answer { ask, outcome } => {
                 if let Answered::ReadAt(index) | Answered::LeaseTimes(index, _) = outcome {
                     self.replica.raft_mut().expect_commit(index);
@@ -428,7 +429,7 @@ impl RaftMode {
             Message::JoinRefused(newcomer, refusal) => {
                 self.leadership.on_join_refused(*newcomer, refusal);
             }
-            // Consensus tells the peer that it was removed.
+            // Consensus notifies the peer that it was removed.
             Message::Ask { .. }
                 if self.replica.raft().standing() == Standing::Removed
                     || self.replica.raft().has_removed(from) => {}
@@ -438,7 +439,8 @@ impl RaftMode {
         }
     }
 
-    /// Tells a node that lags whether a claim was decided. That is committed, whoever leads by now.
+    /// Reports to a node that lags whether a claim was decided. That is committed, whoever leads by
+    /// now.
     fn answer_claim(&self, to: NodeId, name: &Key, token: u64, effects: &mut Effects) {
         if let Some(is_granted) = clients::is_granted(self.state(), name, token)
             && self.is_in_good_standing()
@@ -473,7 +475,7 @@ impl RaftMode {
                     self.leading(effects).maintain();
                     self.dispatch(now, effects);
                 }
-                RaftModeTimer::Sweep | RaftModeTimer::Continue => {} // It is done before each commit.
+                RaftModeTimer::Sweep | RaftModeTimer::Continue => {} // Each batch ends with this work.
             }
         }
     }
@@ -547,7 +549,7 @@ impl RaftMode {
         }
     }
 
-    /// Tells the parts of a new leader, and of the end of this node's own leadership.
+    /// Notifies the parts of a new leader, and of the end of this node's own leadership.
     fn follow_leader(&mut self, now: Time, effects: &mut Effects) {
         let (own, led) = (self.replica.config().node, (self.raft().term(), self.raft().leader()));
         let before = std::mem::replace(&mut self.led, led);
@@ -569,7 +571,7 @@ impl RaftMode {
         self.dispatch(now, effects);
     }
 
-    /// Routes the waiting requests, if there is a leader, and as far as this commit has space.
+    /// Routes the waiting requests, if there is a leader, and as far as this batch has space.
     fn dispatch(&mut self, now: Time, effects: &mut Effects) {
         if self.raft().leader().is_none() {
             return;

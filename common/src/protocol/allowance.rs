@@ -1,15 +1,15 @@
-//! Limits what a node adds to its log on its own, so that no commit needs more disk space than
+//! Limits what a node adds to its log on its own, so that no batch needs more disk space than
 //! there is.
 //!
 //! Space for an input is reserved before the node accepts it; otherwise the node learns that the
 //! disk is full. But a small input may cause large writes, at once or later: a prefix is deleted, a
 //! write arrives that others have waited for, or a leader is elected. Such work is done in pieces,
-//! and each piece asks here for space. A piece that does not fit waits for the next commit, and its
-//! space is reserved before that commit.
+//! and each piece asks here for space. A piece that does not fit waits for the next batch, and its
+//! space is reserved before that batch is saved.
 
 use crate::protocol::{Effects, Protocol};
 
-/// How many bytes the node may still add on its own before the next commit.
+/// How many bytes the node may still add on its own in this batch.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LogAllowance {
     left: usize,
@@ -32,7 +32,7 @@ impl Default for LogAllowance {
 
 impl<P: Protocol> Effects<P> {
     /// Whether a piece of so many bytes may be added to the log. If not, ask again in the next
-    /// commit.
+    /// batch.
     pub fn may_add(&mut self, bytes: usize) -> bool {
         let fits = bytes <= self.allowance.left;
         if fits {
@@ -54,7 +54,7 @@ impl<P: Protocol> Effects<P> {
         self.bytes_left()
     }
 
-    /// Whether a piece has to wait for the next commit.
+    /// Whether a piece has to wait for the next batch.
     pub fn lacks_space(&self) -> bool {
         self.allowance.lacked > 0
     }

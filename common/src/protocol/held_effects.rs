@@ -1,8 +1,8 @@
 //! Effects that wait for a sync while the node continues to work.
 //!
 //! Records are saved in groups, and one group is being synced at a time. So an effect waits for
-//! nothing, for that group, or for the next one. Effects with the same [`SyncNeed`] keep their order,
-//! and so do the answers to one connection.
+//! nothing, for that group, or for the next one. Effects with the same [`SyncNeed`] keep their
+//! order, and so do the answers to one connection.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -44,12 +44,12 @@ pub(crate) enum SyncNeed {
 /// What a flush does with unsaved changes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum SaveMode {
-    /// It saves them, and they are durable before the next step: [`Effects::commit`].
+    /// The changes are saved and durable before the next step: [`Effects::commit`].
     #[default]
     Blocking,
-    /// It saves them as a new group.
+    /// The changes are saved as a new group.
     Begun,
-    /// It leaves them for later, because a group is being synced.
+    /// The changes are left for later, because a group is being synced.
     Postponed,
 }
 
@@ -129,7 +129,7 @@ impl<P: Protocol> HeldEffects<P> {
         std::mem::take(self.outbox(AwaitedSync::Over))
     }
 
-    /// The same for the replies that the driver builds.
+    /// Like [`Self::pass`], for the replies that the driver builds.
     pub(crate) fn pass_delegated(
         &mut self,
         delegated: Vec<(SyncNeed, Delegated)>,

@@ -66,7 +66,7 @@ pub enum Input<M, S> {
     Verified { node: NodeId, outcome: Result<(), String> },
     /// The node is about to stop: it hands over its leadership, and takes no more requests.
     Retire,
-    /// The node stops: all waiting clients are told.
+    /// The node stops: all waiting clients are notified.
     Stop,
     /// A peer that counts as connected has dialled again, so its link may have ended unnoticed.
     Knocked(NodeId),
@@ -76,8 +76,8 @@ pub enum Input<M, S> {
 }
 
 impl<M, S> Input<M, S> {
-    /// The same input for a protocol inside this one. `None` for messages and snapshots, which have
-    /// other types there.
+    /// Converts the input for a protocol inside this one. `None` for messages and snapshots, which
+    /// have other types there.
     pub fn inward<N, T>(self) -> Option<Input<N, T>> {
         Some(match self {
             Self::Message { .. } | Self::SnapshotReceived(_) => return None,

@@ -1,6 +1,6 @@
 //! Members that leave: how long each has been absent, and whether it stopped on purpose.
 //!
-//! 1. A node that is about to stop tells all its peers.
+//! 1. A node that is about to stop notifies all its peers.
 //! 2. Only the leader advances the clocks. So time without a majority counts against nobody, and
 //!    neither does a link that only a follower lacks.
 //! 3. It sends them to the voters once in an election timeout. Each voter passes its copy to the
@@ -23,7 +23,8 @@ use crate::time::{Time, millis};
 /// A copy is void after so many election timeouts under a leader that has not repeated it.
 const COPY_TIMEOUTS: u32 = 5;
 
-/// The same without a leader: this node may have been cut off while the members returned.
+/// Without a leader, a copy is void after so many election timeouts: this node may have been cut
+/// off while the members returned.
 const LEADERLESS_TIMEOUTS: u32 = 60;
 
 /// Clients are still sent to a member for this long after its link ended without notice.
@@ -35,7 +36,8 @@ const LOG_KEPT_FOR: Duration = Duration::from_secs(30);
 /// A member that the leader has never heard gets so many election timeouts to connect.
 const ARRIVAL_TIMEOUTS: u32 = 3;
 
-/// The same if this leader has added it: it has yet to learn that, and to create its files.
+/// A member that this leader has added gets so many election timeouts: it has yet to learn that,
+/// and to create its files.
 const JOINING_TIMEOUTS: u32 = 10;
 
 #[derive(Debug, Default)]
@@ -105,7 +107,7 @@ impl Raft {
         others.filter(|node| !self.is_connected(*node))
     }
 
-    /// Tells the peers, once, that this node is about to stop.
+    /// Notifies the peers, once, that this node is about to stop.
     pub(crate) fn announce_stop(&mut self, effects: &mut Effects) {
         if self.absences.stopping.insert(self.config.node) {
             self.peers().for_each(|peer| self.send_at_version_3(peer, Message::Stopping, effects));

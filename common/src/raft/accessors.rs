@@ -14,7 +14,8 @@ use crate::storage::FreeSpace;
 use crate::term::{EntryId, Index};
 use crate::time::Time;
 
-/// How long a member's loss of entries is reported: the entries are soon back, but an operator must hear of it.
+/// How long a member's loss of entries is reported: the entries are soon back, but an operator must
+/// hear of it.
 const FELL_BACK_ALARM: Duration = Duration::from_secs(3_600);
 
 impl Raft {

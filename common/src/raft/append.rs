@@ -10,7 +10,7 @@ use crate::raft::{Effects, Raft, SendWhen};
 use crate::term::{EntryId, Index, Match, Term};
 use crate::time::Time;
 
-/// What the leader of the current term has yet to be told.
+/// The acknowledgement that this node still owes the leader of the current term.
 #[derive(Debug)]
 pub(super) struct PendingAck {
     leader: NodeId,
@@ -191,8 +191,8 @@ impl Raft {
             Some(PendingAck { leader, matched, reported, conflict, is_urgent, is_idle });
     }
 
-    /// Tells the leader how much of its log is durable here, if that is news or it waits for an
-    /// answer.
+    /// Reports to the leader how much of its log is durable here, if that has changed or it waits
+    /// for an answer.
     pub(super) fn acknowledge(&mut self, when: SendWhen, effects: &mut Effects) {
         let is_term_durable = self.is_term_durable();
         let Some(owed) = self.acknowledgement.as_mut().filter(|_| is_term_durable) else { return };

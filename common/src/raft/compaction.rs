@@ -31,7 +31,7 @@ const RETRY_SHARE: u32 = 8;
 /// large.
 const ANEW_BYTES_MAX: usize = 1024 * 1024;
 
-/// The most entries that one commit drops from memory: it takes about a millisecond.
+/// The most entries that one batch drops from memory: it takes about a millisecond.
 const TRIMMED_MAX: u64 = 8_192;
 
 /// The snapshots on the disk, and those being sent.
@@ -182,7 +182,8 @@ impl Raft {
         self.configurations.compact(self.log.base().index);
     }
 
-    /// Tells the members which entries all of them have, if the log is long enough to matter.
+    /// Announces to the members which entries all of them have, if the log is long enough to
+    /// matter.
     pub(super) fn announce_everywhere(&mut self, effects: &mut Effects) {
         if let RaftRole::Leader(leader) = &self.role
             && self.log.bytes() > self.config.keeping.log_memory_bytes as u64 / 2
@@ -190,7 +191,7 @@ impl Raft {
             let awaited = leader.progress.iter().filter(|(member, _)| self.keeps_log_for(**member));
             let matched = awaited.map(|(_, progress)| progress.match_index());
             self.everywhere = matched.fold(self.commit_index, Index::min);
-            // Relayed heartbeats tell the others.
+            // Relayed heartbeats inform the others.
             let is_direct = |it: &FollowerProgress| it.pace != ReplicationPace::Fed || !self.has_relay();
             for (member, _) in leader.progress.iter().filter(|(_, it)| is_direct(it)) {
                 self.send_if_connected(*member, Message::Everywhere(self.everywhere), SendWhen::Now, effects);
@@ -301,7 +302,7 @@ mod tests {
         assert!(snapshots.begin_sending(at(90), to).is_some());
     }
 
-    /// R18: a snapshot may arrive in the same commit as entries that it covers. Found by the
+    /// R18: a snapshot may arrive in the same batch as entries that it covers. Found by the
     /// simulator: unsaved entries were looked up in the log after the snapshot had replaced it.
     #[test]
     fn a_snapshot_replaces_entries_that_are_not_saved() {

@@ -35,15 +35,15 @@ const _: () = assert!(
 /// A member, as recorded in the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// The name that operators use. The address is not here: members tell each other theirs at each
+    /// The name that operators use. The address is not here: members send each other theirs at each
     /// start, so it may change without a quorum.
     pub name: NodeName,
-    /// Whether it votes. If not, it gets the log, but does not count for majorities: it is a learner
-    /// while a seat is free for it (thesis §4.2.1), and else an observer.
+    /// Whether it votes. If not, it gets the log, but does not count for majorities: it is a
+    /// learner while a seat is free for it (thesis §4.2.1), and else an observer.
     pub votes: bool,
     /// Whether it stays an observer even if a seat is free.
     pub is_observer: bool,
-    /// The key that it joined with. It tells the members later ones itself, like its address.
+    /// The key that it joined with. It sends the members later ones itself, like its address.
     pub key: PublicKey,
 }
 
@@ -61,7 +61,7 @@ pub struct Configuration {
     /// The version that all members know: nothing of a later one is written or sent.
     version: u32,
     placement: VoterPlacement,
-    /// The members that vote. Each step asks for them, and must not look through all observers.
+    /// The members that vote. Each step needs them, and must not look through all observers.
     voters: Vec<NodeId>,
 }
 
@@ -114,7 +114,7 @@ impl Configuration {
         Self { members, seats: SEATS_MAX, version: PROTOCOL, ..Self::default() }.recounted()
     }
 
-    /// The same with `voters` taken from the members, and without a swap that has ended.
+    /// Recomputes `voters` from the members, and drops a swap that has ended.
     fn recounted(mut self) -> Self {
         let voters = self.members().filter(|(_, member)| member.votes).map(|(node, _)| node);
         self.voters = voters.collect();
@@ -123,13 +123,13 @@ impl Configuration {
         self
     }
 
-    /// The same with so many seats.
+    /// This configuration with so many seats.
     #[must_use]
     pub fn with_seats(self, seats: usize) -> Self {
         Self { seats, ..self }
     }
 
-    /// The same at another version, as an earlier release would have made it.
+    /// This configuration at another version, as an earlier release would have made it.
     #[must_use]
     pub fn with_version(self, version: u32) -> Self {
         Self { version, ..self }
@@ -162,7 +162,7 @@ impl Configuration {
         self.is_voter_or_observer(node)
     }
 
-    /// The same cluster with only one of its members, which votes. All others count as removed, and
+    /// This cluster with only one of its members, which votes. All others count as removed, and
     /// so do `more`.
     pub fn only(&self, node: NodeId, more: impl Iterator<Item = NodeId>) -> Option<Self> {
         let others = self.members.keys().copied().chain(more).filter(|other| *other != node);
@@ -198,7 +198,7 @@ impl Configuration {
         self.members.iter().map(|(node, member)| (*node, member))
     }
 
-    /// The one of that name.
+    /// The member with this name.
     pub fn named(&self, name: &NodeName) -> Option<NodeId> {
         self.members().find(|(_, member)| member.name == *name).map(|(node, _)| node)
     }
@@ -241,7 +241,7 @@ impl Configuration {
         numbers.get(self.majority() - 1).copied().unwrap_or(0)
     }
 
-    /// The same for log positions.
+    /// The highest log index that a majority of the voters has stored.
     pub fn stored_by_majority(&self, stored: impl Fn(NodeId) -> Index) -> Index {
         Index(self.reached_by_majority(|voter| stored(voter).0))
     }
@@ -273,7 +273,8 @@ impl Configuration {
         Some(next.recounted())
     }
 
-    /// The same without these members. One entry may remove many, since no majority changes.
+    /// This configuration without these members. One entry may remove many, since no majority
+    /// changes.
     pub(crate) fn without_non_voters(&self, nodes: &[NodeId]) -> Self {
         assert!(!nodes.iter().any(|node| self.is_voter(*node)), "voters leave one at a time");
         let mut next = self.clone();
@@ -295,7 +296,7 @@ impl Configuration {
         self.placement.profiles.get(&node).unwrap_or(&DEFAULT)
     }
 
-    /// The same with other profiles for some of its members.
+    /// This configuration with other profiles for some of its members.
     pub(crate) fn with_profiles(&self, changed: BTreeMap<NodeId, Profile>) -> Self {
         let mut next = self.clone();
         let profiles = &mut next.placement.profiles;
@@ -358,7 +359,7 @@ impl Configurations {
         &self.all[self.all.len() - 1].1
     }
 
-    /// Its log position.
+    /// The log position of the configuration in use.
     pub fn latest_index(&self) -> Index {
         self.all[self.all.len() - 1].0
     }
@@ -369,7 +370,7 @@ impl Configurations {
         &before.unwrap_or(&self.all[0]).1
     }
 
-    /// Those after `from` and up to `to`.
+    /// The configurations after `from` and up to `to`.
     pub fn between(&self, from: Index, to: Index) -> Vec<(Index, Configuration)> {
         let later = &self.all[self.all.partition_point(|(at, _)| *at <= from)..];
         later.iter().take_while(|(at, _)| *at <= to).cloned().collect()

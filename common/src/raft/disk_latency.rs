@@ -18,10 +18,11 @@ use crate::time::{Time, millis};
 /// A disk that stores entries within this time is never a reason to hand over.
 pub(super) const SLOW_TIME_MIN: Duration = Duration::from_millis(100);
 
-/// It must also take this many times as long as the majority, whose time includes the network.
+/// A slow disk must also take this many times as long as the majority, whose time includes the
+/// network.
 const SLOW_FACTOR: u32 = 4;
 
-/// And it must do so for this many election timeouts: in one sync, or in as many in a row.
+/// A disk must stay slow for this many election timeouts: in one sync, or in as many in a row.
 const SLOW_TIMEOUTS: u32 = 3;
 
 /// After an attempt that failed, the next one waits this many election timeouts: each stops writes.

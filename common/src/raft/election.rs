@@ -227,9 +227,9 @@ impl Raft {
         }
     }
 
-    /// If so many have refused, or are disconnected, that this node can't win, as when two candidates
-    /// have asked at the same time, waiting is useless: the next attempt comes soon, after a random
-    /// pause (§5.2: "split votes").
+    /// If so many have refused, or are disconnected, that this node can't win, as when two
+    /// candidates have asked at the same time, waiting is useless: the next attempt comes soon,
+    /// after a random pause (§5.2: "split votes").
     fn retry_if_split(&mut self, now: Time) {
         let RaftRole::Candidate { refusals, .. } = &self.role else { return };
         let is_there = |voter| voter == self.config.node || self.peers.contains_key(&voter);

@@ -12,7 +12,7 @@ use crate::time::Time;
 /// observer that was stuck: one that lagged, and made no progress for an election timeout.
 const PROBATION_TIMEOUTS: u32 = 20;
 
-/// For so many, an observer avoids the feeders that have failed it.
+/// For so many election timeouts, an observer avoids the feeders that have failed it.
 const AVOIDED_TIMEOUTS: u32 = 60;
 
 /// If so many have failed it, the fault is likely its own, and the leader feeds it.
@@ -23,8 +23,8 @@ const AVOIDED_MAX: usize = 3;
 const CONGESTED_TIME_MIN: Duration = Duration::from_millis(40);
 const CONGESTED_FACTOR: u32 = 4;
 
-/// The usual round trip grows by at most this much with each answer. So a longer route becomes usual
-/// within minutes, but a queue does not within seconds.
+/// The usual round trip grows by at most this much with each answer. So a longer route becomes
+/// usual within minutes, but a queue does not within seconds.
 const USUAL_GROWTH_MAX: Duration = Duration::from_micros(100);
 
 #[derive(Debug, Default)]
@@ -53,7 +53,7 @@ pub(super) struct FeedStatus {
     usual: Option<Duration>,
     /// How late the last answers were: a single late one is more likely a busy machine.
     lateness: [Duration; 3],
-    /// Its position when it last left a congested feeder.
+    /// The member's position when it last left a congested feeder.
     moved_at: Option<Index>,
 }
 
@@ -77,8 +77,8 @@ impl FeedStatus {
         }
     }
 
-    /// It is not stuck, although its position stays the same. The leader would only compete with its
-    /// feeder for a thin link.
+    /// A member that is receiving is not stuck, although its position stays the same. The leader
+    /// would only compete with its feeder for a thin link.
     pub(super) fn on_receiving(&mut self) {
         self.lagging = None;
     }

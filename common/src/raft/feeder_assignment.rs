@@ -1,5 +1,5 @@
-//! A leader's side of [feeding](super::observer_feeding): it names each observer's feeder, and polls the
-//! observers in rotation.
+//! A leader's side of [feeding](super::observer_feeding): it names each observer's feeder, and
+//! polls the observers in rotation.
 //!
 //! The leader feeds a member itself until it has caught up, while it is a candidate for promotion,
 //! and if others can't. Only the leader sends snapshots. The tree is checked at each heartbeat. A
@@ -11,8 +11,8 @@
 //! compete with the first for the observer's link.
 //!
 //! A poll is an `Append` without entries. At version 1, each observer gets one at each heartbeat,
-//! since it has no other contact with the leader. From version 2 on, [`super::heartbeat_relay`] is that
-//! contact, and the number of polls does not depend on the number of observers.
+//! since it has no other contact with the leader. From version 2 on, [`super::heartbeat_relay`] is
+//! that contact, and the number of polls does not depend on the number of observers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -230,8 +230,8 @@ impl Raft {
         }
     }
 
-    /// The observers to poll: those that are due, and the next ones that may lack entries. With each
-    /// relayed heartbeat, one more is polled whatever it has.
+    /// The observers to poll: those that are due, and the next ones that may lack entries. With
+    /// each relayed heartbeat, one more is polled whatever it has.
     fn choose_polls(&mut self, is_relayed: bool) -> BTreeSet<NodeId> {
         let (has_relay, commit) = (self.has_relay(), self.commit_index);
         let RaftRole::Leader(leader) = &mut self.role else { return BTreeSet::new() };

@@ -30,9 +30,9 @@ use crate::time::Time;
 /// The most bytes of entries in a message. A longer entry is sent alone, and fits into a frame.
 pub(super) const APPEND_BYTES_MAX: usize = 512 * 1024;
 
-/// The same in a leader's message, which need not wait for the answer to the last. Nothing
-/// overtakes a message once it has begun to leave, and this takes a quarter of a second at 2
-/// Mbit/s.
+/// The most bytes of entries in a leader's message, which need not wait for the answer to the last.
+/// Nothing overtakes a message once it has begun to leave, and this takes a quarter of a second at
+/// 2 Mbit/s.
 const STREAMED_BYTES_MAX: usize = 64 * 1024;
 
 const _: () = assert!(APPEND_BYTES_MAX < ENTRY_BYTES_MAX && ENTRY_BYTES_MAX < FRAME_BYTES_MAX);
@@ -174,8 +174,8 @@ pub(super) fn cost(bytes: usize) -> u64 {
     (bytes + FRAME_BYTES) as u64
 }
 
-/// Which entries a member is sent next: none if its disk is full, unless the cluster needs it for a
-/// majority.
+/// The entries that a member is sent next: none if its disk is full, unless the cluster needs it
+/// for a majority.
 pub(super) fn entries_for(progress: &FollowerProgress, log: &Log, cluster_has_space: bool) -> Vec<Entry> {
     let from: Index = progress.next_index();
     match progress.free_space {

@@ -1,8 +1,9 @@
 //! Which members work. A connection proves nothing: a member can answer heartbeats for ever
 //! without storing an entry.
 //!
-//! 1. Each node measures its own progress (`catch_up`), and reports it to its peers (`report_exchange`).
-//!    Probes, guards, promotion and the choice of feeders all ask [`Raft::progress_of`].
+//! 1. Each node measures its own progress (`catch_up`), and reports it to its peers
+//!    (`report_exchange`). Probes, guards, promotion and the choice of feeders all call
+//!    [`Raft::progress_of`].
 //! 2. A leader also reports what keeps it from committing writes.
 //! 3. If it reaches no majority that can store them, a voter that does reach one volunteers, and
 //!    gets the leadership. The leader does not just step down: it still serves reads, and a hung
@@ -109,7 +110,7 @@ impl Raft {
         self.health.gauge.may_lag(now) || self.free_space.is_full()
     }
 
-    /// Whether this node had no leader for a while, up to its last commit. If it has one now, it
+    /// Whether this node had no leader for a while, up to its last batch. If it has one now, it
     /// can't yet tell what it has missed.
     pub(crate) fn was_leaderless(&self, now: Time) -> bool {
         self.health.gauge.was_leaderless(now)
@@ -165,7 +166,7 @@ impl Raft {
         self.health.is_applying = is_applying;
     }
 
-    /// Measures and reports this node's progress, at the end of each commit.
+    /// Measures and reports this node's progress, at the end of each batch.
     pub(super) fn review_health(&mut self, now: Time, effects: &mut Effects) {
         let led_in = self.leader().map(|_| self.term);
         // Unless they take long, raft mode applies all committed entries within the same step.

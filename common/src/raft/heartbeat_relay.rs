@@ -128,7 +128,7 @@ impl Raft {
         }
     }
 
-    /// Notes before each commit whether this node waits for its feeder, and not for its own disk.
+    /// Notes in each batch whether this node waits for its feeder, and not for its own disk.
     pub(super) fn time_feeder(&mut self, now: Time) {
         let waits = self.commit_index < self.leader_commit && self.syncing.is_none();
         self.relay.waiting_since = waits.then(|| self.relay.waiting_since.unwrap_or(now));
@@ -144,7 +144,7 @@ impl Raft {
         late.into_iter().chain([self.relay.last_heard_at + self.relay_timeout()]).min()
     }
 
-    /// Tells the leader that this node gets nothing from `feeder`, or from anybody.
+    /// Reports to the leader that this node gets nothing from `feeder`, or from anybody.
     pub(super) fn complain(&mut self, now: Time, feeder: Option<NodeId>, effects: &mut Effects) {
         if self.has_relay()
             && !self.configuration().is_voter(self.config.node)

@@ -1,4 +1,4 @@
-//! Transfer of leadership (thesis §3.10): the target is brought up to date, and then told to begin
+//! Transfer of leadership (thesis §3.10): the target is brought up to date, and then asked to begin
 //! an election at once. Raft mode holds proposals back meanwhile.
 
 use crate::identity::NodeId;
@@ -49,7 +49,7 @@ impl Raft {
         Some(target)
     }
 
-    /// The same for a transfer that can wait. Attempts are rare, since one that fails stops writes.
+    /// Begins a transfer that can wait. Attempts are rare, since one that fails stops writes.
     pub(super) fn try_transfer(
         &mut self,
         now: Time,
@@ -92,7 +92,7 @@ impl Raft {
         })
     }
 
-    /// Tells the target to begin once it has all entries of this leader (R27).
+    /// Sends `TimeoutNow` to the target once it has all entries of this leader (R27).
     pub(super) fn hand_over_if_ready(&mut self, effects: &mut Effects) {
         let (last, term) = (self.log.last().index, self.term);
         let RaftRole::Leader(leader) = &mut self.role else { return };

@@ -176,8 +176,8 @@ impl Raft {
     ) {
         effects.observe(Event::Members { index: index.0, voters: configuration.voters().count() });
         self.snapshots.forget_all_but(self.configurations.latest());
-        // A removed node stops for good when it is told. If this node alone is a majority, it must
-        // save the removal first.
+        // A removed node stops for good when it is notified. If this node alone is a majority, it
+        // must save the removal first.
         for node in self.peers.keys().filter(|node| configuration.is_removed(**node)) {
             self.send_if_connected(*node, Message::Removed, when, effects);
         }
@@ -201,7 +201,7 @@ impl Raft {
         }
     }
 
-    /// If `node` was removed, tells it so. Returns whether it was.
+    /// If `node` was removed, notifies it. Returns whether it was.
     pub(super) fn notify_if_removed(&self, node: NodeId, effects: &mut Effects) -> bool {
         let is_removed = self.has_removed(node);
         if is_removed {

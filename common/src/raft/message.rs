@@ -36,7 +36,7 @@ pub enum Message {
     Vote {
         /// The voter's; in a granted pre-vote, that of the request.
         term: Term,
-        /// That of the request.
+        /// Copied from the request.
         ballot: Ballot,
         granted: bool,
     },
@@ -58,7 +58,8 @@ pub enum Message {
     },
     /// All members have the committed entries up to here, so nobody needs them in memory.
     Everywhere(Index),
-    /// The leader tells an observer to get its entries from this member, or from the leader itself.
+    /// The leader directs an observer to get its entries from this member, or from the leader
+    /// itself.
     FeedFrom(NodeId),
     /// An observer asks for the committed entries after this one, as soon as there are any.
     Hungry(Index),
@@ -69,15 +70,16 @@ pub enum Message {
     Relayed(Relayed),
     /// The receiver stops feeding the sender, and forgets what it has sent. From version 2 on.
     Sated,
-    /// An observer tells the leader that it gets nothing from this feeder, or from anybody. From
-    /// version 2 on.
+    /// An observer reports to the leader that it gets nothing from this feeder, or from anybody.
+    /// From version 2 on.
     Unfed(Option<NodeId>),
     /// The sender's progress. This and the next two go only to peers that support version 3.
     Health(HealthReport),
     /// The sender reaches a majority that can store writes. Its leader does not, or is outside the
     /// preferred zone.
     Volunteer,
-    /// An observer tells the leader that only these members can feed it: it has no other links.
+    /// An observer reports to the leader that only these members can feed it: it has no other
+    /// links.
     Reaches(Vec<NodeId>),
     /// The sender is about to stop. This and the next two are sent from version 3 on.
     Stopping,
@@ -110,7 +112,7 @@ pub struct HealthReport {
 }
 
 impl HealthReport {
-    /// That of a member which has caught up, and has free space.
+    /// The report of a member which has caught up, and has free space.
     pub const SOUND: Self =
         Self { progress: MemberProgress::CaughtUp, is_disk_full: false, obstacle: None };
 }
@@ -118,11 +120,11 @@ impl HealthReport {
 /// What keeps a leader from committing writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum WriteBlocker {
-    /// It reaches no majority that can store them.
+    /// The leader reaches no majority that can store them.
     NoMajority,
-    /// That majority includes a voter which is catching up.
+    /// The majority that can store writes includes a voter which is catching up.
     CatchUp,
-    /// Its quota is used up.
+    /// The leader's quota is used up.
     Quota,
 }
 
@@ -169,11 +171,11 @@ pub struct Append {
 pub struct Appended {
     /// The follower's.
     pub term: Term,
-    /// That of the request.
+    /// Copied from the request.
     pub round: u64,
     /// Whether the entries are in its log, durably.
     pub outcome: Match,
-    /// Its last checkpoint: an index, and the hash of its state there.
+    /// The follower's last checkpoint: an index, and the hash of its state there.
     pub checkpoint: Option<(Index, u64)>,
     /// The free space on the follower's disk.
     pub room: FreeSpace,

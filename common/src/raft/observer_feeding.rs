@@ -15,19 +15,19 @@
 //! Only committed entries are passed on. These are in the log of every later leader (§5.4.3), so it
 //! does not matter whom they come from. Writes and linearizable reads go straight to the leader.
 //!
-//! An observer repeats its question while entries are missing, because a message may have been lost.
+//! An observer repeats its request while entries are missing, because a message may have been lost.
 //! But the answer may also be long and still under way. So from version 2 on, a feeder sends each
-//! entry once, and answers a repeated question with an empty `Fed` that follows those entries. If the
-//! observer finds a gap before it, it starts again with `Sated` and `Hungry`.
+//! entry once, and answers a repeated request with an empty `Fed` that follows those entries. If
+//! the observer finds a gap before it, it starts again with `Sated` and `Hungry`.
 //!
-//! An observer that stays behind although entries arrive asks the leader for another feeder. It does
-//! so between two messages, so nothing is sent twice if its own link is the slow one.
+//! An observer that stays behind although entries arrive asks the leader for another feeder. It
+//! does so between two messages, so nothing is sent twice if its own link is the slow one.
 //!
-//! An observer that is given a feeder to which it has no link tells the leader whom it `Reaches`. It
-//! then gets only those.
+//! An observer that is given a feeder to which it has no link reports to the leader whom it
+//! `Reaches`. It then gets only those.
 //!
-//! This file moves the entries. The leader names the feeders in [`super::feeder_assignment`], with the shape
-//! from [`super::observer_tree`]. [`super::heartbeat_relay`] notices a feeder that fails.
+//! This file moves the entries. The leader names the feeders in [`super::feeder_assignment`], with
+//! the shape from [`super::observer_tree`]. [`super::heartbeat_relay`] notices a feeder that fails.
 //!
 //! Spec: TraceHandleFed in `TraceRaft.tla`.
 
@@ -60,7 +60,8 @@ pub(super) struct ObserverFeeding {
     owed: Option<(Index, Time)>,
     /// Until then it asks for nothing, because it expects another feeder.
     paused_until: Time,
-    /// When it last told a leader which members it reaches, and whether it has more links by now.
+    /// When it last reported to a leader which members it reaches, and whether it has more links by
+    /// now.
     links_reported: Option<(Time, bool)>,
     /// At a feeder: its observers.
     hungry: BTreeMap<NodeId, ObserverProgress>,
@@ -70,7 +71,7 @@ pub(super) struct ObserverFeeding {
 /// What a feeder knows of an observer.
 #[derive(Debug, Default)]
 struct ObserverProgress {
-    /// Its last committed entry, while it waits for an answer.
+    /// The observer's last committed entry, while it waits for an answer.
     after: Option<Index>,
     /// The last entry that it was sent.
     sent: Index,
@@ -90,8 +91,8 @@ impl ObserverFeeding {
         self.hungry.remove(&observer);
     }
 
-    /// Whether the entries that this observer lacks may be among the bytes that `from` is sending, or
-    /// behind them.
+    /// Whether the entries that this observer lacks may be among the bytes that `from` is sending,
+    /// or behind them.
     pub(super) fn is_awaited(&self, from: NodeId) -> bool {
         self.feeder == Some(from) && !self.is_gap_lasting
     }
@@ -142,7 +143,8 @@ impl Raft {
         }
     }
 
-    /// Tells the leader of new links, if it has a list of them; at most once per election timeout.
+    /// Reports new links to the leader, if it has a list of them; at most once per election
+    /// timeout.
     pub(super) fn update_links(&mut self, now: Time, effects: &mut Effects) {
         let is_due = |(at, has_more)| has_more && now.since(at) >= self.config.election_timeout;
         if self.feeding.links_reported.is_some_and(is_due) {
@@ -178,7 +180,7 @@ impl Raft {
         true
     }
 
-    /// Reads and watches wait for the answer, so the question waits for the disk only if the
+    /// Reads and watches wait for the answer, so the request waits for the disk only if the
     /// backlog is full.
     pub(super) fn request_entries(&self, effects: &mut Effects) {
         if let Some(feeder) = self.feeding.feeder {
@@ -187,7 +189,7 @@ impl Raft {
         }
     }
 
-    /// If entries are missing and none flow, the question or its answer may have been lost.
+    /// If entries are missing and none flow, the request or its answer may have been lost.
     pub(super) fn repeat_request(&self, now: Time, effects: &mut Effects) {
         let is_flowing = now.since(self.feeding.fed_at) < self.config.heartbeat_interval;
         let is_paused = now < self.feeding.paused_until;
@@ -284,7 +286,7 @@ impl Raft {
                 return;
             }
         }
-        // At version 1, two questions may be answered, and each answer would prompt another.
+        // At version 1, two requests may be answered, and each answer would prompt another.
         if has_advanced || self.has_relay() && has_entries && end <= self.commit_index {
             self.request_entries(effects);
         }
@@ -306,8 +308,8 @@ impl Raft {
         true
     }
 
-    /// Entries were lost, this node had no space for them, or the feeder has dropped them. It starts
-    /// again at most once in each election timeout.
+    /// Entries were lost, this node had no space for them, or the feeder has dropped them. It
+    /// starts again at most once in each election timeout.
     fn on_gap(&mut self, now: Time, feeder: NodeId, effects: &mut Effects) {
         let before = self.feeding.restarted_at;
         // An earlier report of the gap may have left before the new start arrived.

@@ -15,7 +15,7 @@ pub const FED_MAX: usize = 8;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ObserverToPlace<'a> {
     pub(super) node: NodeId,
-    /// Its feeder so far.
+    /// The observer's feeder so far.
     pub(super) feeder: Option<NodeId>,
     /// Whether it answers and keeps up. If not, it feeds others only if nobody else can.
     pub(super) is_fit: bool,

@@ -37,9 +37,9 @@ pub(super) struct HardState {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RunningSync {
     saved: HardState,
-    /// Their last entry.
+    /// The last entry in the frames.
     last: EntryId,
-    /// Their last entry that is still in the log.
+    /// The last entry in the frames that is still in the log.
     kept: Index,
     since: Time,
 }
@@ -81,7 +81,7 @@ impl Raft {
         self.has_writer && self.log.bytes_behind(self.durable) >= UNSYNCED_BYTES_MAX as u64
     }
 
-    /// The next commit saves the commit index, even if nothing else has changed.
+    /// The next batch saves the commit index, even if nothing else has changed.
     pub(crate) fn save_commit(&mut self) {
         self.unsaved.vote = true;
     }

@@ -34,11 +34,12 @@ pub(super) struct FollowerProgress {
     pub(super) last_match_round: u64,
     /// The leader's round when it last confirmed a snapshot.
     pub(super) last_snapshot_round: Option<u64>,
-    /// When it last answered anything.
+    /// When the member last answered, or bytes of a long message arrived from it.
     pub(super) last_heard_at: Option<Time>,
-    /// When it last answered without being stalled, or else when this leader first knew of it.
+    /// When the member last answered without being stalled, or else when this leader first knew of
+    /// it.
     pub(super) last_working_at: Time,
-    /// When it was last unfit for a vote, or else when this leader first knew of it.
+    /// When the member was last unfit for a vote, or else when this leader first knew of it.
     pub(super) last_unfit_at: Time,
     /// When `match_index` last grew.
     pub(super) last_match_at: Time,
@@ -60,16 +61,16 @@ pub(super) struct FollowerProgress {
 /// How fast a member is sent entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReplicationPace {
-    /// It is unknown where its log matches: one message at a time.
+    /// The leader does not know where the logs match: one message at a time.
     Probe {
         /// Whether that message is under way.
         is_sent: bool,
     },
     /// Many messages without waiting for answers (thesis §10.2.1: pipelining).
     Stream,
-    /// It needs entries that were dropped: a snapshot is being sent.
+    /// The member needs entries that were dropped: a snapshot is being sent.
     Snapshot,
-    /// It is an observer, and gets its entries from another member.
+    /// The member is an observer, and gets its entries from another member.
     Fed,
 }
 
@@ -171,7 +172,7 @@ impl FollowerProgress {
         self.next_index <= entry || self.commit_sent < commit || self.round_sent < round
     }
 
-    /// It was sent a message that it has to answer.
+    /// The member was sent a message that it has to answer.
     pub(super) fn on_append_sent(&mut self, round: u64, commit: Index) {
         (self.round_sent, self.commit_sent) = (round, commit);
         self.messages = self.messages.saturating_add(1);
@@ -211,8 +212,8 @@ impl FollowerProgress {
         is_new
     }
 
-    /// Whether a refusal at `prev` shows that the member lacks entries that it has acknowledged. Its
-    /// `round` tells it from a late copy of an earlier refusal.
+    /// Whether a refusal at `prev` shows that the member lacks entries that it has acknowledged.
+    /// Its `round` tells it from a late copy of an earlier refusal.
     pub(super) fn has_fallen_back(&self, prev: Index, round: u64) -> bool {
         prev <= self.match_index && round > self.last_match_round
     }
@@ -232,8 +233,8 @@ impl FollowerProgress {
         }
     }
 
-    /// Whether an answer in `round` may be older than the member's last snapshot, which is confirmed
-    /// on another connection. If the refusal is true, the next heartbeat gets it again.
+    /// Whether an answer in `round` may be older than the member's last snapshot, which is
+    /// confirmed on another connection. If the refusal is true, the next heartbeat gets it again.
     pub(super) fn may_precede_snapshot(&self, round: u64) -> bool {
         self.last_snapshot_round.is_some_and(|confirmed| round <= confirmed)
     }

@@ -1,4 +1,4 @@
-//! The records that Raft adds to the write-ahead log, one for each commit.
+//! The records that Raft adds to the write-ahead log, one for each batch.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,7 +6,7 @@ use crate::identity::NodeId;
 use crate::raft::log::{Entry, Log};
 use crate::term::{EntryId, Index, Term};
 
-/// The persistent state that a commit changes (Raft Figure 2). Term, vote and commit index are
+/// The persistent state that a batch changes (Raft Figure 2). Term, vote and commit index are
 /// always included, so the newest frame is enough to restore them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
@@ -35,7 +35,7 @@ impl Record {
         self.tail.as_ref().map_or(0, |tail| tail.prev.index.0 + tail.entries.len() as u64)
     }
 
-    /// The same without entries: a newer frame must include this before the old one is deleted.
+    /// This record without entries: a newer frame must include this before the old one is deleted.
     pub fn without_tail(&self) -> Self {
         let Self { term, voted_for, commit_index, tail: _ } = *self;
         Self { term, voted_for, commit_index, tail: None }

@@ -102,8 +102,8 @@ impl LogReplay {
 
 impl Raft {
     /// Restores the member from `records`, and the last entry and the members of the newest
-    /// snapshot. If there are none, it is the first member of a new cluster if it `bootstraps` one; if
-    /// not, it has yet to join.
+    /// snapshot. If there are none, it is the first member of a new cluster if it `bootstraps` one;
+    /// if not, it has yet to join.
     ///
     /// # Errors
     ///

@@ -19,7 +19,7 @@ use crate::term::{EntryId, Index, Match, Stamp};
 use crate::time::Time;
 
 /// How long the commit index may be held back: under load it is sent with the next entries, which
-/// saves a message for each commit.
+/// saves a message each time the index advances.
 const NOTICE_DELAY: Duration = Duration::from_millis(2);
 
 impl Raft {

@@ -2,8 +2,8 @@
 //! more than an election timeout on a slow link would end the leader's term, again and again.
 //!
 //! The bytes don't say whether the leader still leads: they may belong to any mode, or come from a
-//! feeder. So the receiver reports them to its leader, which objects if it has stepped down. Otherwise
-//! its followers would refuse all votes until everything had arrived.
+//! feeder. So the receiver reports them to its leader, which objects if it has stepped down.
+//! Otherwise its followers would refuse all votes until everything had arrived.
 
 use crate::identity::NodeId;
 use crate::raft::message::{Appended, Message, NUMBER_MAX};
@@ -11,8 +11,9 @@ use crate::raft::{Effects, Raft, RaftRole};
 use crate::term::{Index, Match, Term};
 use crate::time::Time;
 
-/// The outcome of an answer that is only a sign of life. No log gets this long, and leaders of every
-/// version ignore a match beyond the end of theirs. A true position would end a probe too early.
+/// The outcome of an answer that is only a sign of life. No log gets this long, and leaders of
+/// every version ignore a match beyond the end of theirs. A true position would end a probe too
+/// early.
 pub(super) const STILL_RECEIVING: Match = Match::Up(Index(NUMBER_MAX - 1));
 
 /// The answer to [`STILL_RECEIVING`] of a node that no longer leads in that term.

@@ -24,7 +24,7 @@ const CHECKPOINTS_MAX: usize = 64;
 pub struct Machine {
     /// Equal for equal states.
     pub hash: u64,
-    /// Its size in memory, in bytes.
+    /// The state's size in memory, in bytes.
     pub bytes: u64,
     /// The size of a snapshot of it, in bytes.
     pub saved_bytes: u64,
@@ -74,7 +74,8 @@ impl Raft {
         )
     }
 
-    /// That entry was applied. Only some states are hashed.
+    /// Records that the entry from [`Self::next_committed`] was applied. Only some states are
+    /// hashed.
     pub fn on_applied(&mut self, hash: impl FnOnce() -> u64) {
         self.last_applied = self.last_applied.next();
         assert!(self.last_applied <= self.commit_index, "only what is committed is applied");

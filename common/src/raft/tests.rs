@@ -87,7 +87,7 @@ pub(crate) struct TestCluster<P: TestMember> {
     starts: u64,
     /// For nodes that start from now on.
     pub(crate) keeping: Keeping,
-    /// How much a node may add to its log on its own in one commit, in bytes.
+    /// How much a node may add to its log on its own in one batch, in bytes.
     pub(crate) free_bytes: u64,
 }
 
@@ -134,7 +134,7 @@ impl<P: TestMember<Message: Clone + From<Message>>> TestCluster<P> {
         Self::with_logs(&vec![[1].as_slice(); voters])
     }
 
-    /// The same with node 1 as leader in term 2. Its no-op is committed everywhere.
+    /// A cluster of `voters`, with node 1 as leader in term 2. Its no-op is committed everywhere.
     pub(crate) fn led(voters: usize) -> Self {
         let mut cluster = Self::of(voters);
         cluster.elect(1);
@@ -156,7 +156,7 @@ impl<P: TestMember<Message: Clone + From<Message>>> TestCluster<P> {
         self.connect_at(node, peer, HEARTBEAT);
     }
 
-    /// Tells `node` that `peer` is connected, with this heartbeat interval.
+    /// Notifies `node` that `peer` is connected, with this heartbeat interval.
     pub(crate) fn connect_at(&mut self, node: u64, peer: u64, heartbeat: Duration) {
         let hello = Hello {
             protocol_min: PROTOCOL,
@@ -209,7 +209,7 @@ impl<P: TestMember<Message: Clone + From<Message>>> TestCluster<P> {
         self.step_all(node, vec![input]);
     }
 
-    /// Several inputs with one commit.
+    /// Several inputs in one batch.
     pub(crate) fn step_all(&mut self, node: u64, inputs: Vec<Input<P::Message, P::Snapshot>>) {
         for outbox in self.run_batch(node, inputs) {
             for envelope in outbox.messages {
@@ -225,7 +225,7 @@ impl<P: TestMember<Message: Clone + From<Message>>> TestCluster<P> {
         }
     }
 
-    /// Sends the messages of a node, those before its commit and those after it.
+    /// Runs a batch at a node. Returns what leaves before its sync, and what leaves after it.
     pub(crate) fn run_batch(
         &mut self,
         node: u64,

@@ -1,8 +1,8 @@
 //! Chooses the voters. The leader keeps their number at the configured count (the *seats*).
 //!
-//! If a voter stays absent or stalled, an observer is promoted first, and then there is one voter too
-//! many: the first is demoted by a second entry. One entry for both would change two voters, and the
-//! majorities before and after it need not overlap (thesis §4.1). Spec: Promote, Demote.
+//! If a voter stays absent or stalled, an observer is promoted first, and then there is one voter
+//! too many: the first is demoted by a second entry. One entry for both would change two voters,
+//! and the majorities before and after it need not overlap (thesis §4.1). Spec: Promote, Demote.
 //!
 //! The same two steps move a vote to another zone, but only to a member that has been fit for a
 //! while. `voter_selection` decides both steps.

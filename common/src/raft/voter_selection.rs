@@ -1,4 +1,4 @@
-//! The pure function that chooses the voters. Promotion, demotion and swaps all ask it, so none of
+//! The pure function that chooses the voters. Promotion, demotion and swaps all call it, so none of
 //! them undoes another.
 
 use std::cmp::Reverse;
@@ -23,11 +23,11 @@ pub(super) struct VoterCandidate<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum VoterFitness {
     Fit,
-    /// It does not work at the moment.
+    /// The member does not work at the moment.
     Failing,
-    /// An operator has swapped it for another.
+    /// An operator has swapped the member for another.
     Outgoing,
-    /// It has not worked for so long that it is to be replaced.
+    /// The member has not worked for so long that it is to be replaced.
     Away,
 }
 

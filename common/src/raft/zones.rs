@@ -1,8 +1,8 @@
-//! Records the members' zones, and moves the leadership to the preferred one. `voter_replacement` spreads the
-//! voters over them.
+//! Records the members' zones, and moves the leadership to the preferred one. `voter_replacement`
+//! spreads the voters over them.
 //!
-//! A member sends its profile to the leader for as long as the configuration has another. A voter in
-//! the preferred zone volunteers to lead: only it knows whom it reaches, and whether it has just
+//! A member sends its profile to the leader for as long as the configuration has another. A voter
+//! in the preferred zone volunteers to lead: only it knows whom it reaches, and whether it has just
 //! left the leadership because of its disk.
 
 use std::collections::BTreeMap;

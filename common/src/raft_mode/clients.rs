@@ -4,7 +4,7 @@
 //!             ┌──────────── no leader, or another one ───────────┐
 //!             ▼                                                  │
 //!  client ─▶ waiting ─┬─ this node leads ──▶ here ───────────────┤
-//!                     └─ another leads ────▶ asked ──────────────┤
+//!                     └─ another leads ────▶ forwarded ──────────┤
 //!                                                                └─▶ answered
 //! ```
 //!
@@ -75,7 +75,7 @@ pub(super) struct ClientRequests {
     forwarding: ForwardedRequests,
     reads: WaitingReads,
     grants: LockWaiters,
-    /// It gets the reads for which the state is fresh enough.
+    /// Executes the reads for which the state is fresh enough.
     pub(super) reading: ReadExecutor,
 }
 
@@ -157,7 +157,7 @@ impl ClientRequests {
         Ok(!matches!(freshness, ReadFreshness::Session(_)))
     }
 
-    /// Forwards a request to the leader, or lets it wait. If this node leads, returns its duty;
+    /// Forwards a request to the leader, or lets it wait. If this node leads, returns its task;
     /// with `holds_writes`, it takes no writes at the moment.
     pub(super) fn route(
         &mut self,
@@ -224,7 +224,7 @@ impl ClientRequests {
         self.requests.may_go()
     }
 
-    /// Waiting requests are to be routed with the next commit.
+    /// Waiting requests are to be routed with the next batch.
     pub(super) fn wake(&mut self) {
         self.requests.wake();
     }
@@ -234,7 +234,7 @@ impl ClientRequests {
         self.requests.take_waiting()
     }
 
-    /// Leaves a request for the next commit.
+    /// Leaves a request for the next batch.
     pub(super) fn defer(&mut self, id: RequestId) {
         self.requests.wait(id);
         self.requests.wake();
@@ -248,7 +248,7 @@ impl ClientRequests {
         }
     }
 
-    /// Sends one question for all reads that were collected.
+    /// Forwards all reads that were collected, in one message.
     pub(super) fn forward_reads(&mut self, out: &mut Responder<'_>) {
         let (replica, reads) = (out.replica(), self.forwarding.take_reads());
         if reads.is_empty() {
@@ -269,7 +269,7 @@ impl ClientRequests {
         self.forwarding.awaited()
     }
 
-    /// Another node has answered a question.
+    /// Another node has answered a forwarded request.
     pub(super) fn on_answer(&mut self, ask: u64, outcome: &Answered, out: &mut Responder<'_>) {
         for id in self.forwarding.on_answer(ask) {
             self.on_outcome(id, outcome.clone(), out);
@@ -318,7 +318,7 @@ impl ClientRequests {
 
     /// A leader has returned a request: it was not carried out.
     fn on_passed_back(&mut self, id: RequestId, replica: &Replica) {
-        // There is no other leader in its term: wait for news of a later one.
+        // There is no other leader in its term: wait until a later one is known.
         if self.requests.retry(id) != Some(replica.raft().term()) {
             self.requests.wake();
         }
@@ -367,7 +367,7 @@ impl ClientRequests {
         }
     }
 
-    /// The same after a snapshot has replaced the state.
+    /// A snapshot has replaced the state: answers the reads and the claims that have waited.
     pub(super) fn on_snapshot(&mut self, out: &mut Responder<'_>) {
         self.serve_reached(out);
         for (token, id) in self.grants.on_snapshot() {
@@ -390,7 +390,7 @@ impl ClientRequests {
                 }
             }
         } else if raft.leader().is_some() && raft.applying() == ApplyStatus::Stuck {
-            // An older leader tells of the grant when the client repeats its claim.
+            // An older leader reports the grant when the client repeats its claim.
             for (_, id) in self.grants.take_due(now) {
                 self.fail_try(id, out.replica().cannot_apply(), out);
             }
@@ -648,8 +648,8 @@ impl ClientRequests {
     }
 }
 
-/// The leader may tell the outcome of a write before this node has applied it; the header's revision
-/// must then still be at least that of the reply.
+/// The leader may report the outcome of a write before this node has applied it; the header's
+/// revision must then still be at least that of the reply.
 fn header_of(pending: &PendingRequest, replica: &Replica) -> Header {
     let header = replica.header(None);
     Header { revision: header.revision.max(Some(pending.judged_at)), ..header }

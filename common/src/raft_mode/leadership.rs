@@ -1,7 +1,7 @@
 //! What a node does as the leader, for its own clients and for those of other nodes.
 //!
-//! Each part below has its own state and one rule, and answers nobody. [`LeaderContext`] connects them
-//! with consensus, and sends each outcome to its requester.
+//! Each part below has its own state and one rule, and answers nobody. [`LeaderContext`] connects
+//! them with consensus, and sends each outcome to its requester.
 
 mod admission;
 mod handover;
@@ -114,7 +114,7 @@ pub(super) fn holds_writes(replica: &Replica) -> bool {
     replica.copies_much() || holds_all_writes(replica.raft())
 }
 
-/// The same for writes that copy no values.
+/// Whether a leader lets even the writes wait that copy no values.
 pub(super) fn holds_all_writes(raft: &Raft) -> bool {
     raft.is_transferring() || raft.is_retiring() || raft.is_backlog_full()
 }
@@ -224,7 +224,7 @@ impl LeaderContext<'_> {
         }
     }
 
-    /// The same, if it can't wait for the next heartbeat.
+    /// Proposes maintenance if it can't wait for the next heartbeat.
     pub(super) fn maintain_if_urgent(&mut self) {
         if maintenance::is_urgent(self.replica) {
             self.maintain();

@@ -38,7 +38,7 @@ pub enum Message {
     },
     /// The answer to `Ask`.
     Answer {
-        /// That of the request.
+        /// Copied from the request.
         ask: u64,
         outcome: Answered,
     },
@@ -98,13 +98,13 @@ pub struct Newcomer {
 pub enum Ask {
     /// Append a [`crate::kv::command::Proposal`].
     Propose(Bytes),
-    /// Tell the current commit index of the cluster (thesis §6.4).
+    /// Report the current commit index of the cluster (thesis §6.4).
     Read,
     /// Do an operation that only the leader does.
     Lead(Box<Request>),
     /// As `Propose`, but only if the access rules still have this digest. From version 3 on.
     ProposeUnder { rules: u64, command: Bytes },
-    /// As `Read`, and tell how long these leases still last. From version 3 on.
+    /// As `Read`, and report how long these leases still last. From version 3 on.
     LeaseTimes(LeaseRange),
 }
 

@@ -1,4 +1,4 @@
-//! What raft mode contributes to a reply that the node or its driver builds.
+//! Raft mode's part of a reply that the node or its driver builds.
 
 use crate::ops::keys::Range;
 use crate::ops::reply::{Header, List};

@@ -21,7 +21,7 @@ use crate::raft_mode::replica::Replica;
 pub(super) enum StateQuery {
     /// A client's request.
     Client(Request),
-    /// The same about leases, with their remaining milliseconds by the leader's clock.
+    /// A client's request about leases, with their remaining milliseconds by the leader's clock.
     Timed(Request, Vec<(LeaseId, u64)>),
     /// The mode table after a request that was sent twice, or after this change was decided.
     ModesSet(Option<u64>),
@@ -60,7 +60,8 @@ impl StateQuery {
         }
     }
 
-    /// The leases whose remaining times the leader has to tell. Before version 3, the log has them.
+    /// The leases whose remaining times the leader has to report. Before version 3, the log has
+    /// them.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others show no leases")]
     pub(super) fn leases(&self, replica: &Replica) -> Option<LeaseRange> {
         let (start, count) = match self {

@@ -1,5 +1,5 @@
-//! Carries out the reads for which the state is fresh enough: at once or, if they take long, as jobs
-//! on a clone of that state.
+//! Carries out the reads for which the state is fresh enough: at once or, if they take long, as
+//! jobs on a clone of that state.
 
 mod pagination;
 

@@ -68,7 +68,7 @@ pub(super) struct Replica {
 /// As many as one connection can have in flight.
 const REPEATED_MODES_MAX: usize = 1_024;
 
-/// So many changes are removed from memory in one commit, and two for each that it has added.
+/// So many changes are removed from memory in one batch, and two for each that it has added.
 const SWEEP_MIN: usize = 2_000;
 
 /// Further writes wait while so much is to be copied, so that compactions keep pace.
@@ -333,7 +333,7 @@ impl Replica {
         None
     }
 
-    /// Whether committed entries wait only for another step. Tells consensus if any wait at all.
+    /// Whether committed entries wait only for another step. Notifies consensus if any wait at all.
     pub(super) fn end_applying(&mut self) -> bool {
         let has_more = self.raft.next_committed().is_some();
         self.raft.note_applying(has_more);
@@ -361,7 +361,7 @@ impl Replica {
         self.describe_state();
     }
 
-    /// The same while the log is read. Old history is removed at once.
+    /// Applies the committed entries while the log is read. Old history is removed at once.
     pub(super) fn apply_replayed(&mut self) {
         self.apply_silently();
         self.state.history.sweep(usize::MAX);
@@ -397,7 +397,7 @@ impl Replica {
         self.state.invitations.forget_users_of_secrets();
     }
 
-    /// Tells consensus how the state is now. Returns its hash.
+    /// Reports the state's hash and size to consensus. Returns its hash.
     pub(super) fn describe_state(&mut self) -> u64 {
         if !Arc::ptr_eq(&self.rules.0, &self.state.rules) {
             self.rules = (Arc::clone(&self.state.rules), self.state.rules.digest());
@@ -534,8 +534,8 @@ impl Replica {
         if request.is_write() { Ok(()) } else { request.check_version(self.raft.version().max(1)) }
     }
 
-    /// Whether a request can meet etcd users. Before version 3 there are none, and no entry may name
-    /// one; a request that needs that version is refused by the leader then.
+    /// Whether a request can meet etcd users. Before version 3 there are none, and no entry may
+    /// name one; a request that needs that version is refused by the leader then.
     pub(super) fn has_users(&self, request: &Request) -> bool {
         self.raft.version() >= 3
             || self.state.accounts.is_enabled()

@@ -13,7 +13,7 @@ use crate::raft::log::Entry;
 use crate::raft_mode::query::StateQuery;
 use crate::sizes::ENTRY_BYTES_MAX;
 
-/// The work for a request.
+/// What has to be done for a request.
 #[derive(Debug)]
 pub(super) enum RequestAction {
     /// An encoded proposal.
@@ -27,7 +27,7 @@ pub(super) enum RequestAction {
 }
 
 impl RequestAction {
-    /// The work for a call, and how fresh the state must be.
+    /// The action for a call, and how fresh the state must be.
     pub(super) fn of(call: Call, etcd_user: Option<&EtcdUser>, rules: &Rules) -> (Self, ReadFreshness) {
         let Call { tag, once, user, request, .. } = call;
         let read = |request, freshness| (Self::Read(StateQuery::Client(request)), freshness);
@@ -86,11 +86,11 @@ impl RequestAction {
 /// How fresh the state must be for an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReadFreshness {
-    /// It has every write that was acknowledged before the request came.
+    /// The state has every write that was acknowledged before the request came.
     Linearizable,
-    /// It has this revision.
+    /// The state has this revision.
     Session(u64),
-    /// It has this revision, and the client was told that the revision exists.
+    /// The state has this revision, and the client was told that the revision exists.
     Seen(u64),
     /// Any state.
     Stale,

@@ -32,12 +32,12 @@ impl<'a> Responder<'a> {
         Self { replica, when, effects }
     }
 
-    /// One that sends at once.
+    /// A responder that sends at once.
     pub(super) fn early(replica: &'a Replica, effects: &'a mut Effects) -> Self {
         Self::new(replica, SendWhen::Now, effects)
     }
 
-    /// The same, but it waits for the next sync.
+    /// A responder that waits for the next sync.
     pub(super) fn late(&mut self) -> Responder<'_> {
         Responder::new(self.replica, SendWhen::AfterSync, self.effects)
     }

@@ -34,7 +34,7 @@ const MOMENT: Duration = Duration::from_millis(100);
 /// After a pause, the messages that have waited in its sockets are read within this time.
 const OLD_MESSAGES: Duration = Duration::from_millis(400);
 
-/// A node's position at the end of a commit.
+/// A node's position at the end of a batch.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct ProgressSample {
     /// The term of the leader, if one is known.
@@ -53,9 +53,9 @@ pub(super) struct ProgressSample {
 pub(crate) enum ApplyStatus {
     #[default]
     Advancing,
-    /// Its disk keeps them out, so its state is out of date.
+    /// The node's disk can't take the entries, so its state is out of date.
     Blocked,
-    /// It has applied none of them for so long that its clients should not wait.
+    /// The node has applied no entry for so long that its clients should not wait.
     Stuck,
 }
 
@@ -64,7 +64,7 @@ pub(crate) enum ApplyStatus {
 enum CatchUpPhase {
     #[default]
     Started,
-    /// It was stuck, paused, or without a leader.
+    /// The node was stuck, paused, or without a leader.
     Returning,
     Lagging,
     Level,
@@ -207,7 +207,8 @@ impl CatchUpGauge {
         let (target, since) = *self.round.get_or_insert((committed, begun));
         // An entry waits for the running sync, and then for its own.
         let lag = now.since(since).saturating_sub(self.last_sync * 2);
-        // A new leader knows the commit index only when an entry of its term is committed (Raft §8).
+        // A new leader knows the commit index only when an entry of its term is committed (Raft
+        // §8).
         let is_known = self.phase > CatchUpPhase::Started || sample.applied_term == term;
         if is_known && (position >= committed || position >= target && lag <= LAG_REGAINED) {
             self.phase = CatchUpPhase::Level;

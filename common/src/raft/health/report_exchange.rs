@@ -1,7 +1,8 @@
 //! The health reports that this node has sent and received.
 //!
 //! A report goes to each peer when it connects, and to all when it changes. A bad one is repeated,
-//! and expires otherwise. So a lost message does no lasting harm, and a sound cluster sends nothing.
+//! and expires otherwise. So a lost message does no lasting harm, and a sound cluster sends
+//! nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,11 +25,11 @@ const REPEATS_MISSED_MAX: u32 = 5;
 pub(super) struct HealthReportExchange {
     /// The connected peers that know reports.
     peers: BTreeSet<NodeId>,
-    /// Those that have not had one yet.
+    /// The peers that have not been sent a report yet.
     new: Vec<NodeId>,
     /// The last report to all of them, and when it was sent.
     sent: Option<(HealthReport, Time)>,
-    /// Their bad reports, and when these arrived.
+    /// The peers' bad reports, and when these arrived.
     received: BTreeMap<NodeId, (HealthReport, Time)>,
 }
 

@@ -63,7 +63,8 @@ fn led_with_slow(slow: &[u64]) -> Cluster {
     cluster
 }
 
-/// Thesis §10.2.1: "The leader may even commit an entry before it has been written to its own disk".
+/// Thesis §10.2.1: "The leader may even commit an entry before it has been written to its own
+/// disk".
 #[test]
 fn a_leader_commits_without_its_own_disk() {
     let mut cluster = led_with_slow(&[1]);

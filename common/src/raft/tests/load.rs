@@ -131,7 +131,8 @@ fn lagging() -> Cluster {
     cluster
 }
 
-/// A follower that dropped them, and later led with a full disk, could never bring node 3 up to date.
+/// A follower that dropped them, and later led with a full disk, could never bring node 3 up to
+/// date.
 #[test]
 fn all_keep_old_entries_in_memory_while_a_member_lacks_them() {
     let mut cluster = lagging();

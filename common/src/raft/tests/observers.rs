@@ -350,7 +350,7 @@ struct ObserverCluster {
     cut_off: Option<u64>,
     /// The members whose messages to the leader take two heartbeats.
     congested: Vec<u64>,
-    /// Those messages, with the times of their arrival.
+    /// The delayed messages, with the times of their arrival.
     delayed: Vec<(Time, u64, Message)>,
 }
 
@@ -443,7 +443,8 @@ impl ObserverCluster {
         self.all().into_iter().max_by_key(|node| self.depth(*node)).expect("there are members")
     }
 
-    /// All but the `hung` have the whole log and know the leader, and the tree is within its limits.
+    /// All but the `hung` have the whole log and know the leader, and the tree is within its
+    /// limits.
     #[track_caller]
     fn assert_current(&self, hung: &[u64]) {
         let last = self.cluster.raft(1).log().last().index.0;

@@ -10,22 +10,23 @@ use crate::raft_mode::message::{Ask, Message};
 use crate::raft_mode::responder::Responder;
 use crate::term::Term;
 
-/// More questions than a process ever asks, so that each process can have its own range of numbers.
+/// More requests than a process ever forwards, so that each process can have its own range of
+/// numbers.
 const FORWARDS_MAX: u64 = 1_000_000_000;
 
-/// The open questions to leaders.
+/// The forwarded requests that leaders have yet to answer.
 ///
 /// Invariant: their numbers only grow, so a leader can ignore duplicates (R26).
 #[derive(Debug)]
 pub(super) struct ForwardedRequests {
-    /// Reads for the next question: they share one.
+    /// Reads that will be forwarded together, in one message.
     reads: Vec<RequestId>,
     open: BTreeMap<u64, OpenForward>,
-    /// The number of the last question.
+    /// The number of the last forward.
     last: u64,
 }
 
-/// A question to another node.
+/// A forward: one message to a leader, for one or more requests.
 #[derive(Debug)]
 struct OpenForward {
     node: NodeId,
@@ -35,7 +36,7 @@ struct OpenForward {
 }
 
 impl ForwardedRequests {
-    /// The number of the first question is random, so that an answer for an earlier process of this
+    /// The number of the first forward is random, so that an answer for an earlier process of this
     /// node is not taken for a new one.
     pub(super) fn new(draw: u64) -> Self {
         let last = draw % (u64::MAX / FORWARDS_MAX) * FORWARDS_MAX;
@@ -50,7 +51,7 @@ impl ForwardedRequests {
         std::mem::take(&mut self.reads)
     }
 
-    /// Sends a question. Without `requests`, its answer is ignored.
+    /// Forwards a request. Without `requests`, its answer is ignored.
     pub(super) fn send(
         &mut self,
         node: NodeId,
@@ -66,22 +67,22 @@ impl ForwardedRequests {
         out.send(node, Message::Ask { ask, term, what });
     }
 
-    /// The node that has the latest open question.
+    /// The node that has the latest open forward.
     pub(super) fn awaited(&self) -> Option<NodeId> {
         self.open.values().next_back().map(|forward| forward.node)
     }
 
-    /// Closes a question that was answered, and returns its requests.
+    /// Closes a forward that was answered, and returns its requests.
     pub(super) fn on_answer(&mut self, ask: u64) -> Vec<RequestId> {
         self.open.remove(&ask).map(|forward| forward.requests).unwrap_or_default()
     }
 
-    /// Closes the questions to a node that was disconnected, and returns their requests.
+    /// Closes the forwards to a node that was disconnected, and returns their requests.
     pub(super) fn on_unreachable(&mut self, node: NodeId) -> Vec<RequestId> {
         self.close(|forward| forward.node == node)
     }
 
-    /// Closes the questions to leaders before `term` whose requests can all be repeated, and
+    /// Closes the forwards to leaders before `term` whose requests can all be repeated, and
     /// returns these.
     pub(super) fn on_new_term(
         &mut self,

@@ -38,7 +38,7 @@ const PENDING_MAX: usize = 20_000;
 #[derive(Debug, Default)]
 pub(super) struct PendingRequests {
     all: WaitingRequests<PendingRequest>,
-    /// Those that no leader has.
+    /// The requests that no leader has.
     waiting: BTreeSet<RequestId>,
     /// Whether any of them may have become ready to go since the last check.
     may_go: bool,
@@ -191,7 +191,7 @@ impl PendingRequests {
         pending.given.take()
     }
 
-    /// The same, if the leader that had it may have carried it out.
+    /// Like [`Self::retry`], if the leader that had it may have carried it out.
     pub(super) fn retry_uncertain(&mut self, id: RequestId) {
         self.change(id, |pending| pending.is_uncertain = true);
         self.retry(id);
@@ -207,7 +207,7 @@ impl PendingRequests {
         self.change(id, |pending| pending.index = Some(index));
     }
 
-    /// The leader has told the remaining times of the leases that a read shows.
+    /// The leader has reported the remaining times of the leases that a read shows.
     pub(super) fn on_lease_times(&mut self, id: RequestId, times: Vec<(LeaseId, u64)>) {
         self.change(id, |pending| {
             if let RequestAction::Read(StateQuery::Client(request)) = &pending.action {

@@ -4,7 +4,7 @@ use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::raft_mode::clients::pending::PendingRequest;
 use crate::raft_mode::replica::Replica;
 
-/// The failure for a request whose time is over. It tells whether the request may have taken
+/// The failure for a request whose time is over. It says whether the request may have taken
 /// effect.
 pub(super) fn late(replica: &Replica, pending: &PendingRequest, awaits_holder: bool) -> Failure {
     if pending.may_be_applied() {

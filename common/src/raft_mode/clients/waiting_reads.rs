@@ -81,7 +81,7 @@ impl WaitingReads {
         self.at_holder.extract_if(its, |_| true).map(|(_, id)| id).collect()
     }
 
-    /// The same for all locks.
+    /// Removes the reads that wait for a new holder of any lock.
     pub(super) fn take_all_observers(&mut self) -> Vec<RequestId> {
         std::mem::take(&mut self.at_holder).into_iter().map(|(_, id)| id).collect()
     }

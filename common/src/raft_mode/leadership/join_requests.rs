@@ -3,7 +3,7 @@
 //! It asks any member, which forwards the request to the leader. The leader checks its invitation,
 //! and then that it answers at its address. If an absent member has the same name, its data
 //! directory was lost, and it is removed; if it was a voter, its place among the voters is
-//! reserved. The node is told that it is a member only after that was committed and can't be
+//! reserved. The node is notified that it is a member only after that was committed and can't be
 //! undone.
 //!
 //! The entry that counts the use of an invitation comes right before the new configuration. The
@@ -30,15 +30,15 @@ const REFUSED_MAX: usize = 64;
 /// The nodes that want to join.
 #[derive(Debug, Default)]
 pub(super) struct JoinRequests {
-    /// Those whose addresses are being checked, and the member that each one has asked.
+    /// The nodes whose addresses are being checked, and the member that each one has asked.
     verifying: BTreeMap<NodeId, (Newcomer, NodeId)>,
-    /// Those that have asked this member, and that the leader has refused.
+    /// The nodes that have asked this member, and that the leader has refused.
     refused: BTreeMap<PublicKey, (Newcomer, Refusal)>,
 }
 
 impl JoinRequests {
-    /// Remembers that the address of a newcomer, which has asked the member `via`, is being checked.
-    /// Returns the task for that, unless it is under way, or too many others are.
+    /// Remembers that the address of a newcomer, which has asked the member `via`, is being
+    /// checked. Returns the task for that, unless it is under way, or too many others are.
     pub(super) fn verify<S>(&mut self, newcomer: Newcomer, via: NodeId) -> Option<Task<S>> {
         if self.verifying.len() >= VERIFYING_MAX || self.verifying.contains_key(&newcomer.node) {
             return None;
@@ -53,7 +53,8 @@ impl JoinRequests {
         self.verifying.remove(&node)
     }
 
-    /// Why the leader has refused the same request before. It may have come back with another token.
+    /// Why the leader has refused the same request before. It may have come back with another
+    /// token.
     pub(super) fn take_refusal(&mut self, newcomer: &Newcomer) -> Option<Refusal> {
         let (earlier, refusal) = self.refused.remove(&newcomer.key)?;
         (earlier == *newcomer).then_some(refusal)

@@ -170,7 +170,7 @@ impl UnloggedLeases {
         Some(Command::Expire(self.deadlines.due(now).take(EXPIRED_MAX).filter_map(named).collect()))
     }
 
-    /// Those that the entry had no space for follow without a pause.
+    /// Leases that the entry had no space for follow without a pause.
     pub(super) fn on_proposed(&mut self, now: Time, index: Index) {
         self.proposed = index;
         if self.deadlines.due(now).nth(EXPIRED_MAX).is_some() {

@@ -15,12 +15,14 @@ use crate::time::{Time, millis};
 /// How often the time is written while a lease is about to end. It may end this much too late.
 const TICK: Duration = Duration::from_millis(250);
 
-/// The same while all ends are far off. A restart of all members loses the time since the last
-/// tick: at most this much, and at most one of `TICKS_TO_END` parts of a lease's remaining time.
+/// How often the time is written while all ends are far off. A restart of all members loses the
+/// time since the last tick: at most this much, and at most one of `TICKS_TO_END` parts of a
+/// lease's remaining time.
 const TICK_MAX: Duration = Duration::from_secs(10);
 const TICKS_TO_END: u32 = 100;
 
-/// The same while a disk is full and no lease is about to end: each tick takes some of the reserve.
+/// How often the time is written while a disk is full and no lease is about to end: each tick takes
+/// some of the reserve.
 const FULL_TICK: Duration = Duration::from_secs(30);
 
 /// When a leader last proposed something on its own.

@@ -28,13 +28,14 @@ const PROMOTE_LAG_MAX: u64 = 1_000;
 pub(super) enum MembershipPlan {
     /// Nothing has to change.
     Answer(Answered),
-    /// It proposes this configuration, and gives the answer once that is committed.
+    /// The leader proposes this configuration, and gives the answer once that is committed.
     Configure(Configuration, Answered),
-    /// It first sees whether a majority of these voters stores an entry, and then plans again.
+    /// The leader first checks whether a majority of these voters stores an entry, and then plans
+    /// again.
     Try(Configuration),
-    /// It hands over to this member, or to any.
+    /// The leader hands over to this member, or to any.
     Transfer(Option<NodeId>),
-    /// It hands over, and passes the request back.
+    /// The leader hands over, and passes the request back.
     Leave,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A linearizable read waits until the leader has confirmed its leadership
 //! ([`crate::raft::Round`]), and the state has what was committed before that. All reads that
-//! arrive between two commits of this node share a round.
+//! arrive in one batch of this node share a round.
 
 use std::collections::VecDeque;
 

@@ -34,7 +34,7 @@ impl PaginationCache {
         self.revisions.push_back((now, rest));
     }
 
-    /// The same for each page of a transaction that was cut.
+    /// Expects the rest of each page of a transaction that was cut.
     pub(super) fn expect_rests(&mut self, now: Time, results: &[StepDone]) {
         for result in results {
             match result {

@@ -213,7 +213,7 @@ fn a_member_whose_disk_stops_all_writes_can_be_removed() {
     );
 }
 
-/// It was `overloaded` for ever, since the disk had space again between two tries.
+/// Such a put used to be `overloaded` for ever, since the disk had space again between two tries.
 #[test]
 fn a_put_that_never_fits_is_told_that_the_disk_is_full() {
     let mut cluster = Cluster::led(3);

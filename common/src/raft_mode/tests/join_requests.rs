@@ -19,13 +19,13 @@ pub(super) fn invited(cluster: &mut Cluster, node: u8, invite: Invite) -> Newcom
     Newcomer { node: NodeId(node.into()), name: name(node.into()), key, address, ticket }
 }
 
-/// It asks node 2, and answers at its address if the leader looks.
+/// The newcomer asks node 2, and answers at its address if the leader looks.
 pub(super) fn join(cluster: &mut Cluster, who: &Newcomer) {
     cluster.receive(2, 1, Message::Join(who.clone()));
     cluster.step(1, Input::Verified { node: who.node, outcome: Ok(()) });
 }
 
-/// It is not dialled, the log does not grow, and it is told this.
+/// Checks that the newcomer is not dialled, the log does not grow, and this denial is sent.
 #[track_caller]
 fn assert_kept_out(cluster: &mut Cluster, who: Newcomer, denial: Option<Denial>) {
     let before = (cluster.log(1), cluster.tasks.len());

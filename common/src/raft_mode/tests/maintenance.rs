@@ -259,7 +259,7 @@ fn answered_values_hold_up_nobody() {
     assert_eq!(bytes(&cluster), 0);
 }
 
-/// Sends a request 20 times in each of some commits. Returns the most changes in memory.
+/// Sends a request 20 times in each of some batches. Returns the most changes in memory.
 fn peak_of(mut cluster: Cluster, line: &str, commits: u64) -> usize {
     cluster.request(1, Request::UpgradeFinalize, None);
     let call = Call::parse(line.as_bytes()).expect("it is valid");

@@ -13,7 +13,7 @@ fn received(snapshot: Snapshot) -> Input<Message, Box<Snapshot>> {
 }
 
 /// "If existing log entry has same index and term as snapshot's last included entry, retain log
-/// entries following it" (Figure 13), even if they arrived in the same commit.
+/// entries following it" (Figure 13), even if they arrived in the same batch.
 #[test]
 fn entries_behind_a_snapshot_stay() {
     let mut cluster = Cluster::of(3);
@@ -160,7 +160,8 @@ fn d7_what_is_not_committed_is_saved_anew_behind_what_causal_mode_has_saved() {
     assert_eq!(cluster.raft(1).log().last(), last);
 }
 
-/// D7: the same in one commit with a snapshot that covers the entries after the previous one.
+/// D7: a snapshot arrives in one batch with a snapshot that covers the entries after the previous
+/// one.
 #[test]
 fn d7_what_is_saved_anew_is_behind_the_newest_snapshot() {
     let mut cluster = Cluster::of(1);

@@ -35,7 +35,7 @@ fn a_follower_whose_state_differs_serves_no_more() {
     assert!(cluster.raft(1).leads());
 }
 
-/// The same for the leader: both others differ from it. Then another one leads.
+/// The leader's state may be the wrong one: both others differ from it. Then another one leads.
 #[test]
 fn a_leader_whose_state_differs_leads_no_more() {
     let mut cluster = Cluster::led(3);

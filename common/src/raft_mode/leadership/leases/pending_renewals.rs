@@ -109,7 +109,7 @@ impl PendingRenewals {
         }
     }
 
-    /// Tells the voters of the renewals that have arrived.
+    /// Notifies the voters of the renewals that have arrived.
     pub(super) fn poll(&mut self, polls: &mut u64, out: &mut Responder<'_>) {
         for leases in std::mem::take(&mut self.unpolled).chunks(POLLED_LEASES_MAX) {
             self.polls.push_back(OpenLeasePoll::begin(polls, LeaseQuestion::Remember, leases.to_vec(), out));
