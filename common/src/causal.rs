@@ -128,7 +128,7 @@ use crate::kv::session::Sessions;
 use crate::modes::ModeTable;
 use crate::observe::CausalEvent;
 use crate::ops::failure::Refusals;
-use crate::protocol::held_effects::{SaveMode, AwaitedSync};
+use crate::protocol::held_effects::{AwaitedSync, SaveMode};
 use crate::protocol::{Input, Protocol};
 use crate::storage::FreeSpace;
 use crate::storage::snapshot::Kind;
@@ -249,7 +249,7 @@ impl Protocol for Causal {
             Input::Wall(unix_ms) => self.hybrid.set_wall(now, unix_ms),
             Input::Durable(_) => {
                 self.on_durable(effects);
-                effects.tell_durable();
+                effects.release_durable_events();
             }
             Input::Disk(free_space) => self.on_disk(now, free_space, effects),
             Input::CausalWritten(position) => self.on_snapshot_written(position, effects),

@@ -56,8 +56,6 @@ pub mod causal;
 pub mod check;
 pub mod cluster;
 pub mod config;
-#[cfg(test)]
-mod work_counter;
 pub mod history;
 mod key_map;
 pub mod kv;
@@ -67,10 +65,12 @@ pub mod peer;
 pub mod protocol;
 pub mod raft;
 pub mod raft_mode;
+pub mod storage;
 #[cfg(test)]
 mod test_sampling;
-pub mod storage;
 pub mod text;
+#[cfg(test)]
+mod work_counter;
 
 pub use distdb_protocol::{
     access, client, clock, identity, invitation, key, modes, ops, sizes, term, time, value,

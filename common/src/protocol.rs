@@ -30,7 +30,7 @@ use crate::ops::reply::{Header, Reply};
 use crate::ops::watching::EventKind;
 use crate::ops::watching::WatchLine;
 use crate::protocol::allowance::LogAllowance;
-use crate::protocol::held_effects::{SyncNeed, SaveMode};
+use crate::protocol::held_effects::{SaveMode, SyncNeed};
 use crate::storage::Save;
 use crate::storage::snapshot::Kind;
 use crate::time::Time;

@@ -75,46 +75,46 @@
 //! - Joint consensus (§6): one voter at a time is enough for a handful of machines.
 
 mod absent_members;
-mod state_comparison;
+mod accessors;
 mod append;
-mod voter_selection;
 mod compaction;
 pub mod configuration;
-mod slow_link_liveness;
 mod disk_latency;
 mod election;
+mod fastest_majority;
+mod feed_status;
 mod feeder_assignment;
-mod observer_feeding;
 mod free_space;
 mod health;
+mod heartbeat_relay;
+mod leader_transfer;
 pub mod log;
 mod membership;
 pub mod message;
+mod observer_feeding;
+mod observer_tree;
+mod persistence;
 mod progress;
 mod read_index;
 pub mod record;
 mod recovery;
-mod heartbeat_relay;
 mod replication;
-mod accessors;
-mod persistence;
-mod voter_replacement;
-mod feed_status;
+mod slow_link_liveness;
+mod state_comparison;
 #[cfg(test)]
 pub(crate) mod tests;
-mod fastest_majority;
 mod trace;
-mod leader_transfer;
-mod observer_tree;
+mod voter_replacement;
+mod voter_selection;
 mod zones;
 
-pub use state_comparison::Machine;
 pub(crate) use health::{ApplyStatus, HANG_TIME};
 pub use membership::NotNow;
-pub use read_index::Round;
-pub use recovery::RecoverError;
-pub(crate) use recovery::LogReplay;
 pub use observer_tree::FED_MAX;
+pub use read_index::Round;
+pub(crate) use recovery::LogReplay;
+pub use recovery::RecoverError;
+pub use state_comparison::Machine;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -128,22 +128,22 @@ use crate::identity::{NodeId, NodeName};
 use crate::protocol::held_effects::SaveMode;
 use crate::protocol::{Input, Protocol};
 use crate::raft::absent_members::AbsenceTracker;
-use crate::raft::state_comparison::{HashCheckpoints, HashComparison};
 use crate::raft::append::PendingAck;
 use crate::raft::compaction::SnapshotTracker;
 use crate::raft::configuration::Configurations;
 use crate::raft::disk_latency::LeaderDiskLatency;
 use crate::raft::feeder_assignment::FeederAssignment;
-use crate::raft::observer_feeding::ObserverFeeding;
 use crate::raft::health::HealthMonitor;
+use crate::raft::heartbeat_relay::HeartbeatRelay;
+use crate::raft::leader_transfer::LeaderTransfer;
 use crate::raft::log::Log;
 use crate::raft::message::Message;
+use crate::raft::observer_feeding::ObserverFeeding;
+use crate::raft::persistence::{HardState, RunningSync, UnsavedChanges};
 use crate::raft::progress::FollowerProgress;
 use crate::raft::read_index::HeartbeatRounds;
 use crate::raft::record::Record;
-use crate::raft::heartbeat_relay::HeartbeatRelay;
-use crate::raft::persistence::{HardState, RunningSync, UnsavedChanges};
-use crate::raft::leader_transfer::LeaderTransfer;
+use crate::raft::state_comparison::{HashCheckpoints, HashComparison};
 use crate::raft::zones::ZoneTracker;
 use crate::storage::FreeSpace;
 use crate::storage::snapshot::Kind;
@@ -384,7 +384,8 @@ impl Raft {
     /// A member that does not lead sleeps, unless it has a commit index to save.
     fn plan_heartbeat(&mut self, now: Time) {
         if self.leads() || self.unsaved.commit_index < self.commit_index {
-            self.timers.set_first(RaftTimer::Heartbeat, now.next_beat(self.config.heartbeat_interval));
+            self.timers
+                .set_first(RaftTimer::Heartbeat, now.next_beat(self.config.heartbeat_interval));
         }
     }
 

@@ -23,37 +23,37 @@
 //!
 //! Long entries and reads run beside the loop, as `background_jobs`.
 
-mod failures;
-mod clients;
-mod log_clock;
-mod partial_reply;
 mod background_jobs;
+mod clients;
+mod failures;
+mod history_retention;
 mod leadership;
-mod state_reads;
+mod lease_renewals;
+mod log_clock;
+mod log_replay;
 pub mod message;
-mod refused_commands;
+mod partial_reply;
 mod query;
 mod read_executor;
-mod lease_renewals;
-mod log_replay;
+mod refused_commands;
 mod replica;
-mod status;
+mod request_action;
 mod responder;
-mod history_retention;
 pub mod snapshot;
+mod state_reads;
+mod status;
 #[cfg(test)]
 mod tests;
-mod request_action;
 
 #[doc(hidden)]
 pub use RaftMode as Desk;
-pub use failures::{awaits, has_keys};
-pub(crate) use partial_reply::{ReplyContent, PartialReply};
 #[doc(hidden)]
 pub use background_jobs::Job;
-pub(crate) use state_reads::compacted;
-pub(crate) use refused_commands::refused;
+pub use failures::{awaits, has_keys};
 pub(crate) use log_replay::StateReplay;
+pub(crate) use partial_reply::{PartialReply, ReplyContent};
+pub(crate) use refused_commands::refused;
+pub(crate) use state_reads::compacted;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -76,11 +76,11 @@ use crate::ops::Id;
 use crate::ops::request::Call;
 use crate::protocol::{self, Input, Protocol, RequestId};
 use crate::raft::record::Record;
-use crate::raft::{self, Raft, RecoverError, Standing, SendWhen};
+use crate::raft::{self, Raft, RecoverError, SendWhen, Standing};
 use crate::raft_mode::clients::ClientRequests;
-use crate::raft_mode::partial_reply::ReplyForm;
-use crate::raft_mode::leadership::{Leadership, LeaderContext, holds_all_writes};
+use crate::raft_mode::leadership::{LeaderContext, Leadership, holds_all_writes};
 use crate::raft_mode::message::{Answered, LeasePoll, LeaseQuestion, Message, Newcomer};
+use crate::raft_mode::partial_reply::ReplyForm;
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::{Requester, Responder};
 use crate::raft_mode::snapshot::Snapshot;
@@ -130,7 +130,9 @@ impl Protocol for RaftMode {
         let before = effects.observed();
         match input {
             Input::Message { from, message } => self.on_message(now, from, message, effects),
-            Input::Request { id, call } => self.on_request(now, id, call, ReplyForm::Reply, effects),
+            Input::Request { id, call } => {
+                self.on_request(now, id, call, ReplyForm::Reply, effects)
+            }
             Input::Abandoned(request) => self.clients.on_abandoned(request),
             Input::Wall(unix_ms) => self.replica.on_wall(now, unix_ms),
             Input::SnapshotReceived(snapshot) => self.on_snapshot(now, *snapshot, effects),

@@ -210,7 +210,8 @@ impl Causal {
         }
         self.trace_durable(|clock| CausalDetail::AnswerDurable { clock }, effects);
         let header = Header { revision: Some(lamport), ..self.header(None) };
-        effects.needing(SyncNeed::Nothing, |it| it.answer(request, Answer::Reply(header, Ok(reply))));
+        effects
+            .needing(SyncNeed::Nothing, |it| it.answer(request, Answer::Reply(header, Ok(reply))));
     }
 
     /// Tells clients at their deadline how many members have their write. It is still being sent to

@@ -8,7 +8,7 @@ use crate::ops::request::Request;
 use crate::protocol::held_effects::SyncNeed;
 use crate::protocol::{Answer, Delegated, Effects, ReplyFacts, RequestId};
 use crate::raft::SendWhen;
-use crate::raft_mode::{ReplyContent, PartialReply, Job};
+use crate::raft_mode::{Job, PartialReply, ReplyContent};
 
 impl Node {
     /// Leaves the successful replies to `member_invite` and `backup` to the driver, which must use
@@ -38,11 +38,7 @@ impl Node {
             )
     }
 
-    pub(super) fn on_partial_reply(
-        &mut self,
-        partial: PartialReply,
-        effects: &mut Effects<Self>,
-    ) {
+    pub(super) fn on_partial_reply(&mut self, partial: PartialReply, effects: &mut Effects<Self>) {
         let PartialReply { request, header, when, content } = partial;
         let needs = if when == SendWhen::Now { SyncNeed::Nothing } else { SyncNeed::Raft };
         match content {
@@ -50,7 +46,9 @@ impl Node {
                 self.delegated.push((needs, Delegated { request, header, facts }));
             }
             // All its keys are still in raft mode.
-            ReplyContent::Page(range, page) if self.mode_of_all(&range.prefix) == Ok(Mode::Raft) => {
+            ReplyContent::Page(range, page)
+                if self.mode_of_all(&range.prefix) == Ok(Mode::Raft) =>
+            {
                 let answer = Answer::Reply(header, Ok(Reply::List(page)));
                 match when {
                     SendWhen::Now => effects.answer_early(request, answer),
@@ -69,7 +67,8 @@ impl Node {
         if !self.delegates {
             return Some(facts.into_bare_reply());
         }
-        self.delegated.push((SyncNeed::Visible, Delegated { request, header: self.header(), facts }));
+        self.delegated
+            .push((SyncNeed::Visible, Delegated { request, header: self.header(), facts }));
         None
     }
 }

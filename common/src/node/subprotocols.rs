@@ -112,8 +112,9 @@ impl Node {
             |none| match none {},
             |inner| inner.needing(SyncNeed::Identity, |inner| step(&mut pair, inner)),
         );
-        effects
-            .needing(SyncNeed::Identity, |effects| self.publish(Mode::Broadcast, &changes, effects));
+        effects.needing(SyncNeed::Identity, |effects| {
+            self.publish(Mode::Broadcast, &changes, effects)
+        });
         result
     }
 
@@ -136,7 +137,8 @@ impl Node {
         let step =
             |inner: &mut Effects<RaftMode>| inner.needing(SyncNeed::Raft, |it| step(raft_mode, it));
         let (result, _) = effects.nested(Message::Raft, Record::Raft, Snapshot::Raft, step);
-        let (removed, partial_replies) = (raft_mode.take_removed(), raft_mode.take_partial_replies());
+        let (removed, partial_replies) =
+            (raft_mode.take_removed(), raft_mode.take_partial_replies());
         if let Some(causal) = &mut self.causal
             && raft_mode.knows_modes()
         {

@@ -24,7 +24,7 @@ use crate::node::group_commit::GroupCommitDelay;
 use crate::node::{Node, Record};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::status::Check;
-use crate::protocol::held_effects::{HeldEffects, SyncNeed, SaveMode, AwaitedSync};
+use crate::protocol::held_effects::{AwaitedSync, HeldEffects, SaveMode, SyncNeed};
 use crate::protocol::{Delegated, Effects, Group, Input, Outbox, Protocol};
 use crate::raft::{HANG_TIME, Raft};
 use crate::storage::Save;
@@ -121,7 +121,8 @@ impl Node {
     /// Whether the next sync waits for more entries of Raft's log. Nothing else waits for company.
     fn is_gathering(&mut self, now: Time) -> bool {
         let causal = self.causal.as_ref().map_or(AwaitedSync::Over, Causal::wait);
-        let is_only_raft = causal == AwaitedSync::Over && AwaitedSync::of(&self.membership) == AwaitedSync::Over;
+        let is_only_raft =
+            causal == AwaitedSync::Over && AwaitedSync::of(&self.membership) == AwaitedSync::Over;
         let unsaved = self.raft().filter(|_| is_only_raft).and_then(Raft::unsaved_entries);
         self.syncing.group_commit.goes_on(now, unsaved)
     }

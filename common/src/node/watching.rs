@@ -10,7 +10,7 @@ use crate::ops::reply::{Cancelled, Reply};
 use crate::ops::span::Span;
 use crate::ops::watching::{EventKinds, WatchBegun};
 use crate::ops::{Id, admin};
-use crate::protocol::held_effects::{SyncNeed, AwaitedSync};
+use crate::protocol::held_effects::{AwaitedSync, SyncNeed};
 use crate::protocol::{Answer, Effects, RequestId};
 use crate::raft_mode::{compacted, refused};
 use crate::time::Time;
@@ -146,7 +146,8 @@ impl Node {
     /// the disk.
     pub fn catching_up(&self) -> impl Iterator<Item = u64> + use<> {
         let all = self.watches.catching_up().into_iter();
-        let free = all.filter(|connection| self.syncing.held.wait_of(*connection) == AwaitedSync::Over);
+        let free =
+            all.filter(|connection| self.syncing.held.wait_of(*connection) == AwaitedSync::Over);
         free.collect::<Vec<_>>().into_iter()
     }
 

@@ -108,7 +108,11 @@ impl<P: Protocol> Default for HeldEffects<P> {
 
 impl<P: Protocol> HeldEffects<P> {
     /// Keeps the effects that have to wait, and returns all that may leave.
-    pub(crate) fn pass(&mut self, effects: Effects<P>, wait: impl Fn(SyncNeed) -> AwaitedSync) -> Outbox<P> {
+    pub(crate) fn pass(
+        &mut self,
+        effects: Effects<P>,
+        wait: impl Fn(SyncNeed) -> AwaitedSync,
+    ) -> Outbox<P> {
         let Effects { early, messages, disconnects, answers, answer_needs, tasks, events, .. } =
             effects;
         self.outbox(AwaitedSync::Over).append(early);
@@ -175,8 +179,12 @@ impl<P: Protocol> HeldEffects<P> {
 
     /// What the last answer to a connection waits for.
     pub(crate) fn wait_of(&self, connection: u64) -> AwaitedSync {
-        let has_it = |wait: &AwaitedSync| self.stages[*wait as usize].connections.contains(&connection);
-        [AwaitedSync::Next, AwaitedSync::Running].into_iter().find(has_it).unwrap_or(AwaitedSync::Over)
+        let has_it =
+            |wait: &AwaitedSync| self.stages[*wait as usize].connections.contains(&connection);
+        [AwaitedSync::Next, AwaitedSync::Running]
+            .into_iter()
+            .find(has_it)
+            .unwrap_or(AwaitedSync::Over)
     }
 
     /// The next group is being synced.
@@ -200,7 +208,8 @@ impl<P: Protocol> HeldEffects<P> {
     pub(crate) fn abandon(&mut self, request: RequestId) {
         self.stages.iter_mut().for_each(|stage| stage.delegated.retain(|it| it.request != request));
         let has_it = |stage: &&mut EffectQueue<P>| stage.connections.contains(&request.connection);
-        for EffectQueue { outbox, connections, pages, .. } in self.stages.iter_mut().filter(has_it) {
+        for EffectQueue { outbox, connections, pages, .. } in self.stages.iter_mut().filter(has_it)
+        {
             outbox.answers.retain(|(to, _)| *to != request);
             pages.remove(&request);
             if outbox.answers.iter().all(|(to, _)| to.connection != request.connection) {
@@ -276,7 +285,11 @@ mod tests {
             let mut effects = Effects::default();
             (early..5).for_each(|number| add(&mut effects, SyncNeed::Raft, 1, number));
             (0..early).for_each(|number| effects.answer_early(request(1, number), line()));
-            assert_eq!(pass(&mut HeldEffects::default(), effects), [0, 1, 2, 3, 4], "{early} are early");
+            assert_eq!(
+                pass(&mut HeldEffects::default(), effects),
+                [0, 1, 2, 3, 4],
+                "{early} are early"
+            );
         }
     }
 
@@ -317,7 +330,8 @@ mod tests {
     /// The sequence numbers of the answers that leave while a causal write is being synced.
     fn pass(held: &mut HeldEffects<Node>, effects: Effects<Node>) -> Vec<u64> {
         let waits = |needs| matches!(needs, SyncNeed::Causal | SyncNeed::Visible);
-        let outbox = held.pass(effects, |it| if waits(it) { AwaitedSync::Running } else { AwaitedSync::Over });
+        let outbox = held
+            .pass(effects, |it| if waits(it) { AwaitedSync::Running } else { AwaitedSync::Over });
         outbox.answers.iter().map(|(to, _)| to.sequence).collect()
     }
 

@@ -94,7 +94,8 @@ impl Raft {
     /// At the leader: whether a member without a link may just have had no time to connect.
     pub(crate) fn may_be_arriving(&self, member: NodeId) -> bool {
         let RaftRole::Leader(leader) = &self.role else { return false };
-        let is_new = leader.progress.get(&member).is_some_and(|it| it.last_working_at > leader.since);
+        let is_new =
+            leader.progress.get(&member).is_some_and(|it| it.last_working_at > leader.since);
         let timeouts = if is_new { JOINING_TIMEOUTS } else { ARRIVAL_TIMEOUTS };
         !self.absences.unlinked.contains_key(&member)
             && self.down_for(member) < self.config.election_timeout * timeouts

@@ -66,7 +66,9 @@ impl Raft {
     pub fn leads_since(&self) -> Option<Index> {
         match &self.role {
             RaftRole::Leader(leader) => Some(leader.first),
-            RaftRole::Follower { .. } | RaftRole::PreCandidate { .. } | RaftRole::Candidate { .. } => None,
+            RaftRole::Follower { .. }
+            | RaftRole::PreCandidate { .. }
+            | RaftRole::Candidate { .. } => None,
         }
     }
 
@@ -111,7 +113,10 @@ impl Raft {
         let RaftRole::Leader(leader) = &self.role else { return None };
         let progress = leader.progress.get(&member)?;
         // An observer has gone on since its last poll, unless it has not answered two in a row.
-        if progress.pace == ReplicationPace::Fed && !progress.feed.is_silent && self.is_connected(member) {
+        if progress.pace == ReplicationPace::Fed
+            && !progress.feed.is_silent
+            && self.is_connected(member)
+        {
             return Some(progress.feed.lag);
         }
         Some(self.log.last().index.0 - progress.match_index().0)

@@ -10,7 +10,7 @@ use crate::protocol::Task;
 use crate::raft::configuration::{Configuration, Configurations};
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::Message;
-use crate::raft::progress::{ReplicationPace, FollowerProgress};
+use crate::raft::progress::{FollowerProgress, ReplicationPace};
 use crate::raft::{Effects, Raft, RaftRole, SendWhen};
 use crate::storage::snapshot::{Kind, is_due, is_passed};
 use crate::term::{EntryId, Index};
@@ -192,9 +192,15 @@ impl Raft {
             let matched = awaited.map(|(_, progress)| progress.match_index());
             self.everywhere = matched.fold(self.commit_index, Index::min);
             // Relayed heartbeats inform the others.
-            let is_direct = |it: &FollowerProgress| it.pace != ReplicationPace::Fed || !self.has_relay();
+            let is_direct =
+                |it: &FollowerProgress| it.pace != ReplicationPace::Fed || !self.has_relay();
             for (member, _) in leader.progress.iter().filter(|(_, it)| is_direct(it)) {
-                self.send_if_connected(*member, Message::Everywhere(self.everywhere), SendWhen::Now, effects);
+                self.send_if_connected(
+                    *member,
+                    Message::Everywhere(self.everywhere),
+                    SendWhen::Now,
+                    effects,
+                );
             }
         }
     }

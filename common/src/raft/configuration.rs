@@ -11,7 +11,7 @@ use crate::cluster::hello::PROTOCOL;
 use crate::cluster::members::REMOVED_MAX;
 use crate::config::Profile;
 use crate::identity::{NAME_BYTES_MAX, NodeId, NodeName, PublicKey};
-use crate::raft::configuration::placement::{PROFILE_BYTES, VoterPlacement, VersionAndPlacement};
+use crate::raft::configuration::placement::{PROFILE_BYTES, VersionAndPlacement, VoterPlacement};
 use crate::sizes::ITEM_BYTES_MAX;
 use crate::term::Index;
 
@@ -75,7 +75,9 @@ struct EncodedConfiguration {
 }
 
 impl From<EncodedConfiguration> for Configuration {
-    fn from(EncodedConfiguration { members, removed, seats, version }: EncodedConfiguration) -> Self {
+    fn from(
+        EncodedConfiguration { members, removed, seats, version }: EncodedConfiguration,
+    ) -> Self {
         let VersionAndPlacement(version, placement) = version;
         Self { members, removed, seats, version, placement, voters: Vec::new() }.recounted()
     }

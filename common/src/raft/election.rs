@@ -16,7 +16,7 @@ use crate::raft::message::Message;
 use crate::raft::progress::FollowerProgress;
 use crate::raft::read_index::HeartbeatRounds;
 use crate::raft::replication::send;
-use crate::raft::{Effects, LeaderState, Raft, RaftRole, Standing, RaftTimer, SendWhen};
+use crate::raft::{Effects, LeaderState, Raft, RaftRole, RaftTimer, SendWhen, Standing};
 use crate::term::{Ballot, EntryId, Index, Term};
 use crate::time::{Time, micros};
 
@@ -90,7 +90,8 @@ impl Raft {
     }
 
     fn has_won(&self) -> bool {
-        let (RaftRole::PreCandidate { votes, .. } | RaftRole::Candidate { votes, .. }) = &self.role else {
+        let (RaftRole::PreCandidate { votes, .. } | RaftRole::Candidate { votes, .. }) = &self.role
+        else {
             return false;
         };
         self.configuration().is_majority(|voter| votes.contains(&voter))
@@ -163,7 +164,9 @@ impl Raft {
     fn hears_leader(&self, now: Time) -> bool {
         match &self.role {
             RaftRole::Leader(_) => true,
-            RaftRole::Follower { leader: Some(_) } => now.since(self.leader_heard_at) < self.leader_timeout(),
+            RaftRole::Follower { leader: Some(_) } => {
+                now.since(self.leader_heard_at) < self.leader_timeout()
+            }
             RaftRole::Follower { leader: None }
             | RaftRole::PreCandidate { .. }
             | RaftRole::Candidate { .. } => false,
@@ -195,7 +198,8 @@ impl Raft {
             && term == self.term
             && granted
         {
-            self.role = RaftRole::Candidate { votes: std::mem::take(votes), refusals: BTreeSet::new() };
+            self.role =
+                RaftRole::Candidate { votes: std::mem::take(votes), refusals: BTreeSet::new() };
         }
         match &mut self.role {
             RaftRole::PreCandidate { votes, is_withdrawn: false, .. }
@@ -288,7 +292,8 @@ impl Raft {
             self.trace(effects, |_| RaftEvent::UpdateTerm { term: term.0 });
         }
         let was_leader_or_candidate = !matches!(self.role, RaftRole::Follower { .. });
-        let is_new_leader = !matches!(self.role, RaftRole::Follower { leader: known } if known == leader);
+        let is_new_leader =
+            !matches!(self.role, RaftRole::Follower { leader: known } if known == leader);
         self.role = RaftRole::Follower { leader };
         if was_leader_or_candidate {
             effects.observe(Event::StepDown { term: self.term.0 });

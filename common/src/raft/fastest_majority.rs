@@ -36,7 +36,10 @@ impl Raft {
         });
         let mut chosen = Vec::new();
         for (rank, (id, it)) in by_speed.into_iter().enumerate() {
-            if is_urgent || rank < needed || it.messages < BUSY_MESSAGES || it.pace != ReplicationPace::Stream
+            if is_urgent
+                || rank < needed
+                || it.messages < BUSY_MESSAGES
+                || it.pace != ReplicationPace::Stream
             {
                 chosen.push(*id);
             } else if it.lacks(self.log.last().index, self.commit_index, leader.rounds.last) {

@@ -19,9 +19,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::identity::NodeId;
 use crate::ops::status::MemberProgress;
 use crate::raft::message::{Append, Message, Relayed};
-use crate::raft::progress::{ReplicationPace, FollowerProgress};
-use crate::raft::replication::send;
 use crate::raft::observer_tree::{self, FED_MAX, ObserverToPlace};
+use crate::raft::progress::{FollowerProgress, ReplicationPace};
+use crate::raft::replication::send;
 use crate::raft::{Effects, Raft, RaftRole, trace};
 use crate::storage::FreeSpace;
 use crate::term::Index;
@@ -98,8 +98,12 @@ impl Raft {
                     progress.feed.round_trip.on_sent(now, leader.rounds.last + 1);
                 }
                 // It owes no answer, so its silence means nothing.
-                ReplicationPace::Fed if !progress.feed.is_polled => progress.last_heard_at = Some(now),
-                ReplicationPace::Fed | ReplicationPace::Probe { .. } | ReplicationPace::Snapshot => {}
+                ReplicationPace::Fed if !progress.feed.is_polled => {
+                    progress.last_heard_at = Some(now)
+                }
+                ReplicationPace::Fed
+                | ReplicationPace::Probe { .. }
+                | ReplicationPace::Snapshot => {}
             }
         }
         let commits = &mut leader.feeders.commits;
@@ -140,7 +144,8 @@ impl Raft {
         // While a seat is free, all observers count as learners.
         let are_many = members.len() - members.voters().count() > FED_MAX;
         let may_be_fed = |(id, it): &(&NodeId, &FollowerProgress)| {
-            (it.pace == ReplicationPace::Fed || it.pace == ReplicationPace::Stream && it.match_index() >= committed)
+            (it.pace == ReplicationPace::Fed
+                || it.pace == ReplicationPace::Stream && it.match_index() >= committed)
                 && (members.is_observer(**id) || are_many && !members.is_voter(**id))
                 && self.peers.contains_key(*id)
                 && !(roots.contains(*id) || candidates.contains(*id) || self.is_losing_vote(**id))
@@ -175,7 +180,8 @@ impl Raft {
 
     /// Gives each member its feeder in `tree`, or else this leader. Returns whether any is new.
     fn assign(&mut self, tree: &BTreeMap<NodeId, NodeId>, effects: &mut Effects) -> bool {
-        let (has_relay, when, own) = (self.has_relay(), self.when_term_is_durable(), self.config.node);
+        let (has_relay, when, own) =
+            (self.has_relay(), self.when_term_is_durable(), self.config.node);
         let RaftRole::Leader(leader) = &mut self.role else { return false };
         let mut is_changed = false;
         for (member, progress) in &mut leader.progress {
@@ -223,7 +229,8 @@ impl Raft {
     /// that has missed the change does not complain as long as relayed heartbeats reach it.
     fn remind_directly_fed(&self, effects: &mut Effects) {
         let RaftRole::Leader(leader) = &self.role else { return };
-        for (member, _) in leader.progress.iter().filter(|(_, it)| it.pace != ReplicationPace::Fed) {
+        for (member, _) in leader.progress.iter().filter(|(_, it)| it.pace != ReplicationPace::Fed)
+        {
             if !self.configuration().is_voter(*member) && self.is_connected(*member) {
                 self.send_in_term(*member, Message::FeedFrom(self.config.node), effects);
             }
@@ -235,7 +242,8 @@ impl Raft {
     fn choose_polls(&mut self, is_relayed: bool) -> BTreeSet<NodeId> {
         let (has_relay, commit) = (self.has_relay(), self.commit_index);
         let RaftRole::Leader(leader) = &mut self.role else { return BTreeSet::new() };
-        let fed: Vec<_> = leader.progress.iter().filter(|(_, it)| it.pace == ReplicationPace::Fed).collect();
+        let fed: Vec<_> =
+            leader.progress.iter().filter(|(_, it)| it.pace == ReplicationPace::Fed).collect();
         let due = fed.iter().filter(|(_, it)| !has_relay || it.feed.is_poll_due);
         let mut polls: BTreeSet<_> = due.map(|(id, _)| **id).collect();
         let (before, after) =
@@ -332,13 +340,15 @@ impl Raft {
         progress.feed.is_poll_due = true;
         let is_late = now.since(leader.feeders.relayed.1) > timeout + heartbeat * 2;
         let is_excused = is_late || now < leader.feeders.excused_until;
-        let Some(feeder) = feeder.filter(|_| feeder == progress.feed.feeder && !is_excused)
-        else {
+        let Some(feeder) = feeder.filter(|_| feeder == progress.feed.feeder && !is_excused) else {
             return;
         };
         progress.feed.avoid(now, feeder, timeout);
-        if let Some(blamed) = leader.progress.get_mut(&feeder).filter(|it| it.pace == ReplicationPace::Fed) {
-            (blamed.feed.is_poll_due, blamed.feed.is_polled, blamed.last_heard_at) = (true, true, None);
+        if let Some(blamed) =
+            leader.progress.get_mut(&feeder).filter(|it| it.pace == ReplicationPace::Fed)
+        {
+            (blamed.feed.is_poll_due, blamed.feed.is_polled, blamed.last_heard_at) =
+                (true, true, None);
         }
     }
 }

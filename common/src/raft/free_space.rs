@@ -107,9 +107,9 @@ impl Raft {
     pub fn full_for(&self, now: Time) -> Duration {
         match &self.role {
             RaftRole::Leader(leader) => now.since(leader.had_space),
-            RaftRole::Follower { .. } | RaftRole::PreCandidate { .. } | RaftRole::Candidate { .. } => {
-                Duration::ZERO
-            }
+            RaftRole::Follower { .. }
+            | RaftRole::PreCandidate { .. }
+            | RaftRole::Candidate { .. } => Duration::ZERO,
         }
     }
 
@@ -176,7 +176,11 @@ pub(super) fn cost(bytes: usize) -> u64 {
 
 /// The entries that a member is sent next: none if its disk is full, unless the cluster needs it
 /// for a majority.
-pub(super) fn entries_for(progress: &FollowerProgress, log: &Log, cluster_has_space: bool) -> Vec<Entry> {
+pub(super) fn entries_for(
+    progress: &FollowerProgress,
+    log: &Log,
+    cluster_has_space: bool,
+) -> Vec<Entry> {
     let from: Index = progress.next_index();
     match progress.free_space {
         FreeSpace::Free | FreeSpace::Tight => log.slice(from, STREAMED_BYTES_MAX),

@@ -14,8 +14,8 @@
 //! Reports concern one link and are never stored. So they go to every peer that supports version 3,
 //! and protect a rolling upgrade before it is finalized. None of this affects safety.
 
-mod report_exchange;
 mod catch_up;
+mod report_exchange;
 
 pub(crate) use catch_up::{ApplyStatus, HANG_TIME};
 
@@ -28,8 +28,8 @@ use crate::ops::status::MemberProgress;
 use crate::protocol::Recipients;
 use crate::protocol::held_effects::SaveMode;
 use crate::raft::free_space::cost;
-use crate::raft::health::report_exchange::HealthReportExchange;
 use crate::raft::health::catch_up::{CatchUpGauge, ProgressSample};
+use crate::raft::health::report_exchange::HealthReportExchange;
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::{HealthReport, Message, WriteBlocker};
 use crate::raft::{Effects, Raft, RaftRole, SendWhen};

@@ -110,7 +110,12 @@ impl Raft {
         let keeps_up = before.is_none_or(|it| it.commit <= self.commit_index);
         (self.relay.last, self.relay.passed) = (Some(relayed), keeps_up.then_some(now));
         for observer in self.feeding.observers().filter(|_| keeps_up) {
-            self.send_if_connected(observer, Message::Relayed(relayed.passed_on()), SendWhen::Now, effects);
+            self.send_if_connected(
+                observer,
+                Message::Relayed(relayed.passed_on()),
+                SendWhen::Now,
+                effects,
+            );
         }
         if is_feeder && self.leader().is_some() {
             (self.leader_has_space, self.everywhere) = (relayed.has_space, relayed.everywhere);

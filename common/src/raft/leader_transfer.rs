@@ -98,7 +98,9 @@ impl Raft {
         let RaftRole::Leader(leader) = &mut self.role else { return };
         let Some(transfer) = &mut leader.transfer else { return };
         let progress = leader.progress.get(&transfer.target);
-        if !transfer.is_target_notified && progress.map_or(Index(0), FollowerProgress::match_index) == last {
+        if !transfer.is_target_notified
+            && progress.map_or(Index(0), FollowerProgress::match_index) == last
+        {
             transfer.is_target_notified = true;
             let target = transfer.target;
             self.send_if_connected(target, Message::TimeoutNow { term }, SendWhen::Now, effects);
@@ -120,7 +122,8 @@ impl Raft {
         term: Term,
         effects: &mut Effects,
     ) {
-        let is_its = matches!(self.role, RaftRole::Follower { leader: Some(leader) } if leader == from);
+        let is_its =
+            matches!(self.role, RaftRole::Follower { leader: Some(leader) } if leader == from);
         if term == self.term && is_its && self.may_lead() {
             self.become_candidate(now, Ballot::Transfer, effects);
         }

@@ -11,8 +11,8 @@ use crate::raft::configuration::{Change, Configuration};
 use crate::raft::free_space::cost;
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::Message;
-use crate::raft::progress::{ReplicationPace, FollowerProgress};
-use crate::raft::{Effects, Raft, RaftRole, Standing, RaftTimer, SendWhen};
+use crate::raft::progress::{FollowerProgress, ReplicationPace};
+use crate::raft::{Effects, Raft, RaftRole, RaftTimer, SendWhen, Standing};
 use crate::storage::FreeSpace;
 use crate::term::{EntryId, Index};
 use crate::time::Time;
@@ -122,7 +122,10 @@ impl Raft {
         let RaftRole::Leader(leader) = &self.role else { return false };
         let is_unheard = |voter: NodeId| {
             self.peers.contains_key(&voter)
-                && leader.progress.get(&voter).is_some_and(|progress| progress.last_heard_at.is_none())
+                && leader
+                    .progress
+                    .get(&voter)
+                    .is_some_and(|progress| progress.last_heard_at.is_none())
         };
         now.since(leader.since) < self.config.election_timeout
             && self.configuration().voters().any(is_unheard)

@@ -155,7 +155,12 @@ impl Raft {
     fn report_links(&mut self, now: Time, effects: &mut Effects) {
         if let Some(leader) = self.leader().filter(|leader| self.sends_reports(*leader)) {
             self.feeding.links_reported = Some((now, false));
-            self.send_if_connected(leader, Message::Reaches(self.peers().collect()), SendWhen::Now, effects);
+            self.send_if_connected(
+                leader,
+                Message::Reaches(self.peers().collect()),
+                SendWhen::Now,
+                effects,
+            );
         }
     }
 

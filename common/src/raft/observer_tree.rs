@@ -32,10 +32,14 @@ impl ObserverToPlace<'_> {
 }
 
 /// Returns the feeder of each observer. Those that no member can feed are left out.
-pub(super) fn arrange(roots: &[NodeId], observers: &[ObserverToPlace<'_>]) -> BTreeMap<NodeId, NodeId> {
+pub(super) fn arrange(
+    roots: &[NodeId],
+    observers: &[ObserverToPlace<'_>],
+) -> BTreeMap<NodeId, NodeId> {
     let mut tree =
         ObserverTree { feeders: BTreeMap::new(), open: roots.iter().map(|it| (*it, 0)).collect() };
-    let (mut fit, unfit): (Vec<&ObserverToPlace<'_>>, Vec<_>) = observers.iter().partition(|it| it.is_fit);
+    let (mut fit, unfit): (Vec<&ObserverToPlace<'_>>, Vec<_>) =
+        observers.iter().partition(|it| it.is_fit);
     let able: BTreeSet<_> = fit.iter().map(|it| it.node).chain(roots.iter().copied()).collect();
     // Those that have to move anyway take the free positions first.
     fit.sort_by_cached_key(|it| it.feeder.is_some_and(|feeder| able.contains(&feeder)));

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use crate::identity::NodeId;
 use crate::observe::RaftEvent;
-use crate::protocol::held_effects::{SaveMode, AwaitedSync};
+use crate::protocol::held_effects::{AwaitedSync, SaveMode};
 use crate::raft::record::{Record, Tail};
-use crate::raft::{Effects, Raft, RaftRole, Standing, SendWhen};
+use crate::raft::{Effects, Raft, RaftRole, SendWhen, Standing};
 use crate::sizes::{RAFT_RECORD_BYTES_MAX, UNSYNCED_BYTES_MAX};
 use crate::term::{EntryId, Index, Term};
 use crate::time::Time;

@@ -207,7 +207,10 @@ impl FollowerProgress {
                 // The probe's own entries may still wait for the member's disk.
                 self.next_index = self.last_sent().next();
             }
-            ReplicationPace::Probe { .. } | ReplicationPace::Stream | ReplicationPace::Snapshot | ReplicationPace::Fed => {}
+            ReplicationPace::Probe { .. }
+            | ReplicationPace::Stream
+            | ReplicationPace::Snapshot
+            | ReplicationPace::Fed => {}
         }
         is_new
     }
@@ -227,7 +230,9 @@ impl FollowerProgress {
     /// Whether a refusal at `prev` belongs to a current message, and not to an old one.
     pub(super) fn concerns(&self, prev: Index) -> bool {
         match self.pace {
-            ReplicationPace::Probe { .. } => prev.next() == self.next_index || prev == self.last_sent(),
+            ReplicationPace::Probe { .. } => {
+                prev.next() == self.next_index || prev == self.last_sent()
+            }
             ReplicationPace::Stream | ReplicationPace::Fed => prev > self.match_index,
             ReplicationPace::Snapshot => false,
         }

@@ -6,13 +6,13 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
 use crate::config::Config;
-use crate::raft::state_comparison::{HashCheckpoints, Machine};
 use crate::raft::compaction::SnapshotTracker;
 use crate::raft::configuration::{Configuration, Configurations};
-use crate::raft::observer_feeding::ObserverFeeding;
 use crate::raft::log::{Entry, Log, Payload};
-use crate::raft::record::Record;
+use crate::raft::observer_feeding::ObserverFeeding;
 use crate::raft::persistence::{HardState, UnsavedChanges};
+use crate::raft::record::Record;
+use crate::raft::state_comparison::{HashCheckpoints, Machine};
 use crate::raft::{Raft, RaftRole, Standing};
 use crate::storage::FreeSpace;
 use crate::term::{EntryId, Index, Term};

@@ -9,11 +9,11 @@ use crate::observe::Event;
 use crate::ops::status::MemberProgress;
 use crate::protocol::Recipients;
 use crate::protocol::held_effects::SaveMode;
-use crate::raft::slow_link_liveness::STILL_RECEIVING;
 use crate::raft::free_space::{cost, entries_for};
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::{Append, Appended, Message};
-use crate::raft::progress::{ReplicationPace, FollowerProgress};
+use crate::raft::progress::{FollowerProgress, ReplicationPace};
+use crate::raft::slow_link_liveness::STILL_RECEIVING;
 use crate::raft::{Effects, Raft, RaftRole, RaftTimer, SendWhen, trace};
 use crate::term::{EntryId, Index, Match, Stamp};
 use crate::time::Time;
@@ -244,7 +244,13 @@ impl Raft {
     }
 
     /// Sends a message to a node, if it is connected.
-    pub(super) fn send_if_connected(&self, to: NodeId, message: Message, when: SendWhen, effects: &mut Effects) {
+    pub(super) fn send_if_connected(
+        &self,
+        to: NodeId,
+        message: Message,
+        when: SendWhen,
+        effects: &mut Effects,
+    ) {
         if self.peers.contains_key(&to) {
             send(to, message, when, effects);
         }

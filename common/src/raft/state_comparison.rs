@@ -8,7 +8,7 @@ use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::raft::log::Entry;
 use crate::raft::message::Message;
-use crate::raft::{Effects, Raft, RaftRole, Standing, SendWhen};
+use crate::raft::{Effects, Raft, RaftRole, SendWhen, Standing};
 use crate::term::{EntryId, Index};
 use crate::time::Time;
 
@@ -132,7 +132,12 @@ impl Raft {
             let wrong: Vec<_> =
                 compared.keys().copied().filter(|member| differs(*member)).collect();
             for member in wrong {
-                self.send_if_connected(member, Message::Diverged { index: first }, SendWhen::Now, effects);
+                self.send_if_connected(
+                    member,
+                    Message::Diverged { index: first },
+                    SendWhen::Now,
+                    effects,
+                );
             }
         } else if configuration.is_majority(differs) {
             self.on_diverged(now, first, effects);

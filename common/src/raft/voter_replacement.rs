@@ -21,8 +21,8 @@ use std::time::Duration;
 
 use crate::identity::{NodeId, NodeName};
 use crate::ops::status::MemberProgress;
-use crate::raft::voter_selection::{VoterCandidate, VoterFitness, VoterRank, choose_voters};
 use crate::raft::configuration::{Change, Configuration, Member};
+use crate::raft::voter_selection::{VoterCandidate, VoterFitness, VoterRank, choose_voters};
 use crate::raft::{Effects, Raft, RaftRole};
 use crate::storage::FreeSpace;
 use crate::term::Index;
@@ -113,8 +113,8 @@ impl Raft {
         members: &Configuration,
         zone: Option<&str>,
     ) -> bool {
-        let wanted =
-            self.wanted_voters(members, |it| self.is_working(now, it).then_some(VoterRank::Observer));
+        let wanted = self
+            .wanted_voters(members, |it| self.is_working(now, it).then_some(VoterRank::Observer));
         wanted.iter().any(|node| !members.is_voter(*node) && members.zone_of(*node) == zone)
     }
 
@@ -127,7 +127,13 @@ impl Raft {
         let others = members.members().filter(|(_, it)| !it.votes && !it.is_observer);
         let others = others.filter_map(|(node, _)| {
             let (zone, idle) = (members.zone_of(node), Duration::ZERO);
-            Some(VoterCandidate { node, zone, fitness: VoterFitness::Fit, rank: rank_of(node)?, idle })
+            Some(VoterCandidate {
+                node,
+                zone,
+                fitness: VoterFitness::Fit,
+                rank: rank_of(node)?,
+                idle,
+            })
         });
         let all = members.voters().map(|voter| self.incumbent(members, voter)).chain(others);
         choose_voters(members.seats(), members.leader_zone(), all.collect())
@@ -195,7 +201,11 @@ impl Raft {
             let it = self.incumbent(members, node);
             let works = self.is_working(now, node) && !self.is_stopping(node);
             let fails = !works && it.rank != VoterRank::Leader;
-            if fails { VoterCandidate { fitness: it.fitness.max(VoterFitness::Failing), ..it } } else { it }
+            if fails {
+                VoterCandidate { fitness: it.fitness.max(VoterFitness::Failing), ..it }
+            } else {
+                it
+            }
         });
         let voters: Vec<_> = voters.collect();
         let kept = choose_voters(voters.len() - 1, members.leader_zone(), voters);

@@ -111,7 +111,10 @@ mod tests {
         }
     }
 
-    fn candidates(zones: &[&'static str], voters: &BTreeSet<NodeId>) -> Vec<VoterCandidate<'static>> {
+    fn candidates(
+        zones: &[&'static str],
+        voters: &BTreeSet<NodeId>,
+    ) -> Vec<VoterCandidate<'static>> {
         let all = (0..).map(NodeId).zip(zones).map(|(node, zone)| VoterCandidate {
             node,
             zone: Some(*zone),

@@ -18,8 +18,8 @@ mod forwarding;
 mod lock_waiters;
 mod pending;
 mod permissions;
-mod waiting_reads;
 mod timeout;
+mod waiting_reads;
 
 pub(super) use lock_waiters::is_granted;
 
@@ -42,7 +42,6 @@ use crate::ops::request::{Call, Request};
 use crate::protocol::{ReplyFacts, RequestId};
 use crate::raft::ApplyStatus;
 use crate::raft::log::Entry;
-use crate::raft_mode::failures::{RETRY_AFTER_MS, lost};
 use crate::raft_mode::clients::forwarding::ForwardedRequests;
 use crate::raft_mode::clients::lock_waiters::LockWaiters;
 use crate::raft_mode::clients::pending::{PendingRequest, PendingRequests};
@@ -50,14 +49,15 @@ use crate::raft_mode::clients::permissions::{
     check_omission, check_rules, depends_on_rules, rules_to_confirm,
 };
 use crate::raft_mode::clients::waiting_reads::WaitingReads;
-use crate::raft_mode::partial_reply::{ReplyContent, PartialReply, ReplyForm};
+use crate::raft_mode::failures::{RETRY_AFTER_MS, lost};
 use crate::raft_mode::message::{Answered, Ask, LeaseRange, Message};
-use crate::raft_mode::refused_commands::{incomparable, refused};
+use crate::raft_mode::partial_reply::{PartialReply, ReplyContent, ReplyForm};
 use crate::raft_mode::query::{StateQuery, check_reached};
 use crate::raft_mode::read_executor::ReadExecutor;
+use crate::raft_mode::refused_commands::{incomparable, refused};
 use crate::raft_mode::replica::Replica;
-use crate::raft_mode::responder::Responder;
 use crate::raft_mode::request_action::{ReadFreshness, RequestAction};
+use crate::raft_mode::responder::Responder;
 use crate::time::Time;
 
 /// The timeout of a request that has none.
@@ -128,7 +128,8 @@ impl ClientRequests {
         let timeout = if is_remembered { timeout.min(session::REMEMBERED) } else { timeout };
         let (name, feature) = (call.id.clone(), call.request.newest_feature());
         let rules = depends_on_rules(&call).then(|| replica.rules_digest());
-        let (action, freshness) = RequestAction::of(call, etcd_user.as_ref(), &replica.state().rules);
+        let (action, freshness) =
+            RequestAction::of(call, etcd_user.as_ref(), &replica.state().rules);
         action.check_size()?;
         let session = match freshness {
             ReadFreshness::Stale => {
@@ -207,8 +208,12 @@ impl ClientRequests {
                 };
                 self.forwarding.send(leader, vec![id], ask, out);
             }
-            LeaderTask::Lead(it) => self.forwarding.send(leader, vec![id], Ask::Lead(Box::new(it)), out),
-            LeaderTask::Read(Some(it)) => self.forwarding.send(leader, vec![id], Ask::LeaseTimes(it), out),
+            LeaderTask::Lead(it) => {
+                self.forwarding.send(leader, vec![id], Ask::Lead(Box::new(it)), out)
+            }
+            LeaderTask::Read(Some(it)) => {
+                self.forwarding.send(leader, vec![id], Ask::LeaseTimes(it), out)
+            }
             LeaderTask::Read(None) => self.forwarding.collect_read(id),
         }
         None
@@ -244,7 +249,8 @@ impl ClientRequests {
     pub(super) fn log_bytes(&self, request: RequestId) -> usize {
         match self.requests.get(request).map(|pending| &pending.action) {
             Some(RequestAction::Write { command, .. }) => Entry::OVERHEAD + command.len(),
-            Some(RequestAction::Read(_) | RequestAction::Lead(_) | RequestAction::Await(_)) | None => 0,
+            Some(RequestAction::Read(_) | RequestAction::Lead(_) | RequestAction::Await(_))
+            | None => 0,
         }
     }
 
@@ -527,7 +533,10 @@ impl ClientRequests {
     /// Answers a read for which the state is fresh enough.
     fn read_now(&mut self, id: RequestId, out: &mut Responder<'_>) {
         let replica = out.replica();
-        let Some(PendingRequest { action: RequestAction::Read(query), .. }) = self.requests.get(id) else { return };
+        let Some(PendingRequest { action: RequestAction::Read(query), .. }) = self.requests.get(id)
+        else {
+            return;
+        };
         if self.reads.await_event(id, query, replica.state()) {
             return;
         }

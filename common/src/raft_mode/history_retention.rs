@@ -47,7 +47,12 @@ impl HistoryRetention {
         if !revisions.is_empty() {
             let mut state = state.clone();
             state.history.lower_floor(floor);
-            self.all.push_back(RetainedHistory { revisions, state, since: now, swept_before: self.swept });
+            self.all.push_back(RetainedHistory {
+                revisions,
+                state,
+                since: now,
+                swept_before: self.swept,
+            });
         }
     }
 

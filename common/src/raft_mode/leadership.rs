@@ -9,9 +9,9 @@ mod join_requests;
 mod leases;
 mod maintenance;
 mod members;
+mod pending_voter_changes;
 mod proposals;
 mod read_rounds;
-mod pending_voter_changes;
 
 use std::collections::BTreeMap;
 
@@ -28,17 +28,19 @@ use crate::protocol::RequestId;
 use crate::raft::configuration::Configuration;
 use crate::raft::{Raft, SendWhen};
 use crate::raft_mode::Effects;
-use crate::raft_mode::failures::lost;
 use crate::raft_mode::clients::{ClientRequests, LeaderTask};
+use crate::raft_mode::failures::lost;
 use crate::raft_mode::leadership::admission::WriteAdmission;
 use crate::raft_mode::leadership::handover::HandoverQueue;
 use crate::raft_mode::leadership::join_requests::JoinRequests;
 use crate::raft_mode::leadership::leases::UnloggedLeases;
 use crate::raft_mode::leadership::maintenance::MaintenanceSchedule;
 use crate::raft_mode::leadership::members::MembershipPlan;
+use crate::raft_mode::leadership::pending_voter_changes::{
+    PendingVoterChange, PendingVoterChanges,
+};
 use crate::raft_mode::leadership::proposals::{PendingProposal, PendingProposals};
 use crate::raft_mode::leadership::read_rounds::{QueuedRead, ReadRounds};
-use crate::raft_mode::leadership::pending_voter_changes::{PendingVoterChange, PendingVoterChanges};
 use crate::raft_mode::message::{Answered, Ask, Message, Newcomer};
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::{Requester, Responder};
@@ -156,7 +158,14 @@ impl LeaderContext<'_> {
     }
 
     /// Another node forwards a request of its client.
-    pub(super) fn on_forwarded(&mut self, now: Time, node: NodeId, ask: u64, term: Term, what: Ask) {
+    pub(super) fn on_forwarded(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        ask: u64,
+        term: Term,
+        what: Ask,
+    ) {
         let last = self.parts.last_forwarded.entry(node).or_default();
         if ask <= *last {
             return;
@@ -443,7 +452,9 @@ impl LeaderContext<'_> {
         plan: MembershipPlan,
     ) -> Result<(), Failure> {
         match plan {
-            MembershipPlan::Answer(answered) => self.respond(requester, answered, SendWhen::AfterSync),
+            MembershipPlan::Answer(answered) => {
+                self.respond(requester, answered, SendWhen::AfterSync)
+            }
             MembershipPlan::Configure(next, answered) => {
                 let entry = self.configure(now, next);
                 self.parts.proposals.add(entry, requester, Some(answered));
@@ -451,7 +462,13 @@ impl LeaderContext<'_> {
             MembershipPlan::Try(next) => {
                 self.parts.trials.check_limit()?;
                 let entry = self.replica.with_raft(self.effects, Raft::append_trial);
-                self.parts.trials.add(PendingVoterChange { requester, request, next, entry, since: now });
+                self.parts.trials.add(PendingVoterChange {
+                    requester,
+                    request,
+                    next,
+                    entry,
+                    since: now,
+                });
             }
             MembershipPlan::Transfer(target) => {
                 let chosen = self.hand_over(now, target)?;

@@ -12,9 +12,9 @@ use crate::ops::locks::Leader;
 use crate::ops::reply::{Lease, Reply};
 use crate::ops::request::Request;
 use crate::raft_mode::failures::{awaits, has_keys};
-use crate::raft_mode::state_reads::look_up;
 use crate::raft_mode::message::LeaseRange;
 use crate::raft_mode::replica::Replica;
+use crate::raft_mode::state_reads::look_up;
 
 /// A query of the state.
 #[derive(Debug)]

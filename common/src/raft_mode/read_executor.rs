@@ -14,15 +14,15 @@ use crate::ops::request::Request;
 use crate::protocol::{ReplyFacts, RequestId};
 use crate::raft::SendWhen;
 use crate::raft_mode::Effects;
-use crate::raft_mode::failures::RETRY_AFTER_MS;
-use crate::raft_mode::partial_reply::{ReplyContent, PartialReply, ReplyForm};
 use crate::raft_mode::background_jobs::JobHandle;
-use crate::raft_mode::state_reads::{as_scan, look_up};
-use crate::raft_mode::refused_commands::refused;
+use crate::raft_mode::failures::RETRY_AFTER_MS;
+use crate::raft_mode::partial_reply::{PartialReply, ReplyContent, ReplyForm};
 use crate::raft_mode::query::StateQuery;
 use crate::raft_mode::read_executor::pagination::{PaginationCache, is_cut};
+use crate::raft_mode::refused_commands::refused;
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::Responder;
+use crate::raft_mode::state_reads::{as_scan, look_up};
 use crate::term::Stamp;
 use crate::time::Time;
 
@@ -83,7 +83,8 @@ impl ReadExecutor {
         let revision = scan.as_ref().and_then(|it| it.revision).unwrap_or(replica.state().revision);
         let is_under_way =
             revision < replica.state().history.floor() && self.pages.is_rest(operation, revision);
-        let newest = if let Request::Diff(it) = operation { it.to.max(Some(it.from)) } else { None };
+        let newest =
+            if let Request::Diff(it) = operation { it.to.max(Some(it.from)) } else { None };
         let retained = is_under_way.then(|| replica.state_with(revision));
         let state = retained.filter(|it| newest <= Some(it.revision)).unwrap_or(replica.state());
         let sorted = self.pages.sorted_for(operation);
@@ -94,7 +95,12 @@ impl ReadExecutor {
         };
         let reader = ReadRecipient { request, form, header, when: out.when(), revision };
         if cost <= replica.cost_max() / READS_PER_STEP {
-            self.deliver(reader, operation, find(state, replica.read_stamp(), operation, sorted), out);
+            self.deliver(
+                reader,
+                operation,
+                find(state, replica.read_stamp(), operation, sorted),
+                out,
+            );
         } else if self.waiting.len() < WAITING_MAX {
             self.waiting.push_back((reader, operation.clone(), state.clone()));
         } else {
@@ -177,7 +183,8 @@ impl ReadExecutor {
         (outcome, sorted): ReadResult,
         out: &mut Responder<'_>,
     ) {
-        let (ReadRecipient { request, form, header, when, revision }, now) = (reader, out.replica().now());
+        let (ReadRecipient { request, form, header, when, revision }, now) =
+            (reader, out.replica().now());
         if let Ok(Reply::Transacted(done)) = &outcome {
             self.pages.expect_rests(now, &done.results);
         } else if outcome.as_ref().is_ok_and(|reply| is_cut(operation, reply)) {
@@ -197,7 +204,12 @@ impl ReadExecutor {
     }
 }
 
-fn find(state: &State, stamp: Stamp, operation: &Request, sorted: Option<Arc<SortedScan>>) -> ReadResult {
+fn find(
+    state: &State,
+    stamp: Stamp,
+    operation: &Request,
+    sorted: Option<Arc<SortedScan>>,
+) -> ReadResult {
     if let Request::Scan(scan) = operation
         && SortedScan::is_needed_by(scan)
         && let Some(sorted) = sorted.or_else(|| state.sort(scan).ok().map(Arc::new))

@@ -7,8 +7,8 @@ use crate::kv::outcome::{Distrust, Refused};
 use crate::kv::session::{forgotten, too_many_clients};
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::keys::Selection;
-use crate::raft_mode::failures::{RETRY_AFTER_MS, has_keys};
 use crate::raft_mode::compacted;
+use crate::raft_mode::failures::{RETRY_AFTER_MS, has_keys};
 
 /// If a transaction compares numbers: the failure for a value that is none, with the keys that may
 /// have it.

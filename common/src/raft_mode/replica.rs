@@ -26,11 +26,11 @@ use crate::protocol::{self, Task};
 use crate::raft::log::Payload;
 use crate::raft::{Machine, Raft, Standing};
 use crate::raft_mode::Effects;
-use crate::raft_mode::log_clock::LogClock;
-use crate::raft_mode::background_jobs::{JobQueue, JobHandle};
-use crate::raft_mode::message::{LeasePoll, Message};
-use crate::raft_mode::lease_renewals::LeaseRenewalTimes;
+use crate::raft_mode::background_jobs::{JobHandle, JobQueue};
 use crate::raft_mode::history_retention::HistoryRetention;
+use crate::raft_mode::lease_renewals::LeaseRenewalTimes;
+use crate::raft_mode::log_clock::LogClock;
+use crate::raft_mode::message::{LeasePoll, Message};
 use crate::raft_mode::snapshot::Snapshot;
 use crate::sizes::{RAFT_VALUE_BYTES_MAX, UNCOMMITTED_BYTES_MAX};
 use crate::term::{EntryId, Index, Stamp};
@@ -197,8 +197,7 @@ impl Replica {
     pub(super) fn note_contact(&mut self, now: Time) {
         let own = self.raft.leads().then_some(Duration::ZERO);
         if let Some(silence) = own.or_else(|| self.raft.leader_silence(now)) {
-            let (at, timeout) =
-                (Time(now.0.saturating_sub(silence)), self.config.election_timeout);
+            let (at, timeout) = (Time(now.0.saturating_sub(silence)), self.config.election_timeout);
             // A node that has missed the election was cut off while the others had a leader.
             let was_present =
                 self.clock.had_contact_in(self.raft.term()) || self.raft.voted_for().is_some();

@@ -28,7 +28,11 @@ pub(super) enum RequestAction {
 
 impl RequestAction {
     /// The action for a call, and how fresh the state must be.
-    pub(super) fn of(call: Call, etcd_user: Option<&EtcdUser>, rules: &Rules) -> (Self, ReadFreshness) {
+    pub(super) fn of(
+        call: Call,
+        etcd_user: Option<&EtcdUser>,
+        rules: &Rules,
+    ) -> (Self, ReadFreshness) {
         let Call { tag, once, user, request, .. } = call;
         let read = |request, freshness| (Self::Read(StateQuery::Client(request)), freshness);
         match request.kind() {
@@ -76,7 +80,10 @@ impl RequestAction {
     pub(super) fn changes(&self) -> bool {
         match self {
             Self::Read(query) => {
-                matches!(query, StateQuery::ModesSet(_) | StateQuery::ModeSetAt(_) | StateQuery::RulesSet)
+                matches!(
+                    query,
+                    StateQuery::ModesSet(_) | StateQuery::ModeSetAt(_) | StateQuery::RulesSet
+                )
             }
             Self::Write { .. } | Self::Lead(_) | Self::Await(_) => true,
         }

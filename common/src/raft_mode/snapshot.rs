@@ -54,7 +54,10 @@ impl Content for Snapshot {
 
     fn frames(&self) -> impl Iterator<Item = Vec<u8>> {
         let (configuration, state) = (self.configuration.clone(), self.state.head());
-        snapshot::frames(RaftSnapshotHead { last: self.last, configuration, state }, self.state.parts())
+        snapshot::frames(
+            RaftSnapshotHead { last: self.last, configuration, state },
+            self.state.parts(),
+        )
     }
 
     fn read(input: &mut impl Read) -> Result<Self, SnapshotError> {
@@ -106,7 +109,8 @@ mod tests {
             let (configuration, head) = (configuration.clone(), state.head());
             let key = || state.parts().filter(|part| matches!(part, Part::Key(..)));
             let parts = state.parts().chain((1..times).flat_map(|_| key()));
-            let frames = snapshot::frames(RaftSnapshotHead { last, configuration, state: head }, parts);
+            let frames =
+                snapshot::frames(RaftSnapshotHead { last, configuration, state: head }, parts);
             Snapshot::read(&mut frames.flatten().collect::<Vec<u8>>().as_slice())
         };
         assert!(read(1).is_ok());

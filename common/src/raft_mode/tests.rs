@@ -2,15 +2,14 @@
 //! delivered by hand.
 
 mod admission;
-mod request_builders;
 mod join_requests;
 mod leases;
 mod locks;
 mod maintenance;
 mod members;
-mod write_order;
 mod permissions;
 mod reads;
+mod request_builders;
 mod requests;
 mod sessions;
 mod sizes;
@@ -18,6 +17,7 @@ mod snapshots;
 mod state_comparison;
 mod unlogged_leases;
 mod versions;
+mod write_order;
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ use crate::raft::configuration::Change;
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::{Append, Appended, Message as Consensus};
 use crate::raft::tests::{
-    ELECTION, HEARTBEAT, TestMember, TestCluster, MemoryDisk, append, appended, name, voters_up_to,
+    ELECTION, HEARTBEAT, MemoryDisk, TestCluster, TestMember, append, appended, name, voters_up_to,
 };
 use crate::storage::FreeSpace;
 use crate::term::{EntryId, Index, Match, Term};

@@ -94,7 +94,9 @@ impl CatchUpGauge {
         match self.phase {
             _ if self.is_stalled => MemberProgress::Stalled,
             CatchUpPhase::Level => MemberProgress::CaughtUp,
-            CatchUpPhase::Started | CatchUpPhase::Returning | CatchUpPhase::Lagging => MemberProgress::CatchingUp,
+            CatchUpPhase::Started | CatchUpPhase::Returning | CatchUpPhase::Lagging => {
+                MemberProgress::CatchingUp
+            }
         }
     }
 

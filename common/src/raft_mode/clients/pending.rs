@@ -175,7 +175,8 @@ impl PendingRequests {
     /// Whether the leader of `term` got the previous write, if that is not answered.
     pub(super) fn follows(&self, request: RequestId, term: u64) -> bool {
         let mut before = self.all.before(request).rev();
-        let write = before.find(|(_, pending)| matches!(pending.action, RequestAction::Write { .. }));
+        let write =
+            before.find(|(_, pending)| matches!(pending.action, RequestAction::Write { .. }));
         write.is_none_or(|(_, pending)| pending.given == Some(term))
     }
 
@@ -241,7 +242,9 @@ impl PendingRequests {
     /// token of that.
     pub(super) fn withdraw(&mut self, now: Time, id: RequestId) -> Option<u64> {
         let pending = self.all.get_mut(id)?;
-        let (&RequestAction::Await(token), Some((name, _))) = (&pending.action, pending.lock.clone()) else {
+        let (&RequestAction::Await(token), Some((name, _))) =
+            (&pending.action, pending.lock.clone())
+        else {
             return None;
         };
         let command = Command::Withdraw { name, token }.encode(&Origin::default());
@@ -256,11 +259,13 @@ impl PendingRequests {
     /// Ends a read or a claim as its deadline would. Returns whether there is one of that name.
     pub(super) fn cancel(&mut self, now: Time, connection: u64, name: &Id) -> bool {
         let all = &mut self.all;
-        let waits = |it: &PendingRequest| !it.is_cancelled && (it.lock.is_some() || !it.action.changes());
+        let waits =
+            |it: &PendingRequest| !it.is_cancelled && (it.lock.is_some() || !it.action.changes());
         let found = all.find(connection, |it| it.name.as_ref() == Some(name) && waits(it));
         let Some((id, pending)) = found else { return false };
         pending.is_cancelled = true;
-        let is_under_way = matches!(pending.action, RequestAction::Write { .. }) && pending.may_be_applied();
+        let is_under_way =
+            matches!(pending.action, RequestAction::Write { .. }) && pending.may_be_applied();
         all.postpone(id, if is_under_way { now + WITHDRAWAL } else { now });
         true
     }

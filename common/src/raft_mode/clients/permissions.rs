@@ -3,8 +3,8 @@
 use crate::identity::NodeId;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::request::{Call, Request};
-use crate::raft_mode::failures::RETRY_AFTER_MS;
 use crate::raft_mode::clients::pending::PendingRequest;
+use crate::raft_mode::failures::RETRY_AFTER_MS;
 use crate::raft_mode::replica::Replica;
 
 /// The digest that the leader must compare with its own before it accepts a write.

@@ -33,10 +33,10 @@
 //!
 //! - Ages are never saved. A lease that nobody renews lasts if the members restart within each TTL.
 
-mod deadlines;
-mod poll;
 mod age_recovery;
+mod deadlines;
 mod pending_renewals;
+mod poll;
 
 use std::time::Duration;
 
@@ -45,8 +45,8 @@ use crate::kv::command::Command;
 use crate::kv::lease::Lease;
 use crate::kv::page::PAGE_ITEMS_MAX;
 use crate::raft::Raft;
-use crate::raft_mode::leadership::leases::deadlines::LeaseDeadlines;
 use crate::raft_mode::leadership::leases::age_recovery::LeaseAgeRecovery;
+use crate::raft_mode::leadership::leases::deadlines::LeaseDeadlines;
 use crate::raft_mode::leadership::leases::pending_renewals::PendingRenewals;
 use crate::raft_mode::leadership::maintenance::expiry_pause;
 use crate::raft_mode::message::{Answered, LeaseRange};
@@ -77,7 +77,11 @@ pub(super) struct UnloggedLeases {
 impl UnloggedLeases {
     /// For a node that was just elected.
     pub(super) fn new(replica: &Replica) -> Self {
-        Self { term: Term(replica.raft().term()), recall: LeaseAgeRecovery::new(replica), ..Self::default() }
+        Self {
+            term: Term(replica.raft().term()),
+            recall: LeaseAgeRecovery::new(replica),
+            ..Self::default()
+        }
     }
 
     /// Takes a write if it is a renewal that needs no entry. Spec: Renew.

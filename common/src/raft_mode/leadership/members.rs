@@ -114,7 +114,10 @@ fn change_member(
     replica.raft().check_change()?;
     check_reserves(replica, now, &next)?;
     if !change_report.safe {
-        return Err(Failure::new(ErrorCode::NoQuorum, format!("refused: {}", change_report.summary)));
+        return Err(Failure::new(
+            ErrorCode::NoQuorum,
+            format!("refused: {}", change_report.summary),
+        ));
     }
     if matches!(change, Change::Promote(_)) {
         check_lag(replica, node, member)?;
@@ -127,7 +130,10 @@ fn change_member(
         // request (M5).
         return Ok(MembershipPlan::Leave);
     }
-    Ok(MembershipPlan::Configure(next, Answered::Member(MemberChanged { changed: true, ..change_report })))
+    Ok(MembershipPlan::Configure(
+        next,
+        Answered::Member(MemberChanged { changed: true, ..change_report }),
+    ))
 }
 
 fn transfer(replica: &Replica, now: Time, member: Option<&str>) -> Result<MembershipPlan, Failure> {
@@ -145,7 +151,11 @@ fn transfer(replica: &Replica, now: Time, member: Option<&str>) -> Result<Member
     Ok(MembershipPlan::Transfer(target))
 }
 
-fn change_settings(replica: &Replica, now: Time, change: &Change) -> Result<MembershipPlan, Failure> {
+fn change_settings(
+    replica: &Replica,
+    now: Time,
+    change: &Change,
+) -> Result<MembershipPlan, Failure> {
     replica.raft().check_change()?;
     let current = replica.raft().configuration();
     let Some(next) = current.after(change) else {

@@ -98,8 +98,12 @@ fn is_later_page(request: &Request) -> bool {
 pub(super) fn is_cut(request: &Request, reply: &Reply) -> bool {
     match (request, reply) {
         (_, Reply::Page(page)) => page.cut,
-        (Request::List(operation), Reply::List(it)) => it.more && it.items.len() < at_most(operation.limit),
-        (Request::Diff(operation), Reply::Diff(it)) => it.more && it.items.len() < at_most(operation.limit),
+        (Request::List(operation), Reply::List(it)) => {
+            it.more && it.items.len() < at_most(operation.limit)
+        }
+        (Request::Diff(operation), Reply::Diff(it)) => {
+            it.more && it.items.len() < at_most(operation.limit)
+        }
         (_, _) => false,
     }
 }

@@ -76,8 +76,11 @@ fn claims_count_in_the_quota_and_can_be_given_back() {
     assert!(has_succeeded(&cluster, claims[0]));
     assert_eq!(cluster.failure(claims[19]).code, ErrorCode::Quota);
     for n in 0..5 {
-        let id =
-            cluster.request_kv(1, Request::Unlock(Unlock::new(name(n), Claimant::Lease(lease))), None);
+        let id = cluster.request_kv(
+            1,
+            Request::Unlock(Unlock::new(name(n), Claimant::Lease(lease))),
+            None,
+        );
         assert!(has_succeeded(&cluster, id));
     }
     let id = cluster.request_kv(1, claim(20), None);
@@ -156,7 +159,8 @@ fn history_goes_by_the_clock_as_soon_as_that_is_right() {
     }
     for (ms, revision) in [(1_000, 2), (2_500, 4)] {
         let at = Moment::UnixMs(MONTH_MS + ms);
-        let get = cluster.request_kv(1, Request::Get(Get { at: Some(at), ..Get::new(key()) }), None);
+        let get =
+            cluster.request_kv(1, Request::Get(Get { at: Some(at), ..Get::new(key()) }), None);
         assert_eq!(cluster.revision_read(get), Some(revision));
     }
     cluster.request_kv(1, Request::Compact(Compact::Older(600_000)), None);
@@ -260,11 +264,11 @@ fn answered_values_hold_up_nobody() {
 }
 
 /// Sends a request 20 times in each of some batches. Returns the most changes in memory.
-fn peak_of(mut cluster: Cluster, line: &str, commits: u64) -> usize {
+fn peak_of(mut cluster: Cluster, line: &str, batches: u64) -> usize {
     cluster.request(1, Request::UpgradeFinalize, None);
     let call = Call::parse(line.as_bytes()).expect("it is valid");
     let all: Vec<_> =
-        (0..20 * commits).map(|sequence| RequestId { connection: 2, sequence }).collect();
+        (0..20 * batches).map(|sequence| RequestId { connection: 2, sequence }).collect();
     let (mut batches, mut peak) = (all.chunks(20), 0);
     for _ in &all {
         let batch = batches.next().unwrap_or_default().iter();
@@ -280,8 +284,8 @@ fn peak_of(mut cluster: Cluster, line: &str, commits: u64) -> usize {
 fn touches_of_a_long_value_do_not_outrun_the_compaction() {
     let mut cluster = cluster(Keeping { bytes: 1 << 20, ..Keeping::default() });
     cluster.put(1, &"v".repeat(1 << 20), None);
-    let access = r#"{"op":"transact","then":[{"op":"put","key":"k","keep_value":true}]}"#;
-    let peak = peak_of(cluster, access, 10);
+    let touch = r#"{"op":"transact","then":[{"op":"put","key":"k","keep_value":true}]}"#;
+    let peak = peak_of(cluster, touch, 10);
     assert!(peak < 24, "{peak} versions of 1 MiB");
 }
 
@@ -290,19 +294,19 @@ fn touches_that_wait_hold_up_no_other_client() {
     let mut cluster = cluster(Keeping::default());
     cluster.request(1, Request::UpgradeFinalize, None);
     cluster.put(1, &"v".repeat(1 << 20), None);
-    let access = r#"{"op":"transact","then":[{"op":"put","key":"k","keep_value":true}]}"#;
+    let touch = r#"{"op":"transact","then":[{"op":"put","key":"k","keep_value":true}]}"#;
     let id = |connection, sequence| RequestId { connection, sequence };
     let input =
         |id, line: &str| Input::Request { id, call: Call::parse(line.as_bytes()).expect(line) };
     let put = input(id(3, 0), r#"{"op":"put","key":"other","value":""}"#);
-    cluster.step_all(1, (0..20).map(|it| input(id(2, it), access)).chain([put]).collect());
+    cluster.step_all(1, (0..20).map(|it| input(id(2, it), touch)).chain([put]).collect());
     assert!(has_succeeded(&cluster, id(3, 0)) && !has_succeeded(&cluster, id(2, 19)));
 }
 
 #[test]
 fn others_pass_a_flood_of_touches_at_the_leader_and_through_a_follower() {
-    let access = r#"{"op":"transact","then":[{"op":"put","key":"k","keep_value":true}]}"#;
-    for (node, other) in [(1, access), (2, r#"{"op":"put","key":"other","value":""}"#)] {
+    let touch = r#"{"op":"transact","then":[{"op":"put","key":"k","keep_value":true}]}"#;
+    for (node, other) in [(1, touch), (2, r#"{"op":"put","key":"other","value":""}"#)] {
         let mut cluster = Cluster::led(3);
         cluster.put(1, &"v".repeat(1 << 20), None);
         cluster.settle();
@@ -313,7 +317,7 @@ fn others_pass_a_flood_of_touches_at_the_leader_and_through_a_follower() {
             let call = Call { user, ..Call::parse(line.as_bytes()).expect(line) };
             Input::Request { id: id(uid, sequence), call }
         };
-        let flood = (0..20).map(|it| input(2, it, access));
+        let flood = (0..20).map(|it| input(2, it, touch));
         cluster.step_all(node, flood.chain([input(3, 0, other)]).collect());
         cluster.pass(HEARTBEAT * 10);
         assert!(has_succeeded(&cluster, id(3, 0)) && has_succeeded(&cluster, id(2, 19)));

@@ -60,8 +60,8 @@ fn who_was_removed_is_told_and_ends() {
     let mut cluster = Cluster::led(3);
     let removed = remove(&mut cluster, 1, "n3");
     cluster.settle();
-    let sent = cluster.answer(removed);
-    assert!(matches!(sent, Some(Answer::Reply(_, Ok(Reply::MemberChanged(_))))), "{sent:?}");
+    let answer = cluster.answer(removed);
+    assert!(matches!(answer, Some(Answer::Reply(_, Ok(Reply::MemberChanged(_))))), "{answer:?}");
     assert!(cluster.tasks.iter().any(|(node, task)| *node == 3 && matches!(task, Task::Retire)));
     let deadline = cluster.node(3).deadline().expect("heartbeats go on");
     cluster.now = deadline + ELECTION * 3;
@@ -126,10 +126,10 @@ fn a_removal_is_durable_before_it_is_told() {
     remove(&mut cluster, 1, "n2");
     // That has stored the trial entry.
     let [early, late] = cluster.run_batch(1, vec![Input::Tick]);
-    let reports_removal = |outbox: &Outbox<RaftMode>| {
+    let has_message = |outbox: &Outbox<RaftMode>| {
         outbox.messages.iter().any(|envelope| envelope.message == Message::Raft(Consensus::Removed))
     };
-    assert!(!reports_removal(&early) && reports_removal(&late));
+    assert!(!has_message(&early) && has_message(&late));
 }
 
 /// A cluster with one voter and one learner.
@@ -153,13 +153,13 @@ fn the_only_voter_leads_no_term_that_it_may_forget() {
     cluster.now = cluster.now + ELECTION * 3;
     let [early, late] = cluster.run_batch(1, vec![Input::Tick]);
     assert!(cluster.raft(1).leads());
-    let reports_removal = |outbox: &Outbox<RaftMode>| {
+    let has_message = |outbox: &Outbox<RaftMode>| {
         outbox
             .messages
             .iter()
             .any(|envelope| matches!(envelope.message, Message::Raft(Consensus::Append(_))))
     };
-    assert!(!reports_removal(&early) && reports_removal(&late));
+    assert!(!has_message(&early) && has_message(&late));
 }
 
 /// What others have of the log proves nothing about the disk of the only voter (R23).
@@ -180,10 +180,10 @@ fn the_only_voter_answers_nothing_that_it_has_not_synced() {
     let appended = Consensus::Appended(Appended { room: FreeSpace::Tight, ..appended }).into();
     let inputs = [ask, appended].map(|message| Input::Message { from: NodeId(2), message });
     let [early, late] = cluster.run_batch(1, inputs.into());
-    let reports_removal = |outbox: &Outbox<RaftMode>| {
+    let has_message = |outbox: &Outbox<RaftMode>| {
         outbox.messages.iter().any(|envelope| matches!(envelope.message, Message::Answer { .. }))
     };
-    assert!(!reports_removal(&early) && reports_removal(&late));
+    assert!(!has_message(&early) && has_message(&late));
 }
 
 /// A new leader knows which nodes are alive only by what it has heard since. A node that it has not
@@ -227,6 +227,6 @@ fn leadership_is_handed_to_who_has_all() {
     cluster.tick(1);
     cluster.settle();
     assert!(cluster.raft(2).leads() && !cluster.raft(1).leads());
-    let sent = cluster.answer(transfer);
-    assert!(matches!(sent, Some(Answer::Reply(_, Ok(Reply::Transferred(_))))), "{sent:?}");
+    let answer = cluster.answer(transfer);
+    assert!(matches!(answer, Some(Answer::Reply(_, Ok(Reply::Transferred(_))))), "{answer:?}");
 }

@@ -160,8 +160,8 @@ fn d7_what_is_not_committed_is_saved_anew_behind_what_causal_mode_has_saved() {
     assert_eq!(cluster.raft(1).log().last(), last);
 }
 
-/// D7: a snapshot arrives in one batch with a snapshot that covers the entries after the previous
-/// one.
+/// D7: entries are saved again in the same batch as a snapshot that covers those after the previous
+/// snapshot.
 #[test]
 fn d7_what_is_saved_anew_is_behind_the_newest_snapshot() {
     let mut cluster = Cluster::of(1);

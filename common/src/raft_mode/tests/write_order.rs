@@ -34,7 +34,11 @@ fn writes_keep_their_order_where_a_leader_hands_over_in_vain() {
     cluster.put(3, "first", None);
     cluster.put(3, "second", None);
     let mut asked = cluster.take(3, 1);
-    cluster.request(1, Request::TransferLeader(TransferLeader { member: Some("n2".to_owned()) }), None);
+    cluster.request(
+        1,
+        Request::TransferLeader(TransferLeader { member: Some("n2".to_owned()) }),
+        None,
+    );
     cluster.receive(3, 1, asked.remove(0));
     cluster.take(1, 2);
     let is_leaving = |cluster: &Cluster| cluster.raft(1).is_transferring();

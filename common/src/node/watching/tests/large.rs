@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::*;
-use crate::work_counter;
 use crate::kv::state::State;
+use crate::work_counter;
 
 impl WatchedNode {
     /// Stores the keys from `prefix` + 00000 on, 50 at a revision.

@@ -54,7 +54,8 @@ fn syncs_of_four_seconds_are_slow_but_no_stall() {
             gauge.on_synced(at(second * 1_000));
         }
         let stored = Index(10 + (second / 4 * 4).saturating_sub(4));
-        let sample = ProgressSample { stored, is_disk_busy: true, ..holding(10 + second, 10 + second) };
+        let sample =
+            ProgressSample { stored, is_disk_busy: true, ..holding(10 + second, 10 + second) };
         gauge.update(at(second * 1_000), &sample);
         assert_eq!(gauge.progress(), CaughtUp, "{second}");
     }
@@ -75,8 +76,11 @@ fn a_node_that_falls_behind_stays_ready_while_bytes_arrive() {
 #[test]
 fn a_node_with_a_hung_disk_serves_until_it_stops_applying() {
     let mut gauge = level();
-    let hung =
-        |committed| ProgressSample { stored: Index(10), is_disk_busy: true, ..holding(20, committed) };
+    let hung = |committed| ProgressSample {
+        stored: Index(10),
+        is_disk_busy: true,
+        ..holding(20, committed)
+    };
     let states =
         [(0, 20), (5_000, 20), (6_000, 21), (6_300, 21), (11_000, 21)].map(|(ms, index)| {
             gauge.update(at(ms), &hung(index));

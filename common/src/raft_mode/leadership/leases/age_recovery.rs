@@ -93,7 +93,13 @@ impl LeaseAgeRecovery {
     }
 
     /// A deadline of this term stays: its renewal is later than all that former leaders confirmed.
-    fn conclude(&self, id: LeaseId, age: Duration, deadlines: &mut LeaseDeadlines, replica: &Replica) {
+    fn conclude(
+        &self,
+        id: LeaseId,
+        age: Duration,
+        deadlines: &mut LeaseDeadlines,
+        replica: &Replica,
+    ) {
         if let (Some(lease), None) = (replica.state().leases.unlogged(id), deadlines.get(id)) {
             let age = age.min(replica.age_of(id));
             let remaining = Duration::from_millis(lease.ttl_ms).saturating_sub(age);

@@ -73,7 +73,13 @@ impl PendingRenewals {
         // A request id needs no entry, since a repeated renewal is harmless. A `once` id does.
         let ttl_ms = state.renewable(&origin, it.lease).filter(|_| origin.once.is_none())?.ttl_ms;
         let after = replica.raft().log().last().index;
-        self.unjudged.push_back(PendingRenewal { requester, origin, etcd_user, lease: it.lease, after });
+        self.unjudged.push_back(PendingRenewal {
+            requester,
+            origin,
+            etcd_user,
+            lease: it.lease,
+            after,
+        });
         self.unpolled.push(it.lease);
         self.judge(replica);
         Some((it.lease, Duration::from_millis(ttl_ms)))
@@ -88,7 +94,9 @@ impl PendingRenewals {
     pub(super) fn judge(&mut self, replica: &Replica) {
         let (state, applied) = (replica.state(), Index(replica.raft().applied_index()));
         let count = self.unjudged.partition_point(|it| it.after <= applied);
-        for PendingRenewal { requester, origin, etcd_user, lease, .. } in self.unjudged.drain(..count) {
+        for PendingRenewal { requester, origin, etcd_user, lease, .. } in
+            self.unjudged.drain(..count)
+        {
             let outcome = match state.renewable(&origin, lease) {
                 Some(it) => {
                     Outcome::Leased { lease, ttl_ms: it.ttl_ms, keys: it.keys.len() as u64 }
@@ -112,7 +120,12 @@ impl PendingRenewals {
     /// Notifies the voters of the renewals that have arrived.
     pub(super) fn poll(&mut self, polls: &mut u64, out: &mut Responder<'_>) {
         for leases in std::mem::take(&mut self.unpolled).chunks(POLLED_LEASES_MAX) {
-            self.polls.push_back(OpenLeasePoll::begin(polls, LeaseQuestion::Remember, leases.to_vec(), out));
+            self.polls.push_back(OpenLeasePoll::begin(
+                polls,
+                LeaseQuestion::Remember,
+                leases.to_vec(),
+                out,
+            ));
         }
     }
 

@@ -13,7 +13,11 @@ use crate::raft_mode::replica::Replica;
 use crate::term::Index;
 use crate::time::{Time, millis};
 
-pub(super) fn prune(replica: &Replica, now: Time, prune: &Prune) -> Result<MembershipPlan, Failure> {
+pub(super) fn prune(
+    replica: &Replica,
+    now: Time,
+    prune: &Prune,
+) -> Result<MembershipPlan, Failure> {
     let (raft, members) = (replica.raft(), replica.raft().configuration());
     raft.check_change()?;
     let is_due = |node: &NodeId| millis(raft.down_for(*node)) >= prune.down_for_ms;
@@ -32,7 +36,11 @@ pub(super) fn prune(replica: &Replica, now: Time, prune: &Prune) -> Result<Membe
     Ok(MembershipPlan::Configure(next, Answered::Pruned(Pruned::from_fields(names, true))))
 }
 
-pub(super) fn prefer(replica: &Replica, now: Time, args: &LeaderZone) -> Result<MembershipPlan, Failure> {
+pub(super) fn prefer(
+    replica: &Replica,
+    now: Time,
+    args: &LeaderZone,
+) -> Result<MembershipPlan, Failure> {
     replica.raft().check_change()?;
     let members = replica.raft().configuration();
     let zone = args.zone.as_deref().or(members.leader_zone()).filter(|zone| !zone.is_empty());
@@ -72,7 +80,8 @@ pub(super) fn swap(
             return Err(Failure::bad_request(format!("{observer} is already a voter")));
         }
         let summary = format!("{observer} already votes, and {voter} does not");
-        let change_report = MemberChanged { summary, ..consequences(replica, now, new, members, None) };
+        let change_report =
+            MemberChanged { summary, ..consequences(replica, now, new, members, None) };
         return Ok(MembershipPlan::Answer(Answered::Member(change_report)));
     };
     let after = both.after(&Change::Demote(old)).filter(|_| old != new);
@@ -87,7 +96,10 @@ pub(super) fn swap(
         return Ok(MembershipPlan::Answer(Answered::Member(change_report)));
     }
     if !change_report.safe {
-        return Err(Failure::new(ErrorCode::NoQuorum, format!("refused: {}", change_report.summary)));
+        return Err(Failure::new(
+            ErrorCode::NoQuorum,
+            format!("refused: {}", change_report.summary),
+        ));
     }
     let answer = Answered::Member(MemberChanged { changed: true, ..change_report });
     Ok(MembershipPlan::Configure(both.with_outgoing(old), answer))
