@@ -1,26 +1,40 @@
 //! `distdbctl`: the command line of distdb, a client of one node's control socket.
 //!
-//! Each module imports only from those below it:
+//! # The modules, from the top down
 //!
-//! - [`cmd`] reads the command line, and has a file for each group of commands, with its flags.
-//! - [`tools`] are the commands that test, measure and observe: `check`, `bench`, `trace`, `top`.
-//! - [`process`] runs and supervises users' commands.
-//! - [`term`] prints results, errors and the manual, and has the exit codes. It also adapts the
-//!   client library to a command: flags choose the nodes, and Ctrl-C ends a wait.
+//! Each imports only from those below it; a test compares this table with the code.
+//!
+//! ```text
+//! cli: the table of commands, the parser and the dispatch; help, completion and batches
+//! cmd, tools: the commands, each with its flags; `bench`, `check`, `top` and `trace`
+//! jinja: the template engine of `render --jinja`, and the only user of MiniJinja's `machinery`
+//! support: what commands share: flags, single and pipelined requests, watches, locks
+//! formats: .env, JSON, TOML, YAML, exports and shell quoting
+//! process: runs and supervises users' commands
+//! term: output, errors, exit codes and the manual; the client that the flags configure
+//! ```
+//!
+//! A new command gets a file in one of the four groups of [`cmd`], and a variant in
+//! `cli/command_table.rs`. If it is a single request, it is built there, and also works in a batch.
+//! The other commands are called from `cli/dispatch.rs`.
 
+mod cli;
 mod cmd;
+mod formats;
+mod jinja;
 mod process;
+mod support;
 mod term;
 mod tools;
 
 use std::process::ExitCode;
 
-use crate::cmd::guess::Guesses;
-use crate::cmd::{args, help};
+use crate::cli::usage_warnings::Guesses;
+use crate::cli::{args, dispatch, help};
 use crate::process::{helper, signals};
+use crate::term::error::{Code, OwnCode};
 use crate::term::interrupt;
 use crate::term::output::Output;
-use crate::term::problem::{Code, OwnCode};
 
 fn main() -> ExitCode {
     let mut words: Vec<_> = std::env::args_os().collect();
@@ -36,7 +50,7 @@ fn main() -> ExitCode {
         }
         Err(refusal) => return refusal.print(args::wants_json(&words)).into(),
     };
-    if cmd::is_service(&args) {
+    if dispatch::is_service(&args) {
         term::output::never_block();
     }
     let logins = args.globals.logins.clone();
@@ -45,7 +59,7 @@ fn main() -> ExitCode {
     guesses.warn_before(&output);
     args.doubts.iter().for_each(|doubt| output.note(&format!("warning: {doubt}")));
     let variables = std::mem::take(&mut args.variables);
-    let outcome = cmd::run(args, &mut output).map_err(|problem| problem.naming(&variables));
+    let outcome = dispatch::run(args, &mut output).map_err(|problem| problem.naming(&variables));
     logins.give_up();
     let outcome = outcome.and_then(|exit| output.flush().map(|()| exit));
     if let Ok(exit) = outcome {

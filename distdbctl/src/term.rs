@@ -3,16 +3,16 @@
 
 pub(crate) mod answer;
 pub(crate) mod arguments;
+pub(crate) mod atomic_file;
 pub(crate) mod client;
+pub(crate) mod error;
 pub(crate) mod escape;
 pub(crate) mod exit;
 pub(crate) mod flags;
 pub(crate) mod interrupt;
-pub(crate) mod logins;
 pub(crate) mod manual;
 pub(crate) mod outage;
 pub(crate) mod output;
-pub(crate) mod problem;
 pub(crate) mod quoting;
-pub(crate) mod replacement;
+pub(crate) mod ssh_logins;
 pub(crate) mod state_file;

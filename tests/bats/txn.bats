@@ -1,5 +1,6 @@
 #!/usr/bin/env bats
-# Transactions as people type and save them. The grammar's own tests are in distdbctl/src/cmd/txn.
+# Transactions as people type and save them. The grammar's own tests are in
+# distdbctl/src/cmd/data/txn.
 
 load common
 

@@ -13,9 +13,9 @@ use crate::process::forward::Forward;
 use crate::process::helper::{Launch, Launched, Setup, not_run, offspring};
 use crate::process::signals::Signals;
 use crate::process::waiting;
+use crate::term::error::CliError;
 use crate::term::exit::Exit;
 use crate::term::output::MessageStyle;
-use crate::term::problem::CliError;
 
 /// Closes what our caller left open beyond 0, 1 and 2: a command that runs for long must not hold
 /// somebody's pipe or lock. Our own descriptors are closed on exec; there are none yet.

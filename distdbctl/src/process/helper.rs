@@ -23,9 +23,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::process::{signals, terminal};
+use crate::term::error::{CliError, OwnCode};
 use crate::term::exit::Exit;
 use crate::term::output::{MessageStyle, Output};
-use crate::term::problem::{CliError, OwnCode};
 
 const LAUNCH: &str = "__launch";
 const GUARD: &str = "__guard";

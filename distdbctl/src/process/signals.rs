@@ -13,8 +13,8 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::getsid;
 
 use crate::process::terminal;
+use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::term::problem::CliError;
 
 /// Also caught. The signals of job control are not: they stop us together with the command.
 const OTHERS: &[Signal] = &[Signal::SIGUSR1, Signal::SIGUSR2, Signal::SIGCHLD];

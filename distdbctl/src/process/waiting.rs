@@ -8,7 +8,7 @@ use distdb_client::raw::poll_timeout;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use crate::term::problem::{CliError, OwnCode};
+use crate::term::error::{CliError, OwnCode};
 
 /// Waits until one of them can be read, or has ended.
 pub(crate) fn until_readable<'a>(fds: impl IntoIterator<Item = BorrowedFd<'a>>) {

@@ -4,8 +4,8 @@ use common::ops::bytes::{self, Base64Bytes, TextBytes};
 use common::ops::reply::Item;
 use serde::Serialize;
 
+use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::term::problem::CliError;
 
 /// A table cell, or a dash if there is no value.
 pub(crate) fn or_dash(cell: Option<impl ToString>) -> String {

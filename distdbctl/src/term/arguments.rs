@@ -7,7 +7,7 @@ use common::key::{Key, KeyError, check_prefix};
 use common::ops::failure::{ErrorCode, Failure};
 use distdb_input::duration;
 
-use crate::term::problem::CliError;
+use crate::term::error::CliError;
 
 /// The host in a URL or in HOST:PORT.
 pub(crate) fn host_of(endpoint: &str) -> &str {

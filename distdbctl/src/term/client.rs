@@ -13,8 +13,6 @@ pub(crate) mod sockets;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use distdb_client::raw::Deadline;
-
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -34,8 +32,10 @@ use crate::term::client::connection::Connection;
 use crate::term::client::decode::{reply, result};
 use crate::term::client::route::Route;
 use crate::term::client::session::file::SessionFile;
+use crate::term::error::{CliError, Code, OwnCode};
 use crate::term::flags::Globals;
-use crate::term::problem::{CliError, Code, OwnCode};
+
+pub(crate) use distdb_client::raw::Deadline;
 
 /// What a client is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

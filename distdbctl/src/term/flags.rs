@@ -10,7 +10,7 @@ use common::ops::keys::Read;
 use serde::{Deserialize, Serialize};
 
 use crate::term::arguments::duration;
-use crate::term::logins::Logins;
+use crate::term::ssh_logins::Logins;
 
 // How fresh a read is to be. Without a word, as fresh as the keys' mode has it.
 #[derive(Debug, Clone, Copy, Default, ClapArgs)]

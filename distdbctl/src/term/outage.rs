@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
+use crate::term::error::{CliError, Code, OwnCode};
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::{CliError, Code, OwnCode};
 
 /// A period in which a long-running command has no working node.
 #[derive(Debug, Default)]

@@ -9,12 +9,12 @@ use common::identity::NodeName;
 use serde::{Deserialize, Serialize};
 
 use crate::term::answer::{Answer, Text};
+use crate::term::error::{CliError, Code, OwnCode};
 use crate::term::escape::{escape, visible};
 use crate::term::exit::Exit;
 use crate::term::flags::{Format, Globals};
 use crate::term::manual::markdown::Block;
 use crate::term::manual::render::Terminal;
-use crate::term::problem::{CliError, Code, OwnCode};
 
 /// What is written at once.
 const WRITE_BYTES: usize = 64 * 1024;

@@ -17,8 +17,8 @@ use common::text::Decoder;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::term::problem::{CliError, OwnCode};
-use crate::term::replacement::rights::copy_attributes;
+use crate::term::atomic_file::permissions::copy_attributes;
+use crate::term::error::{CliError, OwnCode};
 
 /// Far more than a valid file needs.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;

@@ -22,10 +22,10 @@ use serde::Serialize;
 
 use crate::term::answer::{CommandOutput, Text};
 use crate::term::client::{Client, sockets};
+use crate::term::error::CliError;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::CliError;
 use crate::tools::bench::engine::{Engine, Limits};
 use crate::tools::bench::flags::{Bench, Operation};
 use crate::tools::bench::load::Load;

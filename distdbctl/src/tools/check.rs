@@ -25,10 +25,10 @@ mod watch;
 mod writer;
 
 use crate::process::signals;
+use crate::term::error::CliError;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::CliError;
 use crate::tools::check::flags::Check;
 use crate::tools::check::report::Report;
 use crate::tools::check::run::Run;

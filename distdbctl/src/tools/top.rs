@@ -27,11 +27,11 @@ use crate::process::waiting;
 use crate::term::answer::{CommandOutput, Text};
 use crate::term::arguments::duration;
 use crate::term::client::{Client, decode};
+use crate::term::error::CliError;
 use crate::term::escape::visible;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::{self, Output};
-use crate::term::problem::CliError;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Top {

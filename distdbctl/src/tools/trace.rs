@@ -19,10 +19,10 @@ use serde_json::Value;
 use crate::term::answer::{CommandOutput, Text};
 use crate::term::arguments::duration;
 use crate::term::client::{self, sockets};
+use crate::term::error::{CliError, OwnCode};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::{CliError, OwnCode};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Trace {

@@ -1,15 +1,15 @@
 //! Fuzzes the transaction grammar of `distdbctl`.
 
-#[path = "../../../distdbctl/src/cmd/dollar_quote.rs"]
+#[path = "../../../distdbctl/src/formats/dollar_quote.rs"]
 mod dollar_quote;
-#[path = "../../../distdbctl/src/cmd/txn/escapes.rs"]
+#[path = "../../../distdbctl/src/cmd/data/txn/escapes.rs"]
 mod escapes;
-#[path = "../../../distdbctl/src/cmd/txn/grammar.rs"]
+#[path = "../../../distdbctl/src/cmd/data/txn/grammar.rs"]
 mod grammar;
-#[path = "../../../distdbctl/src/cmd/txn/layout.rs"]
-mod layout;
-#[path = "../../../distdbctl/src/cmd/txn/words.rs"]
-mod words;
+#[path = "../../../distdbctl/src/cmd/data/txn/dialect.rs"]
+mod dialect;
+#[path = "../../../distdbctl/src/cmd/data/txn/lexer.rs"]
+mod lexer;
 
 use common::ops::compare::{Compare, Relation, Target};
 use common::ops::keys::{Delete, Get, Incr, Put, Range, Selection};
@@ -19,11 +19,11 @@ use common::ops::txn::Txn;
 /// Reads `bytes`, and says what was read again, as text and as a line.
 pub fn run(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
-    match layout::parse(text) {
+    match dialect::parse(text) {
         Ok((request, _)) => {
             if let Request::Txn(txn) = &request {
                 let said = said(txn);
-                let again = layout::parse(&said).map(|(request, _)| request);
+                let again = dialect::parse(&said).map(|(request, _)| request);
                 assert_eq!(again.as_ref().map_err(ToString::to_string), Ok(&request), "{said}");
             }
             let call = Call::new(request);

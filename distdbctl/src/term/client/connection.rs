@@ -18,8 +18,8 @@ use distdb_client::raw::{self, Channel, Lost, OpenError};
 use crate::term::client::connection::probe::Probe;
 use crate::term::client::connection::remote::Ssh;
 use crate::term::client::sockets;
+use crate::term::error::{CliError, Code, OwnCode};
 use crate::term::flags::Globals;
-use crate::term::problem::{CliError, Code, OwnCode};
 
 /// Makes a descriptor that ends each wait once it is readable.
 type Interrupter = fn() -> io::Result<OwnedFd>;

@@ -5,7 +5,7 @@ use common::ops::reply::ReplyLine;
 use common::ops::request::Request;
 use serde::de::DeserializeOwned;
 
-use crate::term::problem::CliError;
+use crate::term::error::CliError;
 
 /// Parses a successful reply with its header; a failure becomes an error.
 pub(crate) fn reply<R: DeserializeOwned>(line: &[u8]) -> Result<ReplyLine<R>, CliError> {

@@ -23,7 +23,7 @@
 //! is not synced, so after a power cut it may be a few seconds out of date.
 
 pub(crate) mod file;
-pub(crate) mod running;
+pub(crate) mod pipelined;
 
 #[cfg(test)]
 mod tests;

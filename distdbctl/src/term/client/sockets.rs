@@ -14,8 +14,8 @@ use common::ops::failure::{ErrorCode, Failure};
 use distdb_client::raw::discovery::{self, SOCKET, sockets_in};
 
 use crate::term::arguments;
+use crate::term::error::{CliError, OwnCode};
 use crate::term::flags::Globals;
-use crate::term::problem::{CliError, OwnCode};
 use crate::term::quoting::quoted;
 
 /// The one socket that the command is for.

@@ -11,8 +11,8 @@ use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 
 use crate::term::client::connection::Connection;
+use crate::term::error::{CliError, OwnCode};
 use crate::term::flags::Globals;
-use crate::term::problem::{CliError, OwnCode};
 use crate::tools::bench::load::Load;
 use crate::tools::bench::tally::Tally;
 

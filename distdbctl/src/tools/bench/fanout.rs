@@ -21,8 +21,8 @@ use serde::de::IgnoredAny;
 
 use crate::term::client::connection::Connection;
 use crate::term::client::decode;
+use crate::term::error::{CliError, OwnCode};
 use crate::term::flags::Globals;
-use crate::term::problem::{CliError, OwnCode};
 use crate::tools::bench::flags::Bench;
 
 /// The size of a read; usually enough for many changes.

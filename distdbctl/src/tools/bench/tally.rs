@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
-use crate::term::problem::CliError;
+use crate::term::error::CliError;
 
 /// An hour: a longer latency counts as that.
 const LATENCY_NS_MAX: u64 = 3_600_000_000_000;

@@ -16,7 +16,7 @@ use common::ops::keys::{self, Read, Selection};
 use common::ops::reply::{self, Delete, Get};
 use common::ops::request::Request;
 
-use crate::term::problem::CliError;
+use crate::term::error::CliError;
 use crate::tools::check::converge::{self, State};
 use crate::tools::check::diagram::{Shown, ms};
 use crate::tools::check::nodes::{Asked, Wire};

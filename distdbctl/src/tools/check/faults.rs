@@ -12,7 +12,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rand::random_range;
 
-use crate::term::problem::CliError;
+use crate::term::error::CliError;
 use crate::tools::check::flags::Kind;
 use crate::tools::check::nodes::{Node, Wire};
 

@@ -16,8 +16,8 @@ use common::ops::reply::{self, Delete, Get};
 use common::ops::request::Request;
 use serde::de::DeserializeOwned;
 
+use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::term::problem::CliError;
 use crate::tools::check::diagram::Shown;
 use crate::tools::check::nodes::{Asked, Wire};
 use crate::tools::check::report::{Findings, Verdict, Violation};

@@ -15,9 +15,9 @@ use serde::de::DeserializeOwned;
 
 use crate::term::client::connection::Connection;
 use crate::term::client::{Client, decode, sockets};
+use crate::term::error::{CliError, Code, OwnCode};
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::{CliError, Code, OwnCode};
 
 /// A node that is asked.
 #[derive(Debug)]

@@ -7,8 +7,8 @@ use common::time::millis;
 use serde::Serialize;
 
 use crate::term::answer::{Answer, Text};
+use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::term::problem::CliError;
 use crate::tools::check::diagram::{self, Shown};
 use crate::tools::check::faults::Made;
 use crate::tools::check::run::{Counts, Run};

@@ -22,7 +22,7 @@ use judge::Known;
 
 use crate::process::waiting;
 use crate::term::client::Client;
-use crate::term::problem::CliError;
+use crate::term::error::CliError;
 use crate::tools::check::nodes::Asked;
 use crate::tools::check::report::{Findings, Verdict};
 use crate::tools::check::run::{self, Gathered, Run};

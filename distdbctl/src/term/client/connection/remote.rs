@@ -15,9 +15,9 @@ use common::ops::failure::{ErrorCode, Failure};
 use distdb_client::raw::{Channel, Connection, Lost};
 use serde::{Deserialize, Serialize};
 
+use crate::term::error::{CliError, OwnCode};
 use crate::term::flags::Globals;
-use crate::term::logins::Logins;
-use crate::term::problem::{CliError, OwnCode};
+use crate::term::ssh_logins::Logins;
 
 /// The first line of the bridge.
 #[derive(Serialize, Deserialize)]

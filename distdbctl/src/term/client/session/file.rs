@@ -11,7 +11,7 @@ use common::identity::ClusterId;
 use nix::unistd::{AccessFlags, access};
 use serde::{Deserialize, Serialize};
 
-use crate::term::problem::CliError;
+use crate::term::error::CliError;
 use crate::term::state_file::StateFile;
 
 /// A process that holds the lock for longer is stopped, or its disk hangs.

@@ -17,7 +17,7 @@ use common::ops::request::{Call, Request};
 use common::value::Value;
 use proptest::prelude::*;
 
-use crate::cmd::args::{self, Args};
+use crate::cli::args::{self, Args};
 use crate::term::client::Client;
 use crate::term::client::session::file::SessionFile;
 use crate::term::exit::Exit;

@@ -1,0 +1,291 @@
+//! The command line: the flags of all commands, and how it is read.
+
+pub(crate) mod translation;
+mod value_warnings;
+
+use std::ffi::OsString;
+
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args as ClapArgs, CommandFactory, FromArgMatches, Parser, Subcommand};
+use distdb_input::flags;
+use distdb_input::variables::Variables;
+
+use crate::cli::command_table::{Command, Help};
+use crate::cmd::data::conflicts::{Conflicts, Resolve};
+use crate::cmd::data::get::Get;
+use crate::cmd::data::put::Put;
+use crate::cmd::jobs::queue::flags::{Push, Queue};
+use crate::support::flags::{PutGuard, Source};
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output;
+
+/// The command-line client of distdb, a replicated key-value store
+#[derive(Debug, Parser)]
+#[command(name = "distdbctl", version, disable_help_subcommand = true)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    pub(crate) globals: Globals,
+    #[command(subcommand)]
+    pub(crate) command: Command,
+    /// Warnings about what may be meant otherwise.
+    #[arg(skip)]
+    pub(crate) doubts: Vec<String>,
+    #[arg(skip)]
+    pub(crate) variables: Variables,
+}
+
+/// Why a command line is not run.
+#[derive(Debug)]
+pub(crate) enum Refusal {
+    /// What clap has to say: a mistake, or the version.
+    Parser(clap::Error),
+    /// It is that of another tool, and this says what to type instead.
+    Habit(CliError),
+}
+
+impl Refusal {
+    /// Prints the mistake, or the version.
+    pub(crate) fn print(&self, is_json: bool) -> Exit {
+        match self {
+            Self::Parser(error) if error.kind() == ErrorKind::DisplayVersion => {
+                let _ = error.print();
+                return Exit::DONE;
+            }
+            Self::Parser(error) => output::tell(&problem(error), is_json, false),
+            Self::Habit(problem) => output::tell(problem, is_json, false),
+        }
+        Exit::USAGE
+    }
+}
+
+/// Reads a command line of ours, or else one of another tool: `words` then become its translation.
+pub(crate) fn read_or_translate(words: &mut Vec<OsString>) -> Result<Args, Refusal> {
+    let own = parse(words).or_else(|error| backup_to_export(words).ok_or(error));
+    let is_understood = match &own {
+        Ok(Args { command: Command::Help(_), .. }) => !translation::has_false_help(words),
+        Ok(_) => true,
+        Err(error) => error.kind() == ErrorKind::DisplayVersion,
+    };
+    let typed = words.get(1..).filter(|_| !is_understood);
+    let Some(translation) = typed.and_then(translation::translate) else {
+        return own.map_err(Refusal::Parser);
+    };
+    words.splice(1.., translation.map_err(Refusal::Habit)?);
+    parse(words).map_err(Refusal::Parser)
+}
+
+/// Without a path, `backup export` writes a backup to the file `export`, as in 0.3.0.
+fn backup_to_export(words: &[OsString]) -> Option<Args> {
+    const FILE: &str = "./export";
+    let backup = words.iter().position(|word| word == "backup")?;
+    (backup..words.len()).filter(|at| words[*at] == "export").find_map(|at| {
+        let mut words = words.to_vec();
+        words[at] = FILE.into();
+        let mut args = parse(&words).ok()?;
+        args.doubts.push(format!("this writes a backup to {FILE}; to read one, add its path"));
+        let Command::Backup(backup) = &args.command else { return None };
+        (backup.look.is_none() && backup.file == Some(FILE.into())).then_some(args)
+    })
+}
+
+/// Reads a command line; `Err` is what clap has to say: a mistake, or the version.
+pub(crate) fn parse(words: &[OsString]) -> Result<Args, clap::Error> {
+    let definition = narrowed(words);
+    let variables = Variables::read(&definition, words, &[]);
+    let mut definition = variables.apply(definition);
+    let matches = definition.try_get_matches_from_mut(words).or_else(|_| {
+        definition = variables.apply(Args::command());
+        read_in_any_case(&mut definition, words)
+    });
+    let matches = match matches.map_err(|error| variables.blame(error)) {
+        Err(error) if error.kind() == ErrorKind::DisplayHelp => {
+            let (globals, doubts) = Default::default();
+            return Ok(Args { globals, command: Command::Help(help(words)), doubts, variables });
+        }
+        other => other?,
+    };
+    let mut args = Args::from_arg_matches(&matches)?;
+    let is_default = matches.value_source("timeout") == Some(ValueSource::DefaultValue);
+    args.globals.is_timeout_given = !is_default || variables.has("DISTDB_TIMEOUT");
+    if !matches!(args.command, Command::Complete { .. }) {
+        args.doubts =
+            [variables.doubts(), value_warnings::of(&definition, &matches, &variables)].concat();
+    }
+    args.variables = variables;
+    args.globals.host.take_if(|_| matches!(args.command, Command::Bridge));
+    if let Some(source) = source(&mut args.command) {
+        // Behind `--` nothing has a special meaning: `put KEY -- "$value"` must store a `-` too.
+        let literals = words.iter().skip_while(|word| *word != "--").skip(1);
+        source.is_literal = source.value.is_some() && literals.last() == source.value.as_ref();
+    }
+    Ok(args)
+}
+
+/// Enumerations ignore case. That takes building the flags of all commands, so it is done only
+/// after a value was refused.
+fn read_in_any_case(
+    definition: &mut clap::Command,
+    words: &[OsString],
+) -> clap::error::Result<ArgMatches> {
+    match definition.try_get_matches_from_mut(words) {
+        Err(error) if error.kind() == ErrorKind::InvalidValue => {
+            definition.build();
+            *definition = flags::ignoring_case(std::mem::take(definition));
+            definition.try_get_matches_from_mut(words)
+        }
+        outcome => outcome,
+    }
+}
+
+/// What `-h` or `--help` asks about: the commands before it.
+fn help(words: &[OsString]) -> Help {
+    let lenient = Args::command().disable_help_flag(true).ignore_errors(true);
+    let matches = lenient.try_get_matches_from(words).unwrap_or_default();
+    let commands = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
+    let topic = commands.map(|(name, _)| name.to_owned()).collect();
+    Help { topic, is_short: words.iter().all(|word| word != "--help") }
+}
+
+/// Reads one command after the other, without the flags of all commands.
+#[derive(Debug)]
+pub(crate) struct CommandReader {
+    /// Kept, because it takes much longer to be made than a line to be read.
+    definition: clap::Command,
+    /// The warnings so far, each once, and how many of them were taken.
+    doubts: Vec<String>,
+    doubts_taken: usize,
+}
+
+/// A script that makes one mistake makes it in each line.
+const DOUBTS_MAX: usize = 10;
+
+impl CommandReader {
+    pub(crate) fn new() -> Self {
+        let definition = clap::Command::new("batch").no_binary_name(true).disable_help_flag(true);
+        let definition = definition.disable_help_subcommand(true).subcommand_required(true);
+        Self {
+            definition: Command::augment_subcommands(definition),
+            doubts: Vec::new(),
+            doubts_taken: 0,
+        }
+    }
+
+    /// The warnings that are new since the last call.
+    pub(crate) fn take_doubts(&mut self) -> &[String] {
+        &self.doubts[std::mem::replace(&mut self.doubts_taken, self.doubts.len())..]
+    }
+
+    pub(crate) fn read(&mut self, words: Vec<OsString>) -> Result<Command, CliError> {
+        // Most lines are a put without a flag, and clap takes longer for one than all else does.
+        if let [name, key, value] = words.as_slice()
+            && name == "put"
+            && !key.as_encoded_bytes().starts_with(b"-")
+            && !value.as_encoded_bytes().starts_with(b"-")
+        {
+            return Ok(Command::Put(Put::plain(key, value)));
+        }
+        let mut command = self.read_any(words)?;
+        // Stdin has the lines themselves, so a value stands in the line, and `-` is one.
+        let is_missing = match source(&mut command) {
+            Some(source) => {
+                !std::mem::replace(&mut source.is_literal, true) && source.value.is_none()
+            }
+            None => matches!(&command, Command::Txn(txn) if txn.is_from_stdin()),
+        };
+        if is_missing { Err(CliError::usage("VALUE is missing")) } else { Ok(command) }
+    }
+
+    fn read_any(&mut self, words: Vec<OsString>) -> Result<Command, CliError> {
+        let mut matches = read_in_any_case(&mut self.definition, &words);
+        if matches.is_err()
+            && let Some(translation) = translation::translate(&words)
+        {
+            // A batch prints no hints.
+            let whole = |it: CliError| {
+                CliError::usage(format!("{it}; {}", it.hint.as_deref().unwrap_or("")))
+            };
+            matches = read_in_any_case(&mut self.definition, &translation.map_err(whole)?);
+        }
+        let mut matches = matches.map_err(|error| problem(&error))?;
+        for doubt in value_warnings::of(&self.definition, &matches, &Variables::default()) {
+            if self.doubts.len() < DOUBTS_MAX && !self.doubts.contains(&doubt) {
+                self.doubts.push(doubt);
+            }
+        }
+        Command::from_arg_matches_mut(&mut matches).map_err(|error| problem(&error))
+    }
+}
+
+/// Where a command has its value from, if it takes one.
+fn source(command: &mut Command) -> Option<&mut Source> {
+    if let Command::Put(Put { source, put_guard: PutGuard { keep_value: false, .. }, .. })
+    | Command::Conflicts(Conflicts::Resolve(Resolve { source, take: None, .. }))
+    | Command::Queue(Queue::Push(Push { source, .. })) = command
+    {
+        return Some(source);
+    }
+    None
+}
+
+/// The definition of only those commands that are among the words: clap would copy the flags of
+/// all commands to each. What this one refuses is read again by the whole, which explains it.
+fn narrowed(words: &[OsString]) -> clap::Command {
+    let root = Globals::augment_args(clap::Command::new("distdbctl"));
+    let root = root.disable_help_subcommand(true).subcommand_required(true);
+    if let Some(command) = words.iter().take_while(|word| *word != "--").find_map(frequent) {
+        return root.subcommand(command);
+    }
+    let whole = Command::augment_subcommands(clap::Command::default());
+    let named = whole.get_subcommands().filter(|command| {
+        let mut names = command.get_all_aliases().chain([command.get_name()]);
+        names.any(|name| words.iter().any(|word| word == name))
+    });
+    root.subcommands(named)
+}
+
+/// The commands that scripts run in loops. Even a list of all others costs dozens of page faults.
+fn frequent(word: &OsString) -> Option<clap::Command> {
+    match word.to_str()? {
+        "put" => Some(Put::augment_args(clap::Command::new("put"))),
+        "get" => Some(Get::augment_args(clap::Command::new("get"))),
+        _ => None,
+    }
+}
+
+/// What is wrong with a command line that clap refused, as one line.
+pub(crate) fn problem(error: &clap::Error) -> CliError {
+    let is_missing =
+        [ErrorKind::MissingSubcommand, ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand];
+    if is_missing.contains(&error.kind()) {
+        return CliError::usage("a command is missing").with_hint("add -h to list them");
+    }
+    let text = error.render().to_string();
+    let told = text.lines().map(str::trim).take_while(|line| !line.starts_with("Usage:"));
+    let told: Vec<_> = told.filter(|line| !line.is_empty()).collect();
+    let (tips, told): (Vec<_>, Vec<_>) =
+        told.into_iter().partition(|line| line.starts_with("tip:"));
+    let told = told.join(" ");
+    let message = told.trim_start_matches("error: ").trim_end_matches('.');
+    let message = message.split(" For more information").next().unwrap_or(message);
+    let tip = tips.first().map(|tip| tip.trim_start_matches("tip: "));
+    CliError::usage(message).with_hint(tip.unwrap_or("see --help"))
+}
+
+/// Whether a command line that could not be read asks for JSON all the same.
+pub(crate) fn wants_json(words: &[OsString]) -> bool {
+    let is_json =
+        |value: &OsString| value.as_encoded_bytes().trim_ascii().eq_ignore_ascii_case(b"json");
+    let flags = words.iter().zip(words.iter().skip(1));
+    let mut flags = flags.filter(|(flag, _)| *flag == "-o" || *flag == "--output");
+    flags.any(|(_, value)| is_json(value))
+        || words
+            .iter()
+            .any(|word| ["-ojson", "--output=json"].iter().any(|it| word.eq_ignore_ascii_case(it)))
+        || std::env::var_os("DISTDB_OUTPUT").is_some_and(|value| is_json(&value))
+}
+
+#[cfg(test)]
+mod tests;

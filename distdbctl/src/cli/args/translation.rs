@@ -1,0 +1,188 @@
+//! Command lines of other tools: etcdctl (API versions 2 and 3), `consul kv` and `consul lock`.
+//!
+//! Only a line that distdbctl's own parser rejects comes here, so no valid line changes its
+//! meaning. A [`Line`] is translated by the row of its command in [`HABITS`]. The translation is
+//!
+//! - run, if it is unambiguous and has the same effect;
+//! - shown in the error message, if it differs, or if the line may mean something else.
+//!
+//! Either way, distdbctl's parser checks it first, so no message suggests an invalid command.
+
+mod cluster;
+pub(crate) mod command_line;
+mod common_flags;
+mod keys;
+mod watch_lock;
+
+use std::ffi::{OsStr, OsString};
+
+use crate::cli::args::translation::command_line::{Line, Syntax};
+use crate::cli::args::{parse, problem};
+use crate::term::error::CliError;
+
+/// The page of the manual that has the table for people.
+pub(crate) const TOPIC: &str = "etcdctl";
+
+/// Why a line has no translation.
+#[derive(Debug)]
+enum Untranslated {
+    /// It is no habit that we know, and the parser's own message is the best.
+    Unknown,
+    /// No single command of distdbctl does that.
+    Lacking(CliError),
+}
+
+type Translated = Result<(), Untranslated>;
+
+fn lacking(message: impl Into<String>, hint: impl Into<String>) -> Translated {
+    Err(Untranslated::Lacking(CliError::usage(message).with_hint(hint)))
+}
+
+/// The words of a command elsewhere, those of the closest command here, and what else must change.
+type Habit = (&'static str, &'static str, fn(&mut Line) -> Translated);
+
+const HABITS: &[Habit] = &[
+    ("get", "get", keys::get),
+    ("kv get", "get", keys::get),
+    ("list", "list", keys::list),
+    ("ls", "list", keys::list),
+    ("put", "put", keys::put),
+    ("kv put", "put", keys::consul_put),
+    ("set", "put", keys::set),
+    ("mk", "put", keys::make),
+    ("update", "put", keys::update),
+    ("delete", "delete", keys::delete),
+    ("del", "delete", keys::delete),
+    ("rm", "delete", keys::delete),
+    ("kv delete", "delete", keys::delete),
+    ("remove", "remove", keys::remove),
+    ("rmdir", "delete", keys::remove_directory),
+    ("mkdir", "put", keys::make_directory),
+    ("setdir", "put", keys::make_directory),
+    ("updatedir", "put", keys::make_directory),
+    ("kv", "help", cluster::other),
+    ("watch", "watch", watch_lock::watch),
+    ("exec-watch", "watch", watch_lock::exec_watch),
+    ("lock", "lock", watch_lock::lock),
+    ("unlock", "lock", watch_lock::unlock),
+    ("elect", "elect", watch_lock::elect),
+    ("exec", "exec", watch_lock::separate),
+    ("once", "once", watch_lock::separate),
+    ("register", "register", watch_lock::separate),
+    ("queue take", "queue take", watch_lock::separate),
+    ("txn", "txn", cluster::txn),
+    ("batch", "batch", cluster::batch),
+    ("export", "export", cluster::export),
+    ("kv export", "export", cluster::consul_export),
+    ("kv import", "import", cluster::consul_import),
+    ("make-mirror", "export", cluster::mirror),
+    ("migrate", "import", cluster::migrate),
+    ("lease timetolive", "lease show", cluster::time_to_live),
+    ("lease keep-alive", "lease keep", cluster::keep_alive),
+    ("compaction", "compact", cluster::compact),
+    ("compact", "compact", cluster::compact),
+    ("defrag", "compact", cluster::defragment),
+    ("endpoint status", "status", cluster::status),
+    ("endpoint health", "ready", cluster::health),
+    ("endpoint hashkv", "status", cluster::hash),
+    ("endpoint", "help", cluster::other),
+    ("cluster-health", "health", same),
+    ("alarm list", "health", cluster::alarms),
+    ("alarm disarm", "explain", cluster::alarms),
+    ("alarm", "help", cluster::other),
+    ("check perf", "bench", cluster::measure),
+    ("check datascale", "bench", cluster::measure),
+    ("member add", "member invite", cluster::add_member),
+    ("member update", "members", cluster::update_member),
+    ("move-leader", "member transfer", one_operand),
+    ("operator raft list-peers", "members", same),
+    ("snapshot save", "backup", cluster::save),
+    ("snapshot status", "backup show", same),
+    ("snapshot inspect", "backup show", same),
+    ("snapshot restore", "backup", cluster::restore),
+    ("snapshot", "help", cluster::other),
+    ("backup", "backup", cluster::backup),
+    ("restore", "backup", cluster::restore),
+    ("auth", "access list", cluster::auth),
+    ("user", "access list", cluster::user),
+    ("role", "access list", cluster::role),
+];
+
+fn same(_: &mut Line) -> Translated {
+    Ok(())
+}
+
+fn one_operand(line: &mut Line) -> Translated {
+    if line.operands.len() == 1 { Ok(()) } else { Err(Untranslated::Unknown) }
+}
+
+/// Whether it is the first word of a command in the table.
+pub(crate) fn is_known(word: &str) -> bool {
+    HABITS.iter().any(|(theirs, ..)| theirs.split(' ').next() == Some(word))
+}
+
+/// Whether clap would find `-h` within one of Consul's flags, and print the help.
+pub(crate) fn has_false_help(words: &[OsString]) -> bool {
+    let name = |word: &OsStr| word.to_str().and_then(|it| it.split('=').next().map(str::to_owned));
+    let mut names = words.iter().take_while(|word| *word != "--").filter_map(|word| name(word));
+    names.any(|name| name == "-http-addr" || name == "-shell")
+}
+
+/// The words to run in place of those that were refused, or what to tell the user. `None` if the
+/// line has no habit of another tool. The words lack the program's name.
+pub(crate) fn translate(words: &[OsString]) -> Option<Result<Vec<OsString>, CliError>> {
+    let leading = Line::leading(words);
+    let is_typed = |(theirs, ..): &&Habit| {
+        (0..).zip(theirs.split(' ')).all(|(at, word)| leading.get(at).is_some_and(|it| it == word))
+    };
+    let (mut line, change) = match HABITS.iter().filter(is_typed).max_by_key(|it| it.0.len()) {
+        Some(&(theirs, ours, change)) => {
+            let syntax = Syntax { theirs, ours, begins_program: watch_lock::begins(theirs) };
+            (Line::foreign(words, &syntax), change)
+        }
+        None => (Line::own(words)?, same as fn(&mut Line) -> Translated),
+    };
+    if line.is_foreign() && line.switch(&["-h", "--help"]) {
+        return Some(Ok(vec!["help".into(), TOPIC.into()]));
+    }
+    let translated = common_flags::translate(&mut line).and_then(|()| change(&mut line));
+    match translated.map(|()| check_value(&mut line, words)) {
+        Ok(()) if line.is_foreign() => Some(conclude(&line)),
+        Err(Untranslated::Unknown) if line.is_renamed() => Some(Err(misused(&line))),
+        Ok(()) | Err(Untranslated::Unknown) => None,
+        Err(Untranslated::Lacking(problem)) => Some(Err(problem)),
+    }
+}
+
+/// A flag that was taken out may have been meant as the value, which would then come from stdin.
+fn check_value(line: &mut Line, words: &[OsString]) {
+    let takes_value = ["put", "queue push", "conflicts resolve"].contains(&&*line.command);
+    let is_run = line.is_changed() && line.reason().is_none();
+    let follows_key = matches!(line.operands.as_slice(), [key] if Some(key) != words.last());
+    if takes_value && is_run && follows_key && !line.has(&["--keep-value"]) {
+        line.suggest(
+            "the value would come from stdin; if the flag is the value, write -- before it",
+        );
+    }
+}
+
+fn conclude(line: &Line) -> Result<Vec<OsString>, CliError> {
+    let Some(reason) = line.reason() else { return Ok(line.words()) };
+    check(line)?;
+    Err(CliError::usage(reason).with_hint(format!("use: {line}")))
+}
+
+/// Whether our own definition accepts it.
+fn check(line: &Line) -> Result<(), CliError> {
+    let whole: Vec<_> = ["distdbctl".into()].into_iter().chain(line.words()).collect();
+    parse(&whole).map(drop).map_err(|error| problem(&error))
+}
+
+/// A command of another tool, with operands that fit neither tool.
+fn misused(line: &Line) -> CliError {
+    CliError::usage(format!("wrong arguments for a command that distdbctl calls {}", line.command))
+        .with_hint(format!("see distdbctl {} -h, and distdbctl help {TOPIC}", line.command))
+}
+
+#[cfg(test)]
+mod tests;

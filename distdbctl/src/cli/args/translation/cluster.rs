@@ -1,0 +1,290 @@
+//! Translates other tools' commands for leases, members, backups and users.
+
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
+
+use crate::cli::args::translation::command_line::Line;
+use crate::cli::args::translation::{TOPIC, Translated, Untranslated, lacking};
+use crate::cmd::cluster::backup::flags::BACKUP_VERBS;
+use crate::term::arguments::host_of;
+use crate::term::quoting::quoted;
+
+/// A group of commands, without one that we know.
+pub(super) fn other(_: &mut Line) -> Translated {
+    lacking("distdbctl has no such command", format!("distdbctl help {TOPIC} lists what to use"))
+}
+
+pub(super) fn txn(line: &mut Line) -> Translated {
+    if line.switch(&["-i", "--interactive"]) {
+        return lacking(
+            "txn has no interactive mode",
+            "pass the text, as in: distdbctl txn 'if absent KEY then put KEY VALUE end'",
+        );
+    }
+    Ok(())
+}
+
+pub(super) fn batch(line: &mut Line) -> Translated {
+    if let [file] = line.operands.clone().as_slice() {
+        line.operands.clear();
+        line.add("--file", Some(file));
+        line.suggest("batch takes its file with --file");
+    }
+    Ok(())
+}
+
+pub(super) fn export(line: &mut Line) -> Translated {
+    line.prefix();
+    let is_format = |word: &OsStr| !word.as_bytes().contains(&b'.');
+    let named = match line.peek(&["-o", "--output"]) {
+        Some(word) if !is_format(word) => line.value(&["-o", "--output"]),
+        Some(_) | None => line.value(&["--file", "--output-file"]),
+    };
+    let is_last = line.switch(&["-f"]) || line.operands.len() == 2;
+    if let Some(file) = named.or_else(|| is_last.then(|| line.operands.pop())?) {
+        line.append(&format!(">{}", quoted(&file)));
+        line.suggest("export takes one prefix, and writes to stdout");
+    }
+    Ok(())
+}
+
+pub(super) fn consul_export(line: &mut Line) -> Translated {
+    line.rename(&["-stale"], "--stale");
+    line.suggest("export has its own format: an object per line, without base64");
+    Ok(())
+}
+
+pub(super) fn consul_import(line: &mut Line) -> Translated {
+    for operand in &mut line.operands {
+        let file = operand.as_bytes().strip_prefix(b"@").map(OsStr::from_bytes);
+        *operand = file.unwrap_or(operand).to_owned();
+    }
+    if let Some(prefix) = line.value(&["-prefix"]).filter(|prefix| !prefix.is_empty()) {
+        // Consul joins it to the keys as a path.
+        let prefix = format!("{}/", prefix.to_string_lossy().trim_end_matches('/'));
+        line.add("--prefix", Some(prefix.as_ref()));
+    }
+    if !line.has(&["--on-conflict"]) {
+        line.add("--on-conflict", Some("overwrite".as_ref()));
+    }
+    line.suggest("unlike Consul, import replaces existing keys only with --on-conflict overwrite");
+    Ok(())
+}
+
+pub(super) fn mirror(line: &mut Line) -> Translated {
+    line.prefix();
+    let destination = line.operands.pop().ok_or(Untranslated::Unknown)?;
+    let host = quoted(host_of(&destination.to_string_lossy()).as_ref());
+    line.append(&format!("| distdbctl --host {host} import --on-conflict overwrite"));
+    line.suggest("distdb has no continuous mirror, but can copy the keys once");
+    Ok(())
+}
+
+pub(super) fn migrate(line: &mut Line) -> Translated {
+    let import = line.another("import");
+    lacking(
+        "distdb can't read etcd's files, but imports the keys of a running etcd",
+        format!("use: etcdctl get '' --prefix -w json | {import}"),
+    )
+}
+
+pub(super) fn time_to_live(line: &mut Line) -> Translated {
+    line.switch(&["--keys"]);
+    Ok(())
+}
+
+pub(super) fn keep_alive(line: &mut Line) -> Translated {
+    if line.switch(&["--once"]) {
+        line.command = "lease renew".into();
+    }
+    Ok(())
+}
+
+pub(super) fn compact(line: &mut Line) -> Translated {
+    line.switch(&["--physical"]);
+    Ok(())
+}
+
+pub(super) fn defragment(line: &mut Line) -> Translated {
+    let compact = line.another("compact");
+    lacking(
+        "distdb needs no defragmentation: nodes free disk space by themselves",
+        format!("to compact the history earlier, use: {compact} --keep 10m"),
+    )
+}
+
+pub(super) fn status(line: &mut Line) -> Translated {
+    if line.switch(&["--cluster"]) {
+        line.command = "members".into();
+    }
+    Ok(())
+}
+
+pub(super) fn health(line: &mut Line) -> Translated {
+    if line.switch(&["--cluster"]) {
+        line.command = "health".into();
+    }
+    Ok(())
+}
+
+pub(super) fn hash(line: &mut Line) -> Translated {
+    line.discard(&["--cluster", "--rev"]);
+    line.set_output("json");
+    line.append("| jq -r .state_hash");
+    line.suggest("members compare their hashes continuously; status shows this node's hash");
+    Ok(())
+}
+
+pub(super) fn alarms(line: &mut Line) -> Translated {
+    line.suggest(
+        "distdb has no alarms to list or disarm: a problem clears as soon as its cause is fixed",
+    );
+    Ok(())
+}
+
+pub(super) fn measure(line: &mut Line) -> Translated {
+    if line.prefix() {
+        let prefix = line.operands.pop().ok_or(Untranslated::Unknown)?;
+        line.add("--key-prefix", Some(&prefix));
+    }
+    line.discard(&["--load", "--auto-compact", "--auto-defrag"]);
+    line.suggest("bench measures a cluster, and has different flags for the load");
+    Ok(())
+}
+
+pub(super) fn add_member(line: &mut Line) -> Translated {
+    let name = line.operands.first().cloned().ok_or(Untranslated::Unknown)?;
+    line.operands.clear();
+    // Every new node is a learner until it has caught up, and tells its address itself.
+    line.discard(&["--peer-urls", "--learner"]);
+    line.add("--name", Some(&name));
+    line.suggest("a new node joins by itself, with distdbd --join and the token of an invitation");
+    Ok(())
+}
+
+pub(super) fn update_member(_: &mut Line) -> Translated {
+    lacking(
+        "members announce their addresses to each other",
+        "restart that member's distdbd with another --listen or --advertise",
+    )
+}
+
+pub(super) fn save(line: &mut Line) -> Translated {
+    line.rename(&["-stale"], "--stale");
+    let [file] = line.operands.as_mut_slice() else { return Err(Untranslated::Unknown) };
+    if ["show", "verify"].into_iter().chain(BACKUP_VERBS.split(' ')).any(|verb| file == verb) {
+        *file = [OsStr::new("."), file].join(OsStr::new("/"));
+    }
+    Ok(())
+}
+
+/// Ours has no verb for saving, and that of etcdctl version 2 copies a directory.
+pub(super) fn backup(line: &mut Line) -> Translated {
+    if let Some(directory) = line.value(&["--backup-dir"]) {
+        line.discard(&["--data-dir", "--wal-dir", "--backup-wal-dir", "--with-v3"]);
+        let name = directory.to_string_lossy();
+        line.operands.push(format!("{}.backup", name.trim_end_matches('/')).into());
+        line.suggest("a backup is one file, and comes from the running node");
+        return Ok(());
+    }
+    let [verb, _] = line.operands.as_slice() else { return Ok(()) };
+    let verb = verb.to_string_lossy().into_owned();
+    if verb == "show" || verb == "verify" {
+        return Ok(());
+    }
+    line.operands.remove(0);
+    line.suggest(format!("backup has no command {verb}"));
+    match &*verb {
+        "save" | "create" => save(line),
+        "restore" => restore(line),
+        "status" | "inspect" | "list" | "ls" => {
+            line.command = "backup show".into();
+            Ok(())
+        }
+        _ => Err(Untranslated::Unknown),
+    }
+}
+
+pub(super) fn restore(line: &mut Line) -> Translated {
+    let [file] = line.operands.clone().try_into().map_err(|_| Untranslated::Unknown)?;
+    let node = line.value(&["--name", "--node"]).map_or("NAME".to_owned(), |it| quoted(&it));
+    let address = line.value(&["--initial-advertise-peer-urls"]).map_or("HOST:PORT".into(), |it| {
+        let first = it.to_string_lossy().split(',').next().unwrap_or_default().to_owned();
+        quoted(first.rsplit("://").next().unwrap_or_default().as_ref())
+    });
+    let directory = line.value(&["--data-dir"]).map(|it| format!(" --data-dir {}", quoted(&it)));
+    let (directory, file) = (directory.unwrap_or_default(), quoted(&file));
+    lacking(
+        "distdbd restores a backup, and becomes the first node of a new cluster",
+        format!("use: distdbd --node {node} --listen {address}{directory} --restore {file}"),
+    )
+}
+
+pub(super) fn auth(line: &mut Line) -> Translated {
+    let verb = std::mem::take(&mut line.operands).into_iter().next();
+    line.suggest("access control is enabled whenever at least one rule exists");
+    if verb.is_some_and(|verb| verb == "enable") {
+        line.command = "access allow".into();
+        line.operands = vec!["root".into(), "admin".into()];
+        line.add("--yes", None);
+    }
+    Ok(())
+}
+
+pub(super) fn user(line: &mut Line) -> Translated {
+    line.discard(&["--interactive", "--new-user-password", "--no-password", "--detail"]);
+    let words = text(&std::mem::take(&mut line.operands));
+    let users = "distdb has no users or passwords of its own: it uses Unix users and groups";
+    match words.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
+        ["delete" | "remove", name] => rule(line, "access remove", &[name]),
+        ["add", name] => {
+            // A password may follow the name.
+            return example(line, users, name.split(':').next().unwrap_or_default());
+        }
+        ["grant-role" | "revoke-role", name, role] => {
+            let flag = if words[0] == "grant-role" { "--add" } else { "--delete" };
+            let (name, role) = (quoted(name.as_ref()), quoted(role.as_ref()));
+            return lacking(users, format!("on each machine, use: gpasswd {flag} {name} {role}"));
+        }
+        _ => {}
+    }
+    line.suggest(users);
+    Ok(())
+}
+
+pub(super) fn role(line: &mut Line) -> Translated {
+    let is_prefix = line.switch(&["--prefix"]);
+    let words = text(&std::mem::take(&mut line.operands));
+    let roles = "distdb's roles are Unix groups, and its rules are for prefixes";
+    let group = format!("@{}", words.get(1).map_or("", String::as_str));
+    match words.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
+        ["add", _] => return example(line, roles, &group),
+        ["delete" | "remove", _] => rule(line, "access remove", &[&group]),
+        ["grant-permission", _, rights, key] if is_prefix || !key.is_empty() => {
+            let rights = if *rights == "readwrite" { "read,write" } else { rights };
+            rule(line, "access allow", &[&group, rights]);
+            line.operands.extend((!key.is_empty()).then(|| key.into()));
+        }
+        ["revoke-permission", _, key] => rule(line, "access remove", &[&group, "read,write", key]),
+        ["grant-permission" | "revoke-permission" | "grant" | "revoke", _, ..] => {
+            return example(line, roles, &group);
+        }
+        _ => {}
+    }
+    line.suggest(roles);
+    Ok(())
+}
+
+fn text(words: &[OsString]) -> Vec<String> {
+    words.iter().map(|word| word.to_string_lossy().into_owned()).collect()
+}
+
+fn rule(line: &mut Line, command: &str, operands: &[&str]) {
+    line.command = command.to_owned();
+    line.operands = operands.iter().map(OsString::from).collect();
+}
+
+fn example(line: &Line, message: &str, who: &str) -> Translated {
+    let allow = line.another("access allow").with_operand(who).with_operand("read,write");
+    lacking(message, format!("to give permissions, use: {allow} PREFIX"))
+}

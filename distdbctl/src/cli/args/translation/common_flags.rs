@@ -1,0 +1,115 @@
+//! The flags that etcdctl and Consul take with every command.
+
+use std::ffi::OsStr;
+use std::net::IpAddr;
+
+use crate::cli::args::translation::command_line::Line;
+use crate::cli::args::translation::{Translated, Untranslated, lacking};
+use crate::term::arguments::host_of;
+
+/// They tune the connection, and change no result.
+const TIMES_WITHOUT_EFFECT: &[&str] =
+    &["--dial-timeout", "--keepalive-time", "--keepalive-timeout"];
+
+const ENDPOINTS: &[&str] = &["--endpoints", "--endpoint", "--peers", "-C", "-http-addr"];
+
+const CREDENTIALS: &[&str] = &[
+    "--cacert",
+    "--cert",
+    "--key",
+    "--ca-file",
+    "--cert-file",
+    "--key-file",
+    "--user",
+    "--username",
+    "-u",
+    "--password",
+    "--insecure-transport",
+    "--insecure-skip-tls-verify",
+    "-token",
+    "-token-file",
+    "-ca-file",
+    "-client-cert",
+    "-client-key",
+];
+
+const DISCOVERY: &[&str] =
+    &["-d", "-D", "--discovery-srv", "--discovery-srv-name", "--insecure-discovery", "-datacenter"];
+
+pub(super) fn translate(line: &mut Line) -> Translated {
+    // Without its value, such a flag has taken the next one.
+    let lacks_value = |name: &&str| {
+        line.has(&[name])
+            && line.peek(&[name]).is_none_or(|it| it.as_encoded_bytes().starts_with(b"-"))
+    };
+    if TIMES_WITHOUT_EFFECT.iter().any(lacks_value) {
+        return Err(Untranslated::Unknown);
+    }
+    line.discard(TIMES_WITHOUT_EFFECT);
+    line.discard(&["--debug", "--no-sync"]);
+    line.rename_with_value(&["--command-timeout", "--total-timeout"], "--timeout");
+    endpoints(line);
+    format(line);
+    if line.discard(CREDENTIALS) {
+        line.suggest("distdb identifies clients by their Unix user, and takes no credentials");
+    }
+    // `top` has a `-d` of its own.
+    if line.command != "top" && line.has(DISCOVERY) {
+        return lacking(
+            "distdbctl does not discover clusters; it talks to the node on this machine",
+            "for a node on another machine, use --host HOST",
+        );
+    }
+    if line.switch(&["--hex"]) {
+        line.set_output("raw");
+        line.append("| od -An -tx1");
+        line.suggest("distdbctl has no --hex");
+    }
+    Ok(())
+}
+
+/// Whether a long flag tells etcdctl how to reach its cluster.
+pub(super) fn is_of_connection(name: &str) -> bool {
+    let lists = [ENDPOINTS, CREDENTIALS, TIMES_WITHOUT_EFFECT, &["--command-timeout"]];
+    name.starts_with("--") && lists.iter().any(|names| names.contains(&name))
+}
+
+/// They are never ignored: the command might change another cluster than the one that was meant.
+fn endpoints(line: &mut Line) {
+    let Some(endpoints) = line.value(ENDPOINTS) else { return };
+    let endpoints = endpoints.to_string_lossy();
+    let hosts: Option<Vec<_>> = endpoints.split(',').map(remote_host).collect();
+    let is_chosen = line.has(&["--host", "-H", "--socket"]);
+    if let Some(host) = hosts.and_then(|all| all.first().copied()).filter(|_| !is_chosen) {
+        line.add("--host", Some(host.as_ref()));
+        line.suggest("distdb has no client port; --host reaches another machine over ssh");
+    } else {
+        line.suggest("distdb has no client port; distdbctl finds the socket of the local node");
+    }
+}
+
+/// The host in a URL or in HOST:PORT, unless it is this machine.
+fn remote_host(endpoint: &str) -> Option<&str> {
+    let host = host_of(endpoint);
+    let is_local = host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback() || ip.is_unspecified());
+    let is_socket = endpoint.starts_with("unix:") || endpoint.starts_with("unixs:");
+    (!is_local && !is_socket && !host.is_empty() && host != "localhost").then_some(host)
+}
+
+/// A script that reads etcd's JSON would find none of its fields in ours.
+fn format(line: &mut Line) {
+    for names in [["-w", "--write-out"], ["-o", "--output"]] {
+        match line.peek(&names).and_then(OsStr::to_str) {
+            Some("simple" | "table") => {
+                line.discard(&names);
+            }
+            Some("json") if names[0] == "-o" => {}
+            Some("json" | "fields" | "protobuf" | "extended") => {
+                line.discard(&names);
+                line.set_output("json");
+                line.suggest("distdbctl has its own JSON: an object per line, without base64");
+            }
+            Some(_) | None => {}
+        }
+    }
+}

@@ -1,0 +1,342 @@
+//! Translates other tools' commands that read, write and delete keys.
+
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
+
+use crate::cli::args::translation::command_line::Line;
+use crate::cli::args::translation::{Translated, Untranslated, check, lacking};
+use crate::term::quoting::quoted;
+
+/// The flags with which version 2 of etcdctl means all keys in a directory.
+pub(super) const RECURSIVE: &[&str] = &["--recursive", "-r", "-R"];
+
+/// With one of these, two keys are surely meant as a range.
+const LIST_FLAGS: &[&str] =
+    &["--keys-only", "--count-only", "--print-value-only", "--limit", "--order", "--sort-by"];
+
+pub(super) fn get(line: &mut Line) -> Translated {
+    read_flags(line);
+    let is_prefix = line.prefix() | consul_keys(line) | directory(line);
+    let is_open = line.switch(&["--from-key"]);
+    match (line.operands.clone().as_slice(), is_prefix, is_open) {
+        ([] | [_], true, false) => {}
+        ([start], false, true) => range(line, start, None),
+        ([start, end], false, false) if !end.is_empty() => {
+            let has_habit = line.is_foreign() || line.has(LIST_FLAGS);
+            if !has_habit && !is_folder(start, end) {
+                line.suggest("get takes one key; etcdctl treats two keys as a range");
+            }
+            range(line, start, Some(end));
+        }
+        ([key], false, false) if line.has(&["--keys-only", "--count-only"]) => {
+            // No key has a character below the space, so this range has at most one key.
+            range(line, key, Some(&[key, OsStr::new(" ")].join(OsStr::new(""))));
+        }
+        ([_], false, false) => {
+            line.discard(&["--print-value-only", "--limit", "--order", "--sort-by"]);
+            if line.switch(&["-base64"]) {
+                line.set_output("raw");
+                line.append("| base64");
+                line.suggest("get has no -base64");
+            }
+            return Ok(());
+        }
+        _ => return Err(Untranslated::Unknown),
+    }
+    line.command = "list".into();
+    list_flags(line)
+}
+
+pub(super) fn list(line: &mut Line) -> Translated {
+    read_flags(line);
+    line.prefix();
+    // Version 2 prints only keys.
+    if (directory(line) | line.switch(&["-p"])) && !line.has(&["--keys", "--keys-only"]) {
+        line.add("--keys", None);
+    }
+    list_flags(line)
+}
+
+fn read_flags(line: &mut Line) {
+    line.switch(&["--quorum"]);
+    line.switch(&["--sort"]);
+    line.rename(&["-stale"], "--stale");
+    let read = match line.peek(&["--consistency"]).and_then(OsStr::to_str) {
+        Some("s") => Some("stale"),
+        Some("l") => Some("linearizable"),
+        Some(_) | None => None,
+    };
+    if let Some(read) = read {
+        line.discard(&["--consistency"]);
+        line.add("--read", Some(read.as_ref()));
+    }
+    discard_zero(line, "--rev");
+    if line.switch(&["-detailed"]) {
+        line.set_output("json");
+        line.suggest("revisions and leases are in the JSON output");
+    }
+}
+
+/// To etcdctl, zero is the same as no flag.
+pub(super) fn discard_zero(line: &mut Line, name: &str) {
+    if line.peek(&[name]).is_some_and(|value| value == "0") {
+        line.discard(&[name]);
+    }
+}
+
+/// Consul's `-keys` stops at the next separator, unless that is empty.
+fn consul_keys(line: &mut Line) -> bool {
+    let has_keys = line.switch(&["-keys"]);
+    if has_keys {
+        line.add("--keys", None);
+        if line.value(&["-separator"]).is_none_or(|separator| !separator.is_empty()) {
+            line.suggest("list prints the keys of all levels");
+        }
+    }
+    has_keys
+}
+
+/// Takes out `--recursive`, and makes the operand the prefix of what the directory contains.
+pub(super) fn directory(line: &mut Line) -> bool {
+    let is_recursive = line.switch(RECURSIVE);
+    let lacks_slash = |it: &&mut OsString| !it.is_empty() && !it.as_bytes().ends_with(b"/");
+    if let Some(name) = line.operands.first_mut().filter(lacks_slash).filter(|_| is_recursive) {
+        name.push("/");
+    }
+    is_recursive
+}
+
+/// Whether the range has exactly the keys below `start/`: 0 is the character after the slash.
+pub(super) fn is_folder(start: &OsStr, end: &OsStr) -> bool {
+    let name = start.as_bytes().strip_suffix(b"/");
+    name.is_some() && name == end.as_bytes().strip_suffix(b"0")
+}
+
+pub(super) fn range(line: &mut Line, start: &OsStr, end: Option<&OsStr>) {
+    line.accept();
+    line.operands.clear();
+    for (name, key) in [("--start", Some(start)), ("--end", end)] {
+        if let Some(key) = key.filter(|key| !key.is_empty()) {
+            line.add(name, Some(key));
+        }
+    }
+}
+
+fn list_flags(line: &mut Line) -> Translated {
+    line.rename(&["--keys-only"], "--keys");
+    line.rename(&["--count-only"], "--count");
+    line.rename(&["--print-value-only"], "--values");
+    let mut upper = |name| line.value(&[name]).map(|it| it.to_string_lossy().to_uppercase());
+    let (target, order) = (upper("--sort-by"), upper("--order"));
+    let field = match target.as_deref() {
+        None | Some("" | "KEY") => None,
+        Some("CREATE") => Some("create"),
+        Some("MODIFY" | "MOD") => Some("mod"),
+        Some("VALUE") => Some("value"),
+        Some("VERSION") => Some("version"),
+        Some(_) => return Err(Untranslated::Unknown),
+    };
+    let is_reversed = match order.as_deref() {
+        None | Some("" | "ASCEND") => false,
+        Some("DESCEND") => true,
+        Some(_) => return Err(Untranslated::Unknown),
+    };
+    if !line.has(&["--count"]) {
+        field.into_iter().for_each(|field| line.add("--sort-by", Some(field.as_ref())));
+        if is_reversed {
+            line.add("--reverse", None);
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn put(line: &mut Line) -> Translated {
+    line.rename(&["--prev-kv"], "--previous");
+    line.rename(&["--ignore-lease"], "--keep-lease");
+    line.rename(&["--ignore-value"], "--keep-value");
+    conditions(line);
+    let Some(key) = line.operands.first().cloned() else { return Ok(()) };
+    if line.has(&["-acquire", "-release", "-session"]) {
+        let lock = line.another("lock").with_operand(key);
+        return lacking(
+            "locks are not keys in distdb, and need no session",
+            format!("to hold one until stdin ends, use: {lock}"),
+        );
+    }
+    if let Some(file) = line.value(&["--file"]).or_else(|| file_operand(line)) {
+        line.append(&format!("<{}", quoted(&file)));
+        line.suggest("put reads a file from stdin");
+    }
+    one_value(line);
+    Ok(())
+}
+
+/// The operand behind `-f`, which is a switch in other commands.
+fn file_operand(line: &mut Line) -> Option<OsString> {
+    (line.operands.len() == 2 && line.switch(&["-f"])).then(|| line.operands.remove(1))
+}
+
+/// `put KEY = VALUE`, or a value without its quotes.
+fn one_value(line: &mut Line) {
+    if line.operands.len() > 2 {
+        let words = line.operands.split_off(1);
+        let words = words.strip_prefix(&["=".into()]).unwrap_or(&words);
+        line.operands.push(words.join(OsStr::new(" ")));
+        line.suggest("put takes one key and one value");
+    }
+}
+
+fn conditions(line: &mut Line) {
+    line.rename_with_value(&["--swap-with-value"], "--if-value");
+    discard_zero(line, "--swap-with-index");
+    discard_zero(line, "--with-index");
+    if line.has(&["-modify-index"]) {
+        line.switch(&["-cas"]);
+    }
+    line.rename_with_value(
+        &["--swap-with-index", "--with-index", "-modify-index"],
+        "--if-revision",
+    );
+}
+
+pub(super) fn consul_put(line: &mut Line) -> Translated {
+    let file =
+        |value: &OsString| Some(OsStr::from_bytes(value.as_bytes().strip_prefix(b"@")?).into());
+    if let Some(file) = line.operands.get(1).and_then::<OsString, _>(file) {
+        line.operands.remove(1);
+        line.add("--file", Some(&file));
+    } else if line.operands.len() == 1 {
+        // Consul reads stdin only for `-`.
+        line.operands.push(OsString::new());
+    }
+    if line.has(&["-base64", "-flags"]) {
+        return lacking(
+            "put stores bytes as they are, without -base64 or -flags",
+            "to decode a value, pipe it through base64 -d into distdbctl put KEY",
+        );
+    }
+    put(line)
+}
+
+pub(super) fn set(line: &mut Line) -> Translated {
+    discard_zero(line, "--ttl");
+    put(line)
+}
+
+pub(super) fn make(line: &mut Line) -> Translated {
+    if !line.switch(&["--in-order"]) {
+        line.add("--if-absent", None);
+        return set(line);
+    }
+    let name = line.operands.first_mut().ok_or(Untranslated::Unknown)?;
+    *name = name.to_string_lossy().trim_matches('/').replace('/', "-").into();
+    line.command = "queue push".into();
+    line.suggest("distdb uses a queue to keep values in creation order");
+    Ok(())
+}
+
+pub(super) fn update(line: &mut Line) -> Translated {
+    line.add("--if-exists", None);
+    set(line)
+}
+
+pub(super) fn make_directory(line: &mut Line) -> Translated {
+    let name = line.operands.first().ok_or(Untranslated::Unknown)?.to_string_lossy();
+    let put = line.another("put").with_operand(format!("{}/KEY", name.trim_end_matches('/')));
+    lacking(
+        "distdb has no directories: a slash is part of a key like any other character",
+        format!("store the key directly, as in: {put} VALUE"),
+    )
+}
+
+/// The most commands in a suggestion: nobody would read a longer one.
+const KEYS_MAX: usize = 8;
+
+pub(super) fn delete(line: &mut Line) -> Translated {
+    line.rename(&["--prev-kv"], "--previous");
+    line.switch(&["--dir"]);
+    conditions(line);
+    let (is_directory, is_forced) = (directory(line), line.switch(&["-f"]));
+    if is_directory {
+        line.suggest("distdb has no directories; it deletes the keys with a prefix");
+    } else if is_forced {
+        line.suggest("delete has no -f, and exits with 1 if the key is missing");
+    }
+    let (is_prefix, is_open) = (line.prefix() | is_directory, line.switch(&["--from-key"]));
+    let value = line.value(&["--with-value"]);
+    // Some suggestions have the remaining flags in a second command, which is not checked later.
+    let mut one = line.clone();
+    one.operands = Vec::from_iter((!line.has(&["--all"])).then(|| "KEY".into()));
+    if line.is_foreign() || line.operands.len() > 1 {
+        check(&one).map_err(Untranslated::Lacking)?;
+    }
+    match (line.operands.clone().as_slice(), is_prefix, is_open) {
+        ([key], false, false) => return value.map_or(Ok(()), |it| delete_if_value(line, key, &it)),
+        _ if value.is_some() => return Err(Untranslated::Unknown),
+        ([all], true, false) | ([all], false, true) if all.is_empty() => {
+            line.operands.clear();
+            line.add("--all", None);
+            line.suggest("an empty prefix would delete every key");
+        }
+        ([prefix], true, false) => delete_prefix(line, prefix),
+        ([start, end], false, false) if is_folder(start, end) => {
+            line.suggest("delete takes one key; etcdctl treats two keys as a range");
+            delete_prefix(line, start);
+        }
+        ([start], false, true) => range(line, start, None),
+        ([first, others @ ..], false, false) if others.len() < KEYS_MAX => {
+            delete_each(line, first, others);
+        }
+        ([], false, false) if line.has(&["--all"]) => {}
+        _ => return Err(Untranslated::Unknown),
+    }
+    Ok(())
+}
+
+fn delete_prefix(line: &mut Line, prefix: &OsStr) {
+    line.operands.clear();
+    line.add("--prefix", Some(prefix));
+}
+
+/// Two keys may be etcdctl's range. The suggestion deletes only the keys that were named.
+fn delete_each(line: &mut Line, first: &OsStr, others: &[OsString]) {
+    line.operands.clear();
+    let each = others.iter().map(|key| format!("; {}", line.clone().with_operand(key)));
+    line.append(&each.collect::<String>());
+    line.operands.push(first.into());
+    line.suggest("delete takes one key, or a prefix with --prefix");
+    if let [end] = others
+        && first < end.as_os_str()
+        && !line.is_renamed()
+    {
+        let mut whole = line.another("delete");
+        range(&mut whole, first, Some(end));
+        line.suggest(format!("etcdctl treats two keys as a range, as in {whole}"));
+    }
+}
+
+fn delete_if_value(line: &mut Line, key: &OsStr, value: &OsStr) -> Translated {
+    let (key, value) = key.to_str().zip(value.to_str()).ok_or(Untranslated::Unknown)?;
+    let [key, value] = [key, value].map(|it| it.replace('\\', r"\\").replace('"', r#"\""#));
+    line.become_another("txn");
+    line.operands.push(format!(r#"if "{key}" = "{value}" then delete "{key}" end"#).into());
+    line.suggest("delete can't compare a value, but a transaction can");
+    Ok(())
+}
+
+/// Ours takes elements out of a set.
+pub(super) fn remove(line: &mut Line) -> Translated {
+    if line.operands.len() != 1 {
+        return Ok(());
+    }
+    line.command = "delete".into();
+    line.suggest("remove takes an ELEMENT of a set; to remove a whole key, use delete");
+    delete(line)
+}
+
+pub(super) fn remove_directory(line: &mut Line) -> Translated {
+    line.suggest(
+        "distdb has no directories; delete removes a key, or with --prefix all keys below it",
+    );
+    Ok(())
+}

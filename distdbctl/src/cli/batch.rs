@@ -1,0 +1,60 @@
+//! `batch`: runs one command or request per line, over one connection.
+
+mod line;
+mod script;
+mod words;
+
+use common::ops::failure::Applied;
+use serde::de::IgnoredAny;
+
+use crate::cli::batch::script::Script;
+use crate::cli::command_table::Batch;
+use crate::support::pipeline::{self, Outcome, Refused};
+use crate::term::client::decode;
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+
+pub(crate) fn batch(
+    globals: &Globals,
+    batch: &Batch,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    let (mut first_failure, mut warning, mut is_in_doubt) = (None, None, false);
+    let script = Script::new(pipeline::open(batch.file.as_deref())?, output.voice());
+    let ended = pipeline::run(globals, script, output, |outcome, output| {
+        let exit = match outcome {
+            Outcome::Answered(told, reply) => {
+                let exit = line::Told::print(told, &reply, output)?;
+                if exit == Exit::OUTCOME_UNKNOWN
+                    && let Err(problem) = decode::result::<IgnoredAny>(&reply)
+                {
+                    warning = warning.or(problem.warning());
+                }
+                exit
+            }
+            Outcome::Refused(Refused { problem, is_json, is_last }) => {
+                let note = is_last.then(|| format!("{problem}; no later line was run"));
+                let exit = line::print_refusal(problem, is_json, output)?;
+                if let Some(note) = note {
+                    output.flush()?;
+                    output.note(&note);
+                }
+                exit
+            }
+        };
+        is_in_doubt |= exit == Exit::OUTCOME_UNKNOWN;
+        if exit != Exit::DONE {
+            first_failure.get_or_insert(exit);
+        }
+        Ok(())
+    });
+    // That error describes only the lines without a result.
+    ended.map_err(|it| if is_in_doubt { it.applied(Applied::Unknown) } else { it })?;
+    if let Some(warning) = warning {
+        output.flush()?;
+        output.note(&format!("at least one write was not confirmed; {warning}"));
+    }
+    Ok(first_failure.unwrap_or(Exit::DONE))
+}

@@ -1,0 +1,214 @@
+//! A line of input: its request, and how the answer is printed.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+
+use common::client::pipeline::Asked;
+use common::ops::Id;
+use common::ops::failure::Failure;
+use common::ops::reply::ReplyLine;
+use common::ops::request::{Call, Request};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::cli::args::CommandReader;
+use crate::cmd::data::call;
+use crate::support::printing::truncation;
+use crate::support::single_request::{Ask, View};
+use crate::term::answer::Answer;
+use crate::term::client::decode;
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::flags::Format;
+use crate::term::output::Output;
+
+/// How the answer is printed. A request for a list is kept, to find out whether that was cut.
+pub(super) enum Told {
+    /// In the command's format, after these warnings.
+    Command(View, Vec<String>, Option<Box<Request>>),
+    /// As it came, with the id that the line had.
+    Line(Option<Id>, Option<Box<Request>>),
+}
+
+/// A request of the protocol, with our id in place of its own.
+pub(super) fn request(line: &[u8], id: u64) -> Result<(Asked, Told), CliError> {
+    let members: Result<Map<String, Value>, _> = serde_json::from_slice(line);
+    let mut members = members.map_err(|error| wrong(format!("not a JSON object: {error}")))?;
+    let own_id = members.insert("id".to_owned(), Value::from(id));
+    let own_id = own_id.map(Id::deserialize).transpose();
+    let own_id = own_id.map_err(|error| wrong(format!("field `id`: {error}")))?;
+    let op = members.get("op").and_then(Value::as_str).unwrap_or_default();
+    if op == "watch" || op == "cancel" {
+        return Err(wrong(format!("{op} is not allowed in a batch; use call or watch")));
+    }
+    let mut line = serde_json::to_vec(&members).expect("it came from JSON");
+    let (request, may_change) = call::understand(&line);
+    let list = request.filter(Request::lists).map(Box::new);
+    line.push(b'\n');
+    Ok((Asked::Line { line, may_change }, Told::Line(own_id, list)))
+}
+
+pub(super) fn command(
+    reader: &mut CommandReader,
+    words: Vec<Vec<u8>>,
+) -> Result<(Asked, Told), CliError> {
+    let words = words.into_iter().map(OsString::from_vec).collect();
+    let Ask { request, once, view, warnings, .. } = reader.read(words)?.into_ask()?;
+    let list = request.lists().then(|| Box::new(request.clone()));
+    let call = Call { once, ..Call::new(request) };
+    Ok((Asked::Command(Box::new(call)), Told::Command(view, warnings, list)))
+}
+
+fn wrong(message: String) -> CliError {
+    Failure::bad_request(message).into()
+}
+
+/// Whether a transaction succeeded. Other results lack this field.
+#[derive(Deserialize)]
+struct Verdict {
+    succeeded: Option<bool>,
+}
+
+impl Told {
+    /// Prints the result of the line that `reply` answers.
+    pub(super) fn print(self, reply: &[u8], output: &mut Output) -> Result<Exit, CliError> {
+        let (exit, id) = match self {
+            Self::Command(view, mut warnings, list) => {
+                let outcome = view(reply);
+                warnings.extend(list.and_then(|list| truncation::in_batch(*list, reply)));
+                warnings.extend(outcome.iter().filter_map(|it| it.warning().map(str::to_owned)));
+                warnings.iter().for_each(|warning| output.note(warning));
+                match (outcome, output.format() == Format::Json) {
+                    (Ok(answer), false) => return print_text(&*answer, output),
+                    (Err(problem), false) => return print_refusal(problem, false, output),
+                    (Ok(answer), true) => (answer.exit(), None),
+                    (Err(problem), true) => (problem.exit(), None),
+                }
+            }
+            Self::Line(id, list) => {
+                if let Some(warning) = list.and_then(|list| truncation::in_reply(*list, reply)) {
+                    output.note(&warning);
+                }
+                (verdict(reply), id)
+            }
+        };
+        let reply: Result<ReplyLine<Value>, _> = serde_json::from_slice(reply);
+        let reply = reply.map_err(|error| decode::unreadable(&error))?;
+        output.json(&ReplyLine { id, ..reply })?;
+        Ok(exit)
+    }
+}
+
+fn verdict(reply: &[u8]) -> Exit {
+    match decode::result(reply) {
+        Ok(Verdict { succeeded: Some(false) }) => Exit::CONDITION_FAILED,
+        Ok(Verdict { succeeded: Some(true) | None }) => Exit::DONE,
+        Err(problem) => problem.exit(),
+    }
+}
+
+fn print_text(answer: &dyn Answer, output: &mut Output) -> Result<Exit, CliError> {
+    let exit = answer.exit();
+    let verdict = match exit {
+        Exit::DONE => "ok",
+        Exit::CONFLICT => "conflict",
+        _ => "no",
+    };
+    let cells: Vec<_> = [verdict.into()].into_iter().chain(answer.text()?.into_cells()).collect();
+    output.cells(&cells)?;
+    Ok(exit)
+}
+
+/// What is printed in JSON for a line that was not sent.
+#[derive(Serialize)]
+struct Refusal {
+    ok: bool,
+    error: CliError,
+}
+
+/// Prints the result of a line that was not sent, or failed.
+pub(super) fn print_refusal(
+    problem: CliError,
+    is_json: bool,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    let exit = problem.exit();
+    if is_json || output.format() == Format::Json {
+        output.json(&Refusal { ok: false, error: problem })?;
+    } else {
+        output.cells(&["error", &problem.code.to_string(), &problem.message])?;
+    }
+    Ok(exit)
+}
+
+#[cfg(test)]
+mod tests {
+    use common::ops::acks::Acks;
+
+    use super::*;
+    use crate::cli::batch::words::Words;
+
+    fn read(line: &str) -> Result<Call, CliError> {
+        let mut words = Words::default();
+        assert_eq!(words.read(line.as_bytes()), Ok(true));
+        match command(&mut CommandReader::new(), words.finish(false))?.0 {
+            Asked::Command(call) => Ok(*call),
+            Asked::Line { .. } => panic!("{line} is a command"),
+        }
+    }
+
+    #[test]
+    fn a_line_takes_what_the_command_alone_takes() {
+        let asked = |line: &str| read(line).expect(line).request;
+        assert!(asked("put k v --if-absent").takes_consensus());
+        for line in [
+            "put k v --acks majority",
+            "put --acks majority k -- --acks",
+            "incr k -5 --acks majority",
+        ] {
+            assert_eq!(asked(line).acks(), Acks::Majority, "{line}");
+        }
+        assert!(read("incr k --once a").expect("an incr").once.is_some());
+        assert_eq!(asked("put k -").value().expect("a value").as_bytes(), b"-");
+        for (line, op) in [
+            ("get k --rev 7", "get"),
+            ("get k --siblings", "get"),
+            ("del --prefix p", "delete"),
+            ("add k -- -x", "add"),
+            ("remove k 'two words'", "remove"),
+            ("conflicts list p", "conflicts"),
+            ("conflicts resolve k v", "resolve"),
+            ("wait revision>=7", "wait"),
+            ("txn 'if absent k then put k v'", "txn"),
+            ("lease grant 5s", "lease_grant"),
+            ("member remove node3 --dry-run", "member_remove"),
+            ("mode set p/ causal --resolver set", "mode_set"),
+            ("status", "status"),
+        ] {
+            assert_eq!(asked(line).name(), op, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_line_that_is_no_command_of_a_batch_is_a_mistake_of_usage() {
+        for bad in [
+            "incr",
+            "incr k x",
+            "put k",
+            "put k v --ack 2",
+            "delete --prefix ''",
+            "add k",
+            "add k a b",
+            "conflicts",
+            "conflicts resolve k",
+            "get k --help",
+            "txn",
+            "txn --file -",
+            "status --all",
+            "lock l",
+            "jump",
+        ] {
+            assert_eq!(read(bad).expect_err(bad).exit(), Exit::USAGE, "{bad}");
+        }
+    }
+}

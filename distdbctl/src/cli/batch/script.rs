@@ -1,0 +1,204 @@
+//! The input of a batch: which lines form a command.
+//!
+//! A command is parsed only when its end is known. If that is ambiguous, the batch ends, because
+//! the next line may be a part of a value.
+
+use std::io::{BufRead, Read};
+
+use common::client::pipeline::Asked;
+use common::ops::failure::Failure;
+use common::sizes::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
+use common::text::{self, CONVERT_HINT};
+
+use crate::cli::args::CommandReader;
+use crate::cli::batch::line::{self, Told};
+use crate::cli::batch::words::Words;
+use crate::formats::json_nesting::Nesting;
+use crate::support::pipeline::{self, Input, Next, Refused, Source};
+use crate::term::error::CliError;
+use crate::term::output::{MessageStyle, Output};
+
+/// A value and its `--if-value`, where quoting takes up to five bytes for one, plus a margin.
+const COMMAND_BYTES_MAX: usize = 16 * VALUE_BYTES_MAX;
+
+/// The commands of a file or stream.
+pub(super) struct Script {
+    input: Input,
+    reader: CommandReader,
+    voice: MessageStyle,
+    /// The number of lines that were read.
+    lines: u64,
+    /// Whether the last command ended with CRLF.
+    is_crlf: bool,
+    open: Option<Open>,
+}
+
+/// A command whose end has not come yet.
+struct Open {
+    first_line: u64,
+    bytes: usize,
+    /// The first line that is not UTF-8.
+    foreign_line: Option<u64>,
+    form: Form,
+}
+
+enum Form {
+    Command(Words),
+    Request(Vec<u8>, Nesting),
+}
+
+impl Source for Script {
+    type Known = Told;
+
+    fn is_ready(&self) -> bool {
+        memchr::memchr(b'\n', self.input.buffer()).is_some()
+    }
+
+    fn next(&mut self, id: u64) -> Next<Told> {
+        let bytes_left = COMMAND_BYTES_MAX - self.open.as_ref().map_or(0, |open| open.bytes);
+        let mut line = Vec::new();
+        match self.input.by_ref().take(bytes_left as u64 + 1).read_until(b'\n', &mut line) {
+            Ok(0) => self.open.take().map_or(Next::End, |open| open.cut_off()),
+            Ok(bytes) if bytes > bytes_left => {
+                let line = self.open.as_ref().map_or(self.lines + 1, |open| open.first_line);
+                let why =
+                    "the command is longer than the limit of 16 MiB; check for an unclosed quote";
+                Next::Broken(at_line(line, why))
+            }
+            Ok(_) => self.take(&line, id),
+            Err(error) => Next::Broken(pipeline::unreadable(&error)),
+        }
+    }
+}
+
+impl Script {
+    pub(super) fn new(input: Input, voice: MessageStyle) -> Self {
+        Self { input, reader: CommandReader::new(), voice, lines: 0, is_crlf: false, open: None }
+    }
+
+    fn take(&mut self, line: &[u8], id: u64) -> Next<Told> {
+        self.lines += 1;
+        let (mut open, line) = match self.open.take() {
+            Some(open) => (open, line),
+            None => {
+                let line = text::unmarked(line).trim_ascii_start();
+                (Open::new(line, self.lines), line)
+            }
+        };
+        match open.read(line, self.lines) {
+            Ok(true) => {}
+            Ok(false) => {
+                self.open = Some(open);
+                return Next::Nothing;
+            }
+            Err(problem) => return open.last(problem),
+        }
+        if line.ends_with(b"\n") {
+            self.is_crlf = line.ends_with(b"\r\n");
+        }
+        self.finish(open, id)
+    }
+
+    fn finish(&mut self, open: Open, id: u64) -> Next<Told> {
+        let is_json = matches!(open.form, Form::Request(..));
+        let (parsed, is_in_doubt) = match open.form {
+            Form::Request(json, nesting) => {
+                // A quote within the value has ended it, and the rest of the line is its text.
+                let has_value = memchr::memmem::find(&json, b"\"value\"").is_some();
+                let is_cut = nesting.is_open() && !json.trim_ascii_end().ends_with(b"\"");
+                (line::request(&json, id), has_value && is_cut)
+            }
+            Form::Command(words) => {
+                let is_in_doubt = words.has_odd_quote();
+                let words = words.finish(self.is_crlf);
+                if words.is_empty() {
+                    return Next::Nothing;
+                }
+                match open.foreign_line {
+                    Some(line) if words.iter().any(|word| str::from_utf8(word).is_err()) => {
+                        let why = format!("it is not UTF-8; {CONVERT_HINT}");
+                        (Err(at_line(line, &why)), is_in_doubt)
+                    }
+                    Some(_) | None => (line::command(&mut self.reader, words), is_in_doubt),
+                }
+            }
+        };
+        for doubt in self.reader.take_doubts() {
+            let line = open.first_line;
+            Output::speaking(self.voice).note(&format!("warning: line {line}: {doubt}"));
+        }
+        match parsed {
+            // Quotes and JSON make a request at most six times as long.
+            Ok((asked, _)) if open.bytes > LINE_BYTES_MAX / 8 && is_too_long(&asked) => {
+                let why = "the request is longer than the limit of 4,194,304 bytes";
+                let problem = at_line(open.first_line, why);
+                Next::Refused(Refused { problem, is_json, is_last: false })
+            }
+            Ok((asked, told)) => Next::Ask(asked, told),
+            Err(problem) if is_in_doubt => {
+                let line = open.first_line;
+                let message = format!("line {line}: {problem}; a quote may need a backslash");
+                let problem = CliError { message, ..problem };
+                Next::Refused(Refused { problem, is_json, is_last: true })
+            }
+            Err(problem) => Next::Refused(Refused { problem, is_json, is_last: false }),
+        }
+    }
+}
+
+impl Open {
+    fn new(line: &[u8], first_line: u64) -> Self {
+        let form = match line {
+            [b'{', ..] => Form::Request(Vec::new(), Nesting::default()),
+            _ => Form::Command(Words::default()),
+        };
+        Self { first_line, bytes: 0, foreign_line: None, form }
+    }
+
+    /// Takes a line, and tells whether it is the last.
+    fn read(&mut self, line: &[u8], number: u64) -> Result<bool, CliError> {
+        self.bytes += line.len();
+        self.foreign_line = self.foreign_line.or(str::from_utf8(line).err().map(|_| number));
+        match &mut self.form {
+            Form::Command(words) => words.read(line).map_err(|it| at_line(number, &it.to_string())),
+            Form::Request(json, nesting) => {
+                json.extend(line);
+                line.iter().for_each(|byte| nesting.take(*byte));
+                // A request that merely lacks its last bracket is refused at once.
+                let goes_on = number > self.first_line
+                    || nesting.is_in_string()
+                    || matches!(line.trim_ascii_end(), [.., b'{' | b'[' | b',']);
+                Ok(!(nesting.is_open() && goes_on))
+            }
+        }
+    }
+
+    fn cut_off(&self) -> Next<Told> {
+        let why = match &self.form {
+            Form::Request(..) => "the JSON object is never closed".to_owned(),
+            Form::Command(words) => match words.open_quote() {
+                Some(quote) => format!("missing closing quote; add {quote}, or write \\{quote}"),
+                None => "the input ends after a backslash; write \\\\ for a literal backslash"
+                    .to_owned(),
+            },
+        };
+        self.last(at_line(self.first_line, &why))
+    }
+
+    fn last(&self, problem: CliError) -> Next<Told> {
+        let is_json = matches!(self.form, Form::Request(..));
+        Next::Refused(Refused { problem, is_json, is_last: true })
+    }
+}
+
+/// Whether the node would end the connection for it. The id and the timeout are added later.
+fn is_too_long(asked: &Asked) -> bool {
+    match asked {
+        Asked::Command(call) => call.to_line().len() + 64 > LINE_BYTES_MAX,
+        Asked::Line { line, .. } => line.len() > LINE_BYTES_MAX,
+    }
+}
+
+fn at_line(line: u64, why: &str) -> CliError {
+    Failure::bad_request(format!("line {line}: {why}")).into()
+}

@@ -1,0 +1,203 @@
+//! The words of one command, as a POSIX shell reads them (Shell Command Language §2.2, §2.3).
+//!
+//! Nothing is expanded, and there are no operators. The crates `shell-words` and `shlex` have no
+//! `$'...'`, and can't continue on the next line.
+
+use crate::formats::dollar_quote;
+
+/// A command that is read line by line.
+#[derive(Debug, Default)]
+pub(super) struct Words {
+    words: Vec<Vec<u8>>,
+    /// Whether the last word goes on.
+    is_in_word: bool,
+    quote: Option<Quote>,
+    /// The word and the offset of each CR that is part of a quoted line end.
+    returns: Vec<(usize, usize)>,
+    has_odd_quote: bool,
+    /// Whether the open quote is more likely a sign of the text.
+    is_stray: bool,
+    /// Whether the last word is a quoted value.
+    is_after_value: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Quote {
+    Single,
+    Double,
+    Dollar,
+}
+
+/// Why the end of a command can't be known.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Unclear {
+    #[error("an apostrophe opens a quote; write \\' or put the word in double quotes")]
+    Apostrophe,
+    #[error("a double quote is not closed; if it is text, put the word in single quotes")]
+    DoubleQuote,
+    #[error("here-documents are not supported; put the value in quotes, which may span lines")]
+    HereDocument,
+    #[error("lines end with CR alone; convert them: tr '\\r' '\\n'")]
+    CarriageReturns,
+}
+
+impl Words {
+    /// Takes a line with its end, and tells whether the command is complete.
+    pub(super) fn read(&mut self, line: &[u8]) -> Result<bool, Unclear> {
+        let body = line.strip_suffix(b"\r\n").or(line.strip_suffix(b"\n")).unwrap_or(line);
+        let (end, blanks) = (&line[body.len()..], body.len() - body.trim_ascii_end().len());
+        let mut rest = body;
+        while let [byte, tail @ ..] = rest {
+            let before = body[..body.len() - rest.len()].last().copied();
+            rest = match (self.quote, byte) {
+                (None | Some(Quote::Double), b'\\') if tail.is_empty() && !end.is_empty() => {
+                    return Ok(false);
+                }
+                (Some(quote), _) => self.quoted(quote, *byte, tail),
+                (None, _) if rest.len() <= blanks => break,
+                (None, b'\r') if end.is_empty() => return Err(Unclear::CarriageReturns),
+                (None, b'#') if !self.is_in_word => {
+                    // Up to a CR, so that the lines after it are noticed.
+                    let length = memchr::memchr(b'\r', rest).filter(|_| end.is_empty());
+                    &rest[length.unwrap_or(rest.len())..]
+                }
+                (None, _) => self.unquoted(before, *byte, tail)?,
+            };
+        }
+        if self.quote.is_none() {
+            return Ok(true);
+        }
+        // The backslash at the end of "C:\dir\" hides its quote.
+        let is_path = matches!(&self.word()[..], [b'A'..=b'Z', b':', b'\\', path @ .., b'"'] if !path.contains(&b'"'));
+        match self.quote {
+            Some(Quote::Double) if self.is_stray || is_path => return Err(Unclear::DoubleQuote),
+            Some(_) if self.is_stray => return Err(Unclear::Apostrophe),
+            Some(_) | None => {}
+        }
+        if end == b"\r\n" {
+            let offset = self.word().len();
+            self.returns.push((self.words.len() - 1, offset));
+        }
+        self.word().extend(end);
+        Ok(false)
+    }
+
+    /// The sign that would close the open quote.
+    pub(super) fn open_quote(&self) -> Option<char> {
+        self.quote.map(|quote| if quote == Quote::Double { '"' } else { '\'' })
+    }
+
+    /// Whether a quote stands within a word, or text follows a quoted value, as when a quote in the
+    /// value was not escaped.
+    pub(super) fn has_odd_quote(&self) -> bool {
+        self.has_odd_quote
+    }
+
+    /// In a file with CRLF, a quoted line end stands for a newline. Elsewhere a CR is data.
+    pub(super) fn finish(mut self, is_crlf: bool) -> Vec<Vec<u8>> {
+        let mut returns = self.returns.iter().filter(|_| is_crlf).peekable();
+        for (index, word) in self.words.iter_mut().enumerate() {
+            if returns.peek().is_some() {
+                let mut offsets = 0..;
+                word.retain(|_| {
+                    let offset = offsets.next();
+                    returns.next_if(|it| (it.0, Some(it.1)) == (index, offset)).is_none()
+                });
+            }
+        }
+        self.words
+    }
+
+    fn unquoted<'a>(
+        &mut self,
+        before: Option<u8>,
+        byte: u8,
+        tail: &'a [u8],
+    ) -> Result<&'a [u8], Unclear> {
+        let (quote, rest) = match (byte, tail) {
+            (b'\'', _) => (Quote::Single, tail),
+            (b'"', _) => (Quote::Double, tail),
+            (b'$', [b'\'', rest @ ..]) => (Quote::Dollar, rest),
+            (b' ' | b'\t', _) => {
+                self.is_in_word = false;
+                return Ok(tail);
+            }
+            (b'<', [b'<', rest @ ..]) if is_delimiter(rest) => {
+                if !self.is_in_word {
+                    return Err(Unclear::HereDocument);
+                }
+                self.has_odd_quote = true;
+                self.word().push(byte);
+                return Ok(tail);
+            }
+            (b'$', [b'$', rest @ ..]) => {
+                self.word().extend(b"$$");
+                return Ok(rest);
+            }
+            (b'\\', [byte, rest @ ..]) => {
+                self.word().push(*byte);
+                return Ok(rest);
+            }
+            _ => {
+                let is_flag = byte == b'-' && !self.is_in_word;
+                self.has_odd_quote |= std::mem::take(&mut self.is_after_value) && !is_flag;
+                self.word().push(byte);
+                return Ok(tail);
+            }
+        };
+        let is_in_text = before.is_some_and(|it| it.is_ascii_alphanumeric() || !it.is_ascii());
+        self.has_odd_quote |= is_in_text;
+        self.is_stray = is_in_text && is_stray(self.word(), byte, rest);
+        self.quote = Some(quote);
+        self.word();
+        Ok(rest)
+    }
+
+    fn quoted<'a>(&mut self, quote: Quote, byte: u8, tail: &'a [u8]) -> &'a [u8] {
+        match (quote, byte, tail) {
+            (Quote::Single | Quote::Dollar, b'\'', _) | (Quote::Double, b'"', _) => {
+                (self.quote, self.is_after_value) = (None, self.words.len() > 2);
+                self.has_odd_quote |= tail.first().is_some_and(u8::is_ascii_alphanumeric);
+                tail
+            }
+            (Quote::Dollar, b'\\', _) => dollar_quote::unescape(tail, self.word()),
+            (Quote::Double, b'\\', [byte @ (b'$' | b'`' | b'"' | b'\\'), rest @ ..]) => {
+                self.word().push(*byte);
+                rest
+            }
+            _ => {
+                self.word().push(byte);
+                tail
+            }
+        }
+    }
+
+    /// The current word, which begins here if there is none.
+    fn word(&mut self) -> &mut Vec<u8> {
+        if !std::mem::replace(&mut self.is_in_word, true) {
+            self.words.push(Vec::new());
+        }
+        self.words.last_mut().expect("a word has begun")
+    }
+}
+
+/// Whether a quote between these is that of `it's`, `users'`, `O'Brien`, `l'eau` or `5"`. If it
+/// stayed open, the next quoted value would be read inside out, and its lines would run.
+fn is_stray(before: &[u8], quote: u8, after: &[u8]) -> bool {
+    let ending = after.split(|byte| !byte.is_ascii_alphabetic()).next().unwrap_or_default();
+    let is_elided = matches!(before, [.., b'O' | b'D'] | [b'l' | b'd' | b'L']);
+    after.first().is_none_or(u8::is_ascii_whitespace)
+        || quote == b'\''
+            && (matches!(ending, b"s" | b"t" | b"d" | b"m" | b"re" | b"ll" | b"ve")
+                || is_elided && !ending.is_empty())
+}
+
+/// Whether this follows the `<<` of a here-document: one name, perhaps quoted.
+fn is_delimiter(text: &[u8]) -> bool {
+    let name = text.strip_prefix(b"-").unwrap_or(text).trim_ascii_start();
+    let name = name.split(u8::is_ascii_whitespace).next().unwrap_or_default();
+    !name.is_empty() && name.iter().all(|it| it.is_ascii_alphanumeric() || b"_-.'\"\\".contains(it))
+}
+
+#[cfg(test)]
+mod tests;

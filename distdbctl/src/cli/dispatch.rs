@@ -1,0 +1,113 @@
+//! Calls the code of the command that was parsed.
+
+use crate::cli::args::Args;
+use crate::cli::command_table::Command;
+use crate::cli::{batch, completion, help};
+use crate::cmd::cluster::debug_bundle::{self, Debugging};
+use crate::cmd::cluster::member::flags::Member;
+use crate::cmd::cluster::member::{agents, credentials, placement};
+use crate::cmd::cluster::status::{self, StatusFlags};
+use crate::cmd::cluster::{backup, bridge, secret, wait};
+use crate::cmd::config::{apply, diff, edit, history, revert};
+use crate::cmd::data::conflicts::{self, Conflicts, Resolve};
+use crate::cmd::data::lease::{self, Lease};
+use crate::cmd::data::{add_remove, call, delete, export, import, list, watch};
+use crate::cmd::jobs::{elect, exec, leader, lock, once, queue, register, render};
+use crate::term::client::Client;
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+use crate::tools::{bench, check, top, trace};
+
+/// Whether the command runs unattended, and its work matters more than its messages. The others
+/// wait for a slow reader, such as a pager.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others print their results")]
+pub(crate) fn is_service(args: &Args) -> bool {
+    match &args.command {
+        Command::Backup(backup) => backup.follow.is_some(),
+        Command::Watch(watch) => !watch.command.is_empty(),
+        Command::Exec(exec) => exec.restart,
+        Command::Lock(_)
+        | Command::Elect(_)
+        | Command::Once(_)
+        | Command::Queue(_)
+        | Command::Register(_)
+        | Command::Render(_)
+        | Command::Lease(Lease::Keep { .. }) => true,
+        _ => false,
+    }
+}
+
+/// Runs a command to its end.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others are one request and one answer")]
+pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, CliError> {
+    let globals = &args.globals;
+    let client = || Client::new(globals);
+    if args.command.is_binary() {
+        output.escape_controls();
+    }
+    match args.command {
+        Command::Delete(delete) => delete::delete_any(&mut client()?, delete, output),
+        Command::List(list) => list::list_any(globals, &list, output),
+        Command::Add(add) => add_remove::all(&mut client()?, add_remove::add(&add)?, output),
+        Command::Remove(remove) => {
+            add_remove::all(&mut client()?, add_remove::remove(&remove)?, output)
+        }
+        Command::Conflicts(Conflicts::Resolve(Resolve { key, take: Some(dot), .. })) => {
+            conflicts::take(&mut client()?, (&key, dot), output)
+        }
+        Command::History(asked) => history::log::print(&mut client()?, &asked, output),
+        Command::Diff(diff) => diff::diff_any(globals, &diff, output),
+        Command::Revert(revert) => revert::revert(globals, &revert, output),
+        Command::Apply(apply) => apply::apply(globals, &apply, output),
+        Command::Edit(edit) => edit::edit(globals, &edit, output),
+        Command::Exec(exec) => exec::exec(globals, &exec, output),
+        Command::Lease(Lease::Show { id, binary }) => {
+            lease::show_all(&mut client()?, id, binary, output)
+        }
+        Command::Lease(Lease::List) => lease::list_all(&mut client()?, output),
+        Command::Lease(Lease::Keep { id }) => lease::keep(&mut client()?, id),
+        Command::Backup(backup) => backup::run(globals, &backup, output),
+        Command::Export(export) => export::export(&mut client()?, &export, output),
+        Command::Import(import) => import::import(globals, &import, output),
+        Command::Watch(watch) => watch::watch(globals, &watch, output),
+        Command::Lock(lock) => lock::lock(globals, &lock, output),
+        Command::Elect(elect) => elect::elect(globals, &elect, output),
+        Command::Leader(leader) => leader::look(globals, &leader, output),
+        Command::Once(once) => once::once(globals, &once, output),
+        Command::Queue(queue) => queue::queue(globals, &queue, output),
+        Command::Register(register) => register::register(globals, &register, output),
+        Command::Render(render) => render::render(globals, &render, output),
+        Command::Top(top) => top::top(globals, &top, output),
+        Command::Status(StatusFlags { all: true }) => status::status_of_all(globals, output),
+        Command::Status(_) => status::status_of_one(globals, output),
+        Command::Member(Member::Swap { voter, observer, dry_run }) => {
+            placement::swap(&mut client()?, (voter, observer), dry_run, output)
+        }
+        Command::Member(Member::RotateKey { member, all }) => {
+            credentials::rotate_keys(&mut client()?, member, all, output)
+        }
+        Command::Member(Member::Agents) => agents::list(&mut client()?, output),
+        Command::Debug(Debugging::Bundle { file, keys }) => {
+            debug_bundle::bundle(globals, &file, keys, output)
+        }
+        Command::Trace(args) => trace::trace(globals, &args, output),
+        Command::Call(call) => call::call(&mut client()?, &call, output),
+        Command::Batch(batch) => batch::batch(globals, &batch, output),
+        Command::Check(check) => check::check(globals, &check, output),
+        Command::Bench(bench) => bench::bench(globals, &bench, output),
+        Command::Completion { shell } => completion::script(shell, output),
+        Command::Complete { words } => completion::complete(words, output),
+        Command::Bridge => bridge::bridge(globals, output),
+        Command::Secret(secret::Secret { action: None }) => secret::generate(output),
+        Command::Version => help::version(output),
+        Command::Help(topic) => help::help(&topic, output),
+        Command::Man { directory } => help::man(&directory),
+        Command::Wait(wait) => {
+            let (ask, mut client) = (wait::wait(&wait)?, client()?);
+            wait::catch_up(&mut client, &ask.request)?;
+            wait::wait_across_members(globals, client, &ask, output)
+        }
+        command => command.into_ask()?.run(&mut client()?, output),
+    }
+}

@@ -1,0 +1,62 @@
+//! The commands that need no daemon: `help`, the man pages and `version`.
+
+pub(crate) mod pages;
+
+use std::fs;
+use std::path::Path;
+
+use common::ops::PROTOCOL;
+use serde::Serialize;
+
+use crate::cli::command_table::Help;
+use crate::term::answer::{CommandOutput, Text};
+use crate::term::error::{CliError, OwnCode};
+use crate::term::exit::Exit;
+use crate::term::manual::render;
+use crate::term::output::{self, Output};
+
+pub(crate) fn help(help: &Help, output: &mut Output) -> Result<Exit, CliError> {
+    let topic = help.topic.first().map_or("distdbctl", String::as_str);
+    let text = if help.is_short {
+        output::terminal().blocks(&pages::short(&help.topic))
+    } else {
+        let unknown = || {
+            CliError::usage(format!("there is no help on {topic:?}"))
+                .with_hint("distdbctl help lists all commands and guides")
+        };
+        output::terminal().page(&pages::page(topic).ok_or_else(unknown)?)
+    };
+    output.styled(&text).map(|()| Exit::DONE)
+}
+
+/// The short help, for a command line without any word. That is a mistake in a script.
+pub(crate) fn overview() -> Exit {
+    output::complain(&pages::short(&[]));
+    Exit::USAGE
+}
+
+/// Writes each page to `directory/manSECTION/NAME.SECTION`.
+pub(crate) fn man(directory: &Path) -> Result<Exit, CliError> {
+    for page in pages::pages() {
+        let section = directory.join(format!("man{}", page.section));
+        let file = section.join(format!("{}.{}", page.name, page.section));
+        let written =
+            fs::create_dir_all(&section).and_then(|()| fs::write(&file, render::roff(&page)));
+        let unwritable = |error| format!("can't write {}: {error}", file.display());
+        written.map_err(|error| CliError::new(OwnCode::Output, unwritable(error)))?;
+    }
+    Ok(Exit::DONE)
+}
+
+/// What `version` prints as JSON.
+#[derive(Serialize)]
+struct Version {
+    version: &'static str,
+    protocol: u32,
+}
+
+pub(crate) fn version(output: &mut Output) -> Result<Exit, CliError> {
+    let version = Version { version: env!("CARGO_PKG_VERSION"), protocol: PROTOCOL };
+    let text = format!("distdbctl {} (protocol {PROTOCOL})", version.version);
+    output.answer(&CommandOutput::new(Text::Plain(text), version))
+}

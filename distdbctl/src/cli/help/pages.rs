@@ -1,0 +1,281 @@
+//! The pages of the manual, which `help`, `--help` and `man` all show.
+//!
+//! Texts and examples are the files in `distdbctl/manual`. Synopses and flags come from the
+//! definition of the command line.
+
+use clap::{Command, CommandFactory};
+
+use crate::cli::args::{Args, translation};
+use crate::term::manual::markdown::{self, Block};
+use crate::term::manual::{Page, usage};
+
+macro_rules! files {
+    ($($name:literal),*) => { [$(include_str!(concat!("../../../manual/", $name, ".md"))),*] };
+}
+
+/// Each file is a page, with the title `# NAME(SECTION): SUMMARY`.
+const TOPICS: [&str; 27] = files![
+    "distdb",
+    "distdbctl",
+    "distdbd",
+    "cluster",
+    "production",
+    "monitoring",
+    "peers",
+    "storage",
+    "configuration",
+    "scripts",
+    "security",
+    "agents",
+    "voters",
+    "deploy",
+    "trouble",
+    "restore",
+    "recover",
+    "upgrading",
+    "limits",
+    "binary",
+    "glossary",
+    "jinja",
+    "protocol",
+    "dns",
+    "etcd",
+    "etcd-auth",
+    "etcdctl"
+];
+
+/// Each file is a group of commands, with a section `## COMMAND` for each.
+const GROUPS: [&str; 8] = files![
+    "commands/keys",
+    "commands/watch",
+    "commands/coordinate",
+    "commands/jobs",
+    "commands/look",
+    "commands/operate",
+    "commands/measure",
+    "commands/help"
+];
+
+/// The commands that the short help shows. With more, it would not fit on a screen of 24 lines.
+const EVERYDAY: [&str; 14] = [
+    "put", "get", "delete", "list", "watch", "wait", "lock", "once", "queue", "register", "render",
+    "status", "explain", "member",
+];
+
+/// All pages: the topics, then the commands.
+pub(crate) fn pages() -> Vec<Page> {
+    let root = definition();
+    let topics = TOPICS.iter().map(|file| {
+        let (name, section, summary, text) = title(file);
+        let blocks = markdown::parse(text, &|part| included(&root, part));
+        Page { name: name.to_owned(), section, summary: summary.to_owned(), blocks }
+    });
+    let commands = GROUPS.iter().flat_map(|file| group(&root, file).1);
+    topics.chain(commands.map(|(command, text)| of_command(command, text))).collect()
+}
+
+/// The page about a topic or a command, by any of its names.
+pub(crate) fn page(word: &str) -> Option<Page> {
+    let root = definition();
+    let word = match word.split_once('(').map_or(word, |(name, _section)| name) {
+        "modes" => "distdb",
+        "upgrades" | "downgrade" => "upgrading",
+        "config" | "undo" => "configuration",
+        "templates" => "jinja",
+        "zones" => "voters",
+        "checklist" => "production",
+        "alerts" => "monitoring",
+        "network" => "peers",
+        "disks" => "storage",
+        "recovery" => "recover",
+        "troubleshooting" => "trouble",
+        "exit-codes" => "scripts",
+        code if code.parse::<u8>().is_ok() => "scripts",
+        "consul" => translation::TOPIC,
+        // It is also a command of other tools, but it has a page here.
+        "restore" => "restore",
+        name if translation::is_known(name) && root.find_subcommand(name).is_none() => {
+            translation::TOPIC
+        }
+        name => name,
+    };
+    let word = root.find_subcommand(word).map_or(word, Command::get_name);
+    pages().into_iter().find(|page| page.topic() == word || page.name == word)
+}
+
+/// What `-h` shows after these commands.
+pub(crate) fn short(path: &[String]) -> Vec<Block> {
+    let root = definition();
+    let command = path.iter().fold(&root, |at, name| at.find_subcommand(name).unwrap_or(at));
+    let mut blocks = vec![Block::heading("Usage"), usage::synopsis(command)];
+    let more = if let Some(name) = path.first() {
+        blocks.push(Block::Paragraph(usage::about(command)));
+        blocks.push(Block::List(command.get_subcommands().map(usage::summary).collect()));
+        blocks.push(usage::arguments(command, false));
+        format!("`distdbctl help {name}` has details and examples.")
+    } else {
+        let commands = EVERYDAY.iter().filter_map(|name| root.find_subcommand(name));
+        let commands = Block::List(commands.map(usage::summary).collect());
+        blocks.extend([Block::heading("Common commands"), commands]);
+        "`distdbctl --help` lists all commands, the global flags and the guides. \
+         `distdbctl help COMMAND` describes one command."
+            .to_owned()
+    };
+    blocks.extend([Block::heading("More"), Block::Paragraph(more)]);
+    blocks
+}
+
+fn definition() -> Command {
+    let mut root = Args::command();
+    root.build();
+    root
+}
+
+/// Name, section, summary and text of a topic.
+fn title(file: &str) -> (&str, &str, &str, &str) {
+    let parts = || {
+        let (name, rest) = file.strip_prefix("# ")?.split_once('(')?;
+        let (section, rest) = rest.split_once("): ")?;
+        rest.split_once('\n').map(|(summary, text)| (name, section, summary, text))
+    };
+    parts().expect("a topic begins with its title")
+}
+
+/// What stands in a page in place of a paragraph that is only a link to `part`.
+fn included(root: &Command, part: &str) -> Option<Vec<Block>> {
+    let [file] = match part {
+        "generated/exit-codes.md" => files!["generated/exit-codes"],
+        "generated/distdbd-flags.md" => files!["generated/distdbd-flags"],
+        "generated/operations.md" => files!["generated/operations"],
+        "commands" => return Some(groups(root)),
+        "generated/distdbctl-flags.md#global-flags" => {
+            return Some(vec![usage::common_flags(root)]);
+        }
+        _ => return None,
+    };
+    Some(markdown::parse(file, &|_| None))
+}
+
+/// The title of a group, and its commands with their texts.
+fn group<'a>(root: &'a Command, file: &'a str) -> (&'a str, Vec<(&'a Command, &'a str)>) {
+    let mut sections = file.split("\n## ");
+    let title = sections.next().and_then(|it| it.lines().next()?.strip_prefix("# "));
+    let commands = sections.map(|section| {
+        let (name, text) = section.split_once('\n').unwrap_or((section, ""));
+        (root.find_subcommand(name).expect("each section is about a command"), text)
+    });
+    (title.expect("a group begins with its title"), commands.collect())
+}
+
+fn groups(root: &Command) -> Vec<Block> {
+    let blocks = GROUPS.iter().map(|file| group(root, file)).flat_map(|(title, commands)| {
+        let rows = commands.into_iter().map(|(command, _)| usage::summary(command));
+        [Block::heading(title), Block::List(rows.collect())]
+    });
+    blocks.collect()
+}
+
+fn of_command(command: &Command, text: &str) -> Page {
+    let parse = |text: &str| markdown::parse(&text.replace("\n### ", "\n## "), &|_| None);
+    let (description, examples) = text.split_at(text.find("\n### Example").unwrap_or(text.len()));
+    let mut blocks = vec![Block::heading("Synopsis"), usage::synopsis(command)];
+    blocks.push(Block::heading("Description"));
+    blocks.extend(parse(description));
+    blocks.extend([Block::heading("Options"), usage::arguments(command, true)]);
+    let common = "For `--node`, `--timeout`, `--output` and the other global flags, see \
+                  `distdbctl --help`.";
+    blocks.push(Block::Paragraph(common.to_owned()));
+    for inner in command.get_subcommands() {
+        blocks.push(Block::Subheading(format!("{} {}", command.get_name(), inner.get_name())));
+        blocks.extend([Block::Paragraph(usage::about(inner)), usage::arguments(inner, true)]);
+    }
+    blocks.extend(parse(examples));
+    let name = format!("distdbctl-{}", command.get_name());
+    Page { name, section: "1", summary: usage::about(command), blocks }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::term::manual::render;
+
+    #[test]
+    fn each_command_has_one_page_with_an_example() {
+        let pages = pages();
+        for command in definition().get_subcommands().filter(|it| !it.is_hide_set()) {
+            let name = command.get_name();
+            let its: Vec<_> = pages.iter().filter(|page| page.topic() == name).collect();
+            assert_eq!(its.len(), 1, "{name}");
+            assert!(its[0].blocks.iter().any(|block| matches!(block, Block::Code(_))), "{name}");
+        }
+    }
+
+    #[test]
+    fn generated_flags_are_up_to_date() {
+        let root = definition();
+        let mut page = "<!-- `make manual` writes this from distdbctl's command line. -->\n\n\
+                        # The flags of distdbctl\n\n## Global flags\n"
+            .to_owned();
+        page += &table(usage::common_flags(&root));
+        for (title, commands) in GROUPS.iter().map(|file| group(&root, file)) {
+            page += &format!("\n## {title}\n");
+            commands.into_iter().for_each(|(command, _)| describe(command, &mut page));
+        }
+        expect_test::expect_file!["../../../manual/generated/distdbctl-flags.md"].assert_eq(&page);
+    }
+
+    #[test]
+    fn no_line_of_a_page_passes_the_width() {
+        for (page, width) in pages().iter().flat_map(|page| [(page, 80), (page, 93), (page, 200)]) {
+            let text = render::Terminal { width, is_styled: false }.page(page);
+            let long = text.lines().find(|line| line.chars().count() > width);
+            assert_eq!(long, None, "{} at {width} columns", page.name);
+        }
+    }
+
+    #[test]
+    fn a_page_is_found_by_each_of_its_names() {
+        for word in ["delete", "del", "distdbctl-delete", "distdbctl-delete(1)"] {
+            assert_eq!(page(word).expect(word).name, "distdbctl-delete");
+        }
+        assert_eq!(page("trouble").expect("a topic").name, "distdb-trouble");
+        for topic in ["recover", "restore", "upgrading", "limits", "glossary"] {
+            assert_eq!(page(topic).expect(topic).name, format!("distdb-{topic}"));
+        }
+        assert!(page("rain").is_none());
+    }
+
+    #[test]
+    fn the_table_of_limits_agrees_with_the_code() {
+        use common::sizes::{KEY_BYTES_MAX, LINE_BYTES_MAX, RAFT_VALUE_BYTES_MAX};
+
+        let [text] = files!["limits"];
+        let text = text.replace(',', "");
+        for row in [
+            format!("| key | 1 to {KEY_BYTES_MAX} bytes"),
+            format!("| value | {} MiB", (RAFT_VALUE_BYTES_MAX >> 10) as f64 / 1_024.0),
+            format!("| protocol line or frame | {} MiB", LINE_BYTES_MAX >> 20),
+            format!("| open requests | {} ", common::ops::OUTSTANDING_MAX),
+            format!("| access rules | {} ", common::access::RULES_MAX),
+            format!("| prefixes with a mode | {} ", common::modes::MODES_MAX),
+        ] {
+            assert!(text.contains(&row), "{row}");
+        }
+    }
+
+    fn describe(command: &Command, page: &mut String) {
+        let name = command.get_bin_name().expect("the definition is built");
+        *page += &format!("\n### {name}\n\n{}.\n", usage::about(command));
+        *page += &table(usage::arguments(command, true));
+        command.get_subcommands().filter(|it| !it.is_hide_set()).for_each(|it| describe(it, page));
+    }
+
+    fn table(list: Block) -> String {
+        let Block::List(rows) = list else { unreachable!("flags are a list") };
+        let cell = |text: &str| text.replace('|', "\\|").replace('<', "\\<").replace('\n', ". ");
+        let head = if rows.is_empty() { "" } else { "\n| argument | meaning |\n|---|---|\n" };
+        rows.iter().fold(head.to_owned(), |table, (label, text)| {
+            format!("{table}| {} | {} |\n", cell(label), cell(text))
+        })
+    }
+}

@@ -1,0 +1,155 @@
+//! Warnings about an argument that is valid, but was probably meant as something else: a pattern
+//! or a file in place of a prefix, a prefix in place of a key, a file in place of a value.
+//!
+//! The command still does what it was asked, with the same output and exit code. A [`Guess`] starts
+//! from a hint in the argument itself, so ordinary commands send no extra request. The node's local
+//! data must then confirm it, because keys may contain a `*` or end with a slash. If the node is
+//! unreachable, there is no warning. Hints that also occur in ordinary commands count only on a
+//! terminal.
+
+mod rules;
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use common::key::Key;
+use common::ops::keys::{Range, Read};
+use common::ops::reply::{Get, List};
+use common::ops::request::{Call, Request};
+use serde::de::DeserializeOwned;
+
+use crate::cli::args::Args;
+use crate::cli::args::translation::command_line::Line;
+use crate::term::answer;
+use crate::term::client::{Client, Deadline, decode};
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+
+/// A warning is not worth a longer wait for a local node.
+const PROBE_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// What may be wrong with a command line. Only the first that is confirmed is reported.
+pub(crate) struct Guesses<'a> {
+    all: Vec<Guess>,
+    globals: Globals,
+    /// Without the program's name.
+    words: &'a [OsString],
+}
+
+struct Guess {
+    moment: Moment,
+    /// All must be true.
+    facts: Vec<Fact>,
+    message: String,
+    /// Makes the command that was probably meant out of the one that was typed.
+    meant: Option<Box<dyn Fn(Line) -> Line>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Moment {
+    /// Before a command that waits, or may fail.
+    Start,
+    /// After any answer.
+    End,
+    /// After the answer that there is no such key.
+    Miss,
+}
+
+#[derive(Debug)]
+enum Fact {
+    Exists(String),
+    Missing(String),
+    Empty(String),
+    NoKeyBegins(String),
+    SomeKeyBegins(String),
+}
+
+impl<'a> Guesses<'a> {
+    pub(crate) fn new(args: &Args, words: &'a [OsString], output: &Output) -> Self {
+        let (globals, is_watched) =
+            (args.globals.clone(), output.is_terminal() && !output.is_json());
+        // Each look at a remote node is another login.
+        let setting = rules::Setting { is_watched, is_local: globals.host.is_none() };
+        let all = if globals.quiet { Vec::new() } else { setting.guesses(&args.command) };
+        Self { all, globals, words: words.get(1..).unwrap_or_default() }
+    }
+
+    pub(crate) fn warn_before(&self, output: &Output) {
+        self.warn(&[Moment::Start], output);
+    }
+
+    pub(crate) fn warn_after(&self, exit: Exit, output: &Output) {
+        let moments = [Moment::End, Moment::Miss];
+        self.warn(if exit == Exit::NO { &moments } else { &moments[..1] }, output);
+    }
+
+    fn warn(&self, moments: &[Moment], output: &Output) {
+        let mut probe = Probe { globals: &self.globals, client: None, has_failed: false };
+        let mut due = self.all.iter().filter(|guess| moments.contains(&guess.moment));
+        let is_true = |guess: &&Guess| guess.facts.iter().all(|it| probe.check(it) == Some(true));
+        let Some(Guess { message, meant, .. }) = due.find(is_true) else { return };
+        match meant.as_ref().and_then(|meant| Line::own(self.words).map(meant)) {
+            Some(line) => output.note(&format!("{message}; did you mean: {line}")),
+            None => output.note(message),
+        }
+    }
+}
+
+impl Guess {
+    fn new(moment: Moment, message: String) -> Self {
+        Self { moment, facts: Vec::new(), message, meant: None }
+    }
+
+    fn given(mut self, fact: Fact) -> Self {
+        self.facts.push(fact);
+        self
+    }
+
+    fn meaning(self, meant: impl Fn(Line) -> Line + 'static) -> Self {
+        Self { meant: Some(Box::new(meant)), ..self }
+    }
+}
+
+/// Asks the node without a retry, and leaves the session alone.
+struct Probe<'a> {
+    globals: &'a Globals,
+    client: Option<Client>,
+    /// A node that is silent is asked only once.
+    has_failed: bool,
+}
+
+impl Probe<'_> {
+    fn check(&mut self, fact: &Fact) -> Option<bool> {
+        Some(match fact {
+            Fact::Exists(key) => self.get(key)?.found,
+            Fact::Missing(key) => !self.get(key)?.found,
+            Fact::Empty(key) => answer::of(&self.get(key)?.item?).ok()?.is_empty(),
+            Fact::NoKeyBegins(prefix) => !self.has_keys(prefix)?,
+            Fact::SomeKeyBegins(prefix) => self.has_keys(prefix)?,
+        })
+    }
+
+    fn get(&mut self, key: &str) -> Option<Get> {
+        self.ask(Request::get(Key::try_from(key).ok()?, Some(Read::Stale)))
+    }
+
+    fn has_keys(&mut self, prefix: &str) -> Option<bool> {
+        let (prefix, limit, read) = (prefix.to_owned(), Some(1), Some(Read::Stale));
+        let range = Range { prefix, limit, read, keys_only: true, ..Range::new() };
+        self.ask(Request::List(range)).map(|page: List| page.more || !page.items.is_empty())
+    }
+
+    fn ask<R: DeserializeOwned>(&mut self, request: Request) -> Option<R> {
+        let Globals { timeout, host, .. } = self.globals;
+        let timeout = if host.is_some() { *timeout } else { PROBE_TIME_MAX.min(*timeout) };
+        if std::mem::replace(&mut self.has_failed, true) {
+            return None;
+        }
+        let client = self.client.take().or_else(|| Client::of_any(self.globals).ok())?;
+        let answer =
+            self.client.insert(client).ask_once(&Call::new(request), Deadline::after(timeout));
+        self.has_failed = answer.is_err();
+        decode::result(&answer.ok()?).ok()
+    }
+}

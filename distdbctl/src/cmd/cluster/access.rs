@@ -1,0 +1,117 @@
+//! `access`: manages the access rules.
+
+use clap::Subcommand;
+use common::access::Right;
+use common::ops::access::{AccessRules, Allow, Disallow, Inquiry, Verdict};
+use common::ops::request::Request;
+
+use crate::support::changed_field::IfExists;
+use crate::support::single_request::Ask;
+use crate::term::answer::{CommandOutput, Text};
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::flags::words;
+
+/// `access`.
+#[derive(Debug, Subcommand)]
+#[command(defer = true)]
+pub(crate) enum Access {
+    /// Grant permissions to a user or a group, and print the rules
+    Allow {
+        /// A user's name or uid, @ and a group's name or gid, or role:ROLE for agents
+        who: String,
+        /// The permissions, separated by commas
+        #[arg(value_enum, value_delimiter = ',', num_args = 1, required = true, action = clap::ArgAction::Set)]
+        rights: Vec<RightName>,
+        /// Only for keys and locks with this prefix; default: all
+        prefix: Option<String>,
+        /// Confirm the first rule, which locks out all other users
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Print the rules
+    #[command(visible_alias = "ls")]
+    List,
+    /// Revoke permissions, and print the rules; exit 1 if there were none
+    #[command(visible_alias = "rm")]
+    Remove {
+        /// The user or group, as the rule names it
+        who: String,
+        /// Only these permissions; default: all
+        #[arg(value_enum, value_delimiter = ',', num_args = 1, action = clap::ArgAction::Set)]
+        rights: Option<Vec<RightName>>,
+        /// Only from the rule with this prefix; default: from all
+        prefix: Option<String>,
+        /// Confirm removing the last rule, which lets everyone do everything
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        if_exists: IfExists,
+    },
+    /// Print the rule that grants a permission on this node; exit 77 if none does
+    Check {
+        /// A user, @group or role:ROLE
+        who: String,
+        /// The permission to check
+        #[arg(value_enum)]
+        right: RightName,
+        /// A key or a prefix; default: all keys
+        key: Option<String>,
+    },
+}
+
+words! {
+    /// What RIGHTS takes.
+    RightName: Right {
+        /// Get, list and watch keys
+        Read,
+        /// Put and delete keys
+        Write,
+        /// Take locks, and take part in elections
+        Lock,
+        /// Everything, including members, modes and these rules
+        Admin,
+    }
+}
+
+pub(crate) fn access(access: Access) -> Result<Ask, CliError> {
+    let all = |rights: Vec<RightName>| rights.into_iter().map(Right::from).collect();
+    let request = match access {
+        // An unset variable in a script must not open all keys.
+        Access::Allow { prefix: Some(prefix), .. } if prefix.is_empty() => {
+            return Err(CliError::usage("the prefix is empty")
+                .with_hint("omit the prefix to cover all keys"));
+        }
+        Access::Allow { who, rights, prefix, yes } => Request::AccessAllow(Allow {
+            who,
+            rights: all(rights),
+            prefix: prefix.unwrap_or_default(),
+            yes,
+        }),
+        Access::Remove { who, rights, prefix, yes, if_exists } => {
+            let disallow = Disallow { who, rights: rights.map(all), prefix, yes };
+            return Ok(printing_rules(Request::AccessRemove(disallow)).if_exists(if_exists));
+        }
+        Access::List => Request::AccessList,
+        Access::Check { who, right, key } => {
+            let inquiry =
+                Inquiry { key: key.unwrap_or_default(), ..Inquiry::new(who, right.into()) };
+            return Ok(Ask::new(Request::AccessCheck(inquiry), |verdict: Verdict| {
+                let is_allowed = verdict.allowed;
+                CommandOutput::new(Text::plain(&verdict.reason), verdict)
+                    .or(is_allowed, Exit::NOT_PERMITTED)
+            }));
+        }
+    };
+    Ok(printing_rules(request))
+}
+
+fn printing_rules(request: Request) -> Ask {
+    Ask::new(request, |AccessRules { rules }| {
+        let rows = rules.iter().map(|rule| {
+            let rights: Vec<_> = rule.rights.iter().map(Right::to_string).collect();
+            vec![rule.who.clone(), rights.join(","), rule.prefix.clone()]
+        });
+        CommandOutput::each(Text::Table(&["who", "rights", "prefix"], rows.collect()), rules)
+    })
+}

@@ -1,0 +1,180 @@
+//! `backup`: fetches a backup from a node.
+
+mod directory;
+mod export;
+pub(crate) mod flags;
+mod follow;
+mod format2;
+mod inspect;
+mod spans;
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, IsTerminal, Read};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use common::backup::format::MAGIC;
+use common::client::retry::Awaits;
+use common::key::Key;
+use common::ops::backup::{self, BackedUp, BackupMore, BackupPiece};
+use common::ops::failure::ErrorCode;
+use common::ops::request::{Call, Request};
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+
+use crate::cmd::cluster::backup::flags::{Backup, Look};
+use crate::cmd::cluster::backup::format2::Migrated;
+use crate::support::operands;
+use crate::term::atomic_file::destination::Destination;
+use crate::term::atomic_file::{Replacement, unwritable};
+use crate::term::client::{Client, decode};
+use crate::term::error::{CliError, Code};
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+use crate::term::{arguments, interrupt};
+
+pub(crate) fn run(globals: &Globals, args: &Backup, output: &mut Output) -> Result<Exit, CliError> {
+    let (read, no_history) = (args.freshness.read(), args.no_history);
+    let asked = backup::Backup { read, no_history, ..backup::Backup::new() };
+    let target = args.file.as_deref().or(args.follow.as_deref());
+    if let Some(warning) = target.and_then(distdb_input::path::warning) {
+        output.note(&warning);
+    }
+    match (&args.look, &args.follow) {
+        (Some(_), _) if args.file.is_some() || args.follow.is_some() => {
+            Err(CliError::usage("show, verify and export take only a path"))
+        }
+        (Some(Look::Show { path, spans }), _) => inspect::show(path, *spans, output),
+        (Some(Look::Verify { path }), _) => inspect::verify(path, output),
+        (Some(Look::Export { path, at, prefix }), _) => {
+            let prefix = operands::prefix(prefix.as_deref())?;
+            export::export(path, at.as_ref().map(|at| at.warned(output)), &prefix, output)
+        }
+        (None, Some(directory)) => follow::follow(globals, directory, &asked, &args.keep, output),
+        (None, None) => {
+            let file = args.file.as_deref().filter(|file| *file != Path::new("-"));
+            let locks =
+                args.lock.iter().map(|name| arguments::key(name)).collect::<Result<Vec<_>, _>>()?;
+            once(&mut Client::new(globals)?, &asked, &locks, file, output).map(|()| Exit::DONE)
+        }
+    }
+}
+
+fn once(
+    client: &mut Client,
+    asked: &backup::Backup,
+    locks: &[Key],
+    path: Option<&Path>,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    if path.is_none() && io::stdout().is_terminal() {
+        return Err(CliError::usage(
+            "a backup is binary data; give a file name, or redirect stdout",
+        ));
+    }
+    let mut file = path.map(replacement).transpose()?;
+    // Ctrl-C must not leave half a file behind.
+    client.connect(Awaits::Known, client.deadline())?.interrupt_by(interrupt::catch);
+    let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
+    if !output.has_spectator() {
+        bar.set_draw_target(ProgressDrawTarget::hidden());
+    }
+    bar.set_style(ProgressStyle::with_template("{bytes}, {bytes_per_sec}").expect("well-formed"));
+    let fetched = fetch(client, asked, |bytes| {
+        bar.inc(bytes.len() as u64);
+        match &mut file {
+            Some(file) => file.write(bytes),
+            None => output.bytes(bytes),
+        }
+    });
+    bar.finish_and_clear();
+    let revision = match fetched {
+        Err(refusal) if refusal.code == Code::Node(ErrorCode::UnknownOp) => {
+            return store(format2::migrate(client, asked, locks)?, file, output);
+        }
+        fetched => fetched?,
+    };
+    file.map_or_else(|| output.flush(), Replacement::finish)?;
+    report(client, asked);
+    if output.is_verbose() {
+        output.note(&format!("{} bytes, as of revision {revision}", bar.position()));
+    }
+    Ok(())
+}
+
+/// Writes a backup that was built here, and says what it lacks.
+fn store(
+    Migrated { contents, notes }: Migrated,
+    file: Option<Replacement>,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    let mut bytes = Vec::new();
+    contents.write(true, &mut bytes).expect("memory takes every write");
+    match file {
+        Some(mut file) => file.write(&bytes).and_then(|()| file.finish())?,
+        None => output.bytes(&bytes).and_then(|()| output.flush())?,
+    }
+    notes.iter().for_each(|note| output.note(note));
+    if output.is_verbose() {
+        let (bytes, revision) = (bytes.len(), contents.state.revision);
+        output.note(&format!("{bytes} bytes, as of revision {revision}, from data format 2"));
+    }
+    Ok(())
+}
+
+/// Only an older backup is replaced, and only by a whole one.
+fn replacement(path: &Path) -> Result<Replacement, CliError> {
+    if path.is_file() {
+        let mut begin = Vec::new();
+        let read =
+            File::open(path).and_then(|it| it.take(MAGIC.len() as u64).read_to_end(&mut begin));
+        read.map_err(|error| unwritable(path, &error))?;
+        if !MAGIC.starts_with(&begin) {
+            return Err(unwritable(path, &"it exists, and is not a backup"));
+        }
+        // An open descriptor is written where it stands.
+        if !matches!(Destination::of(path), Ok(Destination::File(_))) {
+            if !begin.is_empty() {
+                return Err(unwritable(
+                    path,
+                    &"this file descriptor refers to a non-empty file; give its name instead",
+                ));
+            }
+            // The file may belong to whoever has opened it for us.
+            let _ = fs::set_permissions(path, Permissions::from_mode(0o600));
+        }
+    }
+    Replacement::begin(path)
+}
+
+/// Asks for a section, and passes its bytes on. Returns its revision.
+fn fetch(
+    client: &mut Client,
+    asked: &backup::Backup,
+    mut take: impl FnMut(&[u8]) -> Result<(), CliError>,
+) -> Result<u64, CliError> {
+    let mut last = piece(client, Request::Backup(asked.clone()))?;
+    loop {
+        take(last.data_b64.as_bytes())?;
+        if !last.more {
+            return Ok(last.revision);
+        }
+        last = piece(client, Request::BackupMore(BackupMore::new()))?;
+    }
+}
+
+/// Only the beginning of a backup can be asked for again: the rest belongs to a connection.
+fn piece(client: &mut Client, request: Request) -> Result<BackupPiece, CliError> {
+    if matches!(request, Request::Backup(_)) {
+        return client.ask(&request);
+    }
+    decode::result(&client.ask_once(&Call::new(request), client.deadline())?)
+}
+
+/// Tells the cluster that a backup is stored, and returns the leader's time. The backup is good even
+/// if that fails, and `health` then shows the age of an older one. A stale backup may be of any
+/// age, so it does not count.
+fn report(client: &mut Client, asked: &backup::Backup) -> Option<u64> {
+    let done = asked.is_linearizable().then(|| client.ask::<BackedUp>(&Request::BackupDone))?;
+    done.ok().map(|done| done.unix_ms)
+}

@@ -1,0 +1,74 @@
+//! `backup export`: restores a backup in memory, and prints its keys.
+
+use std::io;
+use std::path::Path;
+
+use common::backup::directory::Chain;
+use common::backup::{Contents, RestoreError, restore, restore_moment};
+use common::modes::{Mode, Resolver};
+use common::ops::keys::Moment;
+
+use crate::cmd::cluster::backup::directory::names;
+use crate::cmd::cluster::backup::inspect::{open, unreadable};
+use crate::formats::export_lines::{Line, Trailer};
+use crate::support::operands;
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+
+pub(super) fn export(
+    path: &Path,
+    at: Option<Moment>,
+    prefix: &str,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    let Contents { state, causal, broadcast, .. } = read(path, at, output)?;
+    let (mut rows, mut conflicts) = (Vec::new(), 0_u64);
+    for (key, item) in state.store.range(prefix, None) {
+        let remaining_ms = |id| state.leases.get(id).map_or(0, |it| it.remaining_ms(state.log_ms));
+        rows.push((key, Mode::Raft, item.lease.map(remaining_ms), item.value()));
+    }
+    for (key, versions) in causal.store.from(prefix, None) {
+        let resolver = state.modes.resolver_of(key.as_str()).unwrap_or_default();
+        let view = resolver.view(versions);
+        conflicts += u64::from(view.conflict);
+        for value in if resolver == Resolver::Set { view.elements } else { vec![&*view.value] } {
+            rows.push((key, Mode::Causal, None, operands::checked(value.to_vec())?));
+        }
+    }
+    rows.extend(
+        broadcast.range(prefix, None).map(|(key, _, it)| (key, Mode::Broadcast, None, it.clone())),
+    );
+    rows.retain(|(key, mode, ..)| state.modes.mode_of(key.as_str()) == *mode);
+    rows.sort_by_key(|(key, ..)| (key.is_binary(), *key));
+    let lines = rows.len() as u64;
+    for (key, mode, ttl_ms, value) in rows {
+        let is_element = state.modes.resolver_of(key.as_str()) == Some(Resolver::Set);
+        output.json(&Line::new(key.clone(), mode, is_element, ttl_ms, value))?;
+    }
+    output.json(&Trailer { end: true, lines })?;
+    if conflicts > 0 {
+        output.note(&format!(
+            "keys with siblings, of which only the latest value is exported: {conflicts}"
+        ));
+    }
+    if lines == 0 {
+        output.note(&format!("at revision {}, no key has the prefix {prefix:?}", state.revision));
+    }
+    Ok(Exit::DONE)
+}
+
+fn read(path: &Path, at: Option<Moment>, output: &Output) -> Result<Contents, CliError> {
+    if !path.is_dir() {
+        let restored = open(path).map_err(Into::into).and_then(|it| restore(it, io::empty(), at));
+        return Ok(restored.map_err(|error| unreadable(path, &error))?.contents);
+    }
+    let names = names(path).map_err(|error| unreadable(path, &error.into()))?;
+    let restored = restore_moment(&Chain::traces_among(&names), at, |file| open(&path.join(file)));
+    let (restored, doubts) = restored.map_err(|error| match error {
+        RestoreError::Damage(damage) => unreadable(&path.join(&damage.file), &damage.error),
+        RestoreError::Other(error) => unreadable(path, &error),
+    })?;
+    doubts.iter().for_each(|doubt| output.note(&format!("warning: {doubt}")));
+    Ok(restored.contents)
+}

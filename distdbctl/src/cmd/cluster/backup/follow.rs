@@ -1,0 +1,110 @@
+//! `backup --follow`: drives a [`Follower`] with a connection, a directory and a clock.
+
+use std::path::Path;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use common::backup::directory::Keep;
+use common::backup::follow::{Answer, FollowError, Follower};
+use common::client::Patience;
+use common::ops::backup::Backup;
+use common::ops::failure::ErrorCode;
+use common::ops::request::Request;
+use common::time::{Time, millis};
+
+use crate::cmd::cluster::backup::directory::Directory;
+use crate::cmd::cluster::backup::inspect::unreadable;
+use crate::cmd::cluster::backup::{piece, report};
+use crate::term::atomic_file::unwritable;
+use crate::term::client::Client;
+use crate::term::error::{CliError, Code, OwnCode};
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+
+/// The pause between two sections: what is written within it is lost if all nodes are.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// How often the cluster is told that the directory is up to date.
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+
+pub(super) fn follow(
+    globals: &Globals,
+    directory: &Path,
+    asked: &Backup,
+    keep: &Keep,
+    output: &Output,
+) -> Result<Exit, CliError> {
+    let folder = Directory::take(directory)?;
+    let mut client = Client::lasting(globals)?;
+    let failed = |error| unwritable(directory, &error);
+    let unix_ms = millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+    let mut follower =
+        Follower::open(folder, asked.clone(), keep.clone(), unix_ms).map_err(failed)?;
+    let (origin, mut reported, mut trouble) = (Instant::now(), None::<Instant>, None);
+    loop {
+        let begun = Instant::now();
+        let stepped = follower.step(Time(begun - origin), &mut |it| ask(&mut client, asked, it));
+        follower.notices().for_each(|notice| output.note(&notice.to_string()));
+        match stepped.map_err(|error| explain(error, directory)) {
+            Ok(()) => {
+                trouble.take().inspect(|_| output.note("the backup is up to date again"));
+                if reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
+                    let until_ms = report(&mut client, asked);
+                    let until_ms = until_ms.map(|it| it.saturating_sub(millis(begun.elapsed())));
+                    until_ms.map_or(Ok(()), |it| follower.confirm(it)).map_err(failed)?;
+                    reported = Some(Instant::now());
+                }
+            }
+            Err(problem) if is_temporary(&problem, &client) => {
+                if trouble.replace(problem.code) != Some(problem.code) {
+                    output.note(&format!("{problem}; trying again"));
+                }
+                client.leave();
+                // A node in broadcast mode forgets the last backup when it restarts.
+                reported = None;
+            }
+            Err(problem) if problem.code == Code::Node(ErrorCode::UnknownOp) => {
+                let hint = "version 0.1 does not support --follow; use distdbctl backup FILE";
+                return Err(problem.with_hint(hint));
+            }
+            Err(problem) => return Err(problem),
+        }
+        std::thread::sleep(PAUSE);
+    }
+}
+
+fn ask(client: &mut Client, asked: &Backup, request: Request) -> Result<Answer, CliError> {
+    match piece(client, request) {
+        Err(it) if it.code == Code::Node(ErrorCode::Compacted) => Ok(Answer::Compacted),
+        Err(it) if it.code == Code::Node(ErrorCode::Behind) && asked.is_linearizable() => {
+            Ok(Answer::Behind)
+        }
+        Err(it) if it.code == Code::Node(ErrorCode::Behind) => {
+            Err(it
+                .with_hint("if the node was rolled back to an older copy, run this without --read"))
+        }
+        outcome => outcome.map(Answer::Piece),
+    }
+}
+
+fn is_temporary(problem: &CliError, client: &Client) -> bool {
+    let is_over = problem.code == Code::Node(ErrorCode::NotFound);
+    is_over || client.may_pass(problem, Patience::Lasting)
+}
+
+fn explain(error: FollowError<CliError>, directory: &Path) -> CliError {
+    match error {
+        FollowError::Node(problem) => problem,
+        FollowError::Disk(error) => unwritable(directory, &error),
+        FollowError::Unreadable(error) => unreadable(directory, &error),
+        FollowError::Foreign(newest) => {
+            let message = format!(
+                "{} has backups up to revision {newest}, which are not part of this cluster's \
+                 history",
+                directory.display(),
+            );
+            let hint = "if it is a new cluster, restore the backup, or use another directory";
+            CliError::new(OwnCode::Configuration, message).with_hint(hint)
+        }
+    }
+}

@@ -1,0 +1,648 @@
+//! The migration from data format 2. Those daemons have no `backup` operation, so a backup is built
+//! from ordinary reads. Nothing is written to the cluster.
+//!
+//! 1. A watch from the start of history notes which keys in raft mode change at which revisions.
+//! 2. All keys are listed, page by page. The pages have different revisions, because such a daemon
+//!    lists at a past revision only prefixes that have a single mode.
+//! 3. The leases are listed in one answer. Its revision is that of the backup.
+//! 4. Keys that have changed between their page and that revision are read again, at that revision.
+//! 5. The history of each changed key is read. If the daemon compacts it meanwhile, the backup's
+//!    history starts later.
+//!
+//! No operation lists locks. Their names come from `--lock`, and from a search of the daemon's
+//! files, if this user may read them. The daemon is asked for the holder of each name, so a wrong
+//! name does no harm.
+//!
+//! # Not done
+//!
+//! - Keys in causal and broadcast mode are each as of their page. A note says so if it matters.
+//! - Without a majority the daemon lists no leases, so a stale backup has neither them nor locks.
+//! - The daemon shows only the first holder of a lock, and no `once` ids. Notes count the rest.
+
+mod bulk;
+mod changes;
+mod locks;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use common::access::Actor;
+use common::backup::Contents;
+use common::backup::builder::{Builder, Entry, Item, Sibling, Source};
+use common::client::{Patience, retry};
+use common::identity::LeaseId;
+use common::key::Key;
+use common::kv::history::Author;
+use common::kv::lock::Claim;
+use common::modes::{Mode, ModeTable, Resolver};
+use common::ops::backup::Backup;
+use common::ops::bytes;
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::keys::{self, Moment, Range, Read};
+use common::ops::locks::{Leader, LeaseList, Sharing};
+use common::ops::reply::{self, Get, Holder, Leases, List};
+use common::ops::request::Request;
+use common::ops::status::{PeerState, Status};
+use common::ops::watching::EventKind;
+use common::time::millis;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use crate::cmd::cluster::backup::format2::bulk::{BATCH_MAX, Bulk};
+use crate::cmd::cluster::backup::format2::changes::{Changes, Noted};
+use crate::cmd::cluster::backup::format2::locks::{Names, data_directory, lock_names};
+use crate::term::client::{Client, decode};
+use crate::term::error::{CliError, Code, OwnCode};
+use crate::term::interrupt;
+
+/// How often the copy is begun: a failover, a change of modes or a compaction spoils one.
+const ATTEMPTS_MAX: usize = 8;
+
+/// The pause before the next attempt: about half an election.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// The most old versions of a key whose lease is read. For each, the daemon walks back through all
+/// later ones.
+const VERSIONS_READ_MAX: usize = 500;
+
+/// The most keys that a note names.
+const NAMED_MAX: usize = 10;
+
+/// A backup, and a sentence for each thing that it lacks.
+#[derive(Debug)]
+pub(super) struct Migrated {
+    pub(super) contents: Contents,
+    pub(super) notes: Vec<String>,
+}
+
+/// Copies all that the daemon shows. `locks` are names to look for, beside those that are found.
+pub(super) fn migrate(
+    client: &Client,
+    asked: &Backup,
+    locks: &[Key],
+) -> Result<Migrated, CliError> {
+    let read = asked.read.filter(|read| *read != Read::Linearizable).map(|_| Read::Stale);
+    let attempt = || Migration::begin(client, read)?.run(!asked.no_history, locks);
+    let mut attempts = 1;
+    loop {
+        let problem = match attempt() {
+            Ok(migrated) => return Ok(migrated),
+            Err(problem) => problem,
+        };
+        let is_spoiled = matches!(problem.code, Code::Node(ErrorCode::Compacted | ErrorCode::Busy));
+        if attempts == ATTEMPTS_MAX && is_spoiled {
+            return Err(problem.with_hint(
+                "the data changes faster than it can be copied; stop the cluster's clients",
+            ));
+        }
+        if attempts == ATTEMPTS_MAX && problem.code == Code::Node(ErrorCode::NoLeader) {
+            let hint = "start the other nodes; if they are lost, --read stale copies this one";
+            return Err(problem.with_hint(hint));
+        }
+        if attempts == ATTEMPTS_MAX || !is_spoiled && !client.may_pass(&problem, Patience::Failover)
+        {
+            return Err(problem);
+        }
+        interrupt::pause(PAUSE).map_err(|_| CliError::new(OwnCode::Interrupted, "interrupted"))?;
+        attempts += 1;
+    }
+}
+
+/// One attempt.
+struct Migration {
+    daemon: Bulk,
+    /// `Stale` if this node's copy will do; otherwise `None`.
+    read: Option<Read>,
+    /// Whether the leases can be listed.
+    has_leases: bool,
+    /// As of the beginning.
+    status: Status,
+    modes: ModeTable,
+    /// The latest version of each key in raft mode.
+    keys: BTreeMap<Key, Entry>,
+    /// Everything else, except for history.
+    items: Vec<Item>,
+    notes: Vec<String>,
+}
+
+impl Migration {
+    fn begin(client: &Client, read: Option<Read>) -> Result<Self, CliError> {
+        let mut daemon = Bulk::open(client)?;
+        // A node that has just started or joined must catch up before its status means anything.
+        daemon.ask::<List>(Request::List(Range { limit: Some(1), read, ..Range::new() }))?;
+        let status: Status = daemon.ask(Request::Status)?;
+        let modes = retry::modes_of(&status).ok_or_else(decode::contradictory)?;
+        let rows = modes.rows().iter();
+        let items = rows.map(|(prefix, rule)| Item::Mode { prefix: prefix.clone(), rule: *rule });
+        let items = items.collect();
+        let (keys, notes) = Default::default();
+        Ok(Self { daemon, read, has_leases: true, status, modes, keys, items, notes })
+    }
+
+    fn run(mut self, has_history: bool, locks: &[Key]) -> Result<Migrated, CliError> {
+        let floor = self.status.raft.as_ref().map(|raft| raft.floor).filter(|_| has_history);
+        let first = self.status.revision + 1;
+        let mut changes = Changes::begin(&self.daemon, &self.modes, floor.unwrap_or(first))?;
+        self.note_members();
+        let clocks = self.clocks()?;
+        self.copy_keys(&mut changes)?;
+        if self.clocks()? != clocks {
+            self.note(
+                "keys in causal or broadcast mode were written during the copy, so it is not a \
+                 point-in-time snapshot",
+            );
+        }
+        let cluster = self.status.cluster.ok_or_else(decode::contradictory)?;
+        let mut source = Source::new(cluster, self.status.node.clone(), self.modes.mode_of(""), 0);
+        if self.status.raft.is_some() {
+            source.revision = self.copy_leases_and_locks(locks)?;
+            changes.end_at(source.revision)?;
+            if changes.floor > first {
+                let message = "history was compacted before the keys were copied";
+                return Err(Failure::new(ErrorCode::Compacted, message).into());
+            }
+            self.update_keys(&changes.of_keys, source.revision)?;
+            if !self.has_leases {
+                self.detach_leases();
+            }
+            self.note_released_locks(&changes, source.revision);
+        }
+        if floor.is_some() {
+            source.floor = Some(self.copy_history(&changes, source.revision)?);
+            self.note_unwatched_history(&changes);
+        }
+        self.finish(source)
+    }
+
+    fn has_mode(&self, mode: Mode) -> bool {
+        self.modes.rows().iter().any(|(_, rule)| rule.mode() == mode)
+    }
+
+    /// In causal and broadcast mode, a confirmed write may be on a single member.
+    fn note_members(&mut self) {
+        let has_broadcast = self.has_mode(Mode::Broadcast);
+        if !has_broadcast && !self.has_mode(Mode::Causal) {
+            return;
+        }
+        // At a leader, `lag` counts what the peer lacks instead.
+        let shows_lag = has_broadcast && self.status.role != "leader";
+        let members = self.status.peers.iter().filter_map(|peer| match peer.state {
+            PeerState::Up if shows_lag && peer.lag > 0 => Some(format!("{} (ahead)", peer.name)),
+            PeerState::Up => None,
+            PeerState::Syncing | PeerState::Down => {
+                Some(format!("{} ({})", peer.name, peer.state.as_str()))
+            }
+        });
+        let members = members.collect::<Vec<_>>().join(", ");
+        if !members.is_empty() {
+            self.note(format!(
+                "not kept: writes in causal or broadcast mode, if any, that are only on {members}; \
+                 start all members, run distdbctl sync on this node, and repeat the backup"
+            ));
+        }
+        let waiting = self.status.causal.as_ref().map_or(0, |causal| causal.waiting);
+        if waiting > 0 {
+            self.note(format!(
+                "not kept: {waiting} writes in causal mode that wait for earlier ones; run \
+                 distdbctl sync on this node, and repeat the backup"
+            ));
+        }
+    }
+
+    /// The logical clocks of causal and broadcast mode, which move with each write.
+    fn clocks(&mut self) -> Result<(Option<String>, u64), CliError> {
+        let status: Status = self.daemon.ask(Request::Status)?;
+        let rows = self.modes.rows().iter().filter(|(_, rule)| rule.mode() == Mode::Broadcast);
+        let broadcast =
+            match rows.filter_map(|(prefix, _)| Key::try_from(prefix.as_str()).ok()).next() {
+                Some(key) => self.daemon.ask_at::<IgnoredAny>(Request::get(key, None))?.1,
+                None if status.raft.is_none() => status.revision,
+                None => 0,
+            };
+        Ok((status.causal.map(|causal| causal.clock), broadcast))
+    }
+
+    fn copy_keys(&mut self, changes: &mut Changes) -> Result<(), CliError> {
+        let (read, mut start, mut cut, mut resolved) = (self.read, None, Vec::new(), Vec::new());
+        loop {
+            let page: List =
+                self.daemon.ask(Request::List(Range { start, read, ..Range::new() }))?;
+            let mut with_siblings = Vec::new();
+            for item in page.items {
+                let rule = self.modes.rule_of(item.key.as_str());
+                if rule.mode() == Mode::Raft {
+                    self.keys.insert(item.key.clone(), entry(item)?);
+                } else if matches!(rule.resolver(), Some(Resolver::Siblings | Resolver::Set)) {
+                    with_siblings.push(Request::get(item.key, None));
+                } else {
+                    let may_hide = matches!(
+                        rule.resolver(),
+                        Some(Resolver::Lww | Resolver::Max | Resolver::Min)
+                    );
+                    resolved.extend(may_hide.then(|| item.key.clone()));
+                    self.items.push(Item::Value(entry(item)?));
+                }
+            }
+            for got in self.daemon.ask_all::<Get>(with_siblings)? {
+                self.items.extend(causal_item(got?.0, &mut cut)?);
+            }
+            changes.take_ready()?;
+            let Some(next) = page.next else { break };
+            start = Some(next.to_string());
+        }
+        self.note_keys("not kept: siblings or elements beyond the first 2 MiB of", &cut);
+        self.note_keys("not kept: concurrent values, if any, that a resolver hides in", &resolved);
+        Ok(())
+    }
+
+    /// Returns the revision of the backup: that of the leases, if the daemon lists them.
+    fn copy_leases_and_locks(&mut self, named: &[Key]) -> Result<u64, CliError> {
+        if self.read.is_some() && !self.has_majority()? {
+            return self.forgo_leases_and_locks();
+        }
+        let list = || Request::LeaseList(LeaseList::new());
+        let ids = |all: &Leases| all.leases.iter().map(|it| it.lease).collect::<BTreeSet<_>>();
+        let (directory, mut names) = (data_directory(&self.daemon.client), Names::new());
+        if let Some(directory) = &directory
+            && self.claims()? > 0
+        {
+            names = lock_names(directory, &ids(&self.daemon.ask(list())?));
+        }
+        for name in named {
+            names.entry(name.clone()).or_default();
+        }
+        names.retain(|name, _| self.modes.mode_of(name.as_str()) == Mode::Raft);
+        let (leases, revision) = self.daemon.ask_at::<Leases>(list())?;
+        let held = self.copy_locks(names, &ids(&leases), revision)?;
+        let free: Vec<_> = named.iter().filter(|it| !held.contains_key(*it)).cloned().collect();
+        self.note_keys("these locks, given with --lock, are not held:", &free);
+        let unseen = self.claims()?.saturating_sub(held.values().sum());
+        if unseen > 0 {
+            let advice = match directory {
+                Some(_) => "stop the clients that take locks, and repeat the backup",
+                None => "run this command as root on the daemon's machine",
+            };
+            self.note(format!(
+                "not kept: {unseen} holders or waiters of locks whose names were not found; \
+                 {advice}, or name them with --lock NAME"
+            ));
+        }
+        // The daemon does not show which leases were made by `--ttl`.
+        if leases.leases.iter().any(|it| it.keys_count > 0) {
+            self.note(
+                "not kept: the automatic revocation of the lease of a --ttl key, if any, when the \
+                 key is deleted",
+            );
+        }
+        self.items.extend(leases.leases.iter().map(|it| Item::Lease {
+            id: it.lease,
+            ttl_ms: it.ttl_ms,
+            remaining_ms: it.remaining_ms,
+        }));
+        Ok(revision)
+    }
+
+    /// Whether the daemon can list its leases. It has no stale read for them.
+    fn has_majority(&self) -> Result<bool, CliError> {
+        use ErrorCode::{LeaderLost, NoLeader, NoQuorum, Timeout};
+        if self.status.leader.is_none() {
+            return Ok(false);
+        }
+        // An answer that comes too late must not be taken for that of another request.
+        let mut daemon = Bulk::open(&self.daemon.client)?;
+        match daemon.ask::<IgnoredAny>(Request::LeaseList(LeaseList::new())) {
+            Ok(_) => Ok(true),
+            Err(it)
+                if matches!(it.code, Code::Node(LeaderLost | NoLeader | NoQuorum | Timeout)) =>
+            {
+                Ok(false)
+            }
+            Err(problem) => Err(problem),
+        }
+    }
+
+    /// Names what a node without a majority can't show. Returns its revision.
+    fn forgo_leases_and_locks(&mut self) -> Result<u64, CliError> {
+        let Status { revision, raft, .. } = self.daemon.ask(Request::Status)?;
+        self.note(format!(
+            "not kept: writes in raft mode after revision {revision}, if any; this node has no \
+             majority, so copy the node with the highest revision"
+        ));
+        if let Some(raft) = raft.filter(|raft| raft.leases > 0) {
+            self.note(format!(
+                "not kept: {} leases and {} lock holders or waiters; listing them needs a majority",
+                raft.leases, raft.claims
+            ));
+        }
+        self.has_leases = false;
+        Ok(revision)
+    }
+
+    /// Keeps the first holder of each lock. Returns the number of claims to each that is held.
+    fn copy_locks(
+        &mut self,
+        names: Names,
+        leases: &BTreeSet<LeaseId>,
+        revision: u64,
+    ) -> Result<BTreeMap<Key, u64>, CliError> {
+        let asked = names.keys().map(|name| Request::Leader(Leader::new(name.clone())));
+        let holders = self.daemon.ask_all::<Holder>(asked.collect())?;
+        let (mut held, mut crowded, mut unsure) = (BTreeMap::new(), Vec::new(), Vec::new());
+        for ((name, sharings), holder) in names.into_iter().zip(holders) {
+            let Holder { token, lease, value, value_b64, holders, waiting, .. } = holder?.0;
+            let Some((token, lease)) = token.zip(lease) else { continue };
+            held.insert(name.clone(), holders + waiting);
+            let is_kept = token <= revision && leases.contains(&lease);
+            if holders + waiting > u64::from(is_kept) {
+                crowded.push(name.clone());
+            }
+            if is_kept {
+                let sharing = sharings.get(&lease).copied().flatten();
+                unsure.extend(sharing.is_none().then(|| name.clone()));
+                // If it is unknown, exclusive is safe: nobody gets the lock too early.
+                let sharing = sharing.unwrap_or(Sharing::Exclusive);
+                let value = bytes::join(value, value_b64)?.unwrap_or_default();
+                let claim = Claim { lease, sharing, value };
+                self.items.push(Item::Claim { name, token, claim });
+            }
+        }
+        self.note_keys("not kept: waiters and additional holders of the locks", &crowded);
+        self.note_keys("kept as exclusive, as it is unknown whether they are shared:", &unsure);
+        Ok(held)
+    }
+
+    /// A key outlives its unknown lease, because a guessed time could delete it too early.
+    fn detach_leases(&mut self) {
+        let leased =
+            self.keys.values_mut().filter_map(|it| it.lease.take().map(|_| it.key.clone()));
+        let leased: Vec<_> = leased.collect();
+        self.note_keys("kept without their leases, so they never expire:", &leased);
+    }
+
+    /// A claim takes a revision that changes no key. If keys and current claims account for all
+    /// revisions, no lock was ever released.
+    fn note_released_locks(&mut self, changes: &Changes, revision: u64) {
+        let claims = self.status.raft.as_ref().map_or(0, |raft| raft.claims);
+        if self.has_mode(Mode::Raft) && revision > changes.count_revisions() + claims {
+            self.note("not kept: the tokens of released locks, if any; --fence refuses them");
+        }
+    }
+
+    fn claims(&mut self) -> Result<u64, CliError> {
+        Ok(self.daemon.ask::<Status>(Request::Status)?.raft.map_or(0, |raft| raft.claims))
+    }
+
+    /// Brings the keys in raft mode from the revisions of their pages to `revision`.
+    fn update_keys(
+        &mut self,
+        changed: &BTreeMap<Key, Vec<Noted>>,
+        revision: u64,
+    ) -> Result<(), CliError> {
+        let mut stale = Vec::new();
+        for (key, last) in changed.iter().filter_map(|(key, all)| Some((key, all.last()?))) {
+            if last.kind != EventKind::Put {
+                self.keys.remove(key);
+            } else if self.keys.get(key).is_none_or(|it| it.mod_revision != last.revision) {
+                stale.push(read_at(key, revision));
+            }
+        }
+        for got in self.daemon.ask_all::<Get>(stale)? {
+            let item = got?.0.item.ok_or_else(decode::contradictory)?;
+            self.keys.insert(item.key.clone(), entry(item)?);
+        }
+        Ok(())
+    }
+
+    /// Adds the versions of all changed keys. Returns the revision from which on they are complete.
+    fn copy_history(&mut self, changes: &Changes, revision: u64) -> Result<u64, CliError> {
+        let is_raft = |key: &&Key| self.modes.mode_of(key.as_str()) == Mode::Raft;
+        let (keys, moved): (Vec<_>, Vec<_>) = changes.of_keys.keys().partition(is_raft);
+        let (mut floor, mut all) = (changes.floor, Vec::new());
+        for batch in keys.chunks(BATCH_MAX) {
+            while floor <= revision {
+                match self.versions(batch, floor, revision) {
+                    Ok(read) => {
+                        all.extend(batch.iter().copied().zip(read));
+                        break;
+                    }
+                    Err(it) => {
+                        floor = it.floor.map(u64::from).filter(|it| *it > floor).ok_or(it)?;
+                    }
+                }
+            }
+        }
+        let (mut positioned, mut long, mut replaced) = (Vec::new(), Vec::new(), Vec::new());
+        for (key, versions) in all.into_iter().filter(|(_, versions)| !versions.is_empty()) {
+            long.extend((versions.len() > VERSIONS_READ_MAX).then(|| key.clone()));
+            let (at, first) = &versions[0];
+            let is_creation = matches!(first, Item::Value(entry) if entry.version == 1);
+            replaced.extend((*at == floor && !is_creation).then(|| key.clone()));
+            self.keys.remove(key);
+            positioned
+                .extend(versions.into_iter().map(|(at, item)| (changes.position(key, at), item)));
+        }
+        let floor = floor.min(revision + 1);
+        positioned.sort_by_key(|(position, _)| *position);
+        self.items.extend(positioned.into_iter().map(|(_, item)| item));
+        let moved: Vec<_> = moved.into_iter().cloned().collect();
+        self.note_keys("not kept: the history of deleted keys that have left raft mode:", &moved);
+        if self.status.raft.as_ref().is_some_and(|raft| raft.floor < floor) {
+            self.note(format!("not kept: history before revision {floor}, compacted meanwhile"));
+        }
+        let what = format!(
+            "not kept: the lease ids, if any, of versions before the last {VERSIONS_READ_MAX} of"
+        );
+        self.note_keys(&what, &long);
+        let what = format!("not kept: what watch --previous shows at revision {floor} for");
+        self.note_keys(&what, &replaced);
+        Ok(floor)
+    }
+
+    /// No watch shows the history outside of all prefixes in raft mode, but the daemon counts it.
+    fn note_unwatched_history(&mut self, changes: &Changes) {
+        let all = self.status.raft.as_ref().map_or(0, |raft| raft.history_events);
+        let unseen = all.saturating_sub(changes.count_until(self.status.revision));
+        if self.modes.mode_of("") != Mode::Raft && unseen > 0 {
+            self.note(format!(
+                "not kept: the history of prefixes that have left raft mode, up to {unseen} changes"
+            ));
+        }
+    }
+
+    /// For each key, its version at `floor` and all later ones, each with its revision.
+    fn versions(
+        &mut self,
+        keys: &[&Key],
+        floor: u64,
+        revision: u64,
+    ) -> Result<Vec<Vec<(u64, Item)>>, CliError> {
+        let firsts = keys.iter().map(|key| read_at(key, floor)).collect();
+        let firsts = self.daemon.ask_all::<Get>(firsts)?;
+        let pages =
+            self.daemon.ask_all::<Past>(keys.iter().map(|key| history(key, floor)).collect())?;
+        let mut all = Vec::new();
+        for ((key, first), page) in keys.iter().zip(firsts).zip(pages) {
+            let (first, Past { mut versions, mut next }) = (first?.0.item, page?.0);
+            while let Some(from) = next.filter(|from| *from <= revision) {
+                let page: Past = self.daemon.ask(history(key, from))?;
+                versions.extend(page.versions);
+                next = page.next;
+            }
+            versions.retain(|it| it.change.revision <= revision);
+            all.push(chain(key, first.map(entry).transpose()?, versions)?);
+        }
+        // `history` shows no leases, so the versions are read once more.
+        let mut unknown = Vec::new();
+        for (_, item) in all.iter_mut().flat_map(|it| it.iter_mut().rev().take(VERSIONS_READ_MAX)) {
+            let Item::Value(entry) = item else { continue };
+            match self.keys.get(&entry.key).filter(|it| it.mod_revision == entry.mod_revision) {
+                Some(latest) => *entry = Entry::clone(latest).by(entry.author.clone()),
+                None if entry.mod_revision > floor => unknown.push(entry),
+                None => {}
+            }
+        }
+        for batch in unknown.chunks_mut(BATCH_MAX) {
+            let asked = batch.iter().map(|it| read_at(&it.key, it.mod_revision)).collect();
+            for (entry, got) in batch.iter_mut().zip(self.daemon.ask_all::<Get>(asked)?) {
+                entry.lease = got?.0.item.and_then(|item| item.lease);
+            }
+        }
+        Ok(all)
+    }
+
+    fn finish(mut self, mut source: Source) -> Result<Migrated, CliError> {
+        let status: Status = self.daemon.ask(Request::Status)?;
+        if (status.cluster, &status.modes) != (self.status.cluster, &self.status.modes) {
+            return Err(Failure::new(ErrorCode::Busy, "the modes changed during the copy").into());
+        }
+        if status.raft.is_some() && status.revision > source.revision {
+            self.note(format!(
+                "not kept: what clients have written after revision {}",
+                source.revision
+            ));
+        }
+        if let Some(count) = status.raft.map(|raft| raft.once_ids).filter(|count| *count > 0) {
+            self.note(format!(
+                "not kept: {count} idempotency keys of --once, so a repeat of their writes is \
+                 applied again"
+            ));
+        }
+        source.index = status.applied_index;
+        source.unix_ms = millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+        let mut builder = Builder::new(source);
+        builder.extend(self.items.into_iter().chain(self.keys.into_values().map(Item::Value)));
+        let contents = builder.finish().map_err(|error| {
+            CliError::new(
+                OwnCode::Protocol,
+                format!("the node's answers are inconsistent: {error}"),
+            )
+        })?;
+        Ok(Migrated { contents, notes: self.notes })
+    }
+
+    fn note(&mut self, note: impl Into<String>) {
+        self.notes.push(note.into());
+    }
+
+    fn note_keys(&mut self, what: &str, keys: &[Key]) {
+        let mut names: Vec<_> =
+            keys.iter().take(NAMED_MAX).map(|key| format!("{:?}", key.as_str())).collect();
+        names.extend(
+            (keys.len() > NAMED_MAX).then(|| format!("and {} more", keys.len() - NAMED_MAX)),
+        );
+        if !names.is_empty() {
+            self.note(format!("{what} {}", names.join(", ")));
+        }
+    }
+}
+
+/// A read of a revision that this node has already shown, so it needs no majority.
+fn read_at(key: &Key, revision: u64) -> Request {
+    let (at, read) = (Some(Moment::Revision(revision)), Some(Read::Stale));
+    Request::Get(keys::Get { at, read, ..keys::Get::new(key.clone()) })
+}
+
+fn history(key: &Key, from: u64) -> Request {
+    let (from, read) = (Some(from), Some(Read::Stale));
+    Request::History(keys::History { from, read, ..keys::History::new(key.clone()) })
+}
+
+fn entry(item: reply::Item) -> Result<Entry, CliError> {
+    let value = bytes::join(item.value, item.value_b64)?.ok_or_else(decode::contradictory)?;
+    let mut entry = Entry::new(item.key, value, item.mod_revision);
+    (entry.create_revision, entry.version, entry.lease) =
+        (item.create_revision, item.version, item.lease);
+    Ok(entry)
+}
+
+/// `None` if the key was deleted meanwhile. It is added to `cut` if the answer omits values.
+fn causal_item(got: Get, cut: &mut Vec<Key>) -> Result<Option<Item>, CliError> {
+    let Some(item) = got.item else { return Ok(None) };
+    let (count, mut siblings) = (got.siblings.len(), Vec::new());
+    for sibling in got.siblings {
+        let (dot, unix_ms) = (sibling.dot(), sibling.time_ms);
+        let value = bytes::join(sibling.value, sibling.value_b64)?;
+        siblings.extend(value.map(|value| Sibling { value, dot, unix_ms }));
+    }
+    if siblings.len() < count {
+        cut.push(item.key.clone());
+    }
+    Ok(Some(Item::Siblings(entry(item)?, siblings)))
+}
+
+/// A page of `history`.
+#[derive(Deserialize)]
+struct Past {
+    versions: Vec<Version>,
+    next: Option<u64>,
+}
+
+/// A change in `history`. Of its author, only the user id is known.
+#[derive(Deserialize)]
+struct Version {
+    #[serde(flatten)]
+    change: reply::Version,
+    uid: Option<u32>,
+}
+
+/// The items of a key from its value at the floor and its changes, each with its revision.
+fn chain(
+    key: &Key,
+    first: Option<Entry>,
+    versions: Vec<Version>,
+) -> Result<Vec<(u64, Item)>, CliError> {
+    let node = "unknown".parse().expect("a valid name");
+    let mut create_revision = first.as_ref().map(|it| it.create_revision);
+    let mut items: Vec<_> =
+        first.iter().map(|it| (it.mod_revision, Item::Value(it.clone()))).collect();
+    for Version { change, uid } in versions {
+        let reply::Version { kind, revision, value, value_b64, version, unix_ms, .. } = change;
+        let actor = uid.map(|uid| Actor::new(uid, &uid.to_string(), &node));
+        let author = Author { actor, unix_ms: unix_ms.unwrap_or(0) };
+        // A change at the floor is the value at the floor.
+        if let Some((_, Item::Value(entry))) = items.last_mut().filter(|(at, _)| *at == revision) {
+            entry.author = author;
+            continue;
+        }
+        let item = match bytes::join(value, value_b64)? {
+            Some(value) => {
+                let mut entry = Entry::new(key.clone(), value, revision).by(author);
+                entry.version = version.unwrap_or(1);
+                create_revision.take_if(|_| entry.version == 1);
+                entry.create_revision = *create_revision.get_or_insert(revision);
+                Item::Value(entry)
+            }
+            None => Item::Removal {
+                key: key.clone(),
+                revision,
+                is_expired: kind == EventKind::Expire,
+                author,
+            },
+        };
+        items.push((revision, item));
+    }
+    Ok(items)
+}
+
+#[cfg(test)]
+mod tests;

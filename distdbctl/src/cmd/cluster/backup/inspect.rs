@@ -1,0 +1,157 @@
+//! `backup show` and `backup verify`. They contact no node.
+
+use std::fs::File;
+use std::io::{self, BufReader, Read};
+use std::path::Path;
+
+use common::backup::directory::Chain;
+use common::backup::format::{BackupError, Counts, Head, Reader};
+use common::backup::timeline::{Damage, Scan, Span, survey};
+use common::backup::{restore, verify_chain};
+use common::identity::{ClusterId, NodeName};
+use common::modes::Mode;
+use common::time::show_unix_ms;
+use serde::Serialize;
+
+use crate::cmd::cluster::backup::directory::names;
+use crate::cmd::cluster::backup::spans::{note_replaced, show_chains, show_spans};
+use crate::term::answer::{CommandOutput, Text};
+use crate::term::error::{CliError, OwnCode};
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+
+/// What a backup holds.
+#[derive(Debug, Serialize)]
+struct Summary {
+    cluster: ClusterId,
+    node: NodeName,
+    mode: Mode,
+    time: String,
+    revision: u64,
+    hash: String,
+    #[serde(flatten)]
+    counts: Counts,
+}
+
+pub(super) fn show(path: &Path, as_spans: bool, output: &mut Output) -> Result<Exit, CliError> {
+    if !path.is_dir() {
+        let only = open(path).map_err(Into::into).and_then(|file| Reader::new(file).only());
+        return summarize(only.map_err(|error| unreadable(path, &error))?.head, output);
+    }
+    let Survey { names, scans, spans } = Survey::of(path)?;
+    let exit = match as_spans || output.is_for_people() {
+        true => show_spans(&spans, output)?,
+        false => show_chains(&scans, &spans, output)?,
+    };
+    note_replaced(path, &names, output);
+    note_short(path, &scans, output);
+    report(path, scans.into_iter().filter_map(|scan| scan.damage).collect(), output).map(|()| exit)
+}
+
+/// Each chain of a directory is restored.
+pub(super) fn verify(path: &Path, output: &mut Output) -> Result<Exit, CliError> {
+    if !path.is_dir() {
+        let restored = open(path).map_err(Into::into).and_then(|it| restore(it, io::empty(), None));
+        let contents = restored.map_err(|error| unreadable(path, &error))?.contents;
+        return summarize(contents.head(None, true), output);
+    }
+    let Survey { names, scans, .. } = Survey::of(path)?;
+    note_short(path, &scans, output);
+    let (mut damages, mut newest) = (orphans(&names), None);
+    for Scan { chain, damage, .. } in scans {
+        match damage.map_or_else(|| verify_chain(chain, |file| open(&path.join(file))), Err) {
+            Ok(contents) => newest = Some(contents.head(None, true)),
+            // A follower has just deleted it.
+            Err(_) if [chain.full(), chain.changes()].iter().all(|it| !path.join(it).exists()) => {}
+            Err(damage) => damages.push(damage),
+        }
+    }
+    report(path, damages, output)?;
+    summarize(newest.ok_or_else(|| no_backup(path))?, output)
+}
+
+fn note_short(directory: &Path, scans: &[Scan], output: &Output) {
+    if let Some(newest) = scans.last().filter(|it| it.is_short() && it.damage.is_none()) {
+        let file = directory.join(newest.chain.changes());
+        output
+            .note(&format!("{} is missing changes; it may be an incomplete copy", file.display()));
+    }
+}
+
+/// What a directory has.
+struct Survey {
+    names: Vec<String>,
+    scans: Vec<Scan>,
+    spans: Vec<Span>,
+}
+
+impl Survey {
+    fn of(path: &Path) -> Result<Self, CliError> {
+        let names = names(path).map_err(|error| unreadable(path, &error.into()))?;
+        let (scans, spans) = survey(&Chain::traces_among(&names), |file| open(&path.join(file)));
+        if scans.is_empty() { Err(no_backup(path)) } else { Ok(Self { names, scans, spans }) }
+    }
+}
+
+fn no_backup(path: &Path) -> CliError {
+    unreadable(path, &BackupError::Missing("it contains no backup".to_owned()))
+}
+
+/// Names each damaged file; the last one as the error.
+fn report(directory: &Path, mut damages: Vec<Damage>, output: &Output) -> Result<(), CliError> {
+    let problem = |it: &Damage| unreadable(&directory.join(&it.file), &it.error);
+    let last = damages.pop();
+    damages.iter().for_each(|damage| output.note(&problem(damage).to_string()));
+    last.map_or(Ok(()), |damage| Err(problem(&damage)))
+}
+
+/// The files of changes that are not named after any backup.
+fn orphans(names: &[String]) -> Vec<Damage> {
+    let is_orphan = |name: &&String| {
+        let has_chain = !Chain::traces_among(std::slice::from_ref(*name)).is_empty();
+        name.ends_with(".changes") && !name.contains('/') && !has_chain
+    };
+    let damage = |file: &String| Damage {
+        file: file.clone(),
+        error: BackupError::Damaged("its full backup is missing"),
+    };
+    names.iter().filter(is_orphan).map(damage).collect()
+}
+
+fn summarize(head: Head, output: &mut Output) -> Result<Exit, CliError> {
+    let Head { cluster, node, mode, unix_ms, revision, hash, counts, .. } = head;
+    let (time, hash) = (show_unix_ms(unix_ms), format!("{hash:016x}"));
+    let Counts { raft_keys, causal_keys, broadcast_keys, changes, leases, claims, modes, rules } =
+        counts;
+    let keys = format!("{raft_keys} raft, {causal_keys} causal, {broadcast_keys} broadcast");
+    let lines = [
+        ("cluster", format!("{cluster}, from {node}")),
+        ("time", time.clone()),
+        ("revision", revision.to_string()),
+        ("hash", hash.clone()),
+        ("keys", keys),
+        ("history", format!("{changes} changes")),
+        (
+            "tables",
+            format!("{leases} leases, {claims} claims to locks, {modes} modes, {rules} rules"),
+        ),
+    ];
+    let text = Text::Cells(lines.map(|(name, is)| vec![name.into(), is.into_bytes()]).into());
+    output.answer(&CommandOutput::new(
+        text,
+        Summary { cluster, node, mode, time, revision, hash, counts },
+    ))
+}
+
+pub(super) fn open(path: &Path) -> io::Result<Box<dyn Read>> {
+    if path == Path::new("-") {
+        return Ok(Box::new(io::stdin().lock()));
+    }
+    Ok(Box::new(BufReader::new(File::open(path)?)))
+}
+
+pub(super) fn unreadable(path: &Path, error: &BackupError) -> CliError {
+    let is_missing = matches!(error, BackupError::Io(_) | BackupError::Missing(_));
+    let code = if is_missing { OwnCode::Input } else { OwnCode::Damaged };
+    CliError::new(code, format!("{}: {error}", path.display()))
+}

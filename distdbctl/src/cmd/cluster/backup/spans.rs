@@ -1,0 +1,127 @@
+//! `backup show DIR`: which times and revisions a continuous backup can restore.
+
+use std::path::Path;
+
+use common::backup::timeline::{Cover, Scan, Span};
+use common::time::show_unix_ms;
+use serde::Serialize;
+
+use crate::term::answer::{CommandOutput, Text};
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+
+/// A span, or the moments of a chain.
+#[derive(Debug, Serialize)]
+struct Row {
+    from: String,
+    to: String,
+    first_revision: u64,
+    last_revision: u64,
+    #[serde(flatten)]
+    last: Last,
+}
+
+/// The last column.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Last {
+    Hash(String),
+    Restores(&'static str),
+}
+
+/// Prints a row for each span.
+pub(super) fn show_spans(spans: &[Span], output: &mut Output) -> Result<Exit, CliError> {
+    let row = |Span { cover, from, to }: &Span| Row {
+        from: show_unix_ms(from.unix_ms),
+        to: show_unix_ms(to.unix_ms),
+        first_revision: from.revision,
+        last_revision: to.revision,
+        last: Last::Restores(describe(*cover).0),
+    };
+    let header = &["from", "to", "first_revision", "last_revision", "restores"];
+    let exit = print(header, spans.iter().map(row).collect(), output)?;
+    if output.is_for_people() {
+        output.flush()?;
+        let mut legend: Vec<_> = spans.iter().map(|span| describe(span.cover)).collect();
+        legend.sort_unstable();
+        legend.dedup();
+        legend.iter().for_each(|(name, meaning)| output.note(&format!("{name}: {meaning}")));
+    }
+    Ok(exit)
+}
+
+/// Prints a row for each chain, and a note for each span that is not exact.
+pub(super) fn show_chains(
+    scans: &[Scan],
+    spans: &[Span],
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    let row = |Scan { chain, ends, .. }: &Scan| {
+        ends.as_ref().map(|(_, last)| Row {
+            from: show_unix_ms(chain.unix_ms),
+            to: show_unix_ms(last.head.unix_ms),
+            first_revision: chain.revision,
+            last_revision: last.head.revision,
+            last: Last::Hash(format!("{:016x}", last.head.hash)),
+        })
+    };
+    let header = &["from", "to", "first_revision", "last_revision", "hash"];
+    let exit = print(header, scans.iter().filter_map(row).collect(), output)?;
+    output.flush()?;
+    for Span { cover, from, to } in spans {
+        if !matches!(cover, Cover::Exact | Cover::Point) {
+            let ((name, meaning), first, last) = (describe(*cover), from.revision, to.revision);
+            let [from, to] = [from, to].map(|it| show_unix_ms(it.unix_ms));
+            output.note(&format!("{name}: {from} to {to}, revisions {first} to {last}: {meaning}"));
+        }
+    }
+    Ok(exit)
+}
+
+/// Names the subdirectories with the backups of a history that the cluster has left.
+pub(super) fn note_replaced(directory: &Path, names: &[String], output: &Output) {
+    for name in names.iter().filter(|name| name.ends_with(".replaced")) {
+        let path = directory.join(name);
+        output.note(&format!(
+            "{} has backups from a history that the cluster has abandoned",
+            path.display()
+        ));
+    }
+}
+
+fn print(
+    header: &'static [&'static str],
+    rows: Vec<Row>,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    let cells = |it: &Row| {
+        let [first, last] = [it.first_revision, it.last_revision].map(|it| it.to_string());
+        let end = match &it.last {
+            Last::Hash(hash) => hash.clone(),
+            Last::Restores(name) => (*name).to_owned(),
+        };
+        vec![it.from.clone(), it.to.clone(), first, last, end]
+    };
+    output.answer(&CommandOutput::each(Text::Table(header, rows.iter().map(cells).collect()), rows))
+}
+
+/// Its name in output, and its meaning.
+fn describe(cover: Cover) -> (&'static str, &'static str) {
+    match cover {
+        Cover::Exact => ("exact", "every time and revision can be restored"),
+        Cover::Raft => ("raft-mode", "keys in causal and broadcast mode are as of an earlier time"),
+        Cover::RaftKeys => ("keys-only", "only keys in raft mode are exact, not leases and locks"),
+        Cover::Stale => ("stale", "times after the last change in raft mode may lack changes"),
+        Cover::Point => ("point", "only this moment can be restored"),
+        Cover::Gap => {
+            ("gap", "the backup has no changes for this period, even if another row covers it")
+        }
+        Cover::Damaged => ("damaged", "the changes for this period are in a damaged file"),
+        Cover::Ambiguous => (
+            "ambiguous",
+            "these times occurred twice because a clock was set back, even if another row covers \
+             them",
+        ),
+    }
+}

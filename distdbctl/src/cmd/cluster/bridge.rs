@@ -1,0 +1,54 @@
+//! `bridge`: the remote end of `--host`. It connects stdin and stdout to the socket.
+
+use std::io::{self, Read};
+use std::net::Shutdown;
+use std::time::Instant;
+
+use distdb_client::raw::discovery;
+
+use crate::term::client::connection::Connection;
+use crate::term::client::connection::remote::Greeting;
+use crate::term::client::sockets;
+use crate::term::error::{CliError, Code, OwnCode};
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+
+pub(crate) fn bridge(globals: &Globals, output: &mut Output) -> Result<Exit, CliError> {
+    let mut globals = globals.clone();
+    // A command over ssh has no profile that would name the directory of the system's daemon.
+    if globals.runtime_dir.is_none() && sockets::all(&globals).is_err() {
+        globals.runtime_dir = Some(discovery::SYSTEM.into());
+    }
+    let deadline = Instant::now() + globals.timeout;
+    let mut stream =
+        match sockets::one(&globals).and_then(|it| Connection::open(&globals, &it, deadline)) {
+            Ok(connection) => connection.into_stream(),
+            Err(problem) => return output.json(&greeting(&problem)).map(|()| problem.exit()),
+        };
+    let requests = stream.set_nonblocking(false).and_then(|()| stream.try_clone());
+    let mut requests =
+        requests.map_err(|error| CliError::new(OwnCode::Input, error.to_string()))?;
+    std::thread::spawn(move || {
+        // However it ends, the client is gone, and so are its watches.
+        let _ = io::copy(&mut io::stdin() as &mut dyn Read, &mut requests);
+        let _ = requests.shutdown(Shutdown::Both);
+    });
+    output.json(&Greeting::Connected)?;
+    let mut answers = vec![0; 64 * 1024];
+    loop {
+        output.flush()?;
+        let Ok(length @ 1..) = stream.read(&mut answers) else { return Ok(Exit::DONE) };
+        output.bytes(&answers[..length])?;
+    }
+}
+
+fn greeting(problem: &CliError) -> Greeting {
+    let hint = problem.hint.as_ref().map_or(String::new(), |hint| format!("; {hint}"));
+    let message = format!("{problem}{hint}");
+    match problem.code {
+        Code::Own(OwnCode::NoDaemon) => Greeting::Absent(message),
+        Code::Node(_) if problem.exit() == Exit::NOT_PERMITTED => Greeting::Denied(message),
+        Code::Own(_) | Code::Node(_) => Greeting::Failed(message),
+    }
+}

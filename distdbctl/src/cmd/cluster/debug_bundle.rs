@@ -1,0 +1,84 @@
+//! `debug bundle`: the reports of all members, as one JSON file.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use clap::Subcommand;
+use common::ops::admin::Inspect;
+use common::ops::cluster::Report;
+use common::ops::request::Request;
+use common::ops::status::Members;
+use serde_json::{Map, json};
+
+use crate::term::atomic_file::{Replacement, unwritable};
+use crate::term::client::{Client, ask_each, sockets};
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+
+/// `debug`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Debugging {
+    /// Write the diagnostics of all reachable nodes to a file
+    Bundle {
+        /// The file, which must not exist; '-' for stdout
+        file: PathBuf,
+        /// Include keys and prefixes
+        #[arg(long)]
+        keys: bool,
+    },
+}
+
+/// The most time for each of the two steps. All nodes are asked at once.
+const STEP_TIME_MAX: Duration = Duration::from_secs(10);
+
+pub(crate) fn bundle(
+    globals: &Globals,
+    path: &Path,
+    keys: bool,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    if path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0) {
+        return Err(unwritable(path, &"it already exists"));
+    }
+    let file = (path != Path::new("-")).then(|| Replacement::begin(path)).transpose()?;
+    let (socket, members) = first_answer(globals)?;
+    let ask = |member| {
+        let inspect = Request::Inspect(Inspect { member: Some(member), keys, activity: false });
+        Client::at(globals, &socket, STEP_TIME_MAX).ask::<Report>(&inspect)
+    };
+    let names = members.members.iter().map(|member| member.name.to_string());
+    let reports: Vec<_> = std::thread::scope(|scope| {
+        let asked: Vec<_> = names.clone().map(|name| scope.spawn(|| ask(name))).collect();
+        asked.into_iter().map(|thread| thread.join().expect("it does not panic")).collect()
+    });
+    if reports.iter().all(Result::is_err) {
+        reports.first().cloned().transpose()?;
+    }
+    let mut nodes = Map::new();
+    for (name, report) in names.zip(reports) {
+        let failed = |problem: CliError| {
+            output.note(&problem.message);
+            json!({ "error": problem })
+        };
+        nodes.insert(name, report.map_or_else(failed, |it| it.report));
+    }
+    let time = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+    let bundle = json!({ "time": time, "distdbctl": env!("CARGO_PKG_VERSION"), "nodes": nodes });
+    let text = format!("{bundle:#}\n");
+    match file {
+        Some(mut file) => file.write(text.as_bytes()).and_then(|()| file.finish())?,
+        None => output.bytes(text.as_bytes())?,
+    }
+    Ok(Exit::DONE)
+}
+
+/// A node that answers, and the members that it knows.
+fn first_answer(globals: &Globals) -> Result<(PathBuf, Members), CliError> {
+    let sockets = sockets::named_or_all(globals)?;
+    let answers =
+        ask_each(globals, &sockets, &Request::Members, globals.timeout.min(STEP_TIME_MAX));
+    let answers = sockets.into_iter().zip(answers).map(|(socket, it)| it.map(|it| (socket, it)));
+    answers.reduce(Result::or).expect("there is a socket")
+}

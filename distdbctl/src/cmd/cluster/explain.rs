@@ -1,0 +1,77 @@
+//! `explain`: says why reads or writes fail, and what to do.
+
+use std::ffi::OsString;
+
+use clap::Args as ClapArgs;
+use common::ops::admin::{self, Purpose};
+use common::ops::cluster;
+use common::ops::request::Request;
+
+use crate::support::single_request::Ask;
+use crate::term::answer::{CommandOutput, Text};
+use crate::term::arguments;
+use crate::term::error::CliError;
+use crate::term::flags::words;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Explain {
+    /// The key; default: keys in the cluster's default mode
+    pub(crate) key: Option<OsString>,
+    /// Check only reads, or only writes
+    #[arg(long = "for", value_enum, value_name = "WHAT")]
+    pub(crate) purpose: Option<PurposeName>,
+}
+
+words! {
+    /// What `--for` takes.
+    PurposeName: Purpose {
+        /// Linearizable reads
+        Read,
+        /// Writes
+        Write,
+    }
+}
+
+pub(crate) fn explain(explain: &Explain) -> Result<Ask, CliError> {
+    let key = explain.key.as_deref().map(arguments::key).transpose()?;
+    let purpose = explain.purpose.map(Into::into);
+    let see = |reply: cluster::Explain| {
+        let is_well = reply.ok;
+        CommandOutput::new(Text::Prose(screen(&reply)), reply).if_well(is_well)
+    };
+    Ok(Ask::new(Request::Explain(admin::Explain { key, purpose }), see))
+}
+
+/// The verdict, what it follows from, and what to do, on one screen.
+fn screen(reply: &cluster::Explain) -> String {
+    let width = reply.facts.iter().map(|fact| fact.what.chars().count()).max().unwrap_or(0);
+    let mut lines = vec![reply.verdict.clone()];
+    lines.extend(reply.facts.iter().map(|fact| {
+        let mark = if fact.ok { "ok" } else { "!!" };
+        format!("  {mark}  {:width$}  {}", fact.what, fact.is)
+    }));
+    lines.extend(reply.next.as_ref().map(|next| format!("next: {next}")));
+    lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn facts_stand_below_each_other() {
+        let fact =
+            |what: &str, is: &str, ok| cluster::Fact { what: what.into(), is: is.into(), ok };
+        let screen = screen(&cluster::Explain {
+            ok: false,
+            verdict: "writes don't work: no quorum".into(),
+            facts: vec![fact("leader", "none", false), fact("peer node2", "up", true)],
+            next: Some("start node3".into()),
+        });
+        assert_eq!(
+            screen,
+            "writes don't work: no quorum\n  !!  leader      none\n  ok  peer node2  up\n\
+             next: start node3"
+        );
+    }
+}

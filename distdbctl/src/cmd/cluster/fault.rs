@@ -1,0 +1,215 @@
+//! `fault`: injects link, disk and clock faults into a node that has faults enabled.
+
+use std::time::Duration;
+
+use clap::{Args as ClapArgs, Subcommand};
+use common::ops::fault::{self, Direction, FaultKind, Faults};
+use common::ops::request::Request;
+use distdb_input::{duration, size};
+
+use crate::support::single_request::Ask;
+use crate::term::answer::{CommandOutput, Text, or_dash};
+use crate::term::arguments::duration_or_zero;
+use crate::term::error::CliError;
+
+/// `fault`.
+#[derive(Debug, Subcommand)]
+#[command(defer = true)]
+pub(crate) enum Fault {
+    /// Cut all links
+    Isolate(Ways),
+    /// Cut the links to some peers
+    Partition {
+        /// Their names
+        #[arg(required = true)]
+        peers: Vec<String>,
+        #[command(flatten)]
+        ways: Ways,
+    },
+    /// Drop messages
+    Drop {
+        /// The peer's name, or '*' for all
+        peer: String,
+        /// The probability, 0 to 1
+        probability: f64,
+        #[command(flatten)]
+        ways: Ways,
+    },
+    /// Delay messages
+    Delay {
+        /// The peer's name, or '*' for all
+        peer: String,
+        /// The additional time
+        #[arg(value_parser = duration_or_zero)]
+        duration: Duration,
+        #[command(flatten)]
+        ways: Ways,
+    },
+    /// Deliver messages twice
+    Duplicate {
+        /// The peer's name, or '*' for all
+        peer: String,
+        /// The probability, 0 to 1
+        probability: f64,
+        #[command(flatten)]
+        ways: Ways,
+    },
+    /// Limit the node's outgoing bandwidth
+    Rate {
+        /// The peer's name, or '*' for all
+        peer: String,
+        /// Bytes per second on each connection, such as 250K; at least 4K
+        #[arg(value_name = "SIZE", value_parser = rate)]
+        bytes: u32,
+    },
+    /// Slow down each sync of the node's disk
+    Disk {
+        /// The additional time
+        #[arg(value_parser = duration_or_zero)]
+        duration: Duration,
+    },
+    /// Shift the node's wall clock
+    Clock {
+        /// The offset; negative: the clock is slow
+        #[arg(value_name = "OFFSET", allow_hyphen_values = true, value_parser = offset)]
+        ms: i64,
+    },
+    /// Print the active faults
+    List,
+    /// End all faults, or only those of the links to some peers
+    Heal {
+        /// Their names
+        peers: Vec<String>,
+    },
+}
+
+// Which way a fault works. Both, if none is named.
+#[derive(Debug, Clone, Copy, ClapArgs)]
+pub(crate) struct Ways {
+    /// Only messages from the peer
+    #[arg(long = "in", conflicts_with = "outward")]
+    pub(crate) inward: bool,
+    /// Only messages to the peer
+    #[arg(long = "out")]
+    pub(crate) outward: bool,
+}
+
+/// A duration that may be below zero, in milliseconds.
+pub(crate) fn offset(text: &str) -> Result<i64, String> {
+    let text = text.trim();
+    let (is_negative, length) = match text.strip_prefix('-') {
+        Some(length) => (true, length),
+        None => (false, text.strip_prefix('+').unwrap_or(text)),
+    };
+    let wrong = "expected a duration with an optional sign, such as 1h, -1h or 0s";
+    duration::read(length).map_err(|_| wrong)?;
+    let length = duration_or_zero(length)?;
+    let ms = i64::try_from(length.as_millis()).map_err(|_| wrong)?;
+    Ok(if is_negative { -ms } else { ms })
+}
+
+pub(crate) fn rate(text: &str) -> Result<u32, String> {
+    u32::try_from(size::read(text.trim().trim_end_matches("/s"))?)
+        .map_err(|_| "must be below 4096M".to_owned())
+}
+
+pub(crate) fn fault(fault: Fault) -> Result<Ask, CliError> {
+    Ok(Ask::new(Request::Fault(requested(fault)?), |Faults { faults }: Faults| {
+        let rows = faults.iter().map(|fault| {
+            let direction = spelled(fault.direction).to_owned();
+            vec![fault.fault.clone(), fault.peer.clone(), direction, or_dash(fault.amount)]
+        });
+        let text = Text::Table(&["fault", "peer", "direction", "amount"], rows.collect());
+        CommandOutput::each(text, faults)
+    }))
+}
+
+/// The fault to set; `None` only lists them.
+fn requested(fault: Fault) -> Result<Option<fault::Fault>, CliError> {
+    let one = |kind, peer: String, ways| fault::Fault {
+        kind,
+        peers: if peer == ALL { Vec::new() } else { vec![peer] },
+        direction: direction(ways),
+    };
+    Ok(Some(match fault {
+        Fault::List => return Ok(None),
+        Fault::Isolate(ways) => one(FaultKind::Isolate, ALL.to_owned(), ways),
+        Fault::Partition { peers, ways } => {
+            let direction = direction(ways);
+            fault::Fault { kind: FaultKind::Partition, peers: named(peers), direction }
+        }
+        Fault::Drop { peer, probability, ways } => {
+            one(FaultKind::Drop(checked(probability)?), peer, ways)
+        }
+        Fault::Delay { peer, duration, ways } => one(FaultKind::Delay(duration), peer, ways),
+        Fault::Duplicate { peer, probability, ways } => {
+            one(FaultKind::Duplicate(checked(probability)?), peer, ways)
+        }
+        Fault::Rate { peer, bytes } => fault::Fault {
+            kind: FaultKind::Rate(bytes),
+            peers: named(vec![peer]),
+            direction: Direction::Out,
+        },
+        Fault::Disk { duration } => fault::Fault {
+            kind: FaultKind::Disk(duration),
+            peers: Vec::new(),
+            direction: Direction::Both,
+        },
+        Fault::Clock { ms } => fault::Fault {
+            kind: FaultKind::Clock(ms),
+            peers: Vec::new(),
+            direction: Direction::Both,
+        },
+        Fault::Heal { peers } => {
+            let direction = Direction::Both;
+            fault::Fault { kind: FaultKind::Heal, peers: named(peers), direction }
+        }
+    }))
+}
+
+/// All peers; no node can be called that.
+const ALL: &str = "*";
+
+/// The protocol's empty list stands for all.
+fn named(peers: Vec<String>) -> Vec<String> {
+    if peers.iter().any(|peer| peer == ALL) { Vec::new() } else { peers }
+}
+
+fn checked(probability: f64) -> Result<f64, CliError> {
+    // Infinity and NaN have no JSON.
+    if (0.0..=1.0).contains(&probability) {
+        return Ok(probability);
+    }
+    Err(CliError::usage(format!("expected a probability from 0 to 1, found {probability}")))
+}
+
+fn direction(ways: Ways) -> Direction {
+    match (ways.inward, ways.outward) {
+        (true, false) => Direction::In,
+        (false, true) => Direction::Out,
+        (false, false) | (true, true) => Direction::Both,
+    }
+}
+
+fn spelled(direction: Direction) -> &'static str {
+    match direction {
+        Direction::Both => "both",
+        Direction::In => "in",
+        Direction::Out => "out",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_may_be_fast_or_slow() {
+        for (text, ms) in [("1h", 3_600_000), ("-1h", -3_600_000), ("+5ms", 5), ("0s", 0)] {
+            assert_eq!(offset(text), Ok(ms), "{text}");
+        }
+        for bad in ["", "-", "--1h", "one", "-2000y"] {
+            assert!(offset(bad).is_err(), "{bad:?}");
+        }
+    }
+}

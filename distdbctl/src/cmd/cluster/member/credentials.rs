@@ -1,0 +1,107 @@
+//! `member invite`, `invitations`, `withdraw` and `rotate-key`.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use common::identity::InvitationId;
+use common::invitation::token::Token;
+use common::ops::agents::{InvitationList, ListedInvitation};
+use common::ops::request::Request;
+use common::ops::status::{MemberStatus, Members, PeerState};
+use common::ops::trust::{Invited, RotateKey, Rotating, Withdraw, Withdrawn};
+
+use crate::support::changed_field::Changed;
+use crate::support::single_request::Ask;
+use crate::term::answer::{CommandOutput, Text, or_dash};
+use crate::term::client::Client;
+use crate::term::error::{CliError, OwnCode};
+use crate::term::exit::Exit;
+use crate::term::interrupt;
+use crate::term::output::Output;
+
+/// How often to look whether the keys have changed: that takes two heartbeats.
+const LOOK_PAUSE: Duration = Duration::from_millis(50);
+
+pub(crate) fn invite(request: Request) -> Ask {
+    Ask::new(request, |reply: Invited| CommandOutput::new(Text::plain(&reply.token), reply))
+}
+
+pub(crate) fn invitations() -> Ask {
+    const COLUMNS: &[&str] = &["id", "name", "uses_left", "expires", "role"];
+    Ask::new(Request::Invitations, |InvitationList { invitations, .. }| {
+        // Scripts that know no agents expect four columns.
+        let width = COLUMNS.len() - usize::from(invitations.iter().all(|it| it.role.is_none()));
+        let rows = invitations.iter().map(|ListedInvitation { open, role, .. }| {
+            let expires = UNIX_EPOCH + Duration::from_millis(open.expires_ms);
+            let row = [
+                open.invitation.to_string(),
+                or_dash(open.name.as_ref()),
+                or_dash(open.uses_left),
+                humantime::format_rfc3339_seconds(expires).to_string(),
+                or_dash(role.as_ref()),
+            ];
+            row[..width].to_vec()
+        });
+        CommandOutput::each(Text::Table(&COLUMNS[..width], rows.collect()), invitations)
+    })
+}
+
+pub(crate) fn withdraw(word: &str) -> Result<Ask, CliError> {
+    let by_id = u64::from_str_radix(word, 16).map(InvitationId);
+    let id = by_id.or_else(|_| word.parse().map(|token: Token| token.invitation));
+    let wrong = "expected a whole token, or an id from distdbctl member invitations";
+    let request = Request::MemberWithdraw(Withdraw::new(id.map_err(|_| CliError::usage(wrong))?));
+    Ok(Ask::new(request, |reply: Withdrawn| CommandOutput::new(Text::NOTHING, reply)))
+}
+
+/// Waits until the new keys are in use or, if a member is down, until they are announced.
+pub(crate) fn rotate_keys(
+    client: &mut Client,
+    member: Option<String>,
+    all: bool,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    let Members { members } = client.ask(&Request::Members)?;
+    let (absent, up): (Vec<_>, Vec<_>) =
+        members.into_iter().partition(|it| it.state == PeerState::Down);
+    let up = up.iter().map(|it| Some(it.name.to_string()));
+    let names = if all { up.collect() } else { vec![member] };
+    let ask = |member| client.ask(&Request::MemberRotateKey(RotateKey { member }));
+    let begun: Vec<Rotating> = names.into_iter().map(ask).collect::<Result<_, _>>()?;
+    let has_new_key = |it: &MemberStatus, is_any_down: bool| {
+        let is_announced = it.next_key.is_some() && is_any_down;
+        begun.iter().any(|old| old.member == it.name && (old.key != it.key || is_announced))
+    };
+    let deadline = client.deadline();
+    let (changed, down) = loop {
+        let Members { mut members } = client.ask(&Request::Members)?;
+        // A member that hangs is found to be down only after a while.
+        let down = members.iter().filter(|it| it.state == PeerState::Down);
+        let down: Vec<_> = down.map(|it| it.name.clone()).collect();
+        members.retain(|it| has_new_key(it, !down.is_empty()));
+        let is_settled = |old: &Rotating| {
+            members.iter().any(|it| old.member == it.name) || all && down.contains(&old.member)
+        };
+        if begun.iter().all(is_settled) {
+            break (members, down);
+        }
+        if deadline.remaining().is_zero() || interrupt::pause(LOOK_PAUSE).is_err() {
+            return Err(CliError::new(OwnCode::WaitedInVain, "not all keys have changed yet")
+                .with_hint("see distdbctl members -o json, and the members' logs"));
+        }
+    };
+    for name in &down {
+        output.note(&format!(
+            "{name} is down and keeps its old key; old keys stay valid until it is back or removed"
+        ));
+    }
+    for MemberStatus { name, .. } in absent.iter().filter(|it| all && !down.contains(&it.name)) {
+        output.note(&format!("{name} was down and keeps its old key; run the command again"));
+    }
+    let line = |it: &MemberStatus| {
+        vec![it.name.as_str().into(), it.next_key.as_ref().unwrap_or(&it.key).as_str().into()]
+    };
+    let text = Text::Cells(changed.iter().map(line).collect());
+    let said =
+        CommandOutput::each(text, changed).if_well(!all || down.is_empty() && absent.is_empty());
+    output.answer(&Changed { changed: true, answer: Box::new(said), stands_alone: false })
+}

@@ -1,0 +1,87 @@
+//! `mode`: chooses how the keys with a prefix are replicated.
+
+use std::ffi::OsString;
+
+use clap::Subcommand;
+use common::modes::{self, Resolver, Rule};
+use common::ops::admin::ModeSet;
+use common::ops::cluster::Modes;
+use common::ops::request::Request;
+
+use crate::support::single_request::Ask;
+use crate::term::answer::{CommandOutput, Text};
+use crate::term::arguments;
+use crate::term::error::CliError;
+use crate::term::flags::words;
+
+/// `mode`.
+#[derive(Debug, Subcommand)]
+#[command(defer = true)]
+pub(crate) enum Mode {
+    /// Print the table of prefixes; the longest matching prefix decides
+    #[command(visible_alias = "ls")]
+    List,
+    /// Set the mode for the keys with a prefix, and print the table
+    Set {
+        /// The prefix of the keys
+        prefix: OsString,
+        /// Their replication mode
+        #[arg(value_enum)]
+        mode: ModeName,
+        /// How concurrent writes are merged (causal mode; default: siblings)
+        #[arg(long, value_enum, value_name = "NAME")]
+        resolver: Option<ResolverName>,
+        /// Only check whether it is possible
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+words! {
+    /// What MODE takes.
+    ModeName: modes::Mode {
+        /// Sent to all connected peers: the fastest mode, but writes may be lost
+        Broadcast,
+        /// On this node's disk, then on all others: always writable, keeps concurrent writes
+        Causal,
+        /// On the disks of a majority: strongly consistent
+        Raft,
+    }
+}
+
+words! {
+    /// What `--resolver` takes.
+    ResolverName: modes::Resolver {
+        /// The latest wins, and all are kept until a client resolves the conflict
+        Siblings,
+        /// The latest wins
+        Lww,
+        /// The largest number wins
+        Max,
+        /// The smallest number wins
+        Min,
+        /// A counter: incr adds to it
+        Counter,
+        /// A set: add and remove change it
+        Set,
+    }
+}
+
+pub(crate) fn mode(mode: Mode) -> Result<Ask, CliError> {
+    let request = match mode {
+        Mode::List => Request::Modes,
+        Mode::Set { prefix, mode, resolver, dry_run } => {
+            let rule = Rule::new(mode.into(), resolver.map(Into::into));
+            let rule =
+                rule.ok_or_else(|| CliError::usage("--resolver applies only to causal mode"))?;
+            Request::ModeSet(ModeSet { dry_run, ..ModeSet::new(arguments::prefix(&prefix)?, rule) })
+        }
+    };
+    Ok(Ask::new(request, |reply: Modes| {
+        let rows = reply.modes.iter().map(|row| {
+            let resolver = row.resolver.map_or("-", Resolver::as_str);
+            vec![row.prefix.clone(), row.mode.as_str().to_owned(), resolver.to_owned()]
+        });
+        CommandOutput::new(Text::Table(&["prefix", "mode", "resolver"], rows.collect()), reply)
+    }))
+}

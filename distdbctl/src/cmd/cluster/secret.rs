@@ -1,0 +1,105 @@
+//! `secret`: generates a cluster secret, or manages the accepted ones.
+
+use std::fs::File;
+use std::io::stdin;
+use std::path::{Path, PathBuf};
+
+use clap::{Args as ClapArgs, Subcommand};
+use common::identity::InvitationId;
+use common::invitation::{Verifier, secret};
+use common::ops::forming::{SecretList, Secrets};
+use common::ops::request::Request;
+use common::text;
+use ring::digest::{SHA256, digest};
+use ring::rand::{SecureRandom, SystemRandom};
+use serde::Serialize;
+
+use crate::support::changed_field::IfExists;
+use crate::support::single_request::Ask;
+use crate::term::answer::{CommandOutput, Text};
+use crate::term::error::{CliError, OwnCode};
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Secret {
+    #[command(subcommand)]
+    pub(crate) action: Option<Action>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Action {
+    /// Print the ids of the secrets that the cluster accepts
+    #[command(visible_alias = "ls")]
+    List,
+    /// Let nodes join with a secret, and print its id
+    Add {
+        /// The file with the secret; '-' is stdin
+        file: PathBuf,
+    },
+    /// Refuse a secret from now on; members stay members
+    #[command(visible_alias = "rm")]
+    Remove {
+        /// The file with the secret, or its id
+        #[arg(value_name = "FILE|ID")]
+        file: PathBuf,
+        #[command(flatten)]
+        if_exists: IfExists,
+    },
+}
+
+#[derive(Serialize)]
+struct Generated {
+    secret: String,
+    id: InvitationId,
+}
+
+pub(crate) fn generate(output: &mut Output) -> Result<Exit, CliError> {
+    let mut secret = secret::Secret([0; 32]);
+    SystemRandom::new().fill(&mut secret.0).expect("the system has random numbers");
+    let generated = Generated { secret: secret.to_string(), id: verifier(secret).id() };
+    output.answer(&CommandOutput::new(Text::plain(secret), generated))
+}
+
+pub(crate) fn manage(action: &Action) -> Result<Ask, CliError> {
+    let mut request = Secrets::new();
+    match action {
+        Action::List => {}
+        Action::Add { file } => {
+            request.add = Some(read(file)?.0.map(|it| format!("{it:02x}")).concat());
+        }
+        Action::Remove { file, .. } => {
+            let id = file.to_str().filter(|it| it.len() == 16 && !file.exists());
+            let id = id.and_then(|it| u64::from_str_radix(it, 16).ok()).map(InvitationId);
+            request.remove = Some(id.map_or_else(|| read(file).map(|it| it.id()), Ok)?);
+        }
+    }
+    let (added, is_list) = (request.added().map(|it| it.id()), matches!(action, Action::List));
+    let ask = Ask::new(Request::Secrets(request), move |reply: SecretList| {
+        let shown = reply.secrets.iter().filter(|id| is_list || Some(**id) == added);
+        let text = Text::Cells(shown.map(|id| vec![id.to_string().into()]).collect());
+        let warning = "no secret is left, so new machines need a token";
+        let warning = (reply.changed && reply.secrets.is_empty()).then(|| warning.to_owned());
+        CommandOutput::new(text, reply).with_warning(warning)
+    });
+    Ok(if let Action::Remove { if_exists, .. } = action { ask.if_exists(*if_exists) } else { ask })
+}
+
+fn read(path: &Path) -> Result<Verifier, CliError> {
+    let text = match path.to_str() {
+        Some("-") => text::read_to_string(stdin().lock(), secret::FILE_BYTES_MAX),
+        Some(word) if word.starts_with(secret::PREFIX) => {
+            return Err(CliError::usage("expected a file, not the secret itself"));
+        }
+        _ => File::open(path).and_then(|file| text::read_to_string(file, secret::FILE_BYTES_MAX)),
+    };
+    let wrong = |why: String| {
+        CliError::new(OwnCode::Input, format!("can't read a secret from {}: {why}", path.display()))
+    };
+    let secret = text.map_err(|error| wrong(error.to_string()))?.parse::<secret::Secret>();
+    secret.map(verifier).map_err(|error| wrong(error.to_string()))
+}
+
+fn verifier(secret: secret::Secret) -> Verifier {
+    Verifier(digest(&SHA256, &secret.0).as_ref().try_into().expect("256 bits"))
+}

@@ -1,0 +1,374 @@
+//! `status`, `members` and `nodes`.
+
+mod overview;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use clap::Args as ClapArgs;
+use common::identity::NodeName;
+use common::ops::agents::AGENT;
+use common::ops::request::Request;
+use common::ops::status::{
+    MemberProgress, MemberStatus, PeerState, PeerStatus, RaftStatus, Status, Suspicion,
+};
+use common::ops::urls::{ListedMember, MemberList};
+
+use crate::support::single_request::Ask;
+use crate::term::answer::{CommandOutput, Text, or_dash};
+use crate::term::client::{self, Client, decode, sockets};
+use crate::term::error::{CliError, Code, OwnCode};
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct StatusFlags {
+    /// Query every node on this machine; also exit 7 if their states differ at the same log index
+    #[arg(long)]
+    pub(crate) all: bool,
+}
+
+/// A new column goes at the end: scripts may rely on the positions of these.
+const STATUS_COLUMNS: [&str; 26] = [
+    "node",
+    "state",
+    "role",
+    "leader",
+    "term",
+    "revision",
+    "keys",
+    "state_hash",
+    "peers_up",
+    "address",
+    "reason",
+    "commit_index",
+    "applied_index",
+    "last_index",
+    "snapshot_index",
+    "leader_contact_ms",
+    "disk",
+    "peers_lag",
+    "peers_down",
+    "conflicts",
+    "waiting",
+    "unacked",
+    "cluster_version",
+    "held_back_by",
+    "zone",
+    "zone_voters",
+];
+
+/// The columns that `--all` shows on a terminal without `-v`.
+const BRIEF_COLUMNS: [&str; 7] = ["node", "role", "leader", "revision", "keys", "peers_up", "zone"];
+
+const NODE_COLUMNS: [&str; 9] = [
+    "name",
+    "state",
+    "address",
+    "last_contact_ms",
+    "lag",
+    "reason",
+    "suspicion",
+    "hears_us",
+    "unacked",
+];
+
+pub(crate) fn status() -> Ask {
+    Ask::new(Request::Status, |status: Status| told(vec![status]))
+}
+
+/// Scripts get the row of one node. A terminal gets the whole cluster, as that node sees it.
+pub(crate) fn status_of_one(globals: &Globals, output: &mut Output) -> Result<Exit, CliError> {
+    let is_ambiguous = |problem: CliError| problem.code == Code::Own(OwnCode::Ambiguous);
+    if output.is_for_people() && sockets::one(globals).is_err_and(is_ambiguous) {
+        return status_of_all(globals, output);
+    }
+    let mut client = Client::new(globals)?;
+    let found: Status = decode::result(&status().ask(&mut client)?)?;
+    // An agent without a member can't list the members.
+    if !output.is_for_people() || found.role == AGENT && found.peers.is_empty() {
+        return show(vec![found], &[], output);
+    }
+    let MemberList { members, .. } = client.ask(&Request::Members)?;
+    let members: Vec<_> = members.into_iter().map(|it| it.member).collect();
+    output
+        .answer(&CommandOutput::new(Text::Prose(verdict(std::slice::from_ref(&found), &[])), ()))?;
+    let overview = CommandOutput::new(Text::Plain(overview::text(&found, &members)), ());
+    let exit = output.answer(&overview.if_well(is_whole(&found)))?;
+    if output.is_verbose() { output.answer(&told(vec![found])) } else { Ok(exit) }
+}
+
+/// Of all nodes that have a socket.
+pub(crate) fn status_of_all(globals: &Globals, output: &mut Output) -> Result<Exit, CliError> {
+    let (names, sockets): (Vec<_>, Vec<_>) = sockets::all(globals)?.into_iter().unzip();
+    let answers = client::ask_each::<Status>(globals, &sockets, &Request::Status, globals.timeout);
+    let (mut found, mut troubles) = (Vec::new(), Vec::new());
+    for (name, answer) in names.iter().zip(answers) {
+        match answer {
+            Ok(status) => found.push(status),
+            Err(problem) => troubles.push(format!("{name}: {problem}")),
+        }
+    }
+    troubles.extend(difference(&found));
+    show(found, &troubles, output)
+}
+
+/// Scripts get all columns, people a verdict first. `troubles` are those that no status shows.
+fn show(found: Vec<Status>, troubles: &[String], output: &mut Output) -> Result<Exit, CliError> {
+    let is_well = troubles.is_empty() && found.iter().all(is_whole);
+    if output.is_for_people() {
+        output.answer(&CommandOutput::new(Text::Prose(verdict(&found, troubles)), ()))?;
+    } else {
+        troubles.iter().for_each(|trouble| output.note(trouble));
+    }
+    let table = if output.is_for_people() && !output.is_verbose() {
+        CommandOutput::each(table(&BRIEF_COLUMNS, &found), found)
+    } else {
+        told(found)
+    };
+    output.answer(&table.if_well(is_well))
+}
+
+/// The answer to "is it all right?"
+fn verdict(found: &[Status], others: &[String]) -> String {
+    let all: BTreeSet<_> = found.iter().flat_map(troubles).chain(others.iter().cloned()).collect();
+    if let (true, Some(status)) = (all.is_empty(), found.first()) {
+        return format!("OK: {}{}", status.reason, upgrade(status).unwrap_or_default());
+    }
+    let word = if found.iter().any(|status| status.ready) { "DEGRADED" } else { "NOT READY" };
+    format!("{word}: {}. See distdbctl explain", Vec::from_iter(all).join("; "))
+}
+
+/// What is wrong, as one node sees it.
+fn troubles(status: &Status) -> Vec<String> {
+    let full = |name| format!("the disk of {name} is full");
+    let is = |name, progress: MemberProgress| format!("{name} is {}", progress.in_words());
+    let peers = status.peers.iter().map(|peer| match peer.state {
+        PeerState::Up => peer.disk_full.then(|| full(&peer.name)),
+        PeerState::Syncing => Some(if peer.disk_full {
+            full(&peer.name)
+        } else {
+            is(&peer.name, status.progress_of(peer))
+        }),
+        PeerState::Down => Some(format!("{} is unreachable", peer.name)),
+    });
+    let unready = (!status.ready).then(|| format!("{}: {}", status.node, status.reason));
+    let lag = own_lag(status).map(|progress| is(&status.node, progress));
+    let own = [unready.or(lag), status.disk_full.then(|| full(&status.node))];
+    own.into_iter().chain(peers).flatten().collect()
+}
+
+/// What to say of nodes that hold different states. Nodes with logs are compared only where they
+/// have applied just as much of them, and have seen the same writes in causal mode; those without
+/// one, whose index is 0, always.
+fn difference(found: &[Status]) -> Option<String> {
+    let pairs = found
+        .iter()
+        .enumerate()
+        .flat_map(|(at, one)| found[at + 1..].iter().map(move |other| (one, other)));
+    let mut differing = pairs.filter(|(one, other)| {
+        one.applied_index == other.applied_index
+            && clock(one) == clock(other)
+            && one.state_hash != other.state_hash
+    });
+    let (one, other) = differing.next()?;
+    Some(if one.applied_index == 0 {
+        "the nodes hold different states; distdbctl sync merges what was missed".to_owned()
+    } else {
+        let index = one.applied_index;
+        format!("{} and {} hold different states at index {index}", one.node, other.node)
+    })
+}
+
+/// What a node has seen in causal mode.
+fn clock(status: &Status) -> Option<&str> {
+    status.causal.as_ref().map(|causal| causal.clock.as_str())
+}
+
+fn is_whole(status: &Status) -> bool {
+    troubles(status).is_empty()
+}
+
+/// What is left to do of an upgrade.
+fn upgrade(status: &Status) -> Option<String> {
+    let raft = status.raft.as_ref()?;
+    let (version, names) = (raft.cluster_version, raft.held_back_by.iter());
+    if raft.held_back_by.is_empty() {
+        let next = || format!("; at version {version} until distdbctl upgrade finalize");
+        return (raft.node_version > version).then(next);
+    }
+    Some(format!("; held at version {version} by {}", each(names.map(NodeName::to_string))))
+}
+
+/// What one node or several know.
+fn told(found: Vec<Status>) -> CommandOutput<Status> {
+    let text = table(&STATUS_COLUMNS, &found);
+    let is_well = found.iter().all(is_whole);
+    CommandOutput::each(text, found).if_well(is_well)
+}
+
+/// Clusters without zones keep the released columns.
+fn table(columns: &'static [&'static str], found: &[Status]) -> Text {
+    let has_zones = found.iter().any(|status| !status.zones.is_empty());
+    let shown = columns.iter().take_while(|column| has_zones || **column != "zone").count();
+    let columns = &columns[..shown];
+    let row = |status: &Status| {
+        let cells = STATUS_COLUMNS.iter().zip(status_row(status));
+        cells.filter(|(column, _)| columns.contains(column)).map(|(_, cell)| cell).collect()
+    };
+    Text::Table(columns, found.iter().map(row).collect())
+}
+
+fn status_row(status: &Status) -> Vec<String> {
+    let up = status.peers.iter().filter(|peer| peer.state == PeerState::Up).count();
+    let leader = status.leader.as_ref().map_or("-", NodeName::as_str);
+    vec![
+        status.node.to_string(),
+        own_state(status).as_str().to_owned(),
+        status.role.clone(),
+        leader.to_owned(),
+        status.term.to_string(),
+        status.revision.to_string(),
+        status.keys.to_string(),
+        status.state_hash.clone(),
+        format!("{up}/{}", status.peers.len()),
+        status.address.clone(),
+        status.reason.clone(),
+        status.commit_index.to_string(),
+        status.applied_index.to_string(),
+        status.last_index.to_string(),
+        status.snapshot_index.to_string(),
+        or_dash(status.leader_contact_ms),
+        if status.disk_full { "full" } else { "ok" }.to_owned(),
+        each(status.peers.iter().map(|peer| format!("{}={}", peer.name, peer.lag))),
+        each(status.peers.iter().filter(|peer| peer.state == PeerState::Down).map(down)),
+        or_dash(status.causal.as_ref().map(|causal| causal.conflicts)),
+        or_dash(status.causal.as_ref().map(|causal| causal.waiting)),
+        each(status.peers.iter().filter_map(unacked)),
+        or_dash(status.raft.as_ref().and_then(RaftStatus::known_version)),
+        each(status.raft.iter().flat_map(|raft| &raft.held_back_by).map(NodeName::to_string)),
+        or_dash(status.zone.as_ref()),
+        each(status.zones.iter().map(|zone| format!("{}={}", zone.name, zone.voters.len()))),
+    ]
+}
+
+/// How many writes a peer has not acknowledged yet.
+fn unacked(peer: &PeerStatus) -> Option<String> {
+    peer.unacked.map(|unacked| format!("{}={unacked}", peer.name))
+}
+
+fn each(texts: impl Iterator<Item = String>) -> String {
+    let texts: Vec<_> = texts.collect();
+    if texts.is_empty() { "-".to_owned() } else { texts.join(", ") }
+}
+
+fn down(peer: &PeerStatus) -> String {
+    match &peer.reason {
+        Some(reason) => format!("{} ({reason})", peer.name),
+        None => peer.name.to_string(),
+    }
+}
+
+fn own_state(status: &Status) -> PeerState {
+    if status.ready && own_lag(status).is_none() { PeerState::Up } else { PeerState::Syncing }
+}
+
+/// The node's progress, unless it has caught up.
+fn own_lag(status: &Status) -> Option<MemberProgress> {
+    status.progress.filter(|progress| *progress != MemberProgress::CaughtUp)
+}
+
+pub(crate) fn members() -> Ask {
+    Ask::new(Request::Members, |MemberList { members, .. }: MemberList| {
+        const WITH_URLS: &[&str] =
+            &["name", "id", "address", "role", "state", "client_urls", "link", "zone"];
+        const WITHOUT_URLS: &[&str] = &["name", "id", "address", "role", "state", "link"];
+        // Clusters without zones, gateways and one-way links keep the released columns.
+        let has_zones = members.iter().any(|it| it.zone.is_some());
+        let has_urls = has_zones || members.iter().any(|it| !it.client_urls.is_empty());
+        let has_one_way = has_zones || members.iter().any(|it| it.one_way);
+        let row = |it: &ListedMember| {
+            let urls = Some(it.client_urls.join(",")).filter(|urls| !urls.is_empty());
+            let link = has_one_way.then(|| or_dash(it.one_way.then_some("one-way")));
+            let row = member_row(&it.member).into_iter();
+            let zone = has_zones.then(|| or_dash(it.zone.as_ref()));
+            row.chain(has_urls.then(|| or_dash(urls))).chain(link).chain(zone).collect()
+        };
+        let columns = if has_urls { WITH_URLS } else { WITHOUT_URLS };
+        let columns = &columns
+            [..5 + [has_urls, has_one_way, has_zones].map(usize::from).iter().sum::<usize>()];
+        let is_well = members.iter().all(|it| it.member.state == PeerState::Up);
+        CommandOutput::each(Text::Table(columns, members.iter().map(row).collect()), members)
+            .if_well(is_well)
+    })
+}
+
+fn member_row(member: &MemberStatus) -> Vec<String> {
+    vec![
+        member.name.to_string(),
+        member.id.to_string(),
+        member.address.clone(),
+        member.role.clone(),
+        member.state.as_str().to_owned(),
+    ]
+}
+
+/// A node and its peers, as it sees them.
+pub(crate) fn nodes() -> Ask {
+    Ask::new(Request::Status, |status: Status| {
+        let own = PeerStatus {
+            name: status.node.clone(),
+            address: status.address.clone(),
+            state: own_state(&status),
+            last_contact_ms: Some(0),
+            lag: 0,
+            reason: None,
+            suspicion: None,
+            unacked: None,
+            disk_full: false,
+        };
+        let is_well = is_whole(&status);
+        let nodes: Vec<_> = [own].into_iter().chain(status.peers).collect();
+        let text = Text::Table(&NODE_COLUMNS, nodes.iter().map(node_row).collect());
+        CommandOutput::each(text, nodes).if_well(is_well)
+    })
+}
+
+fn node_row(node: &PeerStatus) -> Vec<String> {
+    vec![
+        node.name.to_string(),
+        node.state.as_str().to_owned(),
+        node.address.clone(),
+        or_dash(node.last_contact_ms),
+        node.lag.to_string(),
+        or_dash(node.reason.as_ref()),
+        or_dash(node.suspicion.as_ref().map(suspicion)),
+        node.suspicion.as_ref().map_or("-", hears_us).to_owned(),
+        or_dash(node.unacked),
+    ]
+}
+
+/// The level, and for how long the node has been suspected if it is.
+fn suspicion(suspicion: &Suspicion) -> String {
+    let level = format!("{:.1}", suspicion.level);
+    match (suspicion.suspected, suspicion.since_ms) {
+        (false, _) => level,
+        (true, None) => format!("{level} suspected"),
+        (true, Some(ms)) => {
+            let since = humantime::format_duration(Duration::from_secs(ms / 1_000));
+            format!("{level} suspected {since}")
+        }
+    }
+}
+
+fn hears_us(suspicion: &Suspicion) -> &'static str {
+    match suspicion.hears_us {
+        None => "-",
+        Some(true) => "yes",
+        Some(false) => "no",
+    }
+}
+
+#[cfg(test)]
+mod tests;

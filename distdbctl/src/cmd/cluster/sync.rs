@@ -1,0 +1,45 @@
+//! `sync`: merges the keys of all peers into a node.
+
+use std::ffi::OsString;
+
+use clap::Args as ClapArgs;
+use common::identity::NodeName;
+use common::ops::admin;
+use common::ops::reply::Synced;
+use common::ops::request::Request;
+
+use crate::support::single_request::Ask;
+use crate::term::answer::{Answer, Text};
+use crate::term::arguments;
+use crate::term::error::CliError;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Sync {
+    /// Only keys with this prefix; default: all
+    pub(crate) prefix: Option<OsString>,
+    /// Only print the keys in causal mode that differ
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+pub(crate) fn sync(sync: &Sync) -> Result<Ask, CliError> {
+    let prefix = sync.prefix.as_deref().map(arguments::prefix).transpose()?;
+    let request = Request::Sync(admin::Sync { prefix, dry_run: sync.dry_run });
+    Ok(Ask::new(request, |reply: Synced| reply))
+}
+
+/// How many keys have changed; of a dry run, which would.
+impl Answer for Synced {
+    fn text(&self) -> Result<Text, CliError> {
+        Ok(match &self.differing {
+            Some(keys) => Text::Cells(keys.iter().map(|key| vec![key.as_str().into()]).collect()),
+            None => Text::plain(self.changed),
+        })
+    }
+
+    fn note(&self, is_verbose: bool) -> Option<String> {
+        let from: Vec<_> = self.from.iter().map(NodeName::as_str).collect();
+        let done = if self.differing.is_some() { "compared with" } else { "merged" };
+        is_verbose.then(|| format!("{done} the state of {}", from.join(", ")))
+    }
+}

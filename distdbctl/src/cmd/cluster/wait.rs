@@ -1,0 +1,93 @@
+//! `wait`: waits for a key, a leader, or the members.
+
+use clap::Args as ClapArgs;
+use common::client::Patience;
+use common::ops::agents::AGENT;
+use common::ops::condition::Condition;
+use common::ops::failure::ErrorCode;
+use common::ops::reply::{Get, Waited};
+use common::ops::request::Request;
+use common::ops::status::Hello;
+
+use crate::support::single_request::Ask;
+use crate::term::answer::{CommandOutput, Text};
+use crate::term::client::{Client, Deadline};
+use crate::term::error::{CliError, Code, OwnCode};
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::interrupt;
+use crate::term::output::Output;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Wait {
+    /// synced, leader, stopping, members=N, key KEY or 'revision>=N'
+    #[arg(required = true, value_name = "CONDITION")]
+    pub(crate) words: Vec<String>,
+}
+
+pub(crate) fn wait(wait: &Wait) -> Result<Ask, CliError> {
+    let condition: Result<Condition, _> = wait.words.join(" ").parse();
+    let condition = condition.map_err(|error| CliError::usage(error.to_string()))?;
+    let see = |reply: Waited| CommandOutput::new(Text::plain(&reply.became), reply);
+    Ok(Ask::new(Request::Wait(condition), see).explaining(in_vain))
+}
+
+/// For `wait`, a timeout is the answer; it does not mean that the node is unavailable.
+fn in_vain(problem: CliError) -> CliError {
+    match problem.code {
+        Code::Node(ErrorCode::Timeout) => {
+            CliError { code: Code::Own(OwnCode::WaitedInVain), ..problem }
+        }
+        Code::Node(_) | Code::Own(_) => problem,
+    }
+}
+
+/// Lets the node catch up with the session before waiting for a key: a node that is behind may
+/// still have a deleted one.
+pub(crate) fn catch_up(client: &mut Client, request: &Request) -> Result<(), CliError> {
+    if let Request::Wait(Condition::Key(key)) = request
+        && client.has_session()
+    {
+        let _: Get = client.ask(&Request::get(key.clone(), None))?;
+    }
+    Ok(())
+}
+
+/// A wait fails when its node stops. At an agent, it goes on with the next member.
+pub(crate) fn wait_across_members(
+    globals: &Globals,
+    mut client: Client,
+    ask: &Ask,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    let deadline = client.deadline();
+    loop {
+        let problem = match ask.ask(&mut client) {
+            Ok(line) => return output.answer(&*(ask.view)(&line)?),
+            Err(problem) => problem,
+        };
+        if !has_moved(&mut client, problem.clone(), deadline) {
+            return Err(problem);
+        }
+        client = Client::new(&Globals { timeout: deadline.remaining(), ..globals.clone() })?;
+    }
+}
+
+/// Whether the node is an agent that answers again after this problem.
+fn has_moved(client: &mut Client, mut problem: CliError, deadline: Deadline) -> bool {
+    /// They take longer than an agent stays with a member that stops.
+    const TRIES_MAX: usize = 50;
+    for _ in 0..TRIES_MAX {
+        let pause = client.pause_after(&problem);
+        let may_pass =
+            client.may_pass(&problem, Patience::Failover) && pause < deadline.remaining();
+        if !may_pass || interrupt::pause(pause).is_err() {
+            break;
+        }
+        match client.ask::<Hello>(&Request::Hello) {
+            Ok(hello) => return hello.features.iter().any(|it| it == AGENT),
+            Err(next) => problem = next,
+        }
+    }
+    false
+}

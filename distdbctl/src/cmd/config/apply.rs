@@ -1,0 +1,96 @@
+//! `apply`: makes the keys with a prefix equal to a [`file`](mod@file) or a [`directory`].
+
+mod directory;
+mod file;
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use clap::Args as ClapArgs;
+use common::ops::failure::{ErrorCode, Failure};
+
+use crate::cmd::config::apply::file::Format;
+use crate::support::prefix_update::{Keys, Setting};
+use crate::term::arguments;
+use crate::term::client::Client;
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+
+/// The source is in memory as a whole. This is four times what one transaction can change.
+const SOURCE_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Apply {
+    /// A directory, or a YAML, TOML, JSON or .env file; '-' for stdin
+    path: PathBuf,
+    /// The prefix of the keys, such as app/
+    #[arg(long)]
+    prefix: OsString,
+    /// Delete the other keys with this prefix
+    #[arg(long)]
+    prune: bool,
+    /// Only print what would change
+    #[arg(long)]
+    dry_run: bool,
+    /// The format of the file; default: by its name
+    #[arg(long, value_enum, value_name = "FORMAT")]
+    from: Option<Format>,
+}
+
+pub(crate) fn apply(
+    globals: &Globals,
+    asked: &Apply,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    let (path, prefix) = (&asked.path, arguments::prefix(&asked.prefix)?);
+    // With `app`, it would write `appport`, and prune `apple/`.
+    if prefix.ends_with(|it: char| it.is_alphanumeric() || it == '*') {
+        let hint = format!("write --prefix {}/", prefix.trim_end_matches(['*', '/']));
+        return Err(CliError::usage("the prefix must end in a separator").with_hint(hint));
+    }
+    if asked.prune && prefix.is_empty() {
+        return Err(CliError::usage("with an empty prefix, --prune would delete all other keys"));
+    }
+    let values = match (path.is_dir(), asked.from) {
+        (true, None) => directory::read(path, &prefix)?,
+        (true, Some(_)) => return Err(CliError::usage("--from needs a file, not a directory")),
+        (false, format) => file::read(path, format, &prefix, output)?,
+    };
+    if values.is_empty() {
+        let message = format!("{} is empty: it has no keys", path.display());
+        if asked.prune {
+            let hint = "nothing was pruned; to delete all keys, use distdbctl delete --prefix";
+            return Err(Failure::bad_request(message).with_hint(hint).into());
+        }
+        output.note(&format!("warning: {message}"));
+    }
+    let client = &mut Client::new(globals)?;
+    let now = Keys::read(client, &prefix, None)?;
+    if asked.prune && now.omits_any(client)? {
+        output.note("binary keys stay as they are; list --binary shows them");
+    }
+    let mut wanted = if asked.prune { BTreeMap::new() } else { now.settings.clone() };
+    for (key, value) in values {
+        let lease = now.settings.get(&key).and_then(|it| it.lease);
+        if lease.is_some() {
+            output.note(&format!("warning: {key} keeps its lease, and expires with it"));
+        }
+        wanted.insert(key, Setting { value, lease });
+    }
+    now.change_to(&wanted, asked.dry_run, client, output)
+}
+
+fn check_size(bytes: usize) -> Result<(), CliError> {
+    if bytes > SOURCE_BYTES_MAX {
+        let message = format!("the source is larger than the limit of {SOURCE_BYTES_MAX} bytes");
+        return Err(Failure::new(ErrorCode::TooLarge, message).into());
+    }
+    Ok(())
+}
+
+fn in_file(path: &Path, problem: CliError) -> CliError {
+    CliError { message: format!("{}: {}", path.display(), problem.message), ..problem }
+}

@@ -1,0 +1,61 @@
+//! A directory as keys: the path of each file is a key, and its bytes are the value.
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::Path;
+
+use common::key::Key;
+use common::ops::failure::Failure;
+use common::sizes::RAFT_VALUE_BYTES_MAX;
+use common::value::Value;
+
+use crate::cmd::config::apply::{check_size, in_file};
+use crate::support::operands;
+use crate::support::pipeline::unreadable;
+use crate::term::arguments;
+use crate::term::error::CliError;
+
+pub(super) fn read(root: &Path, prefix: &str) -> Result<BTreeMap<Key, Value>, CliError> {
+    let root = root.canonicalize().map_err(|error| in_file(root, unreadable(&error)))?;
+    let (mut values, mut bytes, mut folders) = (BTreeMap::new(), 0, vec![root.clone()]);
+    while let Some(folder) = folders.pop() {
+        let failed = |error| in_file(&folder, unreadable(&error));
+        for entry in fs::read_dir(&folder).map_err(failed)? {
+            let entry = entry.map_err(failed)?;
+            let path = entry.path();
+            if is_of_git(&entry.file_name()) {
+                continue;
+            }
+            if entry.file_type().map_err(failed)?.is_dir() {
+                folders.push(path);
+                continue;
+            }
+            let (key, value) = file(&root, &path, prefix).map_err(|it| in_file(&path, it))?;
+            bytes += key.as_str().len() + value.as_bytes().len();
+            check_size(bytes)?;
+            values.insert(key, value);
+        }
+    }
+    Ok(values)
+}
+
+fn file(root: &Path, path: &Path, prefix: &str) -> Result<(Key, Value), CliError> {
+    // Whoever can commit a link must not get other files of this machine into the keys.
+    let real = path.canonicalize().map_err(|error| unreadable(&error))?;
+    if !real.is_file() || !real.strip_prefix(root).is_ok_and(|it| !it.iter().any(is_of_git)) {
+        let why = "it is neither a regular file nor a link to one within the directory";
+        return Err(Failure::bad_request(why).into());
+    }
+    let (mut key, mut bytes) = (OsString::from(prefix), Vec::new());
+    key.push(path.strip_prefix(root).expect("it was found below it"));
+    let read = File::open(real)
+        .and_then(|it| it.take(RAFT_VALUE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
+    read.map_err(|error| unreadable(&error))?;
+    Ok((arguments::key(&key)?, operands::checked(bytes)?))
+}
+
+fn is_of_git(name: &OsStr) -> bool {
+    [".git", ".gitattributes", ".gitignore", ".gitkeep", ".gitmodules"].iter().any(|it| name == *it)
+}

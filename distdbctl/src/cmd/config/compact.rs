@@ -1,0 +1,38 @@
+//! `compact`: deletes old history.
+
+use std::time::Duration;
+
+use clap::Args as ClapArgs;
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::keys;
+use common::ops::reply::Compacted;
+use common::ops::request::Request;
+use common::time::millis;
+
+use crate::support::single_request::Ask;
+use crate::term::answer::{CommandOutput, Text};
+use crate::term::arguments::duration;
+use crate::term::error::CliError;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Compact {
+    /// The first revision to keep
+    #[arg(required_unless_present = "keep", conflicts_with = "keep")]
+    pub(crate) revision: Option<u64>,
+    /// Keep changes up to this age
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(crate) keep: Option<Duration>,
+}
+
+pub(crate) fn compact(compact: &Compact) -> Result<Ask, CliError> {
+    let keep = match (compact.revision, compact.keep) {
+        (Some(revision), _) => keys::Compact::To(revision),
+        (None, Some(age)) => keys::Compact::Older(millis(age)),
+        (None, None) => {
+            let failure = Failure::new(ErrorCode::BadRequest, "REVISION or --keep is missing");
+            return Err(failure.into());
+        }
+    };
+    let see = |reply: Compacted| CommandOutput::new(Text::plain(reply.floor), reply);
+    Ok(Ask::new(Request::Compact(keep), see))
+}

@@ -1,0 +1,82 @@
+//! `diff`: the keys that differ between two revisions or times.
+
+use std::ffi::OsString;
+
+use clap::Args as ClapArgs;
+use common::ops::keys::{self, Moment};
+use common::ops::reply;
+use common::ops::request::Request;
+use common::ops::span::Span;
+
+use crate::support::flags::Point;
+use crate::support::prefix_update::{self, Keys};
+use crate::support::printing::differences;
+use crate::support::single_request::Ask;
+use crate::support::{binary_keys, operands};
+use crate::term::client::Client;
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Diff {
+    /// The older revision or time
+    #[arg(value_parser = Point::read)]
+    pub(crate) from: Point,
+    /// The newer revision or time; default: the latest
+    #[arg(value_parser = Point::read)]
+    pub(crate) to: Option<Point>,
+    /// Only keys with this prefix
+    #[arg(long)]
+    pub(crate) prefix: Option<OsString>,
+}
+
+impl Diff {
+    /// `None` if it has a time.
+    fn revisions(&self) -> Option<(u64, Option<u64>)> {
+        match (self.from.moment, self.to.as_ref().map(|to| to.moment)) {
+            (Moment::Revision(from), None) => Some((from, None)),
+            (Moment::Revision(from), Some(Moment::Revision(to))) => Some((from, Some(to))),
+            (Moment::UnixMs(_), _) | (_, Some(Moment::UnixMs(_))) => None,
+        }
+    }
+}
+
+pub(crate) fn diff(diff: &Diff) -> Result<Ask, CliError> {
+    let prefix = operands::prefix(diff.prefix.as_deref())?;
+    let (from, to) =
+        diff.revisions().ok_or_else(|| CliError::usage("in a batch, diff takes only revisions"))?;
+    let request = Request::Diff(keys::Diff { prefix, to, ..keys::Diff::new(from) });
+    Ok(Ask::trying(request, |reply: reply::Diff| {
+        let is_same = reply.items.is_empty();
+        Ok(differences::listed(reply.items)?.or(is_same, Exit::NO))
+    }))
+}
+
+/// Outside a batch, it also takes times, and says what it leaves out.
+pub(crate) fn diff_any(
+    globals: &Globals,
+    diff: &Diff,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    let span = Span::prefix(&operands::prefix(diff.prefix.as_deref())?);
+    let client = &mut Client::new(globals)?;
+    let exit = match diff.revisions() {
+        Some(_) => self::diff(diff)?.run(client, output)?,
+        None => diff_times(client, diff, output)?,
+    };
+    let moments = [Some(diff.from.moment), diff.to.as_ref().map(|to| to.moment)];
+    binary_keys::note_omitted(client, &span, &moments, output);
+    Ok(exit)
+}
+
+/// A node compares only revisions, so both states are read.
+fn diff_times(client: &mut Client, diff: &Diff, output: &mut Output) -> Result<Exit, CliError> {
+    let prefix = operands::prefix(diff.prefix.as_deref())?;
+    let before = Keys::read(client, &prefix, Some(diff.from.warned(output)))?;
+    let after = Keys::read(client, &prefix, diff.to.as_ref().map(|to| to.warned(output)))?;
+    let items = prefix_update::differences(&before.settings, &after.settings);
+    let is_same = items.is_empty();
+    output.answer(&differences::listed(items)?.or(is_same, Exit::NO))
+}

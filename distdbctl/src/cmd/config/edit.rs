@@ -1,0 +1,121 @@
+//! `edit`: changes a value in the user's editor.
+
+use std::ffi::OsString;
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use clap::Args as ClapArgs;
+use common::key::Key;
+use common::modes::Mode;
+use common::ops::compare::Conditions;
+use common::ops::failure::ErrorCode;
+use common::ops::keys::Put;
+use common::ops::reply::{self, Item, Written};
+use common::ops::request::Request;
+use tempfile::TempDir;
+
+use crate::process::child::{self, Runner};
+use crate::support::printing::items;
+use crate::support::{operands, pipeline, prefix_update};
+use crate::term::atomic_file::unwritable;
+use crate::term::client::Client;
+use crate::term::error::{CliError, Code};
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+use crate::term::{answer, arguments};
+
+/// Editors add to the name for their own files, and a name has at most 255 bytes.
+const NAME_BYTES_MAX: usize = 100;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Edit {
+    /// The key; it need not exist
+    key: OsString,
+}
+
+pub(crate) fn edit(globals: &Globals, asked: &Edit, output: &mut Output) -> Result<Exit, CliError> {
+    let (key, mut client) = (arguments::key(&asked.key)?, Client::new(globals)?);
+    let item = client.ask::<reply::Get>(&Request::get(key.clone(), None))?.item;
+    let mode = prefix_update::modes(&mut client)?.mode_of(key.as_str());
+    if mode != Mode::Raft {
+        return Err(prefix_update::needs_raft(key.as_str(), mode));
+    }
+    // The connection might not outlast the editor.
+    client = client.another();
+    let old = item.as_ref().map(answer::of).transpose()?.unwrap_or_default();
+    let (mut folder, path) =
+        draft(&key, &old).map_err(|it| unwritable(&std::env::temp_dir(), &it))?;
+    let exit = Runner::new(&editor(&path), output.voice())?.run_interactively()?;
+    let new = fs::read(&path).map(|new| without_added_newline(new, &old));
+    if new.as_ref().is_ok_and(|new| *new == old) {
+        output.note("the text is unchanged; nothing was stored");
+        return Ok(exit);
+    }
+    folder.disable_cleanup(true);
+    let (new, kept) = (
+        new.map_err(|it| pipeline::unreadable(&it))?,
+        format!("your text is in {}", path.display()),
+    );
+    if exit != Exit::DONE {
+        output.note(&format!("the editor failed, so nothing was stored; {kept}"));
+        return Ok(exit);
+    }
+    let written = store(&mut client, &key, item.as_ref(), new).map_err(|problem| {
+        let is_overtaken = problem.code == Code::Node(ErrorCode::ConditionFailed);
+        let why =
+            if is_overtaken { format!("{key} has changed meanwhile") } else { problem.to_string() };
+        CliError { message: format!("{why}; {kept}"), ..problem }
+    })?;
+    folder.disable_cleanup(false);
+    output.answer(&items::written(written))
+}
+
+/// A private folder also hides the editor's own copies. The file's name tells it the syntax.
+fn draft(key: &Key, value: &[u8]) -> io::Result<(TempDir, PathBuf)> {
+    let folder = tempfile::Builder::new()
+        .prefix("distdb-edit-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir()?;
+    let name = key.as_str().replace(|it: char| !it.is_ascii_alphanumeric() && it != '.', "-");
+    let path =
+        folder.path().join(format!("key-{}", &name[name.len().saturating_sub(NAME_BYTES_MAX)..]));
+    File::options().write(true).create_new(true).mode(0o600).open(&path)?.write_all(value)?;
+    Ok((folder, path))
+}
+
+/// As for git, the variable is a line of the shell, such as `code --wait`.
+fn editor(path: &Path) -> Vec<OsString> {
+    let chosen = |name| std::env::var(name).ok().filter(|it| !it.trim().is_empty());
+    let editor = chosen("VISUAL").or_else(|| chosen("EDITOR")).unwrap_or_else(|| "vi".to_owned());
+    // Ctrl-C is for the editor; the shell must not die of it.
+    let shell = child::shell(&format!("trap : INT QUIT; {editor} \"$@\""));
+    shell.into_iter().chain(["sh".into(), path.into()]).collect()
+}
+
+/// Most editors end the last line, which would change a value such as a password.
+fn without_added_newline(mut new: Vec<u8>, old: &[u8]) -> Vec<u8> {
+    if !old.ends_with(b"\n") && new.pop_if(|last| *last == b'\n').is_some() && !old.ends_with(b"\r")
+    {
+        new.pop_if(|last| *last == b'\r');
+    }
+    new
+}
+
+fn store(
+    client: &mut Client,
+    key: &Key,
+    old: Option<&Item>,
+    new: Vec<u8>,
+) -> Result<Written, CliError> {
+    let if_revision = Some(old.map_or(0, |item| item.mod_revision));
+    let conditions = Conditions { if_revision, ..Conditions::default() };
+    let lease = old.and_then(|item| item.lease);
+    client.ask(&Request::Put(Put {
+        conditions,
+        lease,
+        ..Put::new(key.clone(), operands::checked(new)?)
+    }))
+}

@@ -1,0 +1,55 @@
+//! `history`: the past values of keys.
+
+pub(crate) mod log;
+
+use std::ffi::OsString;
+use std::time::{Duration, UNIX_EPOCH};
+
+use clap::Args as ClapArgs;
+use common::key::Key;
+use common::ops::keys;
+use common::ops::reply::{self, Version};
+use common::ops::request::Request;
+
+use crate::support::binary_keys::Binary;
+use crate::support::single_request::Ask;
+use crate::term::answer::{self, CommandOutput, Text, or_dash};
+use crate::term::error::CliError;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct History {
+    /// The key
+    #[arg(required_unless_present = "prefix", conflicts_with = "prefix")]
+    pub(crate) key: Option<OsString>,
+    /// All keys with this prefix, including deleted ones
+    #[arg(long, conflicts_with = "binary")]
+    pub(crate) prefix: Option<OsString>,
+    /// Print only this many of the latest changes
+    #[arg(long, value_name = "N")]
+    pub(crate) limit: Option<u64>,
+    #[command(flatten)]
+    pub(crate) binary: Binary,
+}
+
+/// For a batch, which has only one request for it.
+pub(crate) fn history(key: Key) -> Ask {
+    let request = Request::History(keys::History::new(key));
+    Ask::trying(request, |reply: reply::History| {
+        let lines = reply.versions.iter().map(cells).collect::<Result<_, _>>()?;
+        Ok(CommandOutput::each(Text::Cells(lines), reply.versions)
+            .with_warning(log::cut_at(reply.floor)))
+    })
+}
+
+fn cells(version: &Version) -> Result<Vec<Vec<u8>>, CliError> {
+    let time = version.unix_ms.and_then(|ms| UNIX_EPOCH.checked_add(Duration::from_millis(ms)));
+    let time = time.map(|time| humantime::format_rfc3339_millis(time).to_string());
+    let cells = [
+        version.revision.to_string(),
+        version.kind.as_str().to_owned(),
+        or_dash(time),
+        or_dash(version.by.as_ref().map(|by| format!("{}@{}", by.user, by.node))),
+    ];
+    let value = answer::value(&version.value, &version.value_b64)?;
+    Ok(cells.into_iter().map(String::into_bytes).chain(value).collect())
+}

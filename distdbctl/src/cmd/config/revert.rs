@@ -1,0 +1,201 @@
+//! `revert`: writes the old values of keys again.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+
+use clap::Args as ClapArgs;
+use common::key::Key;
+use common::ops::compare::Conditions;
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::keys::{Delete, Moment, Put, Range, Selection};
+use common::ops::locks::LeaseShow;
+use common::ops::reply::{self, Item};
+use common::ops::request::Request;
+
+use crate::cmd::config::history::log;
+use crate::support::flags::{Once, Point};
+use crate::support::prefix_update::{self, Keys, Setting};
+use crate::support::printing::{differences, items};
+use crate::term::arguments;
+use crate::term::client::{Client, decode};
+use crate::term::error::{CliError, Code};
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Revert {
+    /// The key, unless you give --prefix
+    key: Option<OsString>,
+    /// Restore the state as of this revision or time; required
+    revision: Option<OsString>,
+    /// Restore all keys with this prefix at once, and delete those created since
+    #[arg(long, conflicts_with = "once")]
+    prefix: Option<OsString>,
+    /// Only print what would change
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    once: Once,
+}
+
+pub(crate) fn revert(
+    globals: &Globals,
+    asked: &Revert,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    // clap fills the operands from the left.
+    let ((Some(name), Some(point), None) | (None, Some(name), Some(point))) =
+        (&asked.prefix, &asked.key, &asked.revision)
+    else {
+        return Err(CliError::usage("expected KEY REVISION, or --prefix PREFIX REVISION"));
+    };
+    let wrong = |why| CliError::usage(format!("{point:?} is no revision or time: {why}"));
+    let at = Point::read(&point.to_string_lossy()).map_err(wrong)?.warned(output);
+    let client = &mut Client::new(globals)?;
+    if asked.prefix.is_some() {
+        all(client, &arguments::prefix(name)?, at, asked.dry_run, output)
+    } else {
+        one(client, &arguments::key(name)?, at, asked, output)
+    }
+}
+
+fn all(
+    client: &mut Client,
+    prefix: &str,
+    at: Moment,
+    is_dry_run: bool,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    // It is what a script passes if its variable is not set.
+    if prefix.is_empty() {
+        let problem = CliError::usage("an empty --prefix would revert every key");
+        return Err(problem.with_hint("name a prefix, such as app/"));
+    }
+    let (mut then, mut now) =
+        (Keys::read(client, prefix, Some(at))?, Keys::read(client, prefix, None)?);
+    // It must undo the deletion of a prefix, which includes binary keys.
+    if then.omits_any(client)? || now.omits_any(client)? {
+        then.add_binary(client)?;
+        now.add_binary(client)?;
+        output.escape_controls();
+    }
+    if then.settings.is_empty() && now.settings.is_empty() {
+        let message = format!("no key has the prefix {prefix:?}, and none had it then");
+        return Err(Failure::new(ErrorCode::NotFound, message).into());
+    }
+    let (mut wanted, mut warnings) = (BTreeMap::new(), Vec::new());
+    for (key, then) in then.settings {
+        let now = now.settings.get(&key);
+        let setting = restored(client, &then, now)?;
+        if now.is_none() && then.lease.is_some() && setting.lease.is_none() {
+            // It may be the registration of a service that is gone.
+            warnings.push(format!("{key} is not restored, because its lease has ended"));
+            continue;
+        }
+        if now.is_none_or(|now| now.value != then.value) {
+            warnings.extend(lost_ttl(&key, &then, now, &setting));
+        } else if now.is_some_and(|now| now.lease.is_some() != then.lease.is_some()) {
+            warnings.push(format!("{key} differs only in its lease; revert it by itself"));
+        }
+        wanted.insert(key, setting);
+    }
+    let exit = now.change_to(&wanted, is_dry_run, client, output)?;
+    warnings.iter().for_each(|warning| output.note(warning));
+    Ok(exit)
+}
+
+/// The write is conditional on the revision that was read, so it undoes no concurrent write.
+fn one(
+    client: &mut Client,
+    key: &Key,
+    at: Moment,
+    asked: &Revert,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    let then = old_item(client, key, at)?.as_ref().map(Setting::of).transpose()?;
+    let item = client.ask::<reply::Get>(&Request::get(key.clone(), None))?.item;
+    let now = item.as_ref().map(Setting::of).transpose()?;
+    let wanted = then.as_ref().map(|then| restored(client, then, now.as_ref())).transpose()?;
+    let warning = match (then.as_ref().zip(wanted.as_ref()), &now) {
+        (Some((then, wanted)), _) => lost_ttl(key, then, now.as_ref(), wanted),
+        (None, Some(_)) => Some(format!("{key} did not exist then, so reverting deletes it")),
+        (None, None) => {
+            refuse_prefix(client, key, at)?;
+            Some(format!("nothing to change: {key} does not exist, and did not exist then"))
+        }
+    };
+    if asked.dry_run {
+        let change = prefix_update::difference(key, now.as_ref(), wanted.as_ref());
+        return output.answer(&differences::listed(Vec::from_iter(change))?.with_warning(warning));
+    }
+    let once = asked.once.once.as_ref();
+    // Done once it is the same whenever it is tried: it must not name what is seen this time.
+    let if_revision = once.is_none().then(|| item.map_or(0, |item| item.mod_revision));
+    let conditions = Conditions { if_revision, ..Conditions::default() };
+    let request = match wanted {
+        Some(Setting { value, lease }) => {
+            Request::Put(Put { conditions, lease, ..Put::new(key.clone(), value) })
+        }
+        None => Request::Delete(Delete { conditions, ..Delete::new(Selection::Key(key.clone())) }),
+    };
+    let written: reply::Written = decode::result(&client.ask_line(&request, once)?)?;
+    let warning = warning.filter(|_| !written.duplicate);
+    output.answer(&items::written(written).with_warning(warning))
+}
+
+/// The oldest value that `history` shows may have been written at a compacted revision.
+fn old_item(client: &mut Client, key: &Key, at: Moment) -> Result<Option<Item>, CliError> {
+    match (log::item_at(client, key, at), at) {
+        (Err(problem), Moment::Revision(revision)) if problem.floor.is_some() => {
+            let (_, oldest) = log::at_oldest(revision, |at| log::item_at(client, key, at))?;
+            oldest.filter(|item| item.mod_revision == revision).map(Some).ok_or(problem)
+        }
+        (outcome, _) => outcome,
+    }
+}
+
+/// A key that had a lease keeps its current one, or else gets the old one, if that still exists.
+fn restored(
+    client: &mut Client,
+    then: &Setting,
+    now: Option<&Setting>,
+) -> Result<Setting, CliError> {
+    let lease = match (then.lease, now.and_then(|now| now.lease)) {
+        (None, _) => None,
+        (Some(_), Some(current)) => Some(current),
+        (Some(old), None) => {
+            match client.ask::<reply::Lease>(&Request::LeaseShow(LeaseShow::new(old))) {
+                Err(it) if it.is_lease_over() || it.code == Code::Node(ErrorCode::Denied) => None,
+                shown => Some(shown?.lease),
+            }
+        }
+    };
+    Ok(Setting { value: then.value.clone(), lease })
+}
+
+fn lost_ttl(key: &Key, then: &Setting, now: Option<&Setting>, wanted: &Setting) -> Option<String> {
+    let why = match (wanted.lease, then.lease, now.and_then(|now| now.lease)) {
+        (Some(_), ..) | (None, None, None) => return None,
+        (None, Some(_), _) => "its lease has ended",
+        (None, None, Some(_)) => "it had no lease then",
+    };
+    Some(format!("warning: {key} becomes permanent, because {why}; put --ttl makes it expire"))
+}
+
+/// Fails if the name of a key that never existed is that of a folder.
+fn refuse_prefix(client: &mut Client, key: &Key, at: Moment) -> Result<(), CliError> {
+    let prefix = format!("{}/", key.as_str().trim_end_matches(['/', '*']));
+    let has_keys = |at| {
+        let range = Range { prefix: prefix.clone(), at, limit: Some(1), ..Range::new() };
+        client.ask(&Request::List(range)).is_ok_and(|page: reply::List| page.count > 0)
+    };
+    if ![Some(at), None].into_iter().any(has_keys) {
+        return Ok(());
+    }
+    let failure =
+        Failure::new(ErrorCode::NotFound, format!("{key} is not a key; nothing was restored"));
+    Err(failure
+        .with_hint(format!("for the keys below it, use --prefix {}", shell_words::quote(&prefix)))
+        .into())
+}

@@ -1,0 +1,118 @@
+//! `call`: sends a raw protocol request, for operations that have no command.
+
+use clap::Args as ClapArgs;
+use common::client::retry::Awaits;
+use common::ops::failure::Failure;
+use common::ops::request as requests;
+use common::text;
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+use crate::process::waiting;
+use crate::support::printing::truncation;
+use crate::term::client::{Client, decode};
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Call {
+    /// The operation
+    pub(crate) op: String,
+    /// The other fields, as a JSON object
+    pub(crate) json: Option<String>,
+}
+
+/// The fields of a reply that `call` needs.
+#[derive(Deserialize)]
+struct Outline {
+    ok: Option<bool>,
+    end: Option<bool>,
+    error: Option<Failure>,
+}
+
+pub(crate) fn call(
+    client: &mut Client,
+    call: &Call,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    let members = members(call)?;
+    let mut line = serde_json::to_vec(&members).expect("it came from JSON");
+    line.push(b'\n');
+    let deadline = client.deadline();
+    client.connect(Awaits::Known, deadline)?;
+    let (request, may_change) = understand(&line);
+    client.send_line(&line, may_change, deadline)?;
+    let mut reply = client.receive(deadline)?;
+    if let Some(warning) = request.and_then(|request| truncation::in_reply(request, &reply)) {
+        output.note(&warning);
+    }
+    loop {
+        output.line(&reply)?;
+        output.flush()?;
+        let outline: Outline =
+            serde_json::from_slice(&reply).map_err(|error| decode::unreadable(&error))?;
+        if let Some(failure) = outline.error {
+            // The reply is on stdout already; only the warning is added.
+            let problem = CliError::from(failure);
+            if let Some(warning) = problem.warning() {
+                output.note(&format!("{problem}; {warning}"));
+            }
+            return Ok(problem.exit());
+        }
+        if call.op != "watch" || outline.ok == Some(false) || outline.end == Some(true) {
+            return Ok(Exit::DONE);
+        }
+        let connection = client.connect(Awaits::Nobody, deadline)?;
+        // A node reads nothing after a watch without an id, so it would answer no probe.
+        connection.set_probing(members.get("id").is_some_and(|id| !id.is_null()));
+        reply = loop {
+            if let Some(line) = client.receive_ready()? {
+                break line;
+            }
+            waiting::for_reader(client.as_fd().as_slice(), None)?;
+        };
+    }
+}
+
+/// The request of a line, and whether it may have an effect. One that we can't parse is assumed to.
+pub(crate) fn understand(line: &[u8]) -> (Option<requests::Request>, bool) {
+    let request = requests::Call::parse(line).ok().map(|call| call.request);
+    let may_change = request.as_ref().is_none_or(requests::Request::may_change);
+    (request, may_change)
+}
+
+fn members(call: &Call) -> Result<Map<String, Value>, CliError> {
+    let json = call.json.as_deref().map(|json| text::unmarked(json.as_bytes()));
+    let mut members = match json.map(serde_json::from_slice) {
+        None => Map::new(),
+        Some(Ok(Value::Object(members))) => members,
+        Some(Ok(_)) => return Err(CliError::usage("the JSON argument must be an object")),
+        Some(Err(error)) => return Err(CliError::usage(format!("invalid JSON: {error}"))),
+    };
+    match members.insert("op".to_owned(), Value::String(call.op.clone())) {
+        None => Ok(members),
+        Some(_) => Err(CliError::usage("the JSON argument must not contain `op`; OP sets it")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_writes_may_have_had_an_effect() {
+        let may_change = |line: &[u8]| understand(line).1;
+        for line in [
+            r#"{"op":"trace"}"#,
+            r#"{"op":"get","key":"k"}"#,
+            r#"{"op":"fault"}"#,
+            r#"{"op":"sync","dry_run":true}"#,
+        ] {
+            assert!(!may_change(line.as_bytes()), "{line}");
+        }
+        for line in [r#"{"op":"delete","key":"k"}"#, r#"{"op":"compact","revision":1}"#, "{}"] {
+            assert!(may_change(line.as_bytes()), "{line}");
+        }
+    }
+}

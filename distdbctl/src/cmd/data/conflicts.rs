@@ -1,0 +1,112 @@
+//! `conflicts`: concurrent values, which are all kept until somebody resolves them.
+
+use std::ffi::{OsStr, OsString};
+
+use clap::{Args as ClapArgs, Subcommand};
+use common::clock::Dot;
+use common::clock::context::Context;
+use common::ops::conflict::{self, ConflictingKey, Sibling};
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::request::Request;
+use common::ops::{keys, reply};
+
+use crate::support::flags::Source;
+use crate::support::operands;
+use crate::support::printing::{items, siblings};
+use crate::support::single_request::Ask;
+use crate::term::answer::{self, CommandOutput, Text};
+use crate::term::arguments;
+use crate::term::client::Client;
+use crate::term::error::{CliError, OwnCode};
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+
+/// `conflicts`.
+#[derive(Debug, Subcommand)]
+#[command(defer = true)]
+pub(crate) enum Conflicts {
+    /// List the keys with conflicts, and the number of their values; exit 5 if there are any
+    #[command(visible_alias = "ls")]
+    List {
+        /// Only keys with this prefix; default: all
+        prefix: Option<OsString>,
+    },
+    /// Print all concurrent values of a key, like get --siblings; exit 5 if it has a conflict
+    Show {
+        /// The key
+        key: OsString,
+    },
+    /// Replace all concurrent values with one
+    Resolve(Resolve),
+}
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Resolve {
+    /// The key
+    pub(crate) key: OsString,
+    #[command(flatten)]
+    pub(crate) source: Source,
+    /// Use the value of this write
+    #[arg(long, value_name = "NODE:COUNTER", conflicts_with = "value", value_parser = dot)]
+    pub(crate) take: Option<Dot>,
+    /// Replace only the values in this context, from an earlier response
+    #[arg(long, value_name = "TEXT", conflicts_with = "take")]
+    pub(crate) context: Option<Context>,
+}
+
+/// A write, as siblings are shown with it.
+pub(crate) fn dot(text: &str) -> Result<Dot, String> {
+    let context = text.parse::<Context>().ok().filter(|_| text.contains(':'));
+    let mut dots = context.iter().flat_map(Context::iter);
+    match (dots.next(), dots.next()) {
+        (Some(dot), None) => Ok(dot),
+        (None, _) | (Some(_), Some(_)) => {
+            Err("expected NODE:COUNTER, as printed by distdbctl conflicts show".to_owned())
+        }
+    }
+}
+
+pub(crate) fn list(prefix: Option<&OsStr>) -> Result<Ask, CliError> {
+    let prefix = operands::prefix(prefix)?;
+    let request = Request::Conflicts(keys::Conflicts { prefix, ..keys::Conflicts::new() });
+    Ok(Ask::new(request, |conflict::Conflicts { items, .. }| {
+        let cells = |item: &ConflictingKey| {
+            vec![item.key.as_str().into(), item.siblings.to_string().into_bytes()]
+        };
+        let text = Text::Cells(items.iter().map(cells).collect());
+        let is_well = items.is_empty();
+        CommandOutput::each(text, items).or(is_well, Exit::CONFLICT)
+    }))
+}
+
+pub(crate) fn show(key: &OsStr) -> Result<Ask, CliError> {
+    Ok(Ask::trying(Request::get(arguments::key(key)?, None), siblings::shown))
+}
+
+pub(crate) fn resolve(resolve: Resolve) -> Result<Ask, CliError> {
+    let (key, context) = (arguments::key(&resolve.key)?, resolve.context);
+    let resolve = keys::Resolve::new(key, operands::value(&resolve.source)?);
+    let request = Request::Resolve(keys::Resolve { context, ..resolve });
+    Ok(Ask::new(request, items::written))
+}
+
+/// Replaces the current siblings with one of them. A sibling written meanwhile is kept.
+pub(crate) fn take(
+    client: &mut Client,
+    (key, dot): (&OsStr, Dot),
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    let key = arguments::key(key)?;
+    let reply: reply::Get = client.ask(&Request::get(key.clone(), None))?;
+    let context = reply.context.as_deref().map(str::parse).transpose().map_err(|error| {
+        CliError::new(OwnCode::Protocol, format!("can't parse the node's reply: {error}"))
+    })?;
+    let found = reply.siblings.into_iter().find(|sibling| sibling.dot() == dot);
+    let Sibling { value, value_b64, .. } = found.ok_or_else(|| {
+        let message = format!("no sibling of {key} was written by {dot}");
+        Failure::new(ErrorCode::NotFound, message).with_hint("distdbctl conflicts show lists them")
+    })?;
+    let value = operands::checked(answer::value(&value, &value_b64)?.unwrap_or_default())?;
+    let resolve = keys::Resolve { context, ..keys::Resolve::new(key, value) };
+    output.answer(&items::written(client.ask(&Request::Resolve(resolve))?))
+}

@@ -1,0 +1,144 @@
+//! `delete`: deletes a key, a range, or all keys with a prefix.
+
+use std::ffi::{OsStr, OsString};
+
+use clap::Args as ClapArgs;
+use common::ops::cluster::Modes;
+use common::ops::failure::ErrorCode;
+use common::ops::keys::{self, Range, Selection};
+use common::ops::reply;
+use common::ops::request::Request;
+use common::ops::scan::{DeleteRange, RangeDeleted};
+use common::ops::span::Span;
+
+use crate::support::binary_keys::{self, Binary};
+use crate::support::flags::{Guard, Writing, check_acks, conditions};
+use crate::support::operands::prefix;
+use crate::support::ranges::{self, Bounds};
+use crate::support::single_request::Ask;
+use crate::term::answer::{self, CommandOutput, Text};
+use crate::term::client::Client;
+use crate::term::error::{CliError, Code};
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+
+/// The flags of `delete` that stand for its key.
+const MANY: [&str; 4] = ["prefix", "all", "start", "end"];
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Delete {
+    /// The key
+    #[arg(required_unless_present_any = MANY, conflicts_with_all = MANY)]
+    pub(crate) key: Option<OsString>,
+    /// Delete all keys with this prefix; it must not be empty (use --all for all keys)
+    #[arg(long)]
+    pub(crate) prefix: Option<OsString>,
+    /// Delete all keys
+    #[arg(long, conflicts_with_all = ["prefix", "start", "end"])]
+    pub(crate) all: bool,
+    #[command(flatten)]
+    pub(crate) bounds: Bounds,
+    #[command(flatten)]
+    pub(crate) guard: Guard,
+    #[command(flatten)]
+    pub(crate) writing: Writing,
+    #[command(flatten)]
+    pub(crate) binary: Binary,
+}
+
+pub(crate) fn delete(delete: Delete) -> Result<Ask, CliError> {
+    let (binary, named) = (delete.binary, delete.prefix.as_deref());
+    if named.is_some_and(OsStr::is_empty) {
+        return Err(CliError::usage("an empty --prefix would delete every key")
+            .with_hint("use --all if that is what you want"));
+    }
+    if delete.key.is_none() && (delete.bounds.are_given() || delete.guard.previous || binary.is_on)
+    {
+        let span = delete.bounds.span(named, binary)?;
+        if !conditions(&delete.guard).is_empty() {
+            return Err(CliError::usage("--if-revision and --fence don't work with a range"));
+        }
+        check_acks(true, delete.writing.acks())?;
+        return Ok(ranges::delete(span, delete.guard.previous).once(delete.writing.once));
+    }
+    let selection = match &delete.key {
+        Some(key) => Selection::Key(binary.key(key)?),
+        None => Selection::Prefix(prefix(named)?),
+    };
+    let asked = keys::Delete {
+        acks: delete.writing.acks(),
+        context: delete.writing.context,
+        conditions: conditions(&delete.guard),
+        previous: delete.guard.previous,
+        ..keys::Delete::new(selection)
+    };
+    check_acks(asked.takes_consensus(), asked.acks)?;
+    let (previous, once) = (asked.previous, delete.writing.once);
+    Ok(Ask::trying(Request::Delete(asked), move |reply| deleted(reply, previous)).once(once))
+}
+
+/// How many there were, or the value before.
+fn deleted(reply: reply::Delete, previous: bool) -> Result<CommandOutput<reply::Delete>, CliError> {
+    let (count, is_any) = (reply.deleted.to_string(), reply.deleted > 0);
+    let text = if previous {
+        Text::Previous(count, answer::value(&reply.written.previous, &reply.written.previous_b64)?)
+    } else {
+        Text::Plain(count)
+    };
+    Ok(CommandOutput::new(text, reply).or(is_any, Exit::NO))
+}
+
+/// Outside a batch, a prefix may span several modes.
+pub(crate) fn delete_any(
+    client: &mut Client,
+    delete: Delete,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    let ask = self::delete(delete)?;
+    if let Some(span) = ask.request.span() {
+        return ranges::delete_and_list(client, &ask, span, output);
+    }
+    match ask.ask(client) {
+        Err(problem)
+            if problem.code == Code::Node(ErrorCode::ModeMismatch) && ask.once.is_none() =>
+        {
+            let reply = delete_of_modes(client, &ask.request, problem)?;
+            output.answer(&deleted(reply, false)?)
+        }
+        line => output.answer(&*(ask.view)(&line?)?),
+    }
+}
+
+/// Deletes the keys one by one: a prefix that spans modes can't be deleted in one request, nor with
+/// `once`.
+fn delete_of_modes(
+    client: &mut Client,
+    request: &Request,
+    refusal: CliError,
+) -> Result<reply::Delete, CliError> {
+    let Request::Delete(delete) = request else { return Err(refusal) };
+    let Selection::Prefix(prefix) = &delete.selection else { return Err(refusal) };
+    let modes: Modes = client.ask(&Request::Modes)?;
+    let is_within = |of: &str| of.starts_with(prefix) && of != prefix;
+    if delete.takes_consensus() || !modes.modes.iter().any(|row| is_within(&row.prefix)) {
+        return Err(refusal);
+    }
+    let range = Range { prefix: prefix.clone(), keys_only: true, ..Range::new() };
+    let mut all = reply::Delete::default();
+    let mut other = client.another();
+    client.pages(Request::List(range), |_, page: reply::List| {
+        for item in page.items {
+            let one = keys::Delete { selection: Selection::Key(item.key), ..delete.clone() };
+            let one: reply::Delete = other.ask(&Request::Delete(one))?;
+            all.deleted += one.deleted;
+            all.written.revision = one.written.revision;
+        }
+        Ok(())
+    })?;
+    if binary_keys::has_any(client, prefix, None)? {
+        let rest = Request::DeleteRange(DeleteRange::new(Span::prefix(prefix)));
+        let RangeDeleted { deleted, revision, .. } = client.ask(&rest)?;
+        (all.deleted, all.written.revision) = (all.deleted + deleted, revision);
+    }
+    Ok(all)
+}

@@ -1,0 +1,229 @@
+//! `export`: prints keys and values as JSON, one object per line. A last line marks the export as
+//! complete.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+
+use clap::{Args as ClapArgs, ValueEnum};
+use common::identity::LeaseId;
+use common::modes::{Mode, ModeTable, Resolver};
+use common::ops::conflict::Conflicts;
+use common::ops::failure::ErrorCode;
+use common::ops::keys::{self, Moment, Range, Read};
+use common::ops::locks::LeaseList;
+use common::ops::reply::{Get, Item, Leases, List};
+use common::ops::request::Request;
+use common::ops::span::Span;
+
+use crate::formats::env_variables::{self, Naming};
+use crate::formats::export_lines::{Line, TTL_MS_MIN, Trailer};
+use crate::support::prefix_update::modes;
+use crate::support::{binary_keys, operands};
+use crate::term::answer;
+use crate::term::client::Client;
+use crate::term::error::{CliError, Code};
+use crate::term::exit::Exit;
+use crate::term::flags::Freshness;
+use crate::term::output::Output;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Export {
+    /// Only keys with this prefix
+    pub(crate) prefix: Option<OsString>,
+    #[command(flatten)]
+    pub(crate) freshness: Freshness,
+    /// The format of the output
+    #[arg(long, alias = "to", value_enum, default_value_t = Format::Json)]
+    format: Format,
+    #[command(flatten)]
+    naming: Naming,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Format {
+    /// One object per line
+    Json,
+    /// Lines of NAME=VALUE, with the names that exec uses
+    #[value(alias = "dotenv")]
+    Env,
+}
+
+/// Page by page, all as of one revision where the mode has such.
+pub(crate) fn export(
+    client: &mut Client,
+    export: &Export,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    let (prefix, read) = (operands::prefix(export.prefix.as_deref())?, export.freshness.read());
+    let range = Range { prefix: prefix.clone(), read, ..Range::new() };
+    if export.format == Format::Env {
+        return export_variables(client, range, &export.naming, output);
+    }
+    if export.naming != Naming::default() {
+        return Err(CliError::usage("--upper and --allow need --format env"));
+    }
+    let mut lookup = Lookup { client: client.another(), read, modes: None, ttls: BTreeMap::new() };
+    let (mut lines, mut without_ttl, mut is_causal) = (0, 0_u64, false);
+    let torn = read_all(client, range, |items| {
+        lookup.find_ttls(&items)?;
+        for item in items {
+            for line in lookup.lines(item)? {
+                without_ttl += u64::from(line.lease.is_some() && line.ttl_ms.is_none());
+                is_causal |= line.mode == Mode::Causal;
+                output.json(&line)?;
+                lines += 1;
+            }
+        }
+        Ok(())
+    })?;
+    output.json(&Trailer { end: true, lines })?;
+    if let Some(why) = torn {
+        output.note(&format!("the export is not a point-in-time snapshot: {why}"));
+    }
+    if without_ttl > 0 {
+        output.note(&format!(
+            "{without_ttl} keys are attached to other users' leases, and are exported without \
+             their TTLs"
+        ));
+    }
+    if is_causal && let Some(warning) = lost_siblings(client, prefix) {
+        output.note(&warning);
+    }
+    if output.is_verbose() || output.has_spectator() {
+        output.note(
+            "not exported: modes, rules, locks, siblings, history; distdbctl backup includes them",
+        );
+    }
+    Ok(Exit::DONE)
+}
+
+/// Reads the text keys, and then the binary ones. Returns why they may be of several moments.
+fn read_all(
+    client: &mut Client,
+    range: Range,
+    mut take: impl FnMut(Vec<Item>) -> Result<(), CliError>,
+) -> Result<Option<&'static str>, CliError> {
+    let (prefix, mut is_torn, mut revision) = (range.prefix.clone(), false, None);
+    client.pages(Request::List(range), |header, page: List| {
+        is_torn |= page.more && header.mode != Some(Mode::Raft);
+        revision = revision.or(header.term.and(header.revision));
+        take(page.items)
+    })?;
+    let torn = is_torn.then_some("some keys are in causal or broadcast mode");
+    let Some(at) = revision.map(Moment::Revision) else { return Ok(torn) };
+    let (has_binary, at) = match binary_keys::has_any(client, &prefix, Some(at)) {
+        // Only a list that is under way outlasts a compaction.
+        Err(CliError { floor: Some(_), .. }) => {
+            (binary_keys::has_any(client, &prefix, None)?, None)
+        }
+        outcome => (outcome?, Some(at)),
+    };
+    if !has_binary {
+        return Ok(torn);
+    }
+    binary_keys::pages(client, &prefix, at, take)?;
+    Ok(torn.or(at.is_none().then_some("history was compacted, so its binary keys are newer")))
+}
+
+/// Nothing marks such a file as complete, so it is printed only when all is read.
+fn export_variables(
+    client: &mut Client,
+    range: Range,
+    naming: &Naming,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    let (prefix, mut values) = (range.prefix.clone(), BTreeMap::new());
+    client.pages(Request::List(range), |_, page: List| {
+        for item in page.items {
+            values.insert(item.key.clone(), answer::of(&item)?);
+        }
+        Ok(())
+    })?;
+    binary_keys::note_omitted(client, &Span::prefix(&prefix), &[None], output);
+    let text = env_variables::to_file(&naming.variables(&prefix, &values, output)?)?;
+    output.bytes(text.as_bytes()).map(|()| Exit::DONE)
+}
+
+/// The warning about keys of which only one value was exported, if there are any.
+fn lost_siblings(client: &mut Client, prefix: String) -> Option<String> {
+    let (mut count, mut first) = (0, None);
+    let request = Request::Conflicts(keys::Conflicts { prefix, ..keys::Conflicts::new() });
+    let listed = client.pages(request, |_, page: Conflicts| {
+        count += page.items.len();
+        first = first.take().or(page.items.into_iter().next());
+        Ok(())
+    });
+    if let Err(problem) = listed {
+        return Some(format!("siblings are not exported, and can't be counted: {problem}"));
+    }
+    Some(format!(
+        "keys with siblings, of which only the latest value is exported: {count} (first: {}); see \
+         distdbctl conflicts list, or keep all with distdbctl backup",
+        first?.key
+    ))
+}
+
+/// What a page does not tell.
+struct Lookup {
+    client: Client,
+    read: Option<Read>,
+    modes: Option<ModeTable>,
+    ttls: BTreeMap<LeaseId, u64>,
+}
+
+impl Lookup {
+    /// Reads the leases again if a key has a new one. One that is not there has just ended, unless
+    /// the user may not see it.
+    fn find_ttls(&mut self, items: &[Item]) -> Result<(), CliError> {
+        let Self { client, read, ttls, .. } = self;
+        let leases = items.iter().filter_map(|item| item.lease);
+        if leases.clone().all(|lease| ttls.contains_key(&lease)) {
+            return Ok(());
+        }
+        let all = Request::LeaseList(LeaseList { read: *read, ..LeaseList::new() });
+        let listed = client.pages(all, |_, page: Leases| {
+            ttls.extend(page.leases.iter().map(|it| (it.lease, it.remaining_ms.max(TTL_MS_MIN))));
+            Ok(())
+        });
+        listed.or_else(
+            |it| if it.code == Code::Node(ErrorCode::Denied) { Ok(()) } else { Err(it) },
+        )?;
+        for item in items {
+            let Some(lease) = item.lease.filter(|lease| !ttls.contains_key(lease)) else {
+                continue;
+            };
+            let now: Get = client.ask(&Request::get(item.key.clone(), *read))?;
+            if now.item.and_then(|now| now.lease) != Some(lease) {
+                ttls.insert(lease, TTL_MS_MIN);
+            }
+        }
+        Ok(())
+    }
+
+    fn lines(&mut self, item: Item) -> Result<Vec<Line>, CliError> {
+        let table = match self.modes.take() {
+            Some(table) => table,
+            None => modes(&mut self.client)?,
+        };
+        let rule = self.modes.insert(table).rule_of(item.key.as_str());
+        let (mode, element) = (rule.mode(), rule.resolver() == Some(Resolver::Set));
+        let values = if element {
+            let set: Get = self.client.ask(&Request::get(item.key.clone(), self.read))?;
+            set.siblings.into_iter().map(|it| (it.value, it.value_b64)).collect()
+        } else {
+            vec![(item.value, item.value_b64)]
+        };
+        let (key, lease) = (item.key, item.lease);
+        let ttl_ms = lease.and_then(|lease| self.ttls.get(&lease).copied());
+        let line = |(value, value_b64)| Line {
+            key: key.clone(),
+            mode,
+            element,
+            ttl_ms,
+            lease,
+            value,
+            value_b64,
+        };
+        Ok(values.into_iter().map(line).collect())
+    }
+}

@@ -1,0 +1,100 @@
+//! Splits the input into documents: JSON objects and arrays, however they are spread over lines. An
+//! input that does not begin with one is a single document.
+
+use std::io::BufRead;
+
+use common::text::MARK;
+
+use crate::formats::entries::{Document, wrong};
+use crate::formats::json_nesting::Nesting;
+use crate::support::pipeline::{self, Input};
+use crate::term::error::CliError;
+
+/// A document is in memory as a whole, and so are its keys. Lines of JSON have no limit in all.
+const DOCUMENT_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+/// The documents of an input.
+pub(super) struct Documents {
+    input: Input,
+    /// The line at which the input goes on.
+    line: u64,
+    /// `None` until the input has shown it.
+    is_json: Option<bool>,
+    nesting: Nesting,
+    open: Option<Document>,
+}
+
+/// What one read has brought.
+pub(super) enum Piece {
+    Document(Document),
+    Nothing,
+    End,
+}
+
+impl Documents {
+    /// With `is_text`, the input is not JSON, whatever it begins with.
+    pub(super) fn new(input: Input, is_text: bool) -> Self {
+        let is_json = is_text.then_some(false);
+        Self { input, line: 1, is_json, nesting: Nesting::default(), open: None }
+    }
+
+    pub(super) fn is_ready(&self) -> bool {
+        !self.input.buffer().is_empty()
+    }
+
+    /// Waits for the input once at most. A document that is cut off is left to its parser.
+    pub(super) fn next(&mut self) -> Result<Piece, CliError> {
+        let text = self.input.fill_buf().map_err(|error| pipeline::unreadable(&error))?;
+        if text.is_empty() {
+            return Ok(self.open.take().map_or(Piece::End, Piece::Document));
+        }
+        let (count, is_complete) = match &mut self.open {
+            Some(document) => {
+                let end = if document.is_json { end(&mut self.nesting, text) } else { None };
+                let count = end.unwrap_or(text.len());
+                if document.text.len() + count > DOCUMENT_BYTES_MAX {
+                    return Err(too_long(document.line));
+                }
+                document.text.extend(&text[..count]);
+                (count, end.is_some())
+            }
+            None => {
+                let count = blanks(text, self.is_json == Some(true));
+                if count == 0 {
+                    let is_json = *self.is_json.get_or_insert(matches!(text[0], b'{' | b'['));
+                    if is_json && !matches!(text[0], b'{' | b'[') {
+                        return Err(wrong(self.line, "expected a JSON object or array"));
+                    }
+                    self.open = Some(Document { line: self.line, text: Vec::new(), is_json });
+                }
+                (count, false)
+            }
+        };
+        self.line += memchr::memchr_iter(b'\n', &text[..count]).count() as u64;
+        self.input.consume(count);
+        Ok(self.open.take_if(|_| is_complete).map_or(Piece::Nothing, Piece::Document))
+    }
+}
+
+/// The length up to the end of the document. No string has a newline, so one ends it, too.
+fn end(nesting: &mut Nesting, text: &[u8]) -> Option<usize> {
+    let last = text.iter().position(|byte| {
+        nesting.take(*byte);
+        !nesting.is_open() || (*byte == b'\n' && nesting.is_in_string())
+    });
+    last.map(|last| last + 1)
+}
+
+/// The length of what may stand before a document. Files that `cat` has joined have marks there.
+fn blanks(text: &[u8], is_json: bool) -> usize {
+    let is_blank = |it: &u8| it.is_ascii_whitespace() || (is_json && MARK.as_bytes().contains(it));
+    let rest = common::text::unmarked(text);
+    text.len() - rest.len() + rest.iter().take_while(|byte| is_blank(byte)).count()
+}
+
+fn too_long(line: u64) -> CliError {
+    wrong(line, "the object, array or .env file is longer than the limit of 256 MiB").with_hint(
+        "pass one entry per line: jq -c '.kvs[]' for etcd, jq -c '.[]' for an array; or export it \
+         in parts",
+    )
+}

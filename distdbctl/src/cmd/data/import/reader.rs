@@ -1,0 +1,308 @@
+//! Recognises the format of each document, and turns it into entries.
+//!
+//! An object with `key` and `value` is always one entry. An object without either is a flat one
+//! only if it is all of the input: among others, it is more likely an entry with wrong names.
+
+use common::text::CONVERT_HINT;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use crate::cmd::data::import::flags::Origin;
+use crate::cmd::data::import::record::{Dialect, Record};
+use crate::formats::dotenv;
+use crate::formats::entries::{Document, Entries, Entry, wrong};
+use crate::formats::export_lines::Trailer;
+use crate::formats::import_warnings::{Remark, shown};
+use crate::formats::json_object::{self, Object};
+use crate::term::error::CliError;
+
+/// What the documents so far have shown.
+pub(super) struct Reader {
+    from: Option<Origin>,
+    entries: Entries,
+    documents: u64,
+    /// The line of a flat object, whose entries wait for the end of the input.
+    flat_line: Option<u64>,
+    /// Whether lines in the shape of etcd's or Consul's are in base64. The first one decides.
+    is_encoded: Option<bool>,
+    /// Whether a plain line has not looked like base64.
+    has_had_text: bool,
+    /// The lines of an export whose last line has not come yet.
+    unfinished: u64,
+    /// Whether etcd's last answer says that there are further keys.
+    has_more: bool,
+}
+
+impl Reader {
+    pub(super) fn new(from: Option<Origin>, entries: Entries) -> Self {
+        let (flat_line, is_encoded, has_had_text, has_more) = Default::default();
+        let (documents, unfinished) = (0, 0);
+        Self { from, entries, documents, flat_line, is_encoded, has_had_text, unfinished, has_more }
+    }
+
+    /// After an error, no entry may be taken.
+    pub(super) fn read(&mut self, document: &Document) -> Result<(), CliError> {
+        self.documents += 1;
+        if let Some(line) = self.flat_line {
+            return Err(no_record(line));
+        }
+        match (self.from, document.is_json) {
+            (_, true) => self.json(document),
+            (None | Some(Origin::Env), false) => dotenv::read(document, &mut self.entries),
+            (Some(from), false) => {
+                Err(wrong(document.line, "expected a JSON object or array").with_hint(source(from)))
+            }
+        }
+    }
+
+    /// The input has ended.
+    pub(super) fn finish(&mut self) {
+        self.flat_line = None;
+    }
+
+    pub(super) fn has_entries(&self) -> bool {
+        self.flat_line.is_none() && !self.entries.is_empty()
+    }
+
+    pub(super) fn next_entry(&mut self) -> Option<Entry> {
+        if self.has_entries() { self.entries.pop() } else { None }
+    }
+
+    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
+        let empty = match self.documents {
+            _ if self.entries.has_had_any() => None,
+            0 => Some(
+                "the input is empty, and nothing was stored; a failed export leaves such a file",
+            ),
+            _ => Some("the input has no keys, and nothing was stored"),
+        };
+        self.entries.remarks.warnings().chain(empty.map(str::to_owned))
+    }
+
+    /// Why the input is not all of an export.
+    pub(super) fn incomplete(&self) -> Option<&'static str> {
+        let more = self
+            .has_more
+            .then_some("etcd has more keys than were exported, because of --limit or --count-only");
+        (self.unfinished > 0).then_some("it is truncated, or lines are missing").or(more)
+    }
+
+    fn json(&mut self, document: &Document) -> Result<(), CliError> {
+        let text = str::from_utf8(&document.text).map_err(|error| {
+            let line = document.line + newlines(&document.text[..error.valid_up_to()]);
+            wrong(line, "it is not UTF-8").with_hint(CONVERT_HINT)
+        })?;
+        let mut lines = Lines { rest: text, line: document.line };
+        if text.starts_with('{') {
+            return self.object(text, parse(text, document.line)?, &mut lines);
+        }
+        for element in parse::<Vec<&RawValue>>(text, document.line)? {
+            let (object, line) = lines.object(element)?;
+            if self.from == Some(Origin::Flat) {
+                self.flat(&object, &mut lines)?;
+            } else if is_of_etcd(&object) {
+                self.etcd(&object, &mut lines)?;
+            } else if !self.is_trailer(&object, element.get()) {
+                self.record(&Record::new(object, line), true)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn object(&mut self, text: &str, object: Object, lines: &mut Lines) -> Result<(), CliError> {
+        let (has_key, has_value) =
+            (object.has_any(&["key", "key_b64"]), object.has_any(&["value", "value_b64"]));
+        let (line, from) = (lines.line, self.from);
+        match from {
+            Some(Origin::Flat) => self.flat(&object, lines),
+            _ if has_key && has_value => self.record(&Record::new(object, line), false),
+            None | Some(Origin::Etcd) if is_of_etcd(&object) => self.etcd(&object, lines),
+            _ if self.is_trailer(&object, text) => Ok(()),
+            Some(Origin::Json) if !has_key => self.flat(&object, lines),
+            Some(Origin::Json) if self.documents == 1 && object.names().count() > 1 => {
+                self.flat_line = Some(line);
+                self.flat(&object, lines)
+            }
+            _ if has_key => self.record(&Record::new(object, line), false),
+            None if self.documents == 1 && !has_value => {
+                self.flat_line = Some(line);
+                self.flat(&object, lines)
+            }
+            None => Err(no_record(line)),
+            Some(from) => {
+                Err(wrong(line, "expected an object with `key` and `value`")
+                    .with_hint(source(from)))
+            }
+        }
+    }
+
+    /// Takes the object if it is the last line of an export.
+    fn is_trailer(&mut self, object: &Object, text: &str) -> bool {
+        let trailer = object.get("end").and_then(|_| serde_json::from_str::<Trailer>(text).ok());
+        if trailer.as_ref().is_some_and(|trailer| trailer.lines == self.unfinished) {
+            self.unfinished = 0;
+        }
+        trailer.is_some()
+    }
+
+    fn record(&mut self, record: &Record, is_in_array: bool) -> Result<(), CliError> {
+        let (dialect, guess) = match (self.from, record.shape()) {
+            (Some(Origin::Etcd), _) => (Dialect::Etcd, None),
+            (Some(Origin::Consul), _) => (Dialect::Consul, None),
+            (Some(_), _) | (None, Dialect::Plain) => (Dialect::Plain, None),
+            (None, Dialect::Consul) if is_in_array => {
+                // Until a value has decoded to text, they may all be plain.
+                let is_encoded = record.is_encoded(Dialect::Consul);
+                if matches!(is_encoded, Ok(Some(true))) {
+                    self.is_encoded = Some(true);
+                }
+                let is_guess = is_encoded.is_err() && self.is_encoded.is_none();
+                (Dialect::Consul, is_guess.then_some(Remark::Decoded("consul")))
+            }
+            (None, shape) => {
+                if self.is_encoded.is_none() {
+                    self.is_encoded = record.is_encoded(shape)?;
+                }
+                let store = if shape == Dialect::Etcd { "etcd" } else { "consul" };
+                match self.is_encoded {
+                    Some(false) => (Dialect::Plain, None),
+                    Some(true) => (shape, Some(Remark::Decoded(store))),
+                    None => (shape, None),
+                }
+            }
+        };
+        let key = record.read(dialect, &mut self.entries)?;
+        self.unfinished += u64::from(record.is_exported());
+        let may_be_encoded = self.from.is_none() && dialect == Dialect::Plain && !self.has_had_text;
+        if let Some(guess) = guess {
+            self.entries.remarks.add(guess, &key);
+        } else if may_be_encoded && record.looks_encoded() {
+            self.entries.remarks.add(Remark::Encoded, &key);
+        } else {
+            self.has_had_text = true;
+        }
+        Ok(())
+    }
+
+    /// An answer to a range request. It leaves out what is empty, zero or false.
+    fn etcd(&mut self, answer: &Object, lines: &mut Lines) -> Result<(), CliError> {
+        let kvs: Vec<&RawValue> = match answer.get("kvs") {
+            Some(kvs) => parse(kvs.get(), lines.of(kvs))?,
+            None => Vec::new(),
+        };
+        let is_counted = answer.get("count").is_some_and(|it| it.get().trim_matches('"') != "0");
+        self.has_more = answer.get("more").is_some_and(|more| more.get() == "true")
+            || (kvs.is_empty() && is_counted);
+        let mut empty = Some(Vec::new());
+        for element in kvs {
+            let (object, line) = lines.object(element)?;
+            let record = Record::new(object, line);
+            let key = record.read(Dialect::Etcd, &mut self.entries)?;
+            empty.take_if(|_| record.has_value());
+            if let Some(empty) = &mut empty {
+                empty.push(key);
+            }
+        }
+        empty.iter().flatten().for_each(|key| self.entries.remarks.add(Remark::NoValue, key));
+        Ok(())
+    }
+
+    fn flat(&mut self, object: &Object, lines: &mut Lines) -> Result<(), CliError> {
+        for (name, value) in object.fields() {
+            let line = lines.of(value);
+            let text = match json_object::text(value) {
+                Ok(text) => text,
+                Err(_) if json_object::is_nested(value) && self.from == Some(Origin::Flat) => {
+                    value.get().replace("\r\n", "\n")
+                }
+                Err(why) => {
+                    let hint = if json_object::is_nested(value) {
+                        "add --from flat to store it as JSON text, or give each part its own key"
+                    } else {
+                        "write a string, such as \"\", or remove the field"
+                    };
+                    let why = format!("the value of {} {why}", shown(name));
+                    return Err(wrong(line, &why).with_hint(hint));
+                }
+            };
+            self.entries.add(line, name, text.into_bytes())?;
+        }
+        self.entries.keep_last(object.names().count());
+        Ok(())
+    }
+}
+
+/// Finds the lines of the parts of a document, from its start to its end.
+struct Lines<'a> {
+    rest: &'a str,
+    line: u64,
+}
+
+impl Lines<'_> {
+    fn of(&mut self, part: &RawValue) -> u64 {
+        let offset = part.get().as_ptr().addr() - self.rest.as_ptr().addr();
+        let (passed, rest) = self.rest.split_at(offset);
+        self.rest = rest;
+        self.line += newlines(passed.as_bytes());
+        self.line
+    }
+
+    fn object<'a>(&mut self, part: &'a RawValue) -> Result<(Object<'a>, u64), CliError> {
+        let line = self.of(part);
+        if !part.get().starts_with('{') {
+            return Err(wrong(line, "expected an object with `key` and `value` in the array"));
+        }
+        Ok((parse(part.get(), line)?, line))
+    }
+}
+
+fn newlines(text: &[u8]) -> u64 {
+    memchr::memchr_iter(b'\n', text).count() as u64
+}
+
+/// `text` begins in this line of the input.
+fn parse<'a, T: Deserialize<'a>>(text: &'a str, line: u64) -> Result<T, CliError> {
+    serde_json::from_str(text).map_err(|error| {
+        if error.is_eof() {
+            return wrong(line, "the JSON that begins here is truncated");
+        }
+        let why = error.to_string();
+        let why = shown(why.rsplit_once(" at line ").map_or(&*why, |(why, _)| why));
+        // Column 0 is the newline before a line.
+        let later = (error.line() as u64).saturating_sub(1 + u64::from(error.column() == 0));
+        let begin = if later > 0 {
+            format!(", in the JSON value that begins on line {line}")
+        } else {
+            String::new()
+        };
+        wrong(
+            line + later,
+            &format!("invalid JSON near column {}: {why}{begin}", error.column().max(1)),
+        )
+    })
+}
+
+fn is_of_etcd(object: &Object) -> bool {
+    let header = object.get("header").and_then(|it| serde_json::from_str::<Object>(it.get()).ok());
+    let has_kvs = object.get("kvs").is_some_and(|kvs| kvs.get().starts_with('['));
+    !object.has_any(&["key"]) && (has_kvs || header.is_some_and(|it| it.has_any(&["cluster_id"])))
+}
+
+fn no_record(line: u64) -> CliError {
+    wrong(line, "expected an object with `key` and `value`")
+        .with_hint("if each field is a key, add --from flat")
+}
+
+/// Where a format comes from.
+fn source(from: Origin) -> &'static str {
+    match from {
+        Origin::Etcd => "--from etcd reads the output of etcdctl get --prefix PREFIX -w json",
+        Origin::Consul => "--from consul reads the output of consul kv export",
+        Origin::Env | Origin::Json | Origin::Flat => {
+            "omit --from to detect the format automatically"
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

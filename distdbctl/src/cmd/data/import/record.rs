@@ -1,0 +1,266 @@
+//! One object with a key and a value: a line of `export` or `list`, or an entry of etcd or Consul.
+//!
+//! The two stores write base64, and nothing in an entry says so. The other fields identify the
+//! format:
+//!
+//! ```text
+//! Consul   {"key":"a","flags":0,"value":BASE64}
+//! etcd     {"key":BASE64,"create_revision":2,"mod_revision":2,"version":1,"value":BASE64}
+//! list     {"key":"a","value":"1","create_revision":2,"mod_revision":2,"version":1}
+//! ```
+
+use common::key::Key;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+
+use crate::formats::entries::{Entries, wrong};
+use crate::formats::import_warnings::{Remark, shown};
+use crate::formats::json_object::{self, Object, decoded};
+use crate::term::error::CliError;
+
+/// The fields that are read.
+const OWN_FIELDS: [&str; 8] =
+    ["key", "key_b64", "value", "value_b64", "mode", "element", "ttl_ms", "lease"];
+
+/// What `list`, `get` and etcd tell besides.
+const HISTORY_FIELDS: [&str; 4] = ["create_revision", "mod_revision", "version", "found"];
+
+const ETCD_FIELDS: [&str; 6] =
+    ["key", "value", "lease", "create_revision", "mod_revision", "version"];
+
+/// Those of `consul kv export`, and of the HTTP API.
+const CONSUL_FIELDS: [&str; 9] = [
+    "key",
+    "value",
+    "flags",
+    "namespace",
+    "partition",
+    "createindex",
+    "modifyindex",
+    "lockindex",
+    "session",
+];
+
+/// Who has written a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dialect {
+    Plain,
+    Etcd,
+    Consul,
+}
+
+/// An object, and the line where it begins.
+pub(super) struct Record<'a> {
+    object: Object<'a>,
+    line: u64,
+}
+
+impl<'a> Record<'a> {
+    pub(super) fn new(mut object: Object<'a>, line: u64) -> Self {
+        object.lower_names();
+        Self { object, line }
+    }
+
+    /// The dialect that its fields suggest. The values may still speak against it.
+    pub(super) fn shape(&self) -> Dialect {
+        let has_only = |known: &[&str]| self.object.names().all(|name| known.contains(&name));
+        if self.count("flags") > 0 && has_only(&CONSUL_FIELDS) {
+            Dialect::Consul
+        } else if self.object.get("mod_revision").is_some()
+            && has_only(&ETCD_FIELDS)
+            && !self.begins_with(["key", "value"])
+        {
+            Dialect::Etcd
+        } else {
+            Dialect::Plain
+        }
+    }
+
+    /// Whether a record of this shape is in base64; `None` if it makes no difference.
+    pub(super) fn is_encoded(&self, shape: Dialect) -> Result<Option<bool>, CliError> {
+        let (key, value) = (self.object.get("key").and_then(decoded), self.object.get("value"));
+        let Some(bytes) = value.map_or(Some(Vec::new()), decoded) else { return Ok(Some(false)) };
+        let is_in_order = self.begins_with(["key", "create_revision"]);
+        let (store, flag) = match (shape, key) {
+            (Dialect::Plain, _) | (Dialect::Etcd, None) => return Ok(Some(false)),
+            (Dialect::Consul, _) if bytes.is_empty() => return Ok(None),
+            (Dialect::Consul, _) if is_text(&bytes) => return Ok(Some(true)),
+            (Dialect::Consul, _) => ("Consul", "consul"),
+            (Dialect::Etcd, Some(key)) if !is_text(&key) => {
+                return Ok(Some(is_in_order && value.is_some()));
+            }
+            (Dialect::Etcd, Some(_)) if is_in_order => return Ok(Some(true)),
+            (Dialect::Etcd, Some(_)) => ("etcd", "etcd"),
+        };
+        let why = format!("this may be an entry of {store} in base64, or plain text");
+        let hint = format!("add --from {flag} to decode it, or --from json to store it as it is");
+        Err(wrong(self.line, &why).with_hint(hint))
+    }
+
+    /// Whether `export` has written it.
+    pub(super) fn is_exported(&self) -> bool {
+        self.object.get("mode").is_some()
+    }
+
+    /// Adds its entry, and returns its key.
+    pub(super) fn read(&self, dialect: Dialect, entries: &mut Entries) -> Result<String, CliError> {
+        let encoded = self.object.get("key_b64").filter(|_| dialect == Dialect::Plain);
+        let Some(key) = self.object.get("key").or(encoded) else {
+            return Err(wrong(self.line, "expected an object with `key` and `value`"));
+        };
+        if let Some(name) = OWN_FIELDS.iter().find(|name| self.count(name) > 1) {
+            return Err(wrong(self.line, &format!("the field `{name}` occurs twice")));
+        }
+        let key = match dialect {
+            Dialect::Plain => self.plain(key, entries)?,
+            Dialect::Consul => self.consul(self.key(key)?, entries)?,
+            Dialect::Etcd => self.etcd(entries)?,
+        };
+        let is_known = |name: &&str| match dialect {
+            Dialect::Plain => OWN_FIELDS.contains(name) || HISTORY_FIELDS.contains(name),
+            Dialect::Etcd => ETCD_FIELDS.contains(name),
+            Dialect::Consul => CONSUL_FIELDS.contains(name),
+        };
+        for name in self.object.names().filter(|name| !is_known(name)) {
+            entries.remarks.add_unknown(name, &key);
+        }
+        if self.is_set("lease") && self.object.get("ttl_ms").is_none() {
+            entries.remarks.add(Remark::Lease, &key);
+        }
+        Ok(key)
+    }
+
+    /// Whether the value is text in base64, as in an entry of etcd or Consul that jq has trimmed.
+    pub(super) fn looks_encoded(&self) -> bool {
+        let is_listed = self.is_set("version") && !self.is_base64("key");
+        !self.is_exported() && !is_listed && self.is_base64("value")
+    }
+
+    fn is_base64(&self, name: &str) -> bool {
+        self.object.get(name).and_then(decoded).as_deref().is_some_and(is_text)
+    }
+
+    pub(super) fn has_value(&self) -> bool {
+        self.object.get("value").is_some()
+    }
+
+    fn plain(&self, key: &RawValue, entries: &mut Entries) -> Result<String, CliError> {
+        let binary = self.binary_key()?;
+        let key = match &binary {
+            Some(bytes) => bytes.escape_ascii().to_string(),
+            None => self.key(key)?,
+        };
+        let wrong = |why: &str| wrong(self.line, &format!("key {} {why}", shown(&key)));
+        let value = match (self.object.get("value"), self.object.get("value_b64")) {
+            (Some(_), Some(_)) => return Err(wrong("has both `value` and `value_b64`")),
+            (Some(value), None) => {
+                json_object::text(value).map(String::into_bytes).map_err(|why| {
+                    wrong(&format!("has a value that {why}"))
+                        .with_hint("write it as a string: jq '.value |= tostring'")
+                })?
+            }
+            (None, Some(value)) => decoded(value).ok_or_else(|| wrong("has invalid base64"))?,
+            (None, None) => {
+                return Err(wrong("has no value").with_hint(
+                    "write \"value\":\"\" for an empty one; if each field is a key, add --from flat",
+                ));
+            }
+        };
+        let (mode, ttl_ms) = (self.field("mode")?, self.ttl_ms()?);
+        let element = self.field("element")?.unwrap_or(false);
+        let entry = match binary {
+            Some(bytes) => entries.add_bytes(self.line, &bytes, value)?,
+            None => entries.add(self.line, &key, value)?,
+        };
+        (entry.mode, entry.element, entry.ttl_ms) = (mode, element, ttl_ms);
+        Ok(key)
+    }
+
+    fn consul(&self, key: String, entries: &mut Entries) -> Result<String, CliError> {
+        let value = self.base64("value")?;
+        if key.ends_with('/') && value.is_empty() {
+            entries.remarks.add(Remark::Folder, &key);
+            return Ok(key);
+        }
+        if self.is_set("flags") {
+            entries.remarks.add(Remark::Flags, &key);
+        }
+        if self.is_set("namespace") || self.is_set("partition") {
+            entries.remarks.add(Remark::Namespace, &key);
+        }
+        entries.add_foreign(self.line, key.as_bytes(), value)?;
+        Ok(key)
+    }
+
+    fn etcd(&self, entries: &mut Entries) -> Result<String, CliError> {
+        let key = self.base64("key")?;
+        entries.add_foreign(self.line, &key, self.base64("value")?)?;
+        Ok(String::from_utf8_lossy(&key).into_owned())
+    }
+
+    fn key(&self, key: &RawValue) -> Result<String, CliError> {
+        json_object::text(key).map_err(|why| wrong(self.line, &format!("the key {why}")))
+    }
+
+    /// `export` writes it as `key_b64`, and `list --binary` as an object.
+    fn binary_key(&self) -> Result<Option<Vec<u8>>, CliError> {
+        let wrong = |why| wrong(self.line, why);
+        match (self.object.get("key"), self.object.get("key_b64")) {
+            (Some(_), Some(_)) => Err(wrong("the entry has both `key` and `key_b64`")),
+            (None, Some(key)) => {
+                decoded(key).map(Some).ok_or_else(|| wrong("`key_b64` is not base64"))
+            }
+            (key, None) => {
+                let key = key.filter(|key| json_object::is_nested(key));
+                let key = key.and_then(|key| serde_json::from_str::<Key>(key.get()).ok());
+                Ok(key.map(|key| key.as_bytes().to_vec()))
+            }
+        }
+    }
+
+    /// etcd leaves out an empty value, and Consul's HTTP API writes null.
+    fn base64(&self, name: &str) -> Result<Vec<u8>, CliError> {
+        self.object.get(name).map_or(Some(Vec::new()), decoded).ok_or_else(|| {
+            let key = shown(self.object.get("key").map_or("", RawValue::get));
+            wrong(self.line, &format!("the {name} of the entry {key} is not base64"))
+                .with_hint("if nothing is encoded, add --from json")
+        })
+    }
+
+    /// Spreadsheets and other programs also write "5000" and 5000.0.
+    fn ttl_ms(&self) -> Result<Option<u64>, CliError> {
+        let text = self.object.get("ttl_ms").and_then(|value| json_object::text(value).ok());
+        let whole = text.and_then(|text| text.strip_suffix(".0").unwrap_or(&text).parse().ok());
+        if whole.is_some() { Ok(whole) } else { self.field("ttl_ms") }
+    }
+
+    fn field<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, CliError> {
+        let Some(value) = self.object.get(name) else { return Ok(None) };
+        serde_json::from_str(value.get()).map_err(|error| {
+            let why = error.to_string();
+            let why = why.rsplit_once(" at line ").map_or(&*why, |(why, _)| why);
+            wrong(self.line, &format!("field `{name}`: {}", shown(why)))
+        })
+    }
+
+    /// Whether the field is there, and not at its default.
+    fn is_set(&self, name: &str) -> bool {
+        let is_default =
+            |it: &RawValue| matches!(it.get().trim_matches('"'), "" | "0" | "0.0" | "default");
+        self.object.get(name).is_some_and(|value| !is_default(value))
+    }
+
+    fn count(&self, name: &str) -> usize {
+        self.object.names().filter(|its| *its == name).count()
+    }
+
+    fn begins_with(&self, names: [&str; 2]) -> bool {
+        self.object.names().take(2).eq(names)
+    }
+}
+
+/// Few words are, by chance, the base64 of such bytes.
+fn is_text(bytes: &[u8]) -> bool {
+    let is_printable = |it: char| !it.is_control() || it.is_ascii_whitespace();
+    !bytes.is_empty() && str::from_utf8(bytes).is_ok_and(|text| text.chars().all(is_printable))
+}

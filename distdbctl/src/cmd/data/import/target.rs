@@ -1,0 +1,120 @@
+//! The request that stores an entry, which depends on the mode of its key.
+
+use std::collections::BTreeSet;
+
+use common::client::pipeline::Asked;
+use common::client::retry::{Awaits, modes_of};
+use common::key::Key;
+use common::modes::{Mode, ModeTable, Resolver};
+use common::ops::compare::Conditions;
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::keys::{self, Element, Range};
+use common::ops::reply;
+use common::ops::request::{Call, Request};
+use common::ops::status::Status;
+use common::value::Value;
+
+use crate::cmd::data::import::existing_keys::Existing;
+use crate::cmd::data::import::flags::OnConflict;
+use crate::formats::entries::Entry;
+use crate::term::client::{Client, decode};
+use crate::term::error::{CliError, Code};
+
+/// The cluster that takes the keys.
+pub(super) struct Target {
+    client: Client,
+    on_conflict: OnConflict,
+    modes: ModeTable,
+    /// The keys that are there in causal and broadcast mode, which have no conditions.
+    there: BTreeSet<Key>,
+    existing: Existing,
+    skipped: u64,
+    pub(super) takes_binary: bool,
+}
+
+/// What a request is about.
+pub(super) struct Pending {
+    pub(super) line: u64,
+    pub(super) key: Key,
+    /// The mode in which it was exported, and the mode here, if they differ.
+    pub(super) moved: Option<(Mode, Mode)>,
+}
+
+impl Target {
+    pub(super) fn new(
+        mut client: Client,
+        on_conflict: OnConflict,
+        prefix: String,
+    ) -> Result<Self, CliError> {
+        client.connect(Awaits::Known, client.deadline())?;
+        let status: Status = client.ask(&Request::Status)?;
+        let (modes, mut there) =
+            (modes_of(&status).ok_or_else(decode::contradictory)?, BTreeSet::new());
+        let takes_binary = status.raft.is_some_and(|raft| raft.cluster_version >= 3);
+        let rows = modes.rows().iter().filter(|(_, rule)| rule.mode() != Mode::Raft);
+        for (prefix, _) in rows.filter(|_| on_conflict != OnConflict::Overwrite) {
+            let range = Range { prefix: prefix.clone(), keys_only: true, ..Range::new() };
+            let listed = client.pages(Request::List(range), |_, page: reply::List| {
+                there.extend(page.items.into_iter().map(|item| item.key));
+                Ok(())
+            });
+            listed.or_else(|it| {
+                if it.code == Code::Node(ErrorCode::Denied) { Ok(()) } else { Err(it) }
+            })?;
+        }
+        Ok(Self {
+            client,
+            on_conflict,
+            modes,
+            there,
+            existing: Existing::new(prefix),
+            skipped: 0,
+            takes_binary,
+        })
+    }
+
+    /// The number of entries that took no request.
+    pub(super) fn skipped(&self) -> u64 {
+        self.skipped
+    }
+
+    /// Whether a conflict is known before the request is sent.
+    fn is_conflict(&mut self, key: &Key, mode: Mode) -> Result<bool, CliError> {
+        if mode != Mode::Raft {
+            return Ok(self.there.contains(key));
+        }
+        Ok(self.on_conflict == OnConflict::Fail && !self.existing.insert(&mut self.client, key)?)
+    }
+
+    /// `None` if the entry is skipped.
+    pub(super) fn request(&mut self, entry: Entry) -> Result<Option<(Asked, Pending)>, CliError> {
+        let Entry { line, key, value, mode, element, ttl_ms } = entry;
+        let rule = self.modes.rule_of(key.as_str());
+        let request = if element {
+            Request::Add(Element::new(key.clone(), value))
+        } else if rule.resolver() == Some(Resolver::Set) {
+            // `list` shows a set as lines. The pipeline takes one request for each key.
+            let part = |line: &[u8]| Value::try_from(line.to_vec()).expect("it is a part of one");
+            let add = |line| Request::Add(Element::new(key.clone(), part(line)));
+            let mut lines = value.as_bytes().split(|byte| *byte == b'\n');
+            let last = lines.next_back().unwrap_or_default();
+            lines.try_for_each(|line| self.client.ask::<reply::Written>(&add(line)).map(drop))?;
+            add(last)
+        } else if !self.is_conflict(&key, rule.mode())? {
+            let if_absent = rule.mode() == Mode::Raft && self.on_conflict != OnConflict::Overwrite;
+            let conditions = Conditions { if_absent, ..Conditions::default() };
+            Request::Put(keys::Put { conditions, ttl_ms, ..keys::Put::new(key.clone(), value) })
+        } else if self.on_conflict == OnConflict::Skip {
+            self.skipped += 1;
+            return Ok(None);
+        } else {
+            let message = format!("line {line}, key {key}: it already exists");
+            let failure = Failure::new(ErrorCode::ConditionFailed, message);
+            return Err(failure
+                .with_hint("import again with --on-conflict skip or overwrite")
+                .into());
+        };
+        let moved = mode.map(|from| (from, rule.mode())).filter(|(from, to)| from != to);
+        Ok(Some((Asked::Command(Box::new(Call::new(request))), Pending { line, key, moved })))
+    }
+}

@@ -1,0 +1,194 @@
+//! `lease`: keys that expire together unless they are kept alive.
+
+use std::time::{Duration, Instant};
+
+use clap::Subcommand;
+use common::identity::LeaseId;
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::locks::{LeaseGrant, LeaseList, LeaseShow, NamedLease};
+use common::ops::reply::{self, Leases, Revoked};
+use common::ops::request::Request;
+use common::ops::status::Hello;
+use common::time::millis;
+
+use crate::support::binary_keys::Binary;
+use crate::support::changed_field::IfExists;
+use crate::support::flags::Once;
+use crate::support::single_request::Ask;
+use crate::term::answer::{CommandOutput, Text};
+use crate::term::arguments::duration;
+use crate::term::client::Client;
+use crate::term::error::{CliError, Code};
+use crate::term::exit::Exit;
+use crate::term::interrupt;
+use crate::term::output::Output;
+
+/// `lease`.
+#[derive(Debug, Subcommand)]
+#[command(defer = true)]
+pub(crate) enum Lease {
+    /// Create a lease, and print its id
+    Grant {
+        /// Its time to live
+        #[arg(value_parser = duration)]
+        ttl: Duration,
+        /// Its id: up to 16 hexadecimal digits
+        #[arg(long, value_name = "ID")]
+        id: Option<LeaseId>,
+        #[command(flatten)]
+        once: Once,
+    },
+    /// Show the remaining time and the keys of a lease
+    Show {
+        /// Its id
+        id: LeaseId,
+        #[command(flatten)]
+        binary: Binary,
+    },
+    /// List all leases
+    #[command(visible_alias = "ls")]
+    List,
+    /// Renew a lease for its full TTL
+    Renew {
+        /// Its id
+        id: LeaseId,
+    },
+    /// Keep a lease alive until this command is stopped; exit 6 if it is lost
+    Keep {
+        /// Its id
+        id: LeaseId,
+    },
+    /// Revoke a lease, delete its keys, and print their number
+    Revoke {
+        /// Its id
+        id: LeaseId,
+        #[command(flatten)]
+        once: Once,
+        #[command(flatten)]
+        if_exists: IfExists,
+    },
+}
+
+pub(crate) fn grant(ttl: Duration, lease: Option<LeaseId>) -> Ask {
+    let request = LeaseGrant { lease, ..LeaseGrant::new(millis(ttl)) };
+    let see = |reply: reply::Lease| CommandOutput::new(Text::plain(reply.lease), reply);
+    Ask::new(Request::LeaseGrant(request), see)
+}
+
+pub(crate) fn renew(lease: LeaseId) -> Ask {
+    let see = |reply: reply::Lease| CommandOutput::new(Text::NOTHING, reply);
+    Ask::new(Request::LeaseKeepAlive(NamedLease { lease }), see)
+}
+
+pub(crate) fn revoke(lease: LeaseId) -> Ask {
+    let see = |reply: Revoked| CommandOutput::new(Text::plain(reply.deleted), reply);
+    Ask::new(Request::LeaseRevoke(NamedLease { lease }), see)
+}
+
+pub(crate) fn show(lease: LeaseId, binary: Binary) -> Ask {
+    let show = if binary.is_on { LeaseShow::from_bytes(lease, b"") } else { LeaseShow::new(lease) };
+    Ask::new(Request::LeaseShow(show), shown)
+}
+
+/// How long it lasts, and the keys, a line each.
+fn shown(lease: reply::Lease) -> CommandOutput<reply::Lease> {
+    let keys = lease.keys.iter().flatten().map(|key| vec![key.as_bytes().into()]);
+    let row = row(&lease).into_iter().map(String::into_bytes).collect();
+    let lines = [row].into_iter().chain(keys).collect();
+    CommandOutput::new(Text::Cells(lines), lease)
+}
+
+/// Shows a lease with all pages of its keys.
+pub(crate) fn show_all(
+    client: &mut Client,
+    lease: LeaseId,
+    binary: Binary,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    let mut all: Option<reply::Lease> = None;
+    client.pages(show(lease, binary).request, |_, page: reply::Lease| {
+        match &mut all {
+            Some(all) => all.keys.get_or_insert_default().extend(page.keys.into_iter().flatten()),
+            None => all = Some(reply::Lease { more: false, next: None, ..page }),
+        }
+        Ok(())
+    })?;
+    let all = all.expect("there is one page at least");
+    if !binary.is_on && all.keys.as_ref().is_some_and(|it| (it.len() as u64) < all.keys_count) {
+        output.note("not all of its keys are listed; --binary includes binary keys");
+    }
+    output.answer(&shown(all))
+}
+
+pub(crate) fn list() -> Ask {
+    Ask::new(Request::LeaseList(LeaseList::new()), |Leases { leases, .. }: Leases| listed(leases))
+}
+
+fn listed(leases: Vec<reply::Lease>) -> CommandOutput<reply::Lease> {
+    let rows = leases.iter().map(row).collect();
+    CommandOutput::each(Text::Table(&["lease", "ttl", "remaining", "keys"], rows), leases)
+}
+
+/// Lists all pages of leases.
+pub(crate) fn list_all(client: &mut Client, output: &mut Output) -> Result<Exit, CliError> {
+    let mut leases = Vec::new();
+    client.pages(list().request, |_, page: Leases| {
+        leases.extend(page.leases);
+        Ok(())
+    })?;
+    output.answer(&listed(leases))
+}
+
+fn row(lease: &reply::Lease) -> Vec<String> {
+    let duration = |ms| humantime::format_duration(Duration::from_millis(ms)).to_string();
+    let keys = lease.keys_count.to_string();
+    vec![lease.lease.to_string(), duration(lease.ttl_ms), duration(lease.remaining_ms), keys]
+}
+
+/// Renews it again and again, each time when a third of its time is over.
+pub(crate) fn keep(client: &mut Client, id: LeaseId) -> Result<Exit, CliError> {
+    let renew = |client: &mut Client| client.ask::<reply::Lease>(&renew(id).request);
+    let cluster =
+        |client: &mut Client| client.ask::<Hello>(&Request::Hello).map(|hello| hello.cluster);
+    let mut ttl = Duration::from_millis(renew(client)?.ttl_ms);
+    let mut kept = Instant::now();
+    let mut pause = ttl / 3;
+    let ours = cluster(client)?;
+    loop {
+        if interrupt::pause(pause).is_err() {
+            return Ok(Exit::DONE); // Ctrl-C: it was asked to.
+        }
+        let asked = Instant::now();
+        // One that was founded anew may have a lease of the same name.
+        let kept_on = cluster(client).and_then(|its| match its.is_none() || its == ours {
+            true => renew(client),
+            false => Err(Failure::new(
+                ErrorCode::LeaseLost,
+                "the node now belongs to a different cluster",
+            )
+            .into()),
+        });
+        match kept_on {
+            Ok(reply) => {
+                (kept, ttl) = (asked, Duration::from_millis(reply.ttl_ms));
+                pause = ttl / 3;
+            }
+            Err(problem) if problem.code == Code::Node(ErrorCode::LeaseLost) => {
+                return Err(problem);
+            }
+            // The node may be about to come back, or the lease to be kept by it all the same.
+            Err(problem) if kept.elapsed() >= ttl => {
+                let message = format!("the lease could not be kept alive in time: {problem}");
+                return Err(CliError {
+                    code: Code::Node(ErrorCode::LeaseLost),
+                    message,
+                    ..problem
+                });
+            }
+            Err(_) => pause = RETRY_PAUSE.min(ttl / 3),
+        }
+    }
+}
+
+/// When to try again where nobody has answered.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);

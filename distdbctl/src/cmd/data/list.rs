@@ -1,0 +1,125 @@
+//! `list`: prints keys and values, or their number.
+
+use std::ffi::OsString;
+
+use clap::Args as ClapArgs;
+use common::ops::keys::Range;
+use common::ops::reply;
+use common::ops::request::Request;
+use common::ops::scan::{Page, Sort};
+use common::ops::span::Span;
+use serde::Serialize;
+
+use crate::support::binary_keys::{self, Binary};
+use crate::support::flags::When;
+use crate::support::operands::prefix;
+use crate::support::printing::items::listed;
+use crate::support::ranges::SortBy;
+use crate::support::single_request::Ask;
+use crate::term::answer::{CommandOutput, Text};
+use crate::term::arguments;
+use crate::term::client::Client;
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::flags::{Freshness, Globals};
+use crate::term::output::Output;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct List {
+    /// Only keys with this prefix; default: all
+    pub(crate) prefix: Option<OsString>,
+    /// Print only the keys
+    #[arg(long)]
+    pub(crate) keys: bool,
+    /// Print only the values
+    #[arg(long, conflicts_with_all = ["keys", "count"])]
+    pub(crate) values: bool,
+    /// Print only their number
+    #[arg(long, conflicts_with = "keys")]
+    pub(crate) count: bool,
+    /// Only this key and those after it
+    #[arg(long, value_name = "KEY")]
+    pub(crate) start: Option<OsString>,
+    /// Only the keys before this one
+    #[arg(long, value_name = "KEY")]
+    pub(crate) end: Option<OsString>,
+    /// The maximum number of keys; 0: no limit
+    #[arg(long, value_name = "N")]
+    pub(crate) limit: Option<u64>,
+    /// Sort by this, before the limit applies (raft mode)
+    #[arg(long, value_name = "WHAT", value_enum, conflicts_with_all = ["count", "at"])]
+    pub(crate) sort_by: Option<SortBy>,
+    /// Sort in descending order (raft mode)
+    #[arg(long, conflicts_with_all = ["count", "at"])]
+    pub(crate) reverse: bool,
+    #[command(flatten)]
+    pub(crate) when: When,
+    #[command(flatten)]
+    pub(crate) freshness: Freshness,
+    #[command(flatten)]
+    pub(crate) binary: Binary,
+}
+
+impl List {
+    fn span(&self) -> Result<Span, CliError> {
+        self.binary.span(self.prefix.as_deref(), self.start.as_deref(), self.end.as_deref())
+    }
+}
+
+/// What `list --count` prints as JSON.
+#[derive(Serialize)]
+struct Count {
+    count: u64,
+}
+
+/// However long the list, the memory it takes is a page's. In raft mode all pages are as of the
+/// revision of the first.
+pub(crate) fn list(list: &List) -> Result<Ask, CliError> {
+    let (sort, values) = (list.sort_by.map_or(Sort::Key, Sort::from), list.values);
+    if sort != Sort::Key || list.reverse || list.binary.is_on {
+        let mut scan = binary_keys::scan(list.span()?, list.when.moment());
+        (scan.sort, scan.descending, scan.limit) = (sort, list.reverse, list.limit.unwrap_or(0));
+        (scan.keys_only, scan.count_only, scan.read) =
+            (list.keys, list.count, list.freshness.read());
+        return Ok(if list.count {
+            Ask::new(Request::Scan(scan), |page: Page| counted(page.count.unwrap_or(0)))
+        } else {
+            Ask::trying(Request::Scan(scan), move |page: Page| listed(page.items, values))
+        });
+    }
+    let range = Range {
+        prefix: prefix(list.prefix.as_deref())?,
+        start: list.start.as_deref().map(arguments::prefix).transpose()?,
+        end: list.end.as_deref().map(arguments::prefix).transpose()?,
+        // As etcdctl has it, 0 is no limit.
+        limit: list.limit.filter(|limit| *limit > 0),
+        keys_only: list.keys,
+        count_only: list.count,
+        read: list.freshness.read(),
+        at: list.when.moment(),
+        ..Range::new()
+    };
+    let request = Request::List(range);
+    Ok(if list.count {
+        Ask::new(request, |reply: reply::List| counted(reply.count))
+    } else {
+        Ask::trying(request, move |reply: reply::List| listed(reply.items, values))
+    })
+}
+
+fn counted(count: u64) -> CommandOutput<Count> {
+    CommandOutput::new(Text::plain(count), Count { count })
+}
+
+/// Outside a batch, it also says what it leaves out.
+pub(crate) fn list_any(
+    globals: &Globals,
+    list: &List,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    let (ask, client) = (self::list(list)?, &mut Client::new(globals)?);
+    let exit = ask.run(client, output)?;
+    output.flush()?;
+    binary_keys::note_omitted(client, &list.span()?, &[list.when.moment()], output);
+    Ok(exit)
+}

@@ -1,0 +1,84 @@
+//! `put`: stores a value.
+
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
+
+use clap::Args as ClapArgs;
+use common::ops::compare::Conditions;
+use common::ops::request::Request;
+use common::ops::{keys, reply};
+use common::time::millis;
+use common::value::Value;
+
+use crate::support::binary_keys::Binary;
+use crate::support::flags::{Guard, PutGuard, Source, Writing, check_acks, conditions};
+use crate::support::operands::{checked, value};
+use crate::support::printing::items::written;
+use crate::support::ranges;
+use crate::support::single_request::Ask;
+use crate::term::answer::{self, CommandOutput, Text};
+use crate::term::error::CliError;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Put {
+    /// The key: 1 to 1,024 bytes of UTF-8 without control characters
+    pub(crate) key: OsString,
+    #[command(flatten)]
+    pub(crate) source: Source,
+    #[command(flatten)]
+    pub(crate) guard: Guard,
+    #[command(flatten)]
+    pub(crate) put_guard: PutGuard,
+    #[command(flatten)]
+    pub(crate) writing: Writing,
+    #[command(flatten)]
+    pub(crate) binary: Binary,
+}
+
+impl Put {
+    /// One without a flag.
+    pub(crate) fn plain(key: &OsStr, value: &OsStr) -> Self {
+        let source = Source { value: Some(value.into()), is_literal: false };
+        let (guard, put_guard, writing, binary) = Default::default();
+        Self { key: key.into(), source, guard, put_guard, writing, binary }
+    }
+}
+
+/// The value is read last, after all arguments have been checked.
+pub(crate) fn put(put: Put) -> Result<Ask, CliError> {
+    let (guard, previous) = (put.put_guard, put.guard.previous);
+    let if_value = guard.if_value.map(|value| checked(value.as_bytes().to_vec()));
+    let conditions = Conditions {
+        if_absent: guard.if_absent,
+        if_exists: guard.if_exists,
+        if_value: if_value.transpose()?,
+        ..conditions(&put.guard)
+    };
+    let asked = keys::Put {
+        acks: put.writing.acks(),
+        context: put.writing.context,
+        conditions,
+        lease: guard.lease,
+        ttl_ms: guard.ttl.map(millis),
+        previous,
+        ..keys::Put::new(put.binary.key(&put.key)?, Value::default())
+    };
+    let keeps = guard.keep_value || guard.keep_lease;
+    check_acks(asked.takes_consensus() || keeps, asked.acks)?;
+    let asked =
+        if guard.keep_value { asked } else { keys::Put { value: value(&put.source)?, ..asked } };
+    if keeps {
+        let ask = ranges::put_keeping(asked, guard.keep_value, guard.keep_lease);
+        return Ok(ask.once(put.writing.once));
+    }
+    let request = Request::Put(asked);
+    let ask = if previous {
+        Ask::trying(request, |reply: reply::Written| {
+            let value = answer::value(&reply.previous, &reply.previous_b64)?;
+            Ok(CommandOutput::new(Text::Previous(reply.revision.to_string(), value), reply))
+        })
+    } else {
+        Ask::new(request, written)
+    };
+    Ok(ask.once(put.writing.once))
+}

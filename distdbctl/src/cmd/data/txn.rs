@@ -1,0 +1,140 @@
+//! `txn`: executes several operations atomically.
+
+mod dialect;
+mod escapes;
+mod grammar;
+mod lexer;
+mod results;
+#[cfg(test)]
+mod tests;
+
+use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::io::{IsTerminal, stdin};
+use std::path::{Path, PathBuf};
+
+use clap::Args as ClapArgs;
+use common::ops::compare::{Compare, Target};
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::request::{Call, Request};
+use common::{client, text};
+
+use crate::formats::dollar_quote;
+use crate::support::flags::Once;
+use crate::support::single_request::Ask;
+use crate::term::arguments;
+use crate::term::error::{CliError, Code, OwnCode};
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Txn {
+    /// The transaction, as text or JSON; default, or '-': stdin
+    pub(crate) text: Option<OsString>,
+    /// Read it from this file
+    #[arg(short, long, conflicts_with = "text")]
+    pub(crate) file: Option<PathBuf>,
+    /// Only if this fencing token is that of the lock's latest holder; else run neither branch, and exit 3
+    #[arg(long, value_name = "TOKEN")]
+    pub(crate) fence: Option<u64>,
+    #[command(flatten)]
+    pub(crate) once: Once,
+}
+
+impl Txn {
+    /// Whether neither a word nor a file has it.
+    pub(crate) fn is_from_stdin(&self) -> bool {
+        let is_stdin = |text: &OsStr| text == "-";
+        self.text.as_deref().is_none_or(is_stdin)
+            && self.file.as_deref().map(Path::as_os_str).is_none_or(is_stdin)
+    }
+}
+
+/// A transaction has no more bytes than a line of the protocol, but its text may have escapes.
+const TEXT_BYTES_MAX: u64 = 4 * common::sizes::LINE_BYTES_MAX as u64;
+
+pub(crate) fn txn(txn: Txn) -> Result<Ask, CliError> {
+    let (request, warnings) = parse(&read(&txn)?)?;
+    let request = match txn.fence {
+        Some(token) => fenced(&request, token)?,
+        None => request,
+    };
+    let (asked, blamed) = (request.clone(), request.clone());
+    let ask = Ask::viewing(request, Box::new(move |line| results::answer(&asked, line)));
+    let ask = ask.explaining(move |problem| blame_version(&blamed, problem));
+    Ok(Ask { warnings, ..ask.once(txn.once) })
+}
+
+fn fenced(request: &Request, token: u64) -> Result<Request, CliError> {
+    if matches!(request, Request::TransactFenced(_)) {
+        return Err(CliError::usage("--fence doesn't work with the operation transact_fenced")
+            .with_hint("put the token in its field `fence`"));
+    }
+    if let Request::Txn(txn) = request {
+        txn.check()?;
+    }
+    let transaction = client::txn::general(request).expect("it is a valid transaction");
+    Ok(client::txn::request(&transaction, false, Some(token))?)
+}
+
+/// A daemon that knows only version 1 takes a later condition for a malformed one.
+fn blame_version(request: &Request, problem: CliError) -> CliError {
+    if problem.code == Code::Node(ErrorCode::UnknownOp) {
+        return problem.with_hint("upgrade all members, then run distdbctl upgrade finalize");
+    }
+    let is_unread = matches!(request, Request::Txn(_))
+        && problem.code == Code::Node(ErrorCode::BadRequest)
+        && problem.message.starts_with("field `if[");
+    match request.check_version(1) {
+        Err(failure) if is_unread => CliError { applied: problem.applied, ..failure.into() },
+        Ok(()) | Err(_) => problem,
+    }
+}
+
+/// A text form, or the JSON object of the protocol. Also returns warnings.
+fn parse(text: &str) -> Result<(Request, Vec<String>), CliError> {
+    if !text.trim_start().starts_with('{') {
+        let parsed = dialect::parse(text).map_err(|error| Failure::bad_request(error.to_string()));
+        let (request, warnings) = parsed?;
+        let mut warnings: Vec<_> = warnings.iter().map(ToString::to_string).collect();
+        warnings.extend(text.trim().is_empty().then(|| "the transaction is empty".to_owned()));
+        return Ok((request, warnings));
+    }
+    let mut members: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text)
+        .map_err(|error| Failure::bad_request(format!("the txn is not a JSON object: {error}")))?;
+    if members.get("op").is_none_or(|op| op != "transact" && op != "transact_fenced") {
+        members.insert("op".to_owned(), "txn".into());
+    }
+    let line = serde_json::to_vec(&members).expect("it was just parsed");
+    let request = Call::parse(&line).map_err(|error| error.failure)?.request;
+    let warning = warning_of_json(&request);
+    Ok((request, warning.into_iter().collect()))
+}
+
+fn warning_of_json(request: &Request) -> Option<String> {
+    let Request::Txn(txn) = request else { return None };
+    let at = txn.compares.iter().position(|Compare { relation, target, .. }| {
+        matches!(target, Target::Value(value) if grammar::orders_digits(*relation, value))
+    })?;
+    Some(format!(
+        "if[{at}] compares bytes, so 10 is less than 9; to compare numbers, write \
+         \"target\":\"number\""
+    ))
+}
+
+fn read(txn: &Txn) -> Result<String, CliError> {
+    let (name, read) = match (&txn.text, &txn.file) {
+        (None, None) if stdin().is_terminal() => {
+            return Err(CliError::usage("the transaction is missing, and stdin is a terminal")
+                .with_hint("pass it as an argument, or with --file FILE"));
+        }
+        // "$(cat FILE)" brings the file's byte order mark.
+        (Some(typed), _) if !txn.is_from_stdin() => {
+            return Ok(arguments::utf8(typed)?.trim_start_matches(text::MARK).to_owned());
+        }
+        (_, Some(path)) if !txn.is_from_stdin() => {
+            let read = File::open(path).and_then(|file| text::read_to_string(file, TEXT_BYTES_MAX));
+            (path.display().to_string(), read)
+        }
+        (_, _) => ("stdin".to_owned(), text::read_to_string(stdin().lock(), TEXT_BYTES_MAX)),
+    };
+    read.map_err(|error| CliError::new(OwnCode::Input, format!("can't read {name}: {error}")))
+}

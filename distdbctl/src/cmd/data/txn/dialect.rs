@@ -1,0 +1,99 @@
+//! Distinguishes distdb's text form from the input of `etcdctl txn`, and parses the latter.
+//!
+//! That input has three sections with one item per line, and an empty line after each: the
+//! conditions, the operations if they hold, and the operations if not.
+
+use common::ops::request::Request;
+
+use super::grammar::{Branch, Parser, Separators};
+use super::lexer::{Dialect, LINE_ENDS, Remark};
+
+/// How the prompts of `etcdctl txn -i` begin, which its documentation shows with the input.
+const PROMPTS: [&str; 3] = ["compares:", "success requests (", "failure requests ("];
+
+/// Reads a transaction in either form. Also returns warnings.
+pub(super) fn parse(text: &str) -> Result<(Request, Vec<Remark>), Remark> {
+    let mut parser = Parser::new(text);
+    let (first, after) = parser.words.look_ahead();
+    let is_condition = after == Some('(') && !parser.words.is_at(&["if"]);
+    if is_condition || PROMPTS.contains(&first) {
+        return etcd(text, parser.words.next());
+    }
+    // A text such as `list # ; get a` is valid without comments, and keeps that meaning.
+    let mut plain = Parser::new(text);
+    plain.words.resume(text, 0, Dialect::Uncommented);
+    if text.contains('#') && plain.txn().is_ok() && plain.separators().line_ends == 0 {
+        if let Some((start, _)) = lines(text).find(|(_, it)| it.trim_start().starts_with('#')) {
+            let what = "# is read as a part of a word here; for a comment, write a space after it";
+            plain.words.warn(start, what.to_owned());
+        }
+        return Ok(plain.finish());
+    }
+    parser.txn()?;
+    check_unambiguous(text, &mut parser)?;
+    Ok(parser.finish())
+}
+
+/// Reads etcdctl's form from the line that has the offset `first`.
+fn etcd(text: &str, first: usize) -> Result<(Request, Vec<Remark>), Remark> {
+    let (mut parser, mut section) = (Parser::new(text), 0);
+    for (start, line) in lines(text).filter(|(start, line)| start + line.len() >= first) {
+        let dialect = if section == 0 { Dialect::EtcdCondition } else { Dialect::EtcdOperation };
+        parser.words.resume(&text[..start + line.len()], start, dialect);
+        section += usize::from(line.trim().is_empty());
+        if !parser.words.is_at_end() && !PROMPTS.iter().any(|it| line.trim().starts_with(it)) {
+            etcd_line(&mut parser, section)?;
+        }
+    }
+    Ok(parser.finish())
+}
+
+fn etcd_line(parser: &mut Parser<'_>, section: usize) -> Result<(), Remark> {
+    let expected = match section {
+        0 if parser.words.look_ahead().1 != Some('(') => {
+            "a condition such as value(\"KEY\") = \"1\", or an empty line"
+        }
+        0 => {
+            parser.add_condition()?;
+            "a new line (or 'if' at the start of the text)"
+        }
+        1 | 2 => {
+            parser.add_op(if section == 1 { Branch::Then } else { Branch::Else })?;
+            "a new line (etcdctl's options for sorting, limits and revisions don't work)"
+        }
+        _ => "nothing after the third empty line of etcdctl's syntax",
+    };
+    if parser.words.is_at_end() { Ok(()) } else { Err(parser.words.expected(expected)) }
+}
+
+/// Without conditions, etcdctl's form is an empty line and two groups of operations, of which only
+/// the first is done. In distdb's form both would be, so such a text is refused.
+fn check_unambiguous(text: &str, parser: &mut Parser<'_>) -> Result<(), Remark> {
+    let mut empty = lines(text).filter(|(_, line)| line.trim().is_empty()).map(|(start, _)| start);
+    let (Some(0), Some(between), true) = (empty.next(), empty.next(), parser.is_plain()) else {
+        return Ok(());
+    };
+    let Separators { line_ends, has_semicolon } = parser.separators();
+    let what = "in etcdctl's syntax, the else branch begins here; to run all operations, remove \
+        the empty first line; to run only those above, write 'else' here";
+    let is_all_else = text[..between].trim().is_empty();
+    if line_ends > usize::from(!is_all_else) {
+        return Err(parser.words.remark(between, what));
+    }
+    // Released scripts may begin with two empty lines.
+    if is_all_else && !has_semicolon {
+        parser.words.warn(between, what.to_owned());
+    }
+    Ok(())
+}
+
+/// Each line without its end, and its offset.
+fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let mut next = 0;
+    std::iter::from_fn(move || {
+        let (start, rest) = (next, text.get(next..).filter(|rest| !rest.is_empty())?);
+        let (line, after) = rest.split_at(rest.find(LINE_ENDS).unwrap_or(rest.len()));
+        next += line.len() + if after.starts_with("\r\n") { 2 } else { 1 };
+        Some((start, line))
+    })
+}

@@ -1,0 +1,454 @@
+//! The text form of a transaction:
+//!
+//! ```text
+//! txn        = [ "if" condition { "&&" condition } "then" ] ops [ "else" ops ] [ "end" ]
+//! condition  = operand relation WORD | "exists" KEY | "absent" KEY
+//! relation   = "=" | "!=" | "<" | ">" | "<=" | ">="
+//! operand    = KEY | ( "number" | "bytes" | "rev" | "version" | "create" | "lease" ) "(" KEY ")"
+//! ops        = [ op { ( ";" | NEWLINE ) op } ]
+//! op         = "put" KEY VALUE [ "--lease" ID ] [ "--previous" ] | "get" KEY | "list" [ PREFIX ]
+//!            | "delete" ( KEY [ "--previous" ] | "--prefix" PREFIX | "--all" )
+//!            | "incr" KEY [ DELTA ]
+//! ```
+//!
+//! [`nested`] adds ranges and nesting. A word in quotes is never a keyword. An operation may
+//! continue on the next line, unless that line begins with a keyword. etcdctl's names for operands
+//! and flags are accepted, too.
+
+#[path = "nested.rs"] // The fuzzer includes this file by its path.
+mod nested;
+
+use std::str::FromStr;
+
+use common::client::txn;
+use common::identity::LeaseId;
+use common::key::{Key, check_prefix};
+use common::ops::compare::{Relation, Target};
+use common::ops::failure::Failure;
+use common::ops::keys::Incr;
+use common::ops::number::Number;
+use common::ops::request::Request;
+use common::ops::scan::{DeleteRange, Scan};
+use common::ops::span::Span;
+use common::ops::transaction::{Assign, Comparison, Step, Transaction};
+use common::value::Value;
+
+use super::lexer::{Dialect, Remark, Word, Words};
+
+/// The words that begin a line without belonging to the operation before it.
+const KEYWORDS: [&str; 10] =
+    ["put", "get", "delete", "del", "list", "ls", "incr", "then", "else", "end"];
+
+const RELATIONS: [(&str, Relation); 7] = [
+    ("=", Relation::Equal),
+    ("==", Relation::Equal),
+    ("!=", Relation::NotEqual),
+    ("<", Relation::Less),
+    (">", Relation::Greater),
+    ("<=", Relation::AtMost),
+    (">=", Relation::AtLeast),
+];
+
+/// A transaction while it is read.
+#[derive(Debug)]
+pub(super) struct Parser<'a> {
+    pub(super) words: Words<'a>,
+    /// Within a nested transaction, it is that one.
+    transaction: Transaction,
+    /// Whether the text names a range by its bounds.
+    has_bounds: bool,
+    /// The number of transactions around the current one.
+    depth: usize,
+    separators: Separators,
+    /// Whether the verb of the current operation has upper-case letters.
+    is_shouted: bool,
+}
+
+/// What stands between the operations of a text.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Separators {
+    /// The most line ends that separate two operations without a `;`.
+    pub(super) line_ends: usize,
+    pub(super) has_semicolon: bool,
+}
+
+/// Where an operation belongs.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Branch {
+    Then,
+    Else,
+}
+
+impl<'a> Parser<'a> {
+    pub(super) fn new(text: &'a str) -> Self {
+        let (transaction, has_bounds, depth, separators, is_shouted) = Default::default();
+        Self { words: Words::new(text), transaction, has_bounds, depth, separators, is_shouted }
+    }
+
+    /// The transaction, and the warnings.
+    pub(super) fn finish(self) -> (Request, Vec<Remark>) {
+        (self.request().expect("it was checked after each part"), self.words.into_warnings())
+    }
+
+    /// Whether it has neither conditions nor an else branch.
+    pub(super) fn is_plain(&self) -> bool {
+        self.transaction.compares.is_empty() && self.transaction.otherwise.is_empty()
+    }
+
+    pub(super) fn separators(&self) -> Separators {
+        self.separators
+    }
+
+    /// Reads the whole text.
+    pub(super) fn txn(&mut self) -> Result<(), Remark> {
+        self.branches()?;
+        if self.words.take("end") {
+            self.words.take(";");
+        }
+        if self.words.is_at_end() { Ok(()) } else { Err(self.words.expected("the end")) }
+    }
+
+    /// Reads the conditions and both branches.
+    fn branches(&mut self) -> Result<(), Remark> {
+        if self.words.take("if") {
+            self.add_condition()?;
+            while self.words.take("&&") {
+                self.add_condition()?;
+            }
+            self.words.take(";");
+            self.require("then")?;
+        }
+        self.ops(Branch::Then)?;
+        if self.words.take("else") {
+            self.ops(Branch::Else)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn add_condition(&mut self) -> Result<(), Remark> {
+        self.words.skip_gap();
+        let start = self.words.next();
+        let comparison = self.condition()?;
+        self.transaction.compares.push(comparison);
+        self.check(start)
+    }
+
+    pub(super) fn add_op(&mut self, branch: Branch) -> Result<(), Remark> {
+        let start = self.words.next();
+        let step = self.general_op()?.map_or_else(|| self.op(), Ok)?;
+        match branch {
+            Branch::Then => self.transaction.then.push(step),
+            Branch::Else => self.transaction.otherwise.push(step),
+        }
+        self.check(start)
+    }
+
+    /// Blames the part at `start`, which was just added, if the transaction has become invalid.
+    fn check(&self, start: usize) -> Result<(), Remark> {
+        self.request().map(drop).map_err(|failure| self.words.remark(start, failure.message))
+    }
+
+    fn request(&self) -> Result<Request, Failure> {
+        // A nested transaction has the limits of the general one around it.
+        txn::request(&self.transaction, self.has_bounds || self.depth > 0, None)
+    }
+
+    fn condition(&mut self) -> Result<Comparison, Remark> {
+        let (start, (name, after)) = (self.words.next(), self.words.look_ahead());
+        for (keyword, relation) in [("exists", Relation::NotEqual), ("absent", Relation::Equal)] {
+            if !matches!(after, Some('=' | '!' | '<' | '>')) && self.words.take(keyword) {
+                let (span, _) = self.operand()?;
+                return Ok(Comparison::new(span, relation, Target::Create(0)));
+            }
+        }
+        let is_called = after == Some('(') && self.words.take(name);
+        let function = if is_called { name.to_ascii_lowercase() } else { "value".to_owned() };
+        let (span, typed) = self.operand()?;
+        let (sign, relation) = self.relation()?;
+        let target = match &*function {
+            "value" | "val" => {
+                let value = self.value()?;
+                self.check_order(start, typed, (sign, relation), &value)?;
+                Target::Value(value)
+            }
+            "bytes" => Target::Value(self.value()?),
+            "number" => Target::Number(self.number("a number such as 10, -2.5 or 1e9")?),
+            "rev" | "mod" | "m" => Target::Mod(self.number("a revision")?),
+            "version" | "ver" => Target::Version(self.number("a number")?),
+            "create" | "c" => Target::Create(self.number("a revision")?),
+            "lease" => {
+                let word = self.argument(LEASE)?;
+                Target::Lease(if word.bytes.is_empty() { None } else { self.lease(&word)? })
+            }
+            _ => {
+                let known = "number, bytes, rev, version, create or lease";
+                return Err(self.words.expected_at(start, known));
+            }
+        };
+        Ok(Comparison::new(span, relation, target))
+    }
+
+    /// A key, in parentheses or not, or a range in parentheses; and how it was typed.
+    fn operand(&mut self) -> Result<(Span, &'a str), Remark> {
+        let has_parentheses = self.words.take("(");
+        if has_parentheses && let Some(span) = self.range_operand()? {
+            self.require(")")?;
+            return Ok((span, "RANGE"));
+        }
+        let word = self.words.word("a key")?;
+        if has_parentheses {
+            self.require(")")?;
+        }
+        Ok((self.key_of(&word)?.into(), word.typed))
+    }
+
+    fn relation(&mut self) -> Result<(&'static str, Relation), Remark> {
+        let found = RELATIONS.into_iter().find(|(sign, _)| self.words.take(sign));
+        found.ok_or_else(|| self.words.expected("'=', '!=', '<', '>', '<=' or '>='"))
+    }
+
+    /// Objects to ordering the bytes of a key and a number. Released scripts use `<` and `>` for
+    /// that, so these only get a warning.
+    fn check_order(
+        &mut self,
+        start: usize,
+        key: &str,
+        (sign, relation): (&str, Relation),
+        value: &Value,
+    ) -> Result<(), Remark> {
+        if !orders_digits(relation, value) {
+            return Ok(());
+        }
+        let number = String::from_utf8_lossy(value.as_bytes().trim_ascii());
+        let what = format!(
+            "'{sign}' compares bytes, so 10 is less than 9; to compare numbers, write \
+             number({key}) {sign} {number}; if you mean bytes, bytes({key})"
+        );
+        if matches!(relation, Relation::AtMost | Relation::AtLeast) {
+            return Err(self.words.remark(start, what));
+        }
+        self.words.warn(start, what);
+        Ok(())
+    }
+
+    fn ops(&mut self, branch: Branch) -> Result<(), Remark> {
+        loop {
+            while self.words.take(";") {
+                self.separators.has_semicolon = true;
+            }
+            if self.words.is_at_end() || self.words.is_at(&["else", "end"]) {
+                return Ok(());
+            }
+            self.add_op(branch)?;
+            let is_over = self.words.is_at_end() || self.words.is_at(&[";", "else", "end"]);
+            if !is_over && !self.words.begins_line(self.words.next()) {
+                return Err(self.words.expected("';', a new line, 'else' or 'end'"));
+            }
+            let gap = self.words.gap();
+            if !is_over {
+                let blank = gap.lines().skip(1).filter(|line| line.trim().is_empty()).count();
+                let is_indented = !gap.ends_with('\n');
+                let line_ends = 1 + blank.saturating_sub(usize::from(is_indented));
+                self.separators.line_ends = self.separators.line_ends.max(line_ends);
+            }
+            self.check_comment(gap);
+        }
+    }
+
+    /// Warns if the comment behind an operation has further ones.
+    fn check_comment(&mut self, gap: &str) {
+        let comment = gap.lines().next().unwrap_or_default();
+        let mut verbs = comment.split(';').skip(1).filter_map(|it| it.split_whitespace().next());
+        if verbs.any(|verb| verb != "then" && KEYWORDS.contains(&verb)) {
+            let what = "# begins a comment, so the rest of the line is ignored; quote a word that \
+                contains #";
+            self.words.warn(self.words.next() - gap.trim_start().len(), what.to_owned());
+        }
+    }
+
+    fn op(&mut self) -> Result<Step, Remark> {
+        if self.words.take("put") {
+            return self.put();
+        }
+        if self.words.take("delete") || self.words.take("del") {
+            return self.delete();
+        }
+        if self.words.take("get") {
+            let has_flag =
+                self.words.dialect() == Dialect::EtcdOperation && self.words.take("--prefix");
+            let word = self.argument("a key")?;
+            if has_flag || self.words.take("--prefix") {
+                return self.prefix_of(&word).map(list);
+            }
+            return match self.etcd_range(&word)? {
+                Some(span) => Ok(scan(span)),
+                None => Ok(scan(self.key_of(&word)?.into())),
+            };
+        }
+        if self.words.take("list") || self.words.take("ls") {
+            if let Some(span) = self.bounds()? {
+                return Ok(scan(span));
+            }
+            if !self.has_argument() {
+                return Ok(list(String::new()));
+            }
+            let word = self.argument("a prefix")?;
+            return self.prefix_of(&word).map(list);
+        }
+        if self.words.take("incr") {
+            let key = self.key()?;
+            let delta = if self.has_argument() { self.number("a number")? } else { 1 };
+            return Ok(Step::Incr(Incr { delta, ..Incr::new(key) }));
+        }
+        Err(self.words.expected("put, get, delete, list, incr, touch or if"))
+    }
+
+    fn put(&mut self) -> Result<Step, Remark> {
+        let mut put = Assign::new(self.key()?);
+        let is_etcd = self.words.dialect() == Dialect::EtcdOperation;
+        put.keep_value = is_etcd && self.words.take("--ignore-value");
+        put.value = (!put.keep_value).then(|| self.value()).transpose()?;
+        self.put_flags(put).map(Step::Put)
+    }
+
+    fn put_flags(&mut self, mut put: Assign) -> Result<Assign, Remark> {
+        put.previous = self.previous();
+        put.keep_lease = self.words.take("--keep-lease") || self.words.take("--ignore-lease");
+        if !put.keep_lease && self.words.take("--lease") {
+            self.words.take("=");
+            let word = self.argument(LEASE)?;
+            put.lease = self.lease(&word)?;
+        }
+        put.previous = put.previous || self.previous();
+        Ok(put)
+    }
+
+    fn delete(&mut self) -> Result<Step, Remark> {
+        if self.words.take("--all") {
+            return Ok(self.delete_range(Span::prefix("")));
+        }
+        if let Some(span) = self.bounds()? {
+            return Ok(self.delete_range(span));
+        }
+        let has_flag = self.words.take("--prefix");
+        let word = self.argument(if has_flag { "a prefix" } else { "a key" })?;
+        if !has_flag && !self.words.take("--prefix") {
+            if let Some(span) = self.etcd_range(&word)? {
+                return Ok(self.delete_range(span));
+            }
+            let key = self.key_of(&word)?;
+            return Ok(self.delete_range(key.into()));
+        }
+        // As the command has it: a variable that is empty must not mean all.
+        if word.bytes.is_empty() {
+            let what = "the prefix is empty; to delete all keys, write delete --all";
+            return Err(self.words.remark(word.start, what));
+        }
+        self.prefix_of(&word).map(|prefix| self.delete_range(Span::prefix(&prefix)))
+    }
+
+    fn delete_range(&mut self, span: Span) -> Step {
+        let mut delete = DeleteRange::new(span);
+        delete.previous = self.previous();
+        Step::DeleteRange(delete)
+    }
+
+    fn previous(&mut self) -> bool {
+        self.words.take("--previous") || self.words.take("--prev-kv")
+    }
+
+    /// Whether the optional argument of an operation follows.
+    fn has_argument(&self) -> bool {
+        let (next, after) = self.words.look_ahead();
+        if next == "if"
+            && after.is_some_and(|it| it != ';')
+            && self.words.begins_line(self.words.next())
+        {
+            return false;
+        }
+        // In `list END`, END is a prefix.
+        let is_shouted = self.is_shouted && self.words.is_at(&["else", "end"]);
+        let is_over = self.words.is_at_end() || [";", "else", "end"].contains(&next) || is_shouted;
+        !is_over && !self.begins_next_part(self.words.next())
+    }
+
+    fn begins_next_part(&self, offset: usize) -> bool {
+        let word = self.words.bare(offset);
+        self.words.begins_line(offset) && KEYWORDS.iter().any(|it| it.eq_ignore_ascii_case(word))
+    }
+
+    /// A word that is required. If it was forgotten, the next line does not stand in for it.
+    fn argument(&mut self, what: &str) -> Result<Word<'a>, Remark> {
+        let start = self.words.next_required();
+        // After `put`, `GET` is a value.
+        let word = self.words.bare(start);
+        if (self.is_shouted || KEYWORDS.contains(&word)) && self.begins_next_part(start) {
+            return Err(self.words.missing(what));
+        }
+        let is_etcd = self.words.dialect() == Dialect::EtcdOperation;
+        if is_etcd && !self.words.take("--") && self.words.bare(start).starts_with("--") {
+            return Err(self.words.expected_at(start, &format!("{what} before any flag")));
+        }
+        self.words.word(what)
+    }
+
+    fn require(&mut self, keyword: &str) -> Result<(), Remark> {
+        let is_there = self.words.take(keyword);
+        if is_there { Ok(()) } else { Err(self.words.expected(&format!("'{keyword}'"))) }
+    }
+
+    fn key(&mut self) -> Result<Key, Remark> {
+        let word = self.argument("a key")?;
+        self.key_of(&word)
+    }
+
+    fn key_of(&self, word: &Word<'_>) -> Result<Key, Remark> {
+        Key::try_from(self.text_of(word)?).map_err(|error| self.words.remark(word.start, error))
+    }
+
+    fn prefix_of(&self, word: &Word<'_>) -> Result<String, Remark> {
+        let prefix = self.text_of(word)?;
+        check_prefix(prefix).map_err(|error| self.words.remark(word.start, error))?;
+        Ok(prefix.to_owned())
+    }
+
+    fn text_of<'w>(&self, word: &'w Word<'_>) -> Result<&'w str, Remark> {
+        let text = std::str::from_utf8(&word.bytes);
+        text.map_err(|_| {
+            self.words.remark(word.start, "this word is not UTF-8; only values may be binary")
+        })
+    }
+
+    fn value(&mut self) -> Result<Value, Remark> {
+        let Word { start, bytes, .. } = self.argument("a value")?;
+        Value::try_from(bytes).map_err(|error| self.words.remark(start, error))
+    }
+
+    fn number<T: FromStr>(&mut self, what: &str) -> Result<T, Remark> {
+        let word = self.argument(what)?;
+        self.number_of(&word, what)
+    }
+
+    fn number_of<T: FromStr>(&self, word: &Word<'_>, what: &str) -> Result<T, Remark> {
+        self.text_of(word)?.parse().map_err(|_| self.words.expected_at(word.start, what))
+    }
+
+    fn lease(&self, word: &Word<'_>) -> Result<Option<LeaseId>, Remark> {
+        self.number_of(word, LEASE).map(LeaseId::or_none)
+    }
+}
+
+const LEASE: &str = "a lease: up to 16 hexadecimal digits";
+
+fn list(prefix: String) -> Step {
+    scan(Span::prefix(&prefix))
+}
+
+fn scan(span: Span) -> Step {
+    Step::Scan(Scan::new(span))
+}
+
+/// Whether comparing bytes with this value is probably meant to compare numbers, and would differ.
+pub(super) fn orders_digits(relation: Relation, value: &Value) -> bool {
+    !matches!(relation, Relation::Equal | Relation::NotEqual) && Number::is_valid(value.as_bytes())
+}

@@ -1,0 +1,67 @@
+//! Prints what a transaction did.
+
+use common::client::txn;
+use common::ops::reply::TxnDone;
+use common::ops::request::Request;
+use common::ops::scan::Page;
+use common::ops::transaction::{Step, StepDone, Transacted};
+use serde::Serialize;
+
+use crate::support::printing::truncation;
+use crate::support::ranges;
+use crate::term::answer::{Answer, CommandOutput, Text};
+use crate::term::client::decode;
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+
+/// JSON output has the form of the operation that was sent.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Json {
+    Simple(TxnDone),
+    General(Transacted),
+}
+
+pub(super) fn answer(request: &Request, line: &[u8]) -> Result<Box<dyn Answer>, CliError> {
+    let json = match matches!(request, Request::Txn(_)) {
+        true => Json::Simple(decode::result(line)?),
+        false => Json::General(decode::result(line)?),
+    };
+    let (done, mut lines) = (txn::result(request, line)?, Vec::new());
+    let asked = txn::general(request).expect("only valid transactions are sent");
+    add(asked.branch(done.succeeded), &done.results, &mut lines)?;
+    let warning = truncation::in_results(&done.results);
+    // Released scripts get a success for the first keys of a list in a `txn`.
+    let is_well = warning.is_none() || matches!(json, Json::Simple(_));
+    let said =
+        CommandOutput::new(Text::Cells(lines), json).or(done.succeeded, Exit::CONDITION_FAILED);
+    Ok(Box::new(said.or(is_well, Exit::BAD_DATA).with_warning(warning)))
+}
+
+/// A line for each step: the name of its command, and what that would print.
+fn add(
+    steps: &[Step],
+    results: &[StepDone],
+    lines: &mut Vec<Vec<Vec<u8>>>,
+) -> Result<(), CliError> {
+    for (step, result) in steps.iter().zip(results) {
+        let is_of_key = step.span().is_some_and(|span| span.key().is_some());
+        let (name, told, page) = match result {
+            StepDone::Put { previous } => ("put", None, previous.as_ref()),
+            StepDone::DeleteRange { deleted, previous } => {
+                ("delete", Some(deleted.to_string()), previous.as_ref())
+            }
+            StepDone::Scan(page) => (if is_of_key { "get" } else { "list" }, None, Some(page)),
+            StepDone::Incr { value } => ("incr", Some(value.to_string()), None),
+            StepDone::Transact { succeeded, .. } => ("if", Some(succeeded.to_string()), None),
+        };
+        let items = ranges::rows(page.map_or(&[][..], |Page { items, .. }| items))?;
+        let cells = items.into_iter().flatten().skip(usize::from(is_of_key));
+        let head = [name.into()].into_iter().chain(told.map(String::into_bytes));
+        lines.push(head.chain(cells).collect());
+        if let (Step::Transact(inner), StepDone::Transact { succeeded, results }) = (step, result) {
+            add(inner.branch(*succeeded), results, lines)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,157 @@
+//! A file that records the position up to which a watch has handled changes.
+//!
+//! The file is locked while the watch runs, and is synced before the watch continues.
+
+use std::fs::File;
+use std::io::ErrorKind;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use common::key::Key;
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::request::Request;
+use common::ops::status::Hello;
+use serde::{Deserialize, Serialize};
+
+use crate::term::client::Client;
+use crate::term::error::{CliError, Code, OwnCode};
+use crate::term::state_file::StateFile;
+
+/// How often an idle watch saves its position, so that compaction does not overtake it.
+const QUIET: Duration = Duration::from_secs(10);
+
+/// The file and its content.
+#[derive(Debug)]
+pub(super) struct Cursor {
+    state_file: StateFile,
+    /// Kept open to hold the lock.
+    file: File,
+    stored: Stored,
+    is_new: bool,
+    written_at: Instant,
+}
+
+/// The content of the file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Stored {
+    /// Whose revisions these are.
+    cluster: String,
+    /// All up to it is handled.
+    revision: u64,
+    /// And the next one up to this key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    last: Option<Key>,
+}
+
+impl Cursor {
+    /// Opens the file, or makes one, for the cluster that answers.
+    pub(super) fn open(path: &Path, client: &mut Client) -> Result<Self, CliError> {
+        let hello = client.ask::<Hello>(&Request::Hello)?;
+        let unfounded =
+            || Failure::new(ErrorCode::NotReady, "the node has not joined a cluster yet");
+        let cluster = hello.cluster.ok_or_else(unfounded)?;
+        Self::open_for(path, &cluster.to_string())
+    }
+
+    fn open_for(path: &Path, cluster: &str) -> Result<Self, CliError> {
+        let state_file =
+            StateFile { path: path.into(), name: "cursor", purpose: "cursor file for this watch" };
+        let file = state_file.lock(Duration::ZERO).map_err(|error| {
+            if error.kind() == ErrorKind::TimedOut {
+                let message = format!("{} is in use by another watch", path.display());
+                let problem = CliError::from(Failure::new(ErrorCode::Busy, message));
+                return problem.with_hint("stop that watch, or use another file");
+            }
+            let problem = state_file.unwritable(&error);
+            let is_missing = error.kind() == ErrorKind::NotFound;
+            CliError {
+                code: if is_missing { Code::Own(OwnCode::Input) } else { problem.code },
+                ..problem
+            }
+        })?;
+        let stored: Option<Stored> = state_file.read(&file)?;
+        if let Some(stored) = stored.as_ref().filter(|stored| stored.cluster != cluster) {
+            let theirs = &stored.cluster;
+            return Err(state_file
+                .foreign(&format!("it belongs to cluster {theirs}, but this is {cluster}")));
+        }
+        let is_new = stored.is_none();
+        let new = || Stored { cluster: cluster.to_owned(), revision: 0, last: None };
+        let stored = stored.unwrap_or_else(new);
+        Ok(Self { state_file, file, stored, is_new, written_at: Instant::now() })
+    }
+
+    /// The last revision that was handled, if any was.
+    pub(super) fn position(&self) -> Option<u64> {
+        (!self.is_new).then_some(self.stored.revision)
+    }
+
+    /// Up to which key the next one was handled, too.
+    pub(super) fn last(&self) -> Option<&Key> {
+        self.stored.last.as_ref()
+    }
+
+    /// Notes that all up to `revision` is handled, and the next one up to `last`.
+    pub(super) fn advance(&mut self, revision: u64, last: Option<Key>) -> Result<(), CliError> {
+        let is_news = revision > self.stored.revision
+            || revision == self.stored.revision && last.is_some() && last != self.stored.last;
+        if !is_news && !self.is_new {
+            return Ok(());
+        }
+        (self.stored.revision, self.stored.last) = (revision, last);
+        let replaced = self.state_file.replace(&self.file, &self.stored, true);
+        self.file = replaced.map_err(|error| self.state_file.unwritable(&error))?;
+        (self.is_new, self.written_at) = (false, Instant::now());
+        Ok(())
+    }
+
+    /// Like `advance`, but at most once per [`QUIET`].
+    pub(super) fn advance_now_and_then(&mut self, revision: u64) -> Result<(), CliError> {
+        if self.written_at.elapsed() >= QUIET { self.advance(revision, None) } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::term::exit::Exit;
+
+    #[test]
+    fn a_cursor_goes_on_where_it_was() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("cursor");
+        let mut cursor = Cursor::open_for(&path, "c").unwrap();
+        assert_eq!(cursor.position(), None);
+        cursor.advance(0, None).unwrap();
+        assert_eq!(cursor.position(), Some(0));
+        cursor.advance(7, None).unwrap();
+        cursor.advance(3, None).unwrap();
+        drop(cursor);
+        assert_eq!(Cursor::open_for(&path, "c").unwrap().position(), Some(7));
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_cursor_has_one_watch() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("cursor");
+        let mut first = Cursor::open_for(&path, "c").unwrap();
+        assert_eq!(Cursor::open_for(&path, "c").unwrap_err().exit(), Exit::BUSY);
+        first.advance(1, None).unwrap();
+        assert_eq!(Cursor::open_for(&path, "c").unwrap_err().exit(), Exit::BUSY);
+    }
+
+    #[test]
+    fn another_clusters_cursor_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("cursor");
+        Cursor::open_for(&path, "c").unwrap().advance(1, None).unwrap();
+        let problem = Cursor::open_for(&path, "d").unwrap_err();
+        assert_eq!(problem.exit(), Exit::BAD_DATA);
+        assert!(problem.message.contains("cluster c"), "{problem}");
+        fs::write(&path, "neither").unwrap();
+        assert_eq!(Cursor::open_for(&path, "c").unwrap_err().exit(), Exit::BAD_DATA);
+    }
+}

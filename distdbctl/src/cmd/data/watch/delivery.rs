@@ -1,0 +1,321 @@
+//! Delivers changes: prints them, or runs a command for them.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use common::key::Key;
+use common::ops::watching::WatchEvent;
+use nix::sys::signal::Signal;
+use serde::Serialize;
+
+use crate::cmd::data::watch::flags::{Deliver, OnError, Watch};
+use crate::process::child::Runner;
+use crate::process::signals::{End, Signals};
+use crate::process::waiting;
+use crate::term::answer::{self, Answer, CommandOutput, Text};
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+
+/// The pause before rerunning a failed command; it doubles after each failure.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+
+/// A longer pause would delay recovery once the cause is fixed.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// All changes of one revision, or of several that wait together.
+#[derive(Debug, Clone)]
+pub(super) struct Batch {
+    pub(super) events: Vec<WatchEvent>,
+    /// The last of them.
+    revision: u64,
+    /// If the next revision is only partly included, its last key that is.
+    last: Option<Key>,
+}
+
+impl Batch {
+    pub(super) fn new(events: Vec<WatchEvent>, revision: u64) -> Self {
+        Self { events, revision, last: None }
+    }
+
+    pub(super) fn append(&mut self, events: Vec<WatchEvent>, revision: u64) {
+        self.events.extend(events);
+        self.revision = revision;
+    }
+
+    /// Keeps the first `count` changes, and adjusts the position to match.
+    fn truncate(&mut self, count: usize) {
+        let left = self.events.iter().skip(count).map(|event| event.revision.saturating_sub(1));
+        self.revision = left.chain([self.revision]).min().expect("there is the last");
+        self.events.truncate(count);
+        let is_cut = |event: &&WatchEvent| event.revision == self.revision + 1;
+        self.last = self.events.iter().rfind(is_cut).map(|event| event.key.clone());
+    }
+}
+
+/// What came of a batch.
+#[derive(Debug)]
+pub(super) struct Taken {
+    /// All up to this revision is handled, and the next up to a key.
+    pub(super) handled: Option<(u64, Option<Key>)>,
+    /// How we end, if this was the last one.
+    pub(super) end: Option<End>,
+}
+
+/// Takes changes, and knows how many more are wanted.
+pub(super) struct Hand<'a> {
+    watch: &'a Watch,
+    runner: Option<Runner<'a>>,
+    left: Option<u64>,
+    /// What comes is taken as a whole, even if it is more than is wanted.
+    pub(super) is_whole: bool,
+}
+
+impl<'a> Hand<'a> {
+    pub(super) fn new(watch: &'a Watch, output: &Output) -> Result<Self, CliError> {
+        let words = watch.command.as_slice();
+        let is_run = !words.is_empty();
+        let runner = is_run.then(|| Runner::new(words, output.voice())).transpose()?;
+        Ok(Self { watch, runner, left: watch.count, is_whole: false })
+    }
+
+    /// The signals that are caught because a command is run.
+    pub(super) fn signals(&self) -> Option<&Signals> {
+        self.runner.as_ref().map(|runner| runner.signals)
+    }
+
+    /// Whether no more is wanted.
+    pub(super) fn is_done(&self) -> bool {
+        self.left == Some(0)
+    }
+
+    pub(super) fn take(
+        &mut self,
+        mut batch: Batch,
+        output: &mut Output,
+    ) -> Result<Taken, CliError> {
+        if let Some(left) = self.left.filter(|_| !self.is_whole) {
+            batch.truncate(usize::try_from(left).unwrap_or(usize::MAX));
+        }
+        self.left = self.left.map(|left| left.saturating_sub(batch.events.len() as u64));
+        let mut handed = batch.clone();
+        let ended = match &self.runner {
+            None => print(&batch.events, output).map(|()| None)?,
+            Some(runner) => Handler { watch: self.watch, runner, output }.handle(batch)?,
+        };
+        Ok(match ended {
+            Some((end, handled)) => {
+                let is_all = handled == handed.events.len();
+                if !is_all {
+                    handed.truncate(handled);
+                }
+                // Of what is there at the beginning a part can't be noted.
+                let is_noted = is_all || handled > 0 && !self.is_whole;
+                let handled = is_noted.then_some((handed.revision, handed.last));
+                Taken { handled, end: Some(end) }
+            }
+            None => {
+                let is_over = self.is_done() && !self.is_whole;
+                let end = is_over.then_some(End::With(Exit::DONE));
+                Taken { handled: Some((handed.revision, handed.last)), end }
+            }
+        })
+    }
+}
+
+/// No more is to be handed out.
+struct Stop {
+    end: End,
+    /// Whether the change was handled before stopping.
+    is_handled: bool,
+}
+
+/// Runs a command for one batch.
+struct Handler<'a> {
+    watch: &'a Watch,
+    runner: &'a Runner<'a>,
+    output: &'a Output,
+}
+
+impl Handler<'_> {
+    /// If the watch must stop, returns how, and how many changes were handled.
+    fn handle(&self, batch: Batch) -> Result<Option<(End, usize)>, CliError> {
+        let revisions: Vec<u64> = batch.events.iter().map(|event| event.revision).collect();
+        let all = revisions.len();
+        let events = match self.watch.deliver {
+            Deliver::Each => batch.events,
+            Deliver::Latest => last_of_each_key(batch.events),
+            Deliver::Batch if batch.events.is_empty() => return Ok(None),
+            Deliver::Batch => {
+                let stop = self.run_for_all(&batch)?;
+                return Ok(stop.map(|stop| (stop.end, if stop.is_handled { all } else { 0 })));
+            }
+        };
+        let mut events = events.into_iter().enumerate().peekable();
+        while let Some((before, event)) = events.next() {
+            let revision = event.revision;
+            let Some(Stop { end, is_handled }) = self.run_for(event)? else { continue };
+            // Of the latest of each key, those are handled that come before the next.
+            let next =
+                if is_handled { events.peek().map(|it| it.1.revision) } else { Some(revision) };
+            let handled = match (self.watch.deliver, next) {
+                (_, None) => all,
+                (Deliver::Each, Some(_)) => before + usize::from(is_handled),
+                (_, Some(next)) => {
+                    // Other modes count by themselves, so they need not be in order.
+                    revisions.iter().position(|revision| *revision >= next).unwrap_or(all)
+                }
+            };
+            return Ok(Some((end, handled)));
+        }
+        Ok(None)
+    }
+
+    fn run_for(&self, event: WatchEvent) -> Result<Option<Stop>, CliError> {
+        let variables = [
+            ("DISTDB_EVENT", event.kind.as_str().to_owned()),
+            ("DISTDB_KEY", event.key.as_str().to_owned()),
+            ("DISTDB_REVISION", event.revision.to_string()),
+        ];
+        let value = answer::value(&event.value, &event.value_b64)?.unwrap_or_default();
+        self.run(&variables, &value)
+    }
+
+    fn run_for_all(&self, batch: &Batch) -> Result<Option<Stop>, CliError> {
+        let variables = [
+            ("DISTDB_COUNT", batch.events.len().to_string()),
+            ("DISTDB_REVISION", batch.revision.to_string()),
+        ];
+        let mut lines = Vec::new();
+        for event in &batch.events {
+            serde_json::to_writer(&mut lines, event).expect("strings and numbers serialize");
+            lines.push(b'\n');
+        }
+        self.run(&variables, &lines)
+    }
+
+    /// Runs the command, and reruns it after failures if that was asked for.
+    fn run(&self, variables: &[(&str, String)], input: &[u8]) -> Result<Option<Stop>, CliError> {
+        let mut pause = PAUSE_MIN;
+        loop {
+            let exit = self.runner.run(variables, input.to_vec())?;
+            let signal = self.runner.signals.ending();
+            let is_done = exit == Exit::DONE;
+            if let Some(signal) = signal {
+                let end = if is_done { End::By(signal) } else { End::With(exit) };
+                return Ok(Some(Stop { end, is_handled: is_done }));
+            }
+            let code = exit.code();
+            match self.watch.on_error {
+                OnError::Retry | OnError::Skip | OnError::Stop if is_done => return Ok(None),
+                OnError::Stop => {
+                    return Ok(Some(Stop { end: End::With(exit), is_handled: false }));
+                }
+                OnError::Skip => {
+                    self.output.note(&format!("the command exited with {code}; skipped"));
+                    return Ok(None);
+                }
+                OnError::Retry => {
+                    let shown = humantime::format_duration(pause);
+                    self.output
+                        .note(&format!("the command exited with {code}; retrying in {shown}"));
+                    if let Some(signal) = self.rest(pause) {
+                        return Ok(Some(Stop { end: End::By(signal), is_handled: false }));
+                    }
+                    pause = PAUSE_MAX.min(pause * 2);
+                }
+            }
+        }
+    }
+
+    /// Sleeps. Returns early with a terminating signal if one comes.
+    fn rest(&self, pause: Duration) -> Option<Signal> {
+        let until = Instant::now() + pause;
+        while Instant::now() < until {
+            waiting::until_readable_by([self.runner.signals.as_fd()], Some(until));
+            if let Some(signal) = self.runner.signals.ending() {
+                return Some(signal);
+            }
+        }
+        None
+    }
+}
+
+/// The newest change of each key, in the order of their revisions.
+fn last_of_each_key(events: Vec<WatchEvent>) -> Vec<WatchEvent> {
+    let mut seen = BTreeSet::new();
+    let newest_first = events.into_iter().rev();
+    let mut last: Vec<_> = newest_first.filter(|event| seen.insert(event.key.clone())).collect();
+    last.reverse();
+    last
+}
+
+fn print(events: &[WatchEvent], output: &mut Output) -> Result<(), CliError> {
+    events.iter().try_for_each(|event| output.answer(event).map(drop))?;
+    output.flush()
+}
+
+impl Answer for WatchEvent {
+    fn text(&self) -> Result<Text, CliError> {
+        let value = answer::value(&self.value, &self.value_b64)?;
+        let previous = answer::value(&self.previous, &self.previous_b64)?;
+        let name = [self.kind.as_str().as_bytes(), self.key.as_bytes()].map(<[u8]>::to_vec);
+        // The value before stands in the fourth cell, whatever the third is.
+        let value = value.or(previous.as_ref().map(|_| Vec::new()));
+        Ok(Text::Cells(vec![name.into_iter().chain(value).chain(previous).collect()]))
+    }
+}
+
+/// A mark between changes.
+#[derive(Serialize)]
+struct Progress {
+    progress: u64,
+}
+
+pub(super) fn print_progress(progress: u64, output: &mut Output) -> Result<(), CliError> {
+    let text = Text::Cells(vec![vec![b"progress".to_vec(), progress.to_string().into_bytes()]]);
+    output.answer(&CommandOutput::new(text, Progress { progress }))?;
+    output.flush()
+}
+
+#[cfg(test)]
+mod tests {
+    use common::ops::bytes;
+    use common::ops::watching::EventKind;
+    use common::value::Value;
+
+    use super::*;
+
+    fn put(key: &str, revision: u64) -> WatchEvent {
+        let (value, value_b64) = bytes::split(Value::default());
+        let key = Key::try_from(key).unwrap();
+        let (previous, previous_b64) = (None, None);
+        let kind = EventKind::Put;
+        WatchEvent { kind, key, value, value_b64, previous, previous_b64, revision, by: None }
+    }
+
+    fn told(events: &[WatchEvent]) -> Vec<(&str, u64)> {
+        events.iter().map(|event| (event.key.as_str(), event.revision)).collect()
+    }
+
+    #[test]
+    fn the_latest_of_a_key_stands_for_those_before() {
+        let events = vec![put("a", 1), put("b", 1), put("a", 2), put("c", 3)];
+        assert_eq!(told(&last_of_each_key(events)), [("b", 1), ("a", 2), ("c", 3)]);
+    }
+
+    /// What is handled is a whole number of revisions.
+    #[test]
+    fn a_revision_that_is_cut_is_not_handled() {
+        let mut batch = Batch::new(vec![put("a", 4), put("b", 5), put("c", 5)], 5);
+        batch.append(vec![put("d", 8)], 9);
+        batch.truncate(4);
+        assert_eq!((batch.events.len(), batch.revision), (4, 9));
+        batch.truncate(3);
+        assert_eq!((batch.events.len(), batch.revision), (3, 7));
+        batch.truncate(2);
+        assert_eq!((batch.events.len(), batch.revision), (2, 4));
+        batch.truncate(0);
+        assert_eq!(batch.revision, 3);
+    }
+}

@@ -1,0 +1,94 @@
+//! The flags of `watch`.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::{Args as ClapArgs, ValueEnum};
+use common::ops::watching::EventKind;
+
+use crate::support::binary_keys::Binary;
+use crate::support::ranges::Bounds;
+use crate::term::flags::words;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Watch {
+    /// The key; default: all keys
+    #[arg(conflicts_with_all = ["start", "end"])]
+    pub(crate) key: Option<OsString>,
+    /// Watch all keys that begin with KEY
+    #[arg(long, requires = "key")]
+    pub(crate) prefix: bool,
+    #[command(flatten)]
+    pub(crate) bounds: Bounds,
+    #[command(flatten)]
+    pub(crate) binary: Binary,
+    /// Begin at this revision
+    #[arg(long, value_name = "N", conflicts_with = "initial")]
+    pub(crate) from: Option<u64>,
+    /// Stop after this many changes
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) count: Option<u64>,
+    /// Only changes of these kinds
+    #[arg(long, value_name = "KIND", value_enum, value_delimiter = ',')]
+    pub(crate) only: Vec<Kind>,
+    /// Include the previous value
+    #[arg(long)]
+    pub(crate) previous: bool,
+    /// Begin with the existing keys, as if they had just been stored
+    #[arg(long)]
+    pub(crate) initial: bool,
+    /// Store the position in FILE, and continue from there next time
+    #[arg(long, value_name = "FILE", conflicts_with = "binary")]
+    pub(crate) cursor: Option<PathBuf>,
+    /// Stop with exit code 69 if the node loses contact with the majority
+    #[arg(long)]
+    pub(crate) require_quorum: bool,
+    /// Also print progress notifications: the revision up to which the output is complete
+    #[arg(long, conflicts_with = "command")]
+    pub(crate) progress: bool,
+    /// What to do if CMD fails
+    #[arg(long, value_name = "WHAT", value_enum, default_value_t, requires = "command")]
+    pub(crate) on_error: OnError,
+    /// When to run CMD
+    #[arg(long, value_name = "WHAT", value_enum, default_value_t, requires = "command")]
+    pub(crate) deliver: Deliver,
+    /// The command to run for changes
+    #[arg(last = true, value_name = "CMD", conflicts_with = "binary")]
+    pub(crate) command: Vec<OsString>,
+}
+
+words! {
+    /// What happened to a key.
+    Kind: EventKind {
+        /// It was stored
+        Put,
+        /// It was deleted
+        Delete,
+        /// Its lease has expired
+        Expire,
+    }
+}
+
+/// What becomes of a watch whose command fails.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum OnError {
+    /// Retry it, with increasing delays
+    Retry,
+    /// Continue with the next change
+    Skip,
+    /// Stop with its exit code
+    #[default]
+    Stop,
+}
+
+/// What a command is run for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Deliver {
+    /// For each change
+    #[default]
+    Each,
+    /// For the latest waiting change of each key
+    Latest,
+    /// Once for all waiting changes: they are lines of JSON on stdin
+    Batch,
+}

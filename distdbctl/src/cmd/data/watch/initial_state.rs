@@ -1,0 +1,86 @@
+//! The initial state of a watch: all its keys in raft mode at one revision, read page by page,
+//! regardless of concurrent writes.
+
+use common::modes::Mode;
+use common::ops::keys::{Moment, Range, Selection};
+use common::ops::reply::{Item, ReplyLine};
+use common::ops::request::Request;
+use common::ops::scan::Scan;
+use common::ops::span::Span;
+use common::ops::watching::{EventKind, WatchEvent};
+use serde::Deserialize;
+
+use crate::term::client::{Client, decode};
+use crate::term::error::CliError;
+
+/// A list of what is there.
+pub(super) struct Initial {
+    /// What asks for the next page, if there is one.
+    next: Option<Request>,
+    /// As of when; known once the first page is there, and 0 where no key is in raft mode.
+    revision: Option<u64>,
+}
+
+/// What `get` and `list` find.
+#[derive(Deserialize)]
+struct Found {
+    #[serde(default)]
+    items: Vec<Item>,
+    #[serde(flatten)]
+    item: Option<Item>,
+}
+
+impl Initial {
+    pub(super) fn new(selection: &Selection, span: Option<Span>) -> Self {
+        let next = match (span, selection.clone()) {
+            (Some(span), _) => Request::Scan(Scan::new(span)),
+            (None, Selection::Key(key)) => Request::get(key, None),
+            (None, Selection::Prefix(prefix)) => Request::List(Range { prefix, ..Range::new() }),
+        };
+        Self { next: Some(next), revision: None }
+    }
+
+    /// The revision that all pages are of.
+    pub(super) fn revision(&self) -> u64 {
+        self.revision.expect("the first page has told it")
+    }
+
+    /// The next page, as changes to what was empty before.
+    pub(super) fn page(
+        &mut self,
+        client: &mut Client,
+    ) -> Result<Option<Vec<WatchEvent>>, CliError> {
+        let Some(mut request) = self.next.take() else { return Ok(None) };
+        let line = client.ask_line(&request, None)?;
+        let ReplyLine { header, result, .. } = decode::reply::<Found>(&line)?;
+        let is_first = self.revision.is_none();
+        let of_raft = header.term.and(header.revision).unwrap_or(0);
+        let revision = *self.revision.get_or_insert(of_raft);
+        if is_first && header.mode != Some(Mode::Raft) {
+            // Of several modes, raft's are asked for by revision.
+            if let Request::List(range) = &mut request
+                && revision > 0
+            {
+                range.at = Some(Moment::Revision(revision));
+                self.next = Some(request);
+            }
+            return Ok(Some(Vec::new()));
+        }
+        self.next = decode::next_page(&mut request, &line)?.then_some(request);
+        let Found { items, item } = result.expect("it is good news");
+        Ok(Some(items.into_iter().chain(item).map(event).collect()))
+    }
+}
+
+fn event(item: Item) -> WatchEvent {
+    WatchEvent {
+        kind: EventKind::Put,
+        key: item.key,
+        value: item.value,
+        value_b64: item.value_b64,
+        previous: None,
+        previous_b64: None,
+        revision: item.mod_revision,
+        by: None,
+    }
+}

@@ -1,0 +1,159 @@
+//! Wraps the library's watch, and reports its state to the user.
+
+use std::os::fd::BorrowedFd;
+use std::time::Instant;
+
+use common::client::Machine;
+use common::client::watch::{CONNECT_MAX, Changes, Event, SILENCE_MAX, Watches};
+use common::key::Key;
+use common::modes::Mode;
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::watching::{WatchBegun, WatchEvent};
+use distdb_client::raw::Clock;
+
+use crate::cmd::data::watch::{Wish, check_reached};
+use crate::term::client::{Client, Deadline};
+use crate::term::error::{CliError, Code, OwnCode};
+use crate::term::outage::Outage;
+use crate::term::output::Output;
+
+/// An element of the stream.
+#[derive(Debug)]
+pub(super) enum Item {
+    /// All changes of one revision, or part of a very large one. Complete up to `revision`.
+    Events { events: Vec<WatchEvent>, revision: u64, bytes: usize },
+    /// Everything up to this revision was delivered.
+    Progress(u64),
+}
+
+/// A watch, over one connection after the other.
+pub(super) struct Stream {
+    client: Client,
+    watches: Watches,
+    outage: Outage,
+    wish: Wish,
+}
+
+impl Stream {
+    /// Starts a watch, and returns the node's confirmation with it.
+    pub(super) fn begin(
+        mut client: Client,
+        wish: Wish,
+        from: Option<u64>,
+    ) -> Result<(Self, WatchBegun), CliError> {
+        let request = wish.request(from);
+        let begun: WatchBegun = client.ask(&request).map_err(|it| missed(it, from, &wish))?;
+        let watches = Watches::begun(Clock::Monotonic.now(), request, &begun, client.policy());
+        Ok((Self { client, watches, outage: Outage::default(), wish }, begun))
+    }
+
+    /// The last completely delivered revision of raft mode.
+    pub(super) fn told(&self) -> u64 {
+        self.resume().saturating_sub(1)
+    }
+
+    fn resume(&self) -> u64 {
+        self.watches.resume(0).expect("it has begun")
+    }
+
+    /// Skips the first revision up to this key, which was already handled.
+    pub(super) fn pass_over(&mut self, last: Option<Key>) {
+        last.into_iter().for_each(|last| self.watches.pass_over(0, last));
+    }
+
+    pub(super) fn as_fd(&self) -> Option<BorrowedFd<'_>> {
+        self.client.as_fd()
+    }
+
+    /// When there is something to do, even if nothing has come.
+    pub(super) fn wake_at(&self) -> Option<Instant> {
+        self.watches.wake_at().map(|at| Clock::Monotonic.instant(at))
+    }
+
+    /// The next item, without blocking.
+    pub(super) fn ready(&mut self, output: &Output) -> Result<Option<Item>, CliError> {
+        loop {
+            let event = self.client.turn(&mut self.watches, Clock::Monotonic);
+            match event.map_err(|problem| self.missed(problem))? {
+                None => return Ok(None),
+                Some(Event::Changes(_, Changes { mut events, revision, bytes, .. })) => {
+                    events.retain(|event| self.wish.has(event.kind));
+                    if self.wish.only.is_none() || !events.is_empty() {
+                        return Ok(Some(Item::Events { events, revision, bytes }));
+                    }
+                }
+                Some(Event::Progress(_, revision)) => return Ok(Some(Item::Progress(revision))),
+                Some(Event::Begun(_, begun)) => self.on_resumed(&begun, output),
+                Some(Event::Behind(_, seen)) => {
+                    let deadline = Deadline::after(CONNECT_MAX);
+                    check_reached(&mut self.client.another(), &self.wish, seen, deadline)?;
+                }
+                Some(Event::Interrupted(error)) => {
+                    let then = format!("to resume from revision {}", self.resume());
+                    let borne = self.outage.bear(error.into(), &then, &self.client.globals, output);
+                    borne.map_err(|problem| self.missed(problem))?;
+                }
+                Some(Event::Silent) => self.on_silence(output)?,
+                Some(Event::Responding) => {
+                    output.note("the node is responding again");
+                }
+            }
+        }
+    }
+
+    /// Another node, or the same one after a restart, has taken the watch.
+    fn on_resumed(&mut self, begun: &WatchBegun, output: &Output) {
+        if self.outage.end() || !begun.state.is_empty() {
+            let from = format!("from revision {}", self.resume());
+            output.note(&format!("resuming {}", as_it_is(&begun.state).unwrap_or(from)));
+        }
+    }
+
+    fn on_silence(&self, output: &Output) -> Result<(), CliError> {
+        let seconds = SILENCE_MAX.as_secs();
+        let message = format!(
+            "no sign of life from the node for {seconds} s; it may be partitioned from the cluster \
+             and missing changes"
+        );
+        if self.wish.requires_quorum {
+            return Err(self.missed(Failure::new(ErrorCode::NoQuorum, message).into()));
+        }
+        output.note(&message);
+        Ok(())
+    }
+
+    /// A revision of this cluster means nothing in the one that has replaced it.
+    fn missed(&self, problem: CliError) -> CliError {
+        let is_futile = matches!(
+            problem.code,
+            Code::Node(ErrorCode::BadRequest) | Code::Own(OwnCode::Protocol)
+        );
+        if is_futile { problem } else { missed(problem, Some(self.resume()), &self.wish) }
+    }
+}
+
+/// How a watch goes on with keys of modes without history, if there are any.
+pub(super) fn as_it_is(state: &[Mode]) -> Option<String> {
+    let modes: Vec<_> = state.iter().map(|mode| mode.as_str()).collect();
+    let what = "with the current value of each key: no history is kept in";
+    (!modes.is_empty()).then(|| format!("{what} {} mode", modes.join(" and ")))
+}
+
+/// Adds a hint on how to resume a watch that ended early.
+fn missed(problem: CliError, resume: Option<u64>, wish: &Wish) -> CliError {
+    let Some(resume) = resume else { return problem };
+    let go_on = if problem.code == Code::Node(ErrorCode::Compacted) {
+        let floor = problem.floor.map_or_else(String::new, |floor| format!(" to {floor}"));
+        format!("changes from revision {resume}{floor} are no longer kept; {}", wish.anew)
+    } else {
+        format!("resume with --from {resume}")
+    };
+    let hint = match &problem.hint {
+        Some(hint) => format!("{hint}; {go_on}"),
+        None => go_on,
+    };
+    problem.with_hint(hint)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,10 @@
+//! The commands that coordinate and run users' programs.
+
+pub(crate) mod elect;
+pub(crate) mod exec;
+pub(crate) mod leader;
+pub(crate) mod lock;
+pub(crate) mod once;
+pub(crate) mod queue;
+pub(crate) mod register;
+pub(crate) mod render;

@@ -1,0 +1,91 @@
+//! Follows the keys in a thread, so that a node that hangs does not delay the command's signals.
+
+use std::collections::BTreeMap;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::Duration;
+
+use common::key::Key;
+use common::ops::keys::Selection;
+use common::ops::request::Request;
+use nix::sys::eventfd::{EfdFlags, EventFd};
+
+use crate::support::change_watcher::Changes;
+use crate::support::key_snapshot::Snapshot;
+use crate::term::client::Client;
+use crate::term::error::CliError;
+use crate::term::flags::Globals;
+use crate::term::output::{MessageStyle, Output};
+
+/// Changes within this time cause only one restart.
+const SETTLE: Duration = Duration::from_millis(300);
+
+/// The pause after the keys could not be read.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// All keys with the prefix; those in raft mode at one revision.
+pub(super) fn read(mut client: Client, prefix: &str) -> Result<Snapshot, CliError> {
+    let hello = client.ask(&Request::Hello)?;
+    let mut snapshot = Snapshot::new(client, &hello);
+    snapshot.read(&Selection::Prefix(prefix.to_owned()))?;
+    Ok(snapshot)
+}
+
+pub(super) struct Updates(Arc<Shared>);
+
+struct Shared {
+    newest: Mutex<Option<BTreeMap<Key, Vec<u8>>>>,
+    bell: EventFd,
+}
+
+impl Updates {
+    /// `known` are the values that the caller has.
+    pub(super) fn follow(
+        globals: &Globals,
+        prefix: String,
+        mut known: BTreeMap<Key, Vec<u8>>,
+        voice: MessageStyle,
+    ) -> Result<Self, CliError> {
+        let mut changes = Changes::new(globals, vec![Selection::Prefix(prefix.clone())])?;
+        let bell = EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK);
+        let bell = bell.map_err(|errno| CliError::broken(errno, "the watch"))?;
+        let shared = Arc::new(Shared { newest: Mutex::default(), bell });
+        let updates = Self(Arc::clone(&shared));
+        thread::spawn(move || {
+            let mut was_readable = true;
+            loop {
+                let values = changes.wait_silently().and_then(|()| {
+                    thread::sleep(SETTLE);
+                    read(changes.client.another(), &prefix).map(Snapshot::into_values)
+                });
+                let is_news = std::mem::replace(&mut was_readable, values.is_ok());
+                match values {
+                    Ok(values) if values == known => {}
+                    Ok(values) => {
+                        known.clone_from(&values);
+                        *shared.newest.lock().expect("no holder panics") = Some(values);
+                        let _ = shared.bell.write(1);
+                    }
+                    Err(problem) => {
+                        if is_news {
+                            Output::speaking(voice).note(&format!("{problem}; retrying"));
+                        }
+                        changes.rest(RETRY_PAUSE);
+                    }
+                }
+            }
+        });
+        Ok(updates)
+    }
+
+    pub(super) fn take(&self) -> Option<BTreeMap<Key, Vec<u8>>> {
+        self.0.bell.read().ok()?;
+        self.0.newest.lock().expect("no holder panics").take()
+    }
+
+    /// It is readable when there is something to take.
+    pub(super) fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.bell.as_fd()
+    }
+}

@@ -1,0 +1,115 @@
+//! `leader` and `elect --observe`: show the current leader of an election, or the holder of a lock.
+
+use std::ffi::OsString;
+use std::time::{Duration, Instant};
+
+use clap::Args as ClapArgs;
+use common::client::Patience;
+use common::key::Key;
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::locks;
+use common::ops::reply::Holder;
+use common::ops::request::{Call, Request};
+
+use crate::process::waiting;
+use crate::support::single_request::Ask;
+use crate::term::answer::{self, CommandOutput, Text};
+use crate::term::arguments;
+use crate::term::client::{Client, decode};
+use crate::term::error::{CliError, Code};
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::outage::Outage;
+use crate::term::output::Output;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Leader {
+    /// The name of the election or lock
+    pub(crate) name: OsString,
+}
+
+/// A node may be cut off without noticing while we wait. So we ask again after this long, at
+/// another node if there is one.
+const POLL: Duration = Duration::from_secs(10);
+
+pub(crate) fn leader(leader: &Leader) -> Result<Ask, CliError> {
+    Ok(Ask::trying(request(&arguments::key(&leader.name)?, None), told))
+}
+
+/// Outside a batch, any of the named nodes may answer.
+pub(crate) fn look(
+    globals: &Globals,
+    leader: &Leader,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    let ask = self::leader(leader)?;
+    ask.run(&mut Client::lasting(globals)?, output)
+}
+
+fn request(name: &Key, after: Option<u64>) -> Request {
+    Request::Leader(locks::Leader { after, ..locks::Leader::new(name.clone()) })
+}
+
+/// The value of a holder, if there is one.
+fn told(holder: Holder) -> Result<CommandOutput<Holder>, CliError> {
+    let (value, is_found) = (answer::value(&holder.value, &holder.value_b64)?, holder.found);
+    let lines = if is_found { vec![vec![value.unwrap_or_default()]] } else { Vec::new() };
+    Ok(CommandOutput::new(Text::Cells(lines), holder).or(is_found, Exit::NO))
+}
+
+fn print(holder: Holder, output: &mut Output) -> Result<(), CliError> {
+    output.answer(&told(holder)?)?;
+    output.flush()
+}
+
+/// Prints each leader's value, until nobody reads it.
+pub(crate) fn observe(
+    globals: &Globals,
+    name: &Key,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    let (mut client, mut outage) = (Client::lasting(globals)?, Outage::default());
+    let first: Holder = client.ask(&request(name, None))?;
+    // With no token, the next request is answered at once; zero was never anybody's.
+    let mut token = first.token.unwrap_or(0);
+    print(first, output)?;
+    loop {
+        match next(&mut client, name, token) {
+            Ok(holder) => {
+                outage.end();
+                let next = holder.token.unwrap_or(0);
+                if next != token {
+                    token = next;
+                    print(holder, output)?;
+                }
+            }
+            Err(problem) if client.may_pass(&problem, Patience::Lasting) => {
+                let is_quiet = problem.code == Code::Node(ErrorCode::Timeout);
+                client.leave();
+                let pause = if is_quiet { Duration::ZERO } else { client.pause_after(&problem) };
+                if !is_quiet {
+                    outage.bear(problem, "to resume", globals, output)?;
+                }
+                waiting::for_reader(&[], Some(Instant::now() + pause))?;
+            }
+            Err(problem) => return Err(problem),
+        }
+    }
+}
+
+/// The holder after the one of `token`.
+fn next(client: &mut Client, name: &Key, token: u64) -> Result<Holder, CliError> {
+    let asked_at = Instant::now();
+    let call = Call { timeout: Some(POLL), ..Call::new(request(name, Some(token))) };
+    client.send(&call, client.deadline())?;
+    let give_up_at = asked_at + POLL + client.timeout();
+    loop {
+        if let Some(line) = client.receive_ready()? {
+            return decode::result(&line);
+        }
+        if Instant::now() >= give_up_at {
+            return Err(Failure::new(ErrorCode::NotReady, "the node does not answer").into());
+        }
+        waiting::for_reader(client.as_fd().as_slice(), Some(give_up_at))?;
+    }
+}

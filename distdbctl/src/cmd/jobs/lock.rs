@@ -1,0 +1,72 @@
+//! `lock`: holds a lock while a command runs.
+
+use std::ffi::{OsStr, OsString};
+
+use clap::Args as ClapArgs;
+use common::ops::locks::Sharing;
+
+use crate::support::locking::flags::Claim;
+use crate::support::locking::{Wanted, hold, whereabouts};
+use crate::support::operands::value_of;
+use crate::term::arguments;
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Lock {
+    /// The name of the lock
+    pub(crate) name: OsString,
+    /// Share it with other holders that use --shared
+    #[arg(short, long, conflicts_with_all = ["exclusive", "slots"])]
+    pub(crate) shared: bool,
+    /// Hold it alone; this is the default
+    #[arg(short = 'x', short_alias = 'e', long, conflicts_with = "slots")]
+    pub(crate) exclusive: bool,
+    /// Allow up to this many holders
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) slots: Option<u32>,
+    /// The value that others see; default: HOST:PID
+    #[arg(long, value_name = "V")]
+    pub(crate) value: Option<OsString>,
+    /// Run this line with $SHELL -c, instead of CMD
+    #[arg(short = 'c', long = "command", value_name = "LINE", conflicts_with = "command")]
+    pub(crate) line: Option<OsString>,
+    /// No effect: CMD never inherits the lock
+    #[arg(long = "close")]
+    _close: bool,
+    #[command(flatten)]
+    pub(crate) claim: Claim,
+    /// The command to run; without one, the lock is held until stdin ends
+    #[arg(last = true, value_name = "CMD")]
+    pub(crate) command: Vec<OsString>,
+}
+
+pub(crate) fn lock(globals: &Globals, lock: &Lock, output: &mut Output) -> Result<Exit, CliError> {
+    let command = lock.line.as_deref().map_or_else(|| lock.command.clone(), in_users_shell);
+    // Who wants a list would wait for one, and hold it.
+    if command.is_empty() && ["list", "ls"].iter().any(|name| lock.name == *name) {
+        return Err(CliError::usage(
+            "locks can't be listed; distdbctl leader NAME shows who holds one",
+        )
+        .with_hint("to take a lock with that name, give a command: lock list -- CMD"));
+    }
+    let sharing = match lock.slots {
+        Some(slots) => Sharing::Slots(slots),
+        None if lock.shared => Sharing::Shared,
+        None => Sharing::Exclusive,
+    };
+    let value = match &lock.value {
+        Some(value) => value_of(value)?,
+        None => whereabouts(),
+    };
+    let wanted = Wanted { name: arguments::key(&lock.name)?, sharing, value, is_election: false };
+    hold(globals, wanted, &lock.claim, &command, output)
+}
+
+/// The words that flock(1) runs for `-c`.
+fn in_users_shell(line: &OsStr) -> Vec<OsString> {
+    let shell = std::env::var_os("SHELL").filter(|shell| !shell.is_empty());
+    vec![shell.unwrap_or_else(|| "/bin/sh".into()), "-c".into(), line.to_owned()]
+}

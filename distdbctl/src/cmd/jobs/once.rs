@@ -1,0 +1,122 @@
+//! `once`: all machines start a job, and only one runs it.
+//!
+//! `once/NAME` is a lock. Two keys are read and written under it, and each begins with the start of
+//! a [`period`]: `once/NAME` has the last one with a successful run, and `once/NAME/tried` the last
+//! one with any run. Version 0.2.0 knows only the first, and interprets it in the same way.
+
+mod period;
+
+use std::ffi::{OsStr, OsString};
+use std::time::{Duration, SystemTime};
+
+use clap::Args as ClapArgs;
+use common::key::Key;
+use common::ops::compare::Conditions;
+use common::ops::keys::Put;
+use common::ops::locks::Sharing;
+use common::ops::reply::{Get, Written};
+use common::ops::request::Request;
+use humantime::{format_rfc3339_millis, parse_rfc3339};
+
+use crate::cmd::jobs::once::period::Record;
+use crate::process::child;
+use crate::support::job_flags::name;
+use crate::support::locking::flags::Claim;
+use crate::support::locking::supervised_child::Ending;
+use crate::support::locking::{self, Held, Wanted};
+use crate::support::operands;
+use crate::term::answer;
+use crate::term::arguments::{self, duration};
+use crate::term::client::Client;
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Once {
+    /// The name of the job
+    #[arg(value_parser = name)]
+    pub(crate) name: String,
+    /// The period, such as 1d; required without --force
+    #[arg(long, value_name = "DURATION", value_parser = duration, required_unless_present = "force")]
+    pub(crate) per: Option<Duration>,
+    /// Run even if the job is done, and don't count it for any period
+    #[arg(long)]
+    pub(crate) force: bool,
+    #[command(flatten)]
+    pub(crate) claim: Claim,
+    /// The command to run
+    #[arg(last = true, required = true, value_name = "CMD")]
+    pub(crate) command: Vec<OsString>,
+}
+
+pub(crate) fn once(globals: &Globals, once: &Once, output: &mut Output) -> Result<Exit, CliError> {
+    child::close_inherited();
+    let (name, called) =
+        (arguments::key(OsStr::new(&format!("once/{}", once.name)))?, SystemTime::now());
+    let (sharing, value) = (Sharing::Exclusive, locking::whereabouts());
+    let wanted = Wanted { name: name.clone(), sharing, value, is_election: false };
+    let mut held = match locking::get(globals, &wanted, &once.claim, output)? {
+        Ok(held) => held,
+        Err(exit) => return Ok(exit),
+    };
+    let ending = match once.per.filter(|_| !once.force) {
+        Some(per) => run_if_due(&mut held, &name, once, (per, called), output),
+        None => held.run(&once.command, output.voice()),
+    };
+    held.release(&name, matches!(ending, Ok(Ending::Lost(_))), output);
+    ending?.exit(&name)
+}
+
+fn run_if_due(
+    held: &mut Held,
+    name: &Key,
+    once: &Once,
+    (per, called): (Duration, SystemTime),
+    output: &Output,
+) -> Result<Ending, CliError> {
+    let tried_key = arguments::key(OsStr::new(&format!("once/{}/tried", once.name)))?;
+    let mut client = held.held_lease.another_client();
+    let (done, tried) = (read(&mut client, name)?, read(&mut client, &tried_key)?);
+    let record = Record { done: start_in(&done), tried: start_in(&tried) };
+    let Some(period) = record.due(per, called, SystemTime::now()) else {
+        // Cron would send it as a mail from all other machines.
+        if output.has_spectator() || output.is_verbose() {
+            output.note(&format!("{} has already run in this period: {done}", once.name));
+        }
+        return Ok(Ending::Ended(Exit::of_code(Some(once.claim.conflict_exit_code.into()))));
+    };
+    let period = format!("{} ", format_rfc3339_millis(period));
+    let period = [period.as_bytes(), locking::whereabouts().as_bytes()].concat();
+    // Without the permission or the space to store its result, the job would run at every call.
+    write(held, name, done.into_bytes())?;
+    write(held, &tried_key, period.clone())?;
+    held.held_lease.freshen()?;
+    if let Some(signal) = held.signals.ending() {
+        return Ok(Ending::Ended(Exit::of_signal(signal as i32)));
+    }
+    let ending = held.run(&once.command, output.voice())?;
+    if ending == Ending::Ended(Exit::DONE) {
+        write(held, name, period).map_err(|problem| locking::unrecorded(&problem))?;
+    }
+    Ok(ending)
+}
+
+/// Empty if the key is missing.
+fn read(client: &mut Client, key: &Key) -> Result<String, CliError> {
+    let read: Get = client.ask(&Request::get(key.clone(), None))?;
+    let value = read.item.as_ref().map(answer::of).transpose()?.unwrap_or_default();
+    Ok(String::from_utf8_lossy(&value).into_owned())
+}
+
+fn start_in(value: &str) -> Option<SystemTime> {
+    parse_rfc3339(value.split(' ').next()?).ok()
+}
+
+/// Fails if somebody has got the lock after us.
+fn write(held: &Held, key: &Key, value: Vec<u8>) -> Result<(), CliError> {
+    let conditions = Conditions { fence: Some(held.token), ..Conditions::default() };
+    let put = Put { conditions, ..Put::new(key.clone(), operands::checked(value)?) };
+    held.held_lease.conclude::<Written>(&Request::Put(put)).map(drop)
+}

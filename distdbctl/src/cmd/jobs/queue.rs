@@ -1,0 +1,178 @@
+//! `queue`: items that workers take one by one. A queue consists of these keys below `queue/NAME/`:
+//!
+//! | key | value |
+//! |---|---|
+//! | `last` | the last id that was given out |
+//! | `items/ID` | an item, until it is done |
+//! | `taken/ID` | its worker; expires with the worker's lease, or with that of a delay |
+//! | `tries/ID` | how often it was taken, counted before the work, so that a crash counts too |
+//! | `ready/LEASE` | the ticket of a worker that is about to claim an item: see [`assignment`] |
+//! | `sleep/RANDOM` | an idle worker: see [`position`] |
+//!
+//! A busy worker writes three log entries for an item: its ticket, the claim and the removal. One
+//! that was idle writes three more: it gets a lease, ends it, and rejoins the idle workers.
+//!
+//! Workers of 0.2.0 know neither of the last two keys. They take items without a ticket, which is
+//! safe.
+
+mod assignment;
+pub(crate) mod flags;
+mod idle_worker;
+mod job;
+mod position;
+mod worker;
+
+use std::collections::BTreeMap;
+
+use common::identity::LeaseId;
+use common::key::Key;
+use common::ops::bytes::{Base64Bytes, TextBytes};
+use common::ops::compare::Conditions;
+use common::ops::failure::{Applied, ErrorCode, Failure};
+use common::ops::keys::{Incr, Put, Range};
+use common::ops::reply::{Count, Item, List, Written};
+use common::ops::request::Request;
+use common::ops::status::Status;
+use serde::Serialize;
+
+use crate::cmd::jobs::queue::flags::Push;
+use crate::support::operands;
+use crate::term::answer::{self, CommandOutput, Text};
+use crate::term::client::Client;
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+
+pub(crate) fn queue(
+    globals: &Globals,
+    queue: &flags::Queue,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    match queue {
+        flags::Queue::Push(asked) => push(&mut Client::new(globals)?, asked, output),
+        flags::Queue::Take(take) => worker::take(globals, take, output),
+        flags::Queue::List { name } => {
+            list(&mut Client::new(globals)?, &Queue::named(name), output)
+        }
+    }
+}
+
+/// The value of `taken/ID` while a failed item waits for its next try.
+const DELAYED: &str = "--retry-after";
+
+/// The keys of a queue.
+struct Queue {
+    prefix: String,
+}
+
+impl Queue {
+    fn named(name: &str) -> Self {
+        Self { prefix: format!("queue/{name}/") }
+    }
+
+    fn key(&self, part: &str, id: &str) -> Key {
+        let key = format!("{}{part}{id}", self.prefix);
+        Key::try_from(&*key).expect("a name is short, and no part is longer than that of items")
+    }
+
+    fn ticket(&self, lease: LeaseId) -> Key {
+        self.key("ready/", &lease.to_string())
+    }
+
+    fn range(&self, part: &str) -> Range {
+        Range { prefix: format!("{}{part}", self.prefix), ..Range::new() }
+    }
+
+    /// The id in the key of an item. Those of the other parts are as long.
+    fn id<'a>(&self, key: &'a Key) -> &'a str {
+        &key.as_str()[self.prefix.len() + "items/".len()..]
+    }
+
+    /// An id that sorts after all earlier ones.
+    fn next_id(&self, client: &mut Client) -> Result<String, CliError> {
+        let count: Count = client.ask(&Request::Incr(Incr::new(self.key("last", ""))))?;
+        Ok(format!("{:012}", count.value))
+    }
+
+    /// The values of a part, by id.
+    fn values(
+        &self,
+        client: &mut Client,
+        part: &str,
+    ) -> Result<BTreeMap<String, String>, CliError> {
+        let mut values = BTreeMap::new();
+        client.pages(Request::List(self.range(part)), |_, page: List| {
+            for item in &page.items {
+                let value = answer::of(item)?;
+                values
+                    .insert(self.id(&item.key).to_owned(), String::from_utf8_lossy(&value).into());
+            }
+            Ok(())
+        })?;
+        Ok(values)
+    }
+}
+
+/// What `push` prints as JSON.
+#[derive(Serialize)]
+struct Pushed {
+    id: String,
+}
+
+fn push(client: &mut Client, push: &Push, output: &mut Output) -> Result<Exit, CliError> {
+    let (queue, value) = (Queue::named(&push.name), operands::value(&push.source)?);
+    // An id that is lost costs nothing.
+    let id = queue.next_id(client).map_err(|problem| problem.applied(Applied::No))?;
+    // Taking an item needs space, too: a queue that filled the quota could never be emptied.
+    let raft = client.ask::<Status>(&Request::Status)?.raft;
+    let used = raft.and_then(|it| Some((it.quota_used_bytes, it.quota_bytes?)));
+    if used.is_some_and(|(used, quota)| used + value.as_bytes().len() as u64 > quota / 10 * 9) {
+        let failure = Failure::new(
+            ErrorCode::Quota,
+            "the queue accepts no items while 90% of the quota is in use",
+        );
+        return Err(failure.with_hint("take items, delete keys, or raise --quota").into());
+    }
+    let conditions = Conditions { if_absent: true, ..Conditions::default() };
+    let put = Put { conditions, ..Put::new(queue.key("items/", &id), value) };
+    client.ask::<Written>(&Request::Put(put))?;
+    output.answer(&CommandOutput::new(Text::Extra(id.clone()), Pushed { id }))
+}
+
+/// What `list` prints as JSON.
+#[derive(Serialize)]
+struct Row<'a> {
+    id: &'a str,
+    tries: u64,
+    /// HOST:PID, while it is taken.
+    worker: Option<&'a String>,
+    /// Whether it waits for the end of `--retry-after`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    delayed: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: &'a Option<TextBytes>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_b64: &'a Option<Base64Bytes>,
+}
+
+fn list(client: &mut Client, queue: &Queue, output: &mut Output) -> Result<Exit, CliError> {
+    let (taken, tries) = (queue.values(client, "taken/")?, queue.values(client, "tries/")?);
+    client.pages(Request::List(queue.range("items/")), |_, page: List| {
+        for item @ Item { value, value_b64, .. } in &page.items {
+            let id = queue.id(&item.key);
+            let tries = tries.get(id).and_then(|tries| tries.parse().ok()).unwrap_or(0);
+            let delayed = taken.get(id).is_some_and(|it| it == DELAYED);
+            let worker = taken.get(id).filter(|_| !delayed);
+            let row = Row { id, tries, worker, delayed, value, value_b64 };
+            let state = if delayed { "delayed" } else { "waiting" };
+            let state = worker.map_or(state.to_owned(), |it| format!("taken by {it}"));
+            let mut cells =
+                Vec::from([id.to_owned(), state, tries.to_string()].map(String::into_bytes));
+            cells.extend(answer::value(value, value_b64)?);
+            output.answer(&CommandOutput::new(Text::Cells(vec![cells]), row))?;
+        }
+        Ok(())
+    })?;
+    Ok(Exit::DONE)
+}

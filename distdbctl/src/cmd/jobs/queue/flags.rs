@@ -1,0 +1,67 @@
+//! The flags of `queue`.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use clap::{Args as ClapArgs, Subcommand};
+
+use crate::support::flags::Source;
+use crate::support::job_flags::name;
+use crate::term::arguments::{duration_or_zero, ttl};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Queue {
+    /// Add an item at the end
+    Push(Push),
+    /// Run a command with the oldest free item on its stdin
+    Take(Take),
+    /// Print id, state, tries and value of each item
+    #[command(visible_alias = "ls")]
+    List {
+        /// The name of the queue
+        #[arg(value_parser = name)]
+        name: String,
+    },
+}
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Push {
+    /// The name of the queue
+    #[arg(value_parser = name)]
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) source: Source,
+}
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Take {
+    /// The name of the queue
+    #[arg(value_parser = name)]
+    pub(crate) name: String,
+    /// Exit 1 instead of waiting if no item is free
+    #[arg(short = 'n', long)]
+    pub(crate) nonblock: bool,
+    /// Continue with the next item; with -n, until none is free
+    #[arg(long = "loop")]
+    pub(crate) repeats: bool,
+    /// Move an item to NAME.failed after this many tries
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) tries: u32,
+    /// Delay a failed item this long, and twice as long after each further try
+    #[arg(long, value_name = "DURATION", value_parser = delay)]
+    pub(crate) retry_after: Option<Duration>,
+    /// Release the item after this time if the worker loses contact
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = ttl)]
+    pub(crate) ttl: Duration,
+    /// The command to run
+    #[arg(last = true, required = true, value_name = "CMD")]
+    pub(crate) command: Vec<OsString>,
+}
+
+/// A delay is a lease, and the cluster grants no shorter one.
+const DELAY_MIN: Duration = Duration::from_millis(100);
+
+fn delay(text: &str) -> Result<Duration, String> {
+    let delay = duration_or_zero(text)?;
+    if delay >= DELAY_MIN { Ok(delay) } else { Err("must be at least 100ms".to_owned()) }
+}

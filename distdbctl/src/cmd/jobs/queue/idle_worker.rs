@@ -1,0 +1,140 @@
+//! A worker without an item. It joins the line of idle workers, and watches the keys that its
+//! position in the line calls for.
+
+use std::time::{Duration, Instant};
+
+use common::key::Key;
+use common::ops::failure::ErrorCode;
+use common::ops::keys::Selection;
+use common::ops::reply::{Delete, Written};
+use common::ops::request::Request;
+use common::ops::txn::TXN_OPS_MAX;
+
+use crate::cmd::jobs::queue::Queue;
+use crate::cmd::jobs::queue::assignment::View;
+use crate::cmd::jobs::queue::position::{Plan, Position};
+use crate::process::signals::Signals;
+use crate::support::change_watcher::{Changes, Woke};
+use crate::support::locking;
+use crate::term::client::{Client, Deadline};
+use crate::term::error::{CliError, Code};
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+
+/// A key that stays behind delays one item by a second or two; that is worth no longer wait.
+const LEAVE_MAX: Duration = Duration::from_secs(1);
+
+/// What fits in a txn beside a ticket and the worker's own key.
+const OVERTAKEN_MAX: usize = TXN_OPS_MAX - 2;
+
+pub(super) struct Idle {
+    key: Key,
+    /// `Some` while the key may exist.
+    position: Option<Position>,
+    /// The watch of the whole queue. It also waits out outages.
+    queue: Changes,
+    /// The watch that is used instead: of the worker ahead, and until when.
+    ahead: Option<(Key, Changes, Instant)>,
+}
+
+impl Idle {
+    /// Fails if there is no daemon.
+    pub(super) fn new(globals: &Globals, queue: &Queue) -> Result<Self, CliError> {
+        let key = queue.key("sleep/", &format!("{:016x}", rand::random::<u64>()));
+        let queue = Changes::new(globals, vec![Selection::Prefix(queue.prefix.clone())])?;
+        Ok(Self { key, position: None, queue, ahead: None })
+    }
+
+    pub(super) fn another_client(&self) -> Client {
+        self.queue.client.another()
+    }
+
+    /// What to do without a ticket. A worker that is not in line takes any spare item.
+    pub(super) fn plan(&mut self, view: &View) -> Plan {
+        match &mut self.position {
+            Some(position) => position.plan(view, Instant::now()),
+            None if view.spare().is_empty() => Plan::WatchQueue,
+            None => Plan::Take { overtaken: Vec::new() },
+        }
+    }
+
+    /// Joins the line, unless it is in it. Returns whether that has changed the line.
+    pub(super) fn join(&mut self, client: &mut Client, view: &View) -> Result<bool, CliError> {
+        if self.position.is_some() && view.sleepers.contains(&self.key) {
+            return Ok(false);
+        }
+        let began = Instant::now();
+        let outcome =
+            client.ask::<Written>(&Request::put(self.key.clone(), locking::whereabouts()));
+        let commit = if outcome.is_ok() { began.elapsed() } else { Duration::ZERO };
+        // Without space for its key, a worker counts as the last in line.
+        self.position.get_or_insert_with(|| Position::new(self.key.clone(), commit));
+        match outcome {
+            Err(problem) if problem.code == Code::Node(ErrorCode::Quota) => Ok(false),
+            outcome => outcome.map(|_| true),
+        }
+    }
+
+    /// The operations that take this worker out of the line, and those that it has overtaken.
+    pub(super) fn removal(&self, overtaken: Vec<Key>) -> impl Iterator<Item = Request> {
+        let own = self.position.as_ref().map(|_| self.key.clone());
+        let keys = overtaken.into_iter().take(OVERTAKEN_MAX).chain(own);
+        keys.map(|key| Request::delete(Selection::Key(key)))
+    }
+
+    /// The removal was done. Nobody would read the watches from here on.
+    pub(super) fn on_removed(&mut self) {
+        (self.position, self.ahead) = (None, None);
+        self.stop_watching_queue();
+    }
+
+    /// Tries to leave the line, before the worker exits.
+    pub(super) fn leave(&self, client: &mut Client) {
+        for request in self.removal(Vec::new()) {
+            let _ = client.ask_until::<Delete>(&request, Deadline::after(LEAVE_MAX));
+        }
+    }
+
+    pub(super) fn watch_queue(&mut self) {
+        self.ahead = None;
+    }
+
+    pub(super) fn watch_ahead(&mut self, key: Key, until: Instant) -> Result<(), CliError> {
+        let changes = match self.ahead.take() {
+            Some((before, changes, _)) if before == key => changes,
+            Some(_) | None => {
+                Changes::new(&self.queue.client.globals, vec![Selection::Key(key.clone())])?
+            }
+        };
+        self.ahead = Some((key, changes, until));
+        self.stop_watching_queue();
+        Ok(())
+    }
+
+    /// Waits until the queue is worth another look.
+    pub(super) fn wait(&mut self, signals: &Signals, output: &Output) -> Result<Woke, CliError> {
+        match &mut self.ahead {
+            Some((_, changes, until)) => changes.wait(Some(*until), signals, output),
+            None => self.queue.wait(None, signals, output),
+        }
+    }
+
+    /// Makes the next wait a pause if the problem may pass.
+    pub(super) fn bear(&mut self, problem: CliError, output: &Output) -> Result<(), CliError> {
+        self.watch_queue();
+        self.queue.bear(problem, output)
+    }
+
+    pub(super) fn end_outage(&mut self) {
+        self.queue.outage.end();
+        if let Some((_, changes, _)) = &mut self.ahead {
+            changes.outage.end();
+        }
+    }
+
+    fn stop_watching_queue(&mut self) {
+        self.queue.rest(Duration::ZERO);
+        // The node sends events for as long as the connection is open.
+        self.queue.client = self.another_client();
+    }
+}

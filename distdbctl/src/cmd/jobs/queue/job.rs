@@ -1,0 +1,194 @@
+//! An item that a worker has claimed. Its command runs as under a lock, and its outcome is stored.
+
+use std::time::Duration;
+
+use common::key::Key;
+use common::ops::compare::{Compare, Relation, Target};
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::keys::{Incr, Put, Selection};
+use common::ops::locks::LeaseGrant;
+use common::ops::reply::{Get, Lease, OpDone, TxnDone};
+use common::ops::request::Request;
+use common::ops::txn::Txn;
+use common::time::millis;
+
+use crate::cmd::jobs::queue::flags::Take;
+use crate::cmd::jobs::queue::{DELAYED, Queue};
+use crate::process::signals::Signals;
+use crate::support::locking::held_lease::HeldLease;
+use crate::support::locking::supervised_child::Charge;
+use crate::support::{locking, operands};
+use crate::term::answer;
+use crate::term::client::Client;
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+
+/// A delay stops growing here, so that an item with many tries is not put off for years.
+const DELAY_MAX: Duration = Duration::from_secs(3_600);
+
+pub(super) struct Job<'a> {
+    take: &'a Take,
+    queue: Queue,
+    id: String,
+    value: Vec<u8>,
+    /// Which try this is.
+    count: i64,
+    /// The revision of the claim.
+    revision: u64,
+}
+
+impl<'a> Job<'a> {
+    /// Trades the lease's ticket for an item. If another worker was faster, the ticket stays.
+    pub(super) fn claim(
+        client: &mut Client,
+        take: &'a Take,
+        item: &Key,
+        held_lease: &HeldLease,
+    ) -> Result<Option<Self>, CliError> {
+        // Not in the txn, whose answer the cluster would have to remember.
+        let read: Get = client.ask(&Request::get(item.clone(), None))?;
+        let Some(item) = &read.item else { return Ok(None) };
+        let queue = Queue::named(&take.name);
+        let id = queue.id(&item.key).to_owned();
+        let (taken, lease) = (queue.key("taken/", &id), Some(held_lease.id));
+        let compares = vec![
+            is(item.key.clone(), Target::Mod(item.mod_revision)),
+            is(taken.clone(), Target::Create(0)),
+        ];
+        let then = vec![
+            Request::Incr(Incr::new(queue.key("tries/", &id))),
+            Request::Put(Put { lease, ..Put::new(taken, locking::whereabouts()) }),
+            Request::delete(Selection::Key(queue.ticket(held_lease.id))),
+        ];
+        let done: TxnDone = client.ask(&Request::Txn(Txn { compares, then, ..Txn::new() }))?;
+        let Some(OpDone::Incr(count)) = done.results.first() else { return Ok(None) };
+        let (value, count, revision) = (answer::of(item)?, count.value, done.revision);
+        Ok(Some(Self { take, queue, id, value, count, revision }))
+    }
+
+    /// Whether the worker of its last try has died.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.count > self.take.tries.into()
+    }
+
+    /// Runs the command, and stores what came of it.
+    pub(super) fn work(
+        &self,
+        held_lease: &mut HeldLease,
+        signals: &Signals,
+        output: &Output,
+    ) -> Result<Exit, CliError> {
+        let exit = match signals.ending() {
+            Some(signal) => Exit::of_signal(signal as i32),
+            None => self.run(held_lease, signals, output)?,
+        };
+        let stored = if exit == Exit::DONE {
+            self.if_still_ours(held_lease, self.removal())
+        } else if signals.ending().is_some() {
+            // That the worker is stopped is not the item's fault.
+            let uncount = Incr { delta: -1, ..Incr::new(self.key("tries/")) };
+            self.if_still_ours(held_lease, vec![Request::Incr(uncount)])
+        } else {
+            self.on_failed(exit, held_lease, output)
+        };
+        stored.map(|()| exit).map_err(|problem| locking::unrecorded(&problem))
+    }
+
+    /// Moves the item to the queue of failed ones.
+    pub(super) fn give_up(&self, held_lease: &HeldLease, output: &Output) -> Result<(), CliError> {
+        let name = format!("{}.failed", self.take.name);
+        let failed = Queue::named(&name);
+        let key = failed.key("items/", &failed.next_id(&mut held_lease.another_client())?);
+        let put = Request::put(key, operands::checked(self.value.clone())?);
+        self.if_still_ours(held_lease, self.removal().into_iter().chain([put]).collect())?;
+        output.note(&format!("item {} was moved to the queue {name}", self.id));
+        Ok(())
+    }
+
+    fn run(
+        &self,
+        held_lease: &mut HeldLease,
+        signals: &Signals,
+        output: &Output,
+    ) -> Result<Exit, CliError> {
+        let variables = [("DISTDB_ITEM", self.id.clone()), ("DISTDB_TRY", self.count.to_string())];
+        let (deadlines, voice) = (held_lease.deadlines(), output.voice());
+        let charge =
+            Charge::begin(&self.take.command, &variables, Some(&self.value), deadlines, voice)?;
+        charge.attend(held_lease, signals)?.exit(&self.key("items/"))
+    }
+
+    fn on_failed(
+        &self,
+        exit: Exit,
+        held_lease: &HeldLease,
+        output: &Output,
+    ) -> Result<(), CliError> {
+        let (id, count, tries, code) = (&self.id, self.count, self.take.tries, exit.code());
+        let failed =
+            format!("item {id} failed with exit code {code}, in attempt {count} of {tries}");
+        if count >= tries.into() {
+            output.note(&failed);
+            return self.give_up(held_lease, output);
+        }
+        let Some(delay) = self.take.retry_after.map(|first| delay(first, count)) else {
+            output.note(&failed);
+            return Ok(());
+        };
+        output.note(&format!("{failed}; retrying in {}", humantime::format_duration(delay)));
+        // The item stays taken, under a lease that nobody renews. That needs no common clock, and
+        // workers of 0.2.0 respect it, too.
+        let lease: Lease =
+            held_lease.conclude(&Request::LeaseGrant(LeaseGrant::new(millis(delay))))?;
+        let put = Put::new(self.key("taken/"), operands::checked(DELAYED.into())?);
+        match self
+            .if_still_ours(held_lease, vec![Request::Put(Put { lease: Some(lease.lease), ..put })])
+        {
+            // A short delay has passed already, or the item has gone to another worker.
+            Err(problem) if problem.is_lease_over() => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    fn key(&self, part: &str) -> Key {
+        self.queue.key(part, &self.id)
+    }
+
+    fn removal(&self) -> Vec<Request> {
+        let delete = |part| Request::delete(Selection::Key(self.key(part)));
+        ["items/", "taken/", "tries/"].map(delete).into()
+    }
+
+    /// Does that unless somebody has taken the item after us.
+    fn if_still_ours(&self, held_lease: &HeldLease, then: Vec<Request>) -> Result<(), CliError> {
+        let compares = vec![is(self.key("tries/"), Target::Mod(self.revision))];
+        let done: TxnDone =
+            held_lease.conclude(&Request::Txn(Txn { compares, then, ..Txn::new() }))?;
+        let lost = Failure::new(ErrorCode::LeaseLost, "another worker has taken over the item");
+        if done.succeeded { Ok(()) } else { Err(lost.into()) }
+    }
+}
+
+/// The delay after the try with this number. It doubles with each.
+fn delay(first: Duration, count: i64) -> Duration {
+    let factor = 1 << (count.clamp(1, 32) - 1);
+    first.saturating_mul(factor).min(DELAY_MAX.max(first))
+}
+
+fn is(key: Key, target: Target) -> Compare {
+    Compare { key, relation: Relation::Equal, target }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_delay_doubles_up_to_an_hour_and_never_shrinks() {
+        let seconds = |first, count| delay(Duration::from_secs(first), count).as_secs();
+        let delays = [1, 2, 3, 9, 10, i64::MAX].map(|count| seconds(10, count));
+        assert_eq!(delays, [10, 20, 40, 2_560, 3_600, 3_600]);
+        assert_eq!(seconds(7_200, 3), 7_200);
+    }
+}

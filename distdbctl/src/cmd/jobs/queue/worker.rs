@@ -1,0 +1,205 @@
+//! `queue take`: gets one item after the other, under a lease that lasts while there is work.
+
+use std::time::{Duration, Instant};
+
+use common::key::Key;
+use common::ops::keys::Put;
+use common::ops::reply::TxnDone;
+use common::ops::request::Request;
+use common::ops::txn::Txn;
+
+use crate::cmd::jobs::queue::Queue;
+use crate::cmd::jobs::queue::assignment::View;
+use crate::cmd::jobs::queue::flags::Take;
+use crate::cmd::jobs::queue::idle_worker::Idle;
+use crate::cmd::jobs::queue::job::Job;
+use crate::cmd::jobs::queue::position::Plan;
+use crate::process::signals::{End, Signals};
+use crate::process::{child, waiting};
+use crate::support::change_watcher::Woke;
+use crate::support::locking;
+use crate::support::locking::held_lease::HeldLease;
+use crate::term::client::Client;
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+
+/// How long a loop without `--retry-after` keeps an item that has failed, so that a short trouble
+/// does not use up its tries.
+const PAUSE: Duration = Duration::from_secs(1);
+
+pub(super) fn take(globals: &Globals, take: &Take, output: &Output) -> Result<Exit, CliError> {
+    child::close_inherited();
+    child::check(&take.command[0])?;
+    let queue = Queue::named(&take.name);
+    let idle = Idle::new(globals, &queue)?;
+    let (client, signals) = (idle.another_client(), Signals::catch()?);
+    let mut worker = Worker { client, queue, take, signals, output, idle, held_lease: None };
+    let end = worker.serve();
+    worker.release();
+    worker.idle.leave(&mut worker.client);
+    end.map(End::reach)
+}
+
+struct Worker<'a> {
+    client: Client,
+    queue: Queue,
+    take: &'a Take,
+    signals: &'static Signals,
+    output: &'a Output,
+    idle: Idle,
+    /// The lease of its ticket or item.
+    held_lease: Option<HeldLease>,
+}
+
+/// What came of one look at the queue.
+enum Step<'a> {
+    Claimed(Job<'a>),
+    LookAgain,
+    NoneFree,
+}
+
+impl<'a> Worker<'a> {
+    fn serve(&mut self) -> Result<End, CliError> {
+        let (take, output, mut when_empty) = (self.take, self.output, None);
+        loop {
+            let claimed = self.claim();
+            if claimed.is_ok() {
+                self.idle.end_outage();
+            } else {
+                self.abandon();
+            }
+            match claimed {
+                Ok(Some(job)) if !take.repeats => return self.work(&job).map(End::With),
+                Ok(Some(job)) => {
+                    let fail = |problem| Output::speaking(output.voice()).fail(&problem);
+                    let exit = self.work(&job).unwrap_or_else(fail);
+                    when_empty = when_empty.filter(|it| *it != Exit::DONE).or(Some(exit));
+                    continue;
+                }
+                Ok(None) if take.nonblock && self.signals.ending().is_none() => {
+                    return Ok(End::With(when_empty.unwrap_or(Exit::NO)));
+                }
+                Ok(None) => {}
+                Err(problem) if take.nonblock => return Err(problem),
+                Err(problem) => self.idle.bear(problem, output)?,
+            }
+            if let Woke::Interrupted(signal) = self.idle.wait(self.signals, output)? {
+                return Ok(End::By(signal));
+            }
+        }
+    }
+
+    /// An item that is ready to be worked on; none after a terminating signal.
+    fn claim(&mut self) -> Result<Option<Job<'a>>, CliError> {
+        let mut unmoved = None;
+        while self.signals.ending().is_none() {
+            match self.step(&mut unmoved) {
+                Ok(Step::Claimed(job)) => return Ok(Some(job)),
+                Ok(Step::LookAgain) => {}
+                Ok(Step::NoneFree) => return unmoved.map_or(Ok(None), Err),
+                Err(problem) if problem.is_lease_over() => self.abandon(),
+                Err(problem) => return Err(problem),
+            }
+        }
+        Ok(None)
+    }
+
+    /// `unmoved` is why an item without tries left could not be moved. It must not block the next.
+    fn step(&mut self, unmoved: &mut Option<CliError>) -> Result<Step<'a>, CliError> {
+        let view = View::read(&mut self.client, &self.queue)?;
+        let ticket = self.held_lease.as_ref().map(|it| self.queue.ticket(it.id));
+        let rank = view.tickets.iter().position(|it| Some(it) == ticket.as_ref());
+        if let Some((item, held_lease)) =
+            rank.and_then(|it| view.free.get(it)).zip(self.held_lease.as_mut())
+        {
+            let Some(job) = Job::claim(&mut self.client, self.take, item, held_lease)? else {
+                return Ok(Step::LookAgain);
+            };
+            if !job.is_exhausted() {
+                return held_lease.freshen().map(|()| Step::Claimed(job));
+            }
+            if let Err(problem) = job.give_up(held_lease, self.output) {
+                *unmoved = Some(problem).filter(|it| !it.is_lease_over());
+            }
+            return Ok(Step::LookAgain);
+        }
+        match self.idle.plan(&view) {
+            Plan::Take { overtaken } => self.draw_ticket(overtaken).map(|()| Step::LookAgain),
+            Plan::WatchQueue | Plan::WatchAhead(..) if self.take.nonblock || unmoved.is_some() => {
+                Ok(Step::NoneFree)
+            }
+            Plan::WatchQueue => self.become_idle(&view, None),
+            Plan::WatchAhead(key, until) => self.become_idle(&view, Some((key, until))),
+        }
+    }
+
+    fn draw_ticket(&mut self, overtaken: Vec<Key>) -> Result<(), CliError> {
+        let held_lease = match &mut self.held_lease {
+            Some(held_lease) => held_lease,
+            none => none.insert(HeldLease::begin(self.client.another(), self.take.ttl)?),
+        };
+        held_lease.freshen()?;
+        let put = Put::new(self.queue.ticket(held_lease.id), locking::whereabouts());
+        let put = Request::Put(Put { lease: Some(held_lease.id), ..put });
+        let then = self.idle.removal(overtaken).chain([put]).collect();
+        self.client.ask::<TxnDone>(&Request::Txn(Txn { then, ..Txn::new() }))?;
+        self.idle.on_removed();
+        Ok(())
+    }
+
+    fn become_idle(
+        &mut self,
+        view: &View,
+        ahead: Option<(Key, Instant)>,
+    ) -> Result<Step<'a>, CliError> {
+        self.release();
+        if self.idle.join(&mut self.client, view)? {
+            return Ok(Step::LookAgain);
+        }
+        match ahead {
+            Some((key, until)) => self.idle.watch_ahead(key, until)?,
+            None => self.idle.watch_queue(),
+        }
+        Ok(Step::NoneFree)
+    }
+
+    fn work(&mut self, job: &Job<'_>) -> Result<Exit, CliError> {
+        let held_lease = self.held_lease.as_mut().expect("an item is claimed under a lease");
+        let outcome = job.work(held_lease, self.signals, self.output);
+        if outcome == Ok(Exit::DONE) {
+            return outcome;
+        }
+        let is_delayed = outcome.is_ok() && self.take.retry_after.is_some();
+        if self.take.repeats && !is_delayed {
+            self.pause();
+        }
+        if outcome.is_ok() {
+            self.release();
+        } else {
+            self.abandon();
+        }
+        outcome
+    }
+
+    fn pause(&self) {
+        let until = Instant::now() + PAUSE;
+        while self.signals.ending().is_none() && Instant::now() < until {
+            waiting::until_readable_by([self.signals.as_fd()], Some(until));
+        }
+    }
+
+    /// Ends the lease, which frees its ticket or item.
+    fn release(&mut self) {
+        if let Some(held_lease) = self.held_lease.take() {
+            locking::give_back(held_lease, None, self.output);
+        }
+    }
+
+    fn abandon(&mut self) {
+        if let Some(held_lease) = self.held_lease.take() {
+            held_lease.abandon();
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! `register`: runs a service, and keeps its entry while it is healthy.
+//!
+//! The service does not depend on its entry: it runs on while distdb is down. So one thread attends
+//! to the service, one to the [`entry`], one watches its key and one runs the [`health_check`],
+//! and none waits for another. Only [`draining`] waits for the entry, and for a limited time.
+
+mod draining;
+mod entry;
+mod health_check;
+mod lease_marker;
+
+use std::ffi::{OsStr, OsString};
+use std::sync::mpsc;
+use std::time::Duration;
+use std::{io, thread};
+
+use clap::Args as ClapArgs;
+use common::ops::request::Request;
+use common::ops::status::Hello;
+use nix::errno::Errno;
+
+use crate::cmd::jobs::register::draining::Departure;
+use crate::cmd::jobs::register::entry::{Entry, News};
+use crate::cmd::jobs::register::health_check::Check;
+use crate::process::boottime::BootTime;
+use crate::process::child;
+use crate::process::helper::guard::Deadlines;
+use crate::process::signals::Signals;
+use crate::support::job_flags::{name, shell_line};
+use crate::support::locking::supervised_child::Charge;
+use crate::support::operands;
+use crate::term::arguments::{self, duration, duration_or_zero, ttl};
+use crate::term::client::Client;
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Register {
+    /// The name of the service
+    #[arg(value_parser = name)]
+    pub(crate) name: String,
+    /// What others see, such as its address
+    pub(crate) value: OsString,
+    /// A shell command that succeeds while the service is healthy
+    #[arg(long, value_name = "CMD", value_parser = shell_line)]
+    pub(crate) check: Option<String>,
+    /// The pause between two checks
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = duration, requires = "check")]
+    pub(crate) check_every: Duration,
+    /// The time limit for a check
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration, requires = "check")]
+    pub(crate) check_timeout: Duration,
+    /// Remove the entry only after this many failed checks in a row
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..), requires = "check")]
+    pub(crate) failures: u32,
+    /// On TERM, the time between removing the entry and stopping CMD
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = duration_or_zero)]
+    pub(crate) drain: Duration,
+    /// The last part of the key; default: the node's name
+    #[arg(long, value_name = "NAME", value_parser = name)]
+    pub(crate) instance: Option<String>,
+    /// Delete the entry after this time if contact is lost
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = ttl)]
+    pub(crate) ttl: Duration,
+    /// The command of the service
+    #[arg(last = true, required = true, value_name = "CMD")]
+    pub(crate) command: Vec<OsString>,
+}
+
+/// The deadline of a service.
+const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
+
+pub(crate) fn register(
+    globals: &Globals,
+    asked: &Register,
+    output: &Output,
+) -> Result<Exit, CliError> {
+    child::close_inherited();
+    child::check(&asked.command[0])?;
+    let value = operands::checked(asked.value.as_encoded_bytes().to_vec())?;
+    let mut client = Client::lasting(globals)?;
+    let Hello { node, cluster, .. } = client.ask(&Request::Hello)?;
+    // Of several nodes, the one that answers may be another machine's.
+    let first = globals.node.first().filter(|_| globals.node.len() > 1);
+    let instance = asked.instance.as_ref().or(first).map_or(node.as_str(), String::as_str);
+    let key = arguments::key(OsStr::new(&format!("services/{}/{instance}", asked.name)))?;
+    let signals = Signals::catch()?;
+    let (is_healthy, voice) = (asked.check.is_none(), output.voice());
+    let (has_left, leaving) = io::pipe().map_err(|_| CliError::broken(Errno::last(), "a pipe"))?;
+    let mut entry = Entry::new(client, cluster, key.clone(), value, asked.ttl);
+    entry.begin(is_healthy)?;
+    let never = BootTime::now() + CENTURY;
+    let (variables, deadlines) =
+        ([("DISTDB_KEY", key.to_string())], Deadlines { term_at: never, kill_at: never });
+    let charge = Charge::begin(&asked.command, &variables, None, deadlines, voice);
+    let (tell, news) = mpsc::channel();
+    let departure = Departure::new(tell.clone(), has_left, entry.patience(), asked.drain);
+    entry::watch(globals, key.clone(), tell.clone());
+    let keeper =
+        thread::spawn(move || entry.follow(is_healthy, &news, leaving, &Output::speaking(voice)));
+    if let Some(line) = asked.check.clone() {
+        let (pause, timeout, failures) = (asked.check_every, asked.check_timeout, asked.failures);
+        let (check, tell) = (Check { line, pause, timeout, failures, voice }, tell.clone());
+        thread::spawn(move || check.repeat(&tell));
+    }
+    let ending = charge.map(|charge| departure.attend(charge, signals));
+    let _ = tell.send(News::Ended);
+    keeper.join().expect("it does not panic");
+    ending?.exit(&key)
+}

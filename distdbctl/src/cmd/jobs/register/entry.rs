@@ -1,0 +1,281 @@
+//! The key of a service, which exists under a lease while the service is healthy.
+//!
+//! Two processes may want the same key. The newer one replaces the other's entry once; after that,
+//! each only fills the key if it is free. The entry of a killed process is replaced at once. The
+//! entry of a running one is replaced after a trial period, and restored when the newer one exits.
+
+use std::io::PipeWriter;
+use std::sync::mpsc::{Receiver, Sender};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use common::client::Patience;
+use common::identity::{ClusterId, LeaseId};
+use common::key::Key;
+use common::ops::compare::{Compare, Conditions, Relation, Target};
+use common::ops::failure::ErrorCode;
+use common::ops::keys::{Put, Selection};
+use common::ops::locks::{LeaseGrant, NamedLease};
+use common::ops::reply::{Get, Item, Lease};
+use common::ops::request::Request;
+use common::ops::txn::Txn;
+use common::time::millis;
+use common::value::Value;
+use serde::de::{DeserializeOwned, IgnoredAny};
+
+use crate::cmd::jobs::register::lease_marker::Presence;
+use crate::support::change_watcher::Changes;
+use crate::support::operands;
+use crate::term::answer;
+use crate::term::client::{Client, Deadline};
+use crate::term::error::{CliError, Code};
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+
+/// The pause before the entry is tried again.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// A service that was started twice by mistake has failed by then, as its port is taken.
+const TRIAL: Duration = Duration::from_secs(2);
+
+const TAKEN: Code = Code::Node(ErrorCode::ConditionFailed);
+
+const COLLISION: &str = "another process has registered it (machines that share a node, as with \
+    --host, each need their own --instance NAME, or an agent; see distdbctl help agents)";
+
+/// The refusals of an unlogged lease by a cluster that is not finalized, and by an older daemon.
+const TOO_NEW: [Code; 2] = [Code::Node(ErrorCode::Version), Code::Node(ErrorCode::UnknownOp)];
+
+/// After such a refusal, renewals are logged for so long. The cluster may be upgraded meanwhile.
+const UPGRADE_PAUSE: Duration = Duration::from_secs(60);
+
+/// What has become of the service, or of its key.
+pub(super) enum News {
+    Healthy(bool),
+    KeyChanged,
+    /// It is about to be stopped.
+    Leaving,
+    Ended,
+}
+
+pub(super) struct Entry {
+    client: Client,
+    cluster: Option<ClusterId>,
+    key: Key,
+    value: Value,
+    ttl: Duration,
+    lease: Option<LeaseId>,
+    presence: Option<Presence>,
+    was_put: bool,
+    trial_ends_at: Instant,
+    unlogged_from: Instant,
+    /// The entry that ours has replaced, if its process was running.
+    displaced: Option<(LeaseId, Value)>,
+}
+
+impl Entry {
+    pub(super) fn new(
+        client: Client,
+        cluster: Option<ClusterId>,
+        key: Key,
+        value: Value,
+        ttl: Duration,
+    ) -> Self {
+        let (lease, presence, was_put, displaced) = Default::default();
+        let trial_ends_at = Instant::now() + TRIAL;
+        Self {
+            client,
+            cluster,
+            key,
+            value,
+            ttl,
+            lease,
+            presence,
+            was_put,
+            trial_ends_at,
+            unlogged_from: Instant::now(),
+            displaced,
+        }
+    }
+
+    /// Fails before the service starts if the entry could never be made, as for lack of rights.
+    pub(super) fn begin(&mut self, is_healthy: bool) -> Result<(), CliError> {
+        let outcome = if is_healthy { self.keep() } else { self.clear() };
+        match outcome {
+            Err(problem)
+                if !self.client.may_pass(&problem, Patience::Lasting)
+                    && ![Code::Node(ErrorCode::Quota), TAKEN].contains(&problem.code) =>
+            {
+                let _ = self.remove();
+                Err(problem)
+            }
+            Ok(()) | Err(_) => {
+                self.trial_ends_at = Instant::now() + TRIAL;
+                Ok(())
+            }
+        }
+    }
+
+    /// Makes the entry follow the news, until the service has ended. Closes `leaving` once the
+    /// entry is gone for good.
+    pub(super) fn follow(
+        mut self,
+        mut is_healthy: bool,
+        news: &Receiver<News>,
+        leaving: PipeWriter,
+        output: &Output,
+    ) {
+        let (mut is_failing, mut pause) = (false, Duration::ZERO);
+        let (mut is_leaving, mut leaving) = (false, Some(leaving));
+        'service: loop {
+            // A request may have taken long; only the last outcome of the check counts.
+            for told in news.recv_timeout(pause).into_iter().chain(news.try_iter()) {
+                match told {
+                    News::Healthy(is) => is_healthy = is,
+                    News::KeyChanged => {}
+                    News::Leaving => is_leaving = true,
+                    News::Ended => break 'service,
+                }
+            }
+            let began = Instant::now();
+            let outcome = if is_healthy && !is_leaving { self.keep() } else { self.remove() };
+            leaving.take_if(|_| is_leaving && outcome.is_ok());
+            match (&outcome, is_failing) {
+                (Err(problem), false) => {
+                    output.note(&format!("can't update {}: {problem}; retrying", self.key));
+                }
+                (Ok(()), true) => output.note(&format!("{} is up to date again", self.key)),
+                (Ok(()), false) | (Err(_), true) => {}
+            }
+            is_failing = outcome.is_err();
+            // That a taken key is free again, its watch tells.
+            let needs_retry = outcome.is_err_and(|problem| problem.code != TAKEN);
+            pause = if needs_retry { RETRY_PAUSE } else { self.ttl / 3 };
+            if !self.was_put && began < self.trial_ends_at {
+                pause = pause.min(self.trial_ends_at - began);
+            }
+        }
+        if let Err(problem) = self.remove() {
+            output.note(&format!("can't remove {} ({problem}); it expires by itself", self.key));
+        }
+    }
+
+    /// How long a request may take.
+    pub(super) fn patience(&self) -> Duration {
+        self.client.timeout().min(self.ttl / 3)
+    }
+
+    /// Renews the lease, and puts the key if it is missing.
+    fn keep(&mut self) -> Result<(), CliError> {
+        let renewed = self.on_lease(Request::LeaseKeepAlive)?;
+        let Lease { lease, keys_count, .. } = match renewed {
+            Some(lease) => lease,
+            None => self.ask(&Request::LeaseGrant(LeaseGrant::new(millis(self.ttl))))?,
+        };
+        if self.lease.replace(lease) != Some(lease) {
+            self.presence = Presence::show(self.cluster, lease);
+        }
+        if keys_count == 0 {
+            return self.put();
+        }
+        self.was_put = true;
+        Ok(())
+    }
+
+    fn put(&mut self) -> Result<(), CliError> {
+        let old = if self.was_put { None } else { self.read()? };
+        if let Some((old, lease)) = old.as_ref().and_then(|it| Some((it, self.owner_of(it)?))) {
+            if Instant::now() < self.trial_ends_at {
+                return Ok(());
+            }
+            self.displaced = Some((lease, operands::checked(answer::of(old)?)?));
+        }
+        let (if_absent, if_revision) = (old.is_none(), old.map(|it| it.mod_revision));
+        let conditions = Conditions { if_absent, if_revision, ..Conditions::default() };
+        let put =
+            Put { conditions, lease: self.lease, ..Put::new(self.key.clone(), self.value.clone()) };
+        self.ask::<IgnoredAny>(&Request::Put(put)).map_err(|problem| match problem.code {
+            TAKEN => CliError { message: COLLISION.to_owned(), ..problem },
+            Code::Node(_) | Code::Own(_) => problem,
+        })?;
+        self.was_put = true;
+        Ok(())
+    }
+
+    /// Deletes what a killed predecessor has left.
+    fn clear(&mut self) -> Result<(), CliError> {
+        if self.read()?.is_some_and(|old| self.owner_of(&old).is_some()) {
+            return Ok(());
+        }
+        self.ask::<IgnoredAny>(&Request::delete(Selection::Key(self.key.clone()))).map(drop)
+    }
+
+    fn remove(&mut self) -> Result<(), CliError> {
+        self.put_back();
+        self.on_lease::<IgnoredAny>(Request::LeaseRevoke)?;
+        (self.lease, self.presence) = (None, None);
+        Ok(())
+    }
+
+    /// Swaps our entry for the one that it has replaced, so that the key is never missing.
+    fn put_back(&mut self) {
+        let is_running = |(lease, _): &(LeaseId, Value)| Presence::is_shown(self.cluster, *lease);
+        let Some((lease, value)) = self.displaced.take().filter(is_running) else { return };
+        let (key, target) = (self.key.clone(), Target::Lease(self.lease));
+        let then = vec![Request::Put(Put { lease: Some(lease), ..Put::new(key.clone(), value) })];
+        let compares = vec![Compare { key, relation: Relation::Equal, target }];
+        // If this fails, its process finds the key free, and fills it.
+        let _ = self.ask::<IgnoredAny>(&Request::Txn(Txn { compares, then, ..Txn::new() }));
+    }
+
+    fn read(&mut self) -> Result<Option<Item>, CliError> {
+        Ok(self.ask::<Get>(&Request::get(self.key.clone(), None))?.item)
+    }
+
+    /// The lease of an entry, if its process is known to be running.
+    fn owner_of(&self, entry: &Item) -> Option<LeaseId> {
+        entry.lease.filter(|lease| Presence::is_shown(self.cluster, *lease))
+    }
+
+    /// `None` if there is no lease, or it has ended.
+    fn on_lease<R: DeserializeOwned>(
+        &mut self,
+        request: fn(NamedLease) -> Request,
+    ) -> Result<Option<R>, CliError> {
+        match self.lease.map(|lease| self.ask(&request(NamedLease { lease }))).transpose() {
+            Err(problem) if problem.is_lease_over() => Ok(None),
+            outcome => outcome,
+        }
+    }
+
+    /// Keeps the lease unlogged if the cluster can, so that an idle service writes nothing.
+    fn ask<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, CliError> {
+        if let Some(unlogged) =
+            request.to_unlogged().filter(|_| Instant::now() >= self.unlogged_from)
+        {
+            match self.send(&unlogged) {
+                Err(problem) if TOO_NEW.contains(&problem.code) => {
+                    self.unlogged_from = Instant::now() + UPGRADE_PAUSE;
+                }
+                outcome => return outcome,
+            }
+        }
+        self.send(request)
+    }
+
+    /// Gives up in time to try another node.
+    fn send<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, CliError> {
+        let deadline = Deadline::after(self.patience());
+        Ok(self.client.ask_until(request, deadline)?.result.expect("it is good news"))
+    }
+}
+
+/// Starts a thread that tells of changes of the key, so that a missing entry is put again at once.
+pub(super) fn watch(globals: &Globals, key: Key, tell: Sender<News>) {
+    let globals = Globals { quiet: true, ..globals.clone() };
+    thread::spawn(move || {
+        // Without it, the next renewal of the lease notices.
+        let Ok(mut changes) = Changes::new(&globals, vec![Selection::Key(key)]) else { return };
+        while changes.wait_silently().is_ok() && tell.send(News::KeyChanged).is_ok() {}
+    });
+}

@@ -1,0 +1,60 @@
+//! The health check command of a service.
+
+use std::os::fd::AsFd;
+use std::process::Stdio;
+use std::sync::mpsc::Sender;
+use std::time::Duration;
+use std::{io, thread};
+
+use crate::cmd::jobs::register::entry::News;
+use crate::process::boottime::BootTime;
+use crate::process::child;
+use crate::process::helper::Setup;
+use crate::process::helper::guard::{Deadlines, Settings};
+use crate::term::exit::Exit;
+use crate::term::output::{MessageStyle, Output};
+
+pub(super) struct Check {
+    pub(super) line: String,
+    pub(super) pause: Duration,
+    pub(super) timeout: Duration,
+    /// So many failures in a row make a healthy service unhealthy.
+    pub(super) failures: u32,
+    pub(super) voice: MessageStyle,
+}
+
+impl Check {
+    /// Tells each change of the service's health.
+    pub(super) fn repeat(&self, tell: &Sender<News>) {
+        let (mut before, mut failures) = (None, 0_u32);
+        loop {
+            let outcome = self.run();
+            failures = if outcome.is_ok() { 0 } else { failures.saturating_add(1) };
+            let is_healthy = outcome.is_ok() || before == Some(true) && failures < self.failures;
+            if before.replace(is_healthy) != Some(is_healthy) {
+                let _ = tell.send(News::Healthy(is_healthy));
+                let said = outcome.map_or_else(|why| format!("fails: {why}"), |()| "passes".into());
+                Output::speaking(self.voice).note(&format!("the check {said}"));
+            }
+            thread::sleep(self.pause);
+        }
+    }
+
+    /// A guard ends it in time, with all that it starts; and at once if we die and its stdin ends.
+    fn run(&self) -> Result<(), String> {
+        let (kill_at, (stdin, stdout)) =
+            (BootTime::now() + self.timeout, (io::stdin(), io::stdout()));
+        let deadlines = Deadlines { term_at: kill_at, kill_at };
+        let settings =
+            Settings::new((stdin.as_fd(), stdout.as_fd()), deadlines, Setup::apart(self.voice));
+        let mut command = settings.command(&child::shell(&self.line));
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        let mut guard = command.spawn().map_err(|error| error.to_string())?;
+        let _orders = guard.stdin.take();
+        match guard.wait().map(Exit::of_child).map_err(|error| error.to_string())? {
+            Exit::DONE => Ok(()),
+            _ if BootTime::now() >= kill_at => Err("it timed out".to_owned()),
+            exit => Err(format!("exit code {}", exit.code())),
+        }
+    }
+}

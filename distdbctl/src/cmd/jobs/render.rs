@@ -1,0 +1,194 @@
+//! `render`: keeps a file up to date with keys.
+//!
+//! Each pass reads a [`Snapshot`] of the keys, fills the [`template_file`] with it, and gives the
+//! text to the [`output_file`]. The keys that the pass has read are watched until the next one.
+
+mod flags;
+mod output_file;
+pub(crate) mod plain_template;
+mod template_file;
+
+use std::time::{Duration, Instant};
+
+use common::ops::keys::Selection;
+use common::ops::request::Request;
+use common::ops::status::Hello;
+
+use crate::cmd::jobs::render::output_file::{Outcome, Target};
+use crate::cmd::jobs::render::template_file::Source;
+use crate::jinja::render_error::Unfilled;
+use crate::process::child::{self, Runner};
+use crate::process::signals;
+use crate::support::change_watcher::{Changes, Woke};
+use crate::support::key_snapshot::Snapshot;
+use crate::term::error::{CliError, Code, OwnCode};
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+
+pub(crate) use flags::Render;
+
+/// The first and the longest pause before a write, a check or a reload is tried again.
+const RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
+
+/// How often we look whether the file was deleted.
+const LOOK_PAUSE: Duration = Duration::from_secs(1);
+
+pub(crate) fn render(
+    globals: &Globals,
+    asked: &Render,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    // Before inherited descriptors are closed: the template may be one.
+    let source = Source::load(asked, output)?;
+    let target = Target::new(asked)?;
+    let watched = source.selections();
+    let changes = Changes::new(globals, watched.clone())?;
+    let shell = child::shell("");
+    let runner = Runner::new(&shell, output.voice())?;
+    let (hello, retry, told) = Default::default();
+    let is_first = true;
+    let mut keeper =
+        Keeper { asked, source, target, changes, runner, watched, hello, is_first, retry, told };
+    if asked.once { keeper.once(output) } else { keeper.follow(output) }
+}
+
+/// What lasts from one pass to the next.
+struct Keeper<'a> {
+    asked: &'a Render,
+    source: Source,
+    target: Target<'a>,
+    changes: Changes,
+    /// For the check and the reload.
+    runner: Runner<'a>,
+    watched: Vec<Selection>,
+    /// From the first node that has answered, so that `node` stays the same after a failover.
+    hello: Option<Hello>,
+    /// Whether no pass has come to its end yet.
+    is_first: bool,
+    /// When to try again what has failed, and the pause before that.
+    retry: Option<(Instant, Duration)>,
+    /// The trouble that was last reported.
+    told: Option<String>,
+}
+
+impl Keeper<'_> {
+    fn once(&mut self, output: &mut Output) -> Result<Exit, CliError> {
+        let text = self.fill(output).map_err(Unfilled::into_problem)?;
+        Ok(match self.target.update(text, self.source.mode(), &self.runner, output)? {
+            Outcome::Done => Exit::DONE,
+            Outcome::ReloadFailed(exit) => exit,
+            Outcome::Rejected(exit) => {
+                if let Some(signal) = self.runner.signals.ending() {
+                    return Ok(signals::die_of(signal));
+                }
+                output.note(&self.rejection(exit));
+                Exit::FOUND_SOMETHING
+            }
+        })
+    }
+
+    fn follow(&mut self, output: &mut Output) -> Result<Exit, CliError> {
+        self.runner.signals.keep_hangups();
+        loop {
+            let woke = self.wait(output)?;
+            if let Woke::Interrupted(signal) = woke {
+                return Ok(signals::die_of(signal));
+            }
+            let has_hung_up = self.runner.signals.take_hangup();
+            if has_hung_up && let Err(problem) = self.source.load_again(self.asked, output) {
+                output.note(&format!("{problem}; the previous template stays in use"));
+            }
+            let is_restored = self.target.restore(self.source.mode(), output);
+            let is_due = self.retry.is_some_and(|(at, _)| at <= Instant::now());
+            if woke == Woke::Changed || has_hung_up || is_restored || is_due {
+                self.pass(output)?;
+            }
+        }
+    }
+
+    /// Waits for a change, and then for the end of its burst; or until it is time to look again.
+    fn wait(&mut self, output: &Output) -> Result<Woke, CliError> {
+        let look_at = Instant::now() + LOOK_PAUSE;
+        let until = self.retry.map_or(look_at, |(at, _)| at.min(look_at));
+        let woke = self.changes.wait(Some(until), self.runner.signals, output)?;
+        let latest = Instant::now() + self.asked.settle * 10;
+        while !self.is_first && woke == Woke::Changed && Instant::now() < latest {
+            let until = latest.min(Instant::now() + self.asked.settle);
+            match self.changes.wait(Some(until), self.runner.signals, output)? {
+                Woke::Changed => {}
+                Woke::Due => break,
+                interrupted @ Woke::Interrupted(_) => return Ok(interrupted),
+            }
+        }
+        Ok(woke)
+    }
+
+    /// Brings the file up to date, or says why it can't. Fails only if waiting would not help.
+    fn pass(&mut self, output: &mut Output) -> Result<(), CliError> {
+        let pause = self.retry.take().map_or(RETRY_PAUSES.0, |(_, it)| RETRY_PAUSES.1.min(it * 2));
+        let file = self.target.name();
+        let (trouble, needs_retry) = match self.fill(output) {
+            Ok(text) => {
+                let trouble = self.deliver(text, output)?;
+                let has_failed = trouble.is_some();
+                (trouble, has_failed)
+            }
+            Err(Unfilled::Read(problem)) => return self.changes.bear(problem, output),
+            Err(Unfilled::Template(problem)) if self.is_first => return Err(problem),
+            Err(Unfilled::Template(problem) | Unfilled::Data(problem)) => {
+                let reloaded = self.target.reload_if_due(&self.runner);
+                (Some(format!("{problem}; {file} stays as it is")), reloaded != Ok(Exit::DONE))
+            }
+        };
+        self.retry = needs_retry.then(|| (Instant::now() + pause, pause));
+        self.changes.outage.end();
+        if trouble != self.told {
+            output.note(&trouble.clone().unwrap_or(format!("{file} is up to date again")));
+        }
+        (self.is_first, self.told) = (false, trouble);
+        Ok(())
+    }
+
+    /// Reads the keys and fills the template. From then on, the keys that it has read are watched.
+    fn fill(&mut self, output: &Output) -> Result<Vec<u8>, Unfilled> {
+        let mut client = self.changes.client.another();
+        let hello = match self.hello.take() {
+            Some(hello) => hello,
+            None => client.ask(&Request::Hello).map_err(Unfilled::Read)?,
+        };
+        let hello = self.hello.insert(hello);
+        let (filled, mut snapshot) = self.source.fill(Snapshot::new(client, hello), &hello.node);
+        if self.is_first && filled.is_ok() {
+            snapshot.note_omitted(output);
+        }
+        let needed = snapshot.to_watch();
+        if !matches!(filled, Err(Unfilled::Read(_))) && needed != self.watched {
+            // Their beginning counts as a change, so nothing is missed since the read.
+            self.changes.watch_instead(needed.clone());
+            self.watched = needed;
+        }
+        filled
+    }
+
+    /// Returns the trouble, if there is any that may pass.
+    fn deliver(&mut self, text: Vec<u8>, output: &mut Output) -> Result<Option<String>, CliError> {
+        match self.target.update(text, self.source.mode(), &self.runner, output) {
+            Ok(Outcome::Done) => Ok(None),
+            Ok(Outcome::Rejected(exit)) => Ok(Some(self.rejection(exit))),
+            Ok(Outcome::ReloadFailed(exit)) => {
+                Ok(Some(format!("the reload failed with exit code {}; retrying", exit.code())))
+            }
+            // At the start it is a mistake; later, a full disk.
+            Err(problem) if problem.code == Code::Own(OwnCode::Output) && !self.is_first => {
+                Ok(Some(problem.message))
+            }
+            Err(problem) => Err(problem),
+        }
+    }
+
+    fn rejection(&self, exit: Exit) -> String {
+        let (code, file) = (exit.code(), self.target.name());
+        format!("the check failed with exit code {code}; {file} stays as it is")
+    }
+}

@@ -1,0 +1,105 @@
+//! The flags of `render`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args as ClapArgs;
+use nix::unistd::{Group, Uid, User};
+
+use crate::support::job_flags::shell_line;
+use crate::term::arguments::duration;
+use crate::term::atomic_file::permissions::{Owner, Rights};
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Render {
+    /// The file with the template
+    pub(crate) template: PathBuf,
+    /// The file to write; '-' for stdout
+    pub(crate) file: PathBuf,
+    /// The template is in Jinja, with conditions, defaults and JSON
+    #[arg(long)]
+    pub(crate) jinja: bool,
+    /// A shell command that must accept the new file, $DISTDB_FILE, before it replaces the old one
+    #[arg(long, value_name = "CMD", value_parser = shell_line)]
+    pub(crate) check: Option<String>,
+    /// A shell command to run after the file has changed
+    #[arg(long, value_name = "CMD", value_parser = shell_line)]
+    pub(crate) reload: Option<String>,
+    /// The permissions of the file, such as 640
+    #[arg(long, value_name = "OCTAL", value_parser = mode)]
+    pub(crate) mode: Option<u32>,
+    /// The owner of the file, as for chown
+    #[arg(long, value_name = "USER[:GROUP]", value_parser = owner)]
+    pub(crate) owner: Option<Owner>,
+    /// Write the file and exit; exit 1 if a key is missing
+    #[arg(long)]
+    pub(crate) once: bool,
+    /// Wait until no key has changed for this long, but at most ten times as long
+    #[arg(long, value_name = "DURATION", default_value = "300ms", value_parser = duration)]
+    pub(crate) settle: Duration,
+}
+
+impl Render {
+    pub(super) fn rights(&self) -> Rights {
+        Rights { mode: self.mode, owner: self.owner.unwrap_or_default() }
+    }
+}
+
+fn mode(text: &str) -> Result<u32, String> {
+    // To chmod, a leading plus means to add permissions.
+    let mode = u32::from_str_radix(text, 8).ok().filter(|_| !text.starts_with('+'));
+    mode.filter(|mode| *mode <= 0o7777).ok_or("expected an octal mode, such as 640".to_owned())
+}
+
+/// `USER`, `USER:GROUP`, `:GROUP`, or `USER:` for the user's login group; by name or by number.
+fn owner(text: &str) -> Result<Owner, String> {
+    let (user, group) = text.split_once(':').map_or((text, None), |(user, it)| (user, Some(it)));
+    let uid = (!user.is_empty()).then(|| {
+        let named = User::from_name(user).ok().flatten().map(|it| it.uid.as_raw());
+        named.or(number(user)).ok_or(format!("there is no user {user}"))
+    });
+    let uid = uid.transpose()?;
+    let gid = match (uid, group) {
+        (None, None | Some("")) => return Err("expected USER, USER:GROUP or :GROUP".to_owned()),
+        (Some(_), None) => None,
+        (Some(uid), Some("")) => {
+            let known = User::from_uid(Uid::from_raw(uid)).ok().flatten();
+            Some(known.ok_or(format!("user {user} has no login group"))?.gid.as_raw())
+        }
+        (_, Some(group)) => {
+            let named = Group::from_name(group).ok().flatten().map(|it| it.gid.as_raw());
+            Some(named.or(number(group)).ok_or(format!("there is no group {group}"))?)
+        }
+    };
+    Ok(Owner { uid, gid })
+}
+
+/// To chown(2), the greatest number means no change.
+fn number(text: &str) -> Option<u32> {
+    text.parse().ok().filter(|number| *number != u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_owner_is_read_as_chown_does() {
+        let read = |text| owner(text).ok().map(|it| (it.uid, it.gid));
+        assert_eq!(read("root"), Some((Some(0), None)));
+        assert_eq!(read("root:"), Some((Some(0), Some(0))));
+        assert_eq!(read("70001:root"), Some((Some(70_001), Some(0))));
+        assert_eq!(read(":70100"), Some((None, Some(70_100))));
+        for wrong in ["", ":", "no such user", "root:no such group", "4294967295"] {
+            assert_eq!(read(wrong), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_mode_is_octal() {
+        assert_eq!((mode("640"), mode("02750")), (Ok(0o640), Ok(0o2750)));
+        for wrong in ["", "u+r", "+4", "680", "10000"] {
+            assert!(mode(wrong).is_err(), "{wrong}");
+        }
+    }
+}

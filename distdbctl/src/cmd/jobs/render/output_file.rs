@@ -1,0 +1,243 @@
+//! The output file, and the commands that validate it and reload its reader.
+
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::{self, Path, PathBuf};
+
+use crate::cmd::jobs::render::flags::Render;
+use crate::process::child::{self, Runner};
+use crate::term::atomic_file::destination::Destination;
+use crate::term::atomic_file::permissions::{Owner, Rights};
+use crate::term::atomic_file::{Replacement, sync_name, unwritable};
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+
+/// FILE.
+#[derive(Debug)]
+pub(super) struct Target<'a> {
+    asked: &'a Render,
+    kind: Kind,
+    /// The last text that the check has accepted and that was written.
+    written: Option<Vec<u8>>,
+    /// The owner and the mode that the file had when it was last seen.
+    seen: Rights,
+    /// For a stream. That of a file is noted on the disk: see [`mark_of`].
+    is_reload_due: bool,
+    /// Whether the last attempt to write a deleted file again has failed.
+    is_lost: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    File,
+    Stdout,
+    /// Another open descriptor, such as `/dev/fd/3`.
+    Stream,
+}
+
+/// What has come of a text.
+#[derive(Debug)]
+pub(super) enum Outcome {
+    Done,
+    /// The check has failed, and nothing was written.
+    Rejected(Exit),
+    ReloadFailed(Exit),
+}
+
+impl<'a> Target<'a> {
+    /// Closes the inherited descriptors, unless FILE is one.
+    pub(super) fn new(asked: &'a Render) -> Result<Self, CliError> {
+        let path = &asked.file;
+        let destination =
+            if path == Path::new("-") { Ok(Destination::Stdout) } else { Destination::of(path) };
+        let kind = match destination.map_err(|error| unwritable(path, &error))? {
+            Destination::File(_) => Kind::File,
+            Destination::Stdout => Kind::Stdout,
+            Destination::Stderr | Destination::Descriptor => Kind::Stream,
+            Destination::Special => return Err(unwritable(path, &"it is not a regular file")),
+        };
+        if kind != Kind::File && asked.rights() != Rights::default() {
+            return Err(CliError::usage("--mode and --owner need a regular file as FILE"));
+        }
+        if kind != Kind::Stream {
+            child::close_inherited();
+        }
+        Ok(Self {
+            asked,
+            kind,
+            written: None,
+            seen: asked.rights(),
+            is_reload_due: false,
+            is_lost: false,
+        })
+    }
+
+    /// For messages.
+    pub(super) fn name(&self) -> String {
+        match self.kind {
+            Kind::Stdout => "the output".to_owned(),
+            Kind::File | Kind::Stream => self.asked.file.display().to_string(),
+        }
+    }
+
+    /// Checks, writes and reloads, unless the text is there already. A new file gets `mode`.
+    pub(super) fn update(
+        &mut self,
+        text: Vec<u8>,
+        mode: u32,
+        runner: &Runner<'_>,
+        output: &mut Output,
+    ) -> Result<Outcome, CliError> {
+        let verdict = match self.kind {
+            Kind::File => self.replace(&text, mode, runner)?,
+            Kind::Stdout | Kind::Stream => self.print(&text, runner, output)?,
+        };
+        if verdict == Exit::DONE {
+            self.written = Some(text);
+            self.is_missing();
+        } else if runner.signals.ending().is_some() {
+            return Ok(Outcome::Rejected(verdict));
+        }
+        // After a rejection, that of an earlier text may still be due.
+        Ok(match (verdict, self.reload_if_due(runner)?) {
+            (Exit::DONE, Exit::DONE) => Outcome::Done,
+            (Exit::DONE, reload) => Outcome::ReloadFailed(reload),
+            (verdict, _) => Outcome::Rejected(verdict),
+        })
+    }
+
+    /// Writes a deleted file again as it was, which needs no node. Returns whether it has.
+    pub(super) fn restore(&mut self, mode: u32, output: &Output) -> bool {
+        let (true, Some(text)) = (self.is_missing(), &self.written) else { return false };
+        let outcome = self.prepare(text, mode).and_then(|file| self.install(file));
+        match &outcome {
+            Ok(()) => output.note(&format!("{} was deleted; writing it again", self.name())),
+            Err(_) if self.is_lost => {}
+            Err(problem) => output.note(&problem.message),
+        }
+        self.is_lost = outcome.is_err();
+        outcome.is_ok()
+    }
+
+    /// Whether FILE was deleted. If it is there, notes its owner and mode.
+    fn is_missing(&mut self) -> bool {
+        match (self.kind, self.asked.file.metadata()) {
+            (Kind::File, Ok(it)) => {
+                let owner = Owner { uid: Some(it.uid()), gid: Some(it.gid()) };
+                self.seen = Rights { mode: Some(it.mode() & 0o7777), owner };
+                false
+            }
+            (Kind::File, Err(error)) => error.kind() == ErrorKind::NotFound,
+            (Kind::Stdout | Kind::Stream, _) => false,
+        }
+    }
+
+    /// Returns the exit code of the reload, if there was one.
+    pub(super) fn reload_if_due(&mut self, runner: &Runner<'_>) -> Result<Exit, CliError> {
+        let mark = (self.kind == Kind::File).then(|| mark_of(&self.asked.file));
+        let is_due = mark.as_deref().map_or(self.is_reload_due, Path::exists);
+        let (Some(line), true) = (&self.asked.reload, is_due) else { return Ok(Exit::DONE) };
+        let exit = run(line, &self.asked.file, runner)?;
+        self.is_reload_due = exit != Exit::DONE;
+        if let (Exit::DONE, Some(mark)) = (exit, mark) {
+            fs::remove_file(&mark).map_err(|error| unwritable(&mark, &error))?;
+        }
+        Ok(exit)
+    }
+
+    /// Returns the exit code of the check.
+    fn replace(&self, text: &[u8], mode: u32, runner: &Runner<'_>) -> Result<Exit, CliError> {
+        let path = &self.asked.file;
+        let fits = path.metadata().is_ok_and(|it| it.is_file() && self.asked.rights().hold(&it));
+        if fits && fs::read(path).is_ok_and(|old| old == text) {
+            return Ok(Exit::DONE);
+        }
+        let mut file = self.prepare(text, mode)?;
+        let verdict = self.check(&mut file, runner)?;
+        if verdict == Exit::DONE {
+            self.install(file)?;
+        }
+        Ok(verdict)
+    }
+
+    /// Returns the exit code of the check.
+    fn print(
+        &mut self,
+        text: &[u8],
+        runner: &Runner<'_>,
+        output: &mut Output,
+    ) -> Result<Exit, CliError> {
+        if self.written.as_deref() == Some(text) {
+            return Ok(Exit::DONE);
+        }
+        if self.asked.check.is_some() {
+            let name = format!("distdbctl-{:016x}", rand::random::<u64>());
+            let mut copy = Replacement::begin(&std::env::temp_dir().join(name))?;
+            copy.write(text)?;
+            let verdict = self.check(&mut copy, runner)?;
+            if verdict != Exit::DONE {
+                return Ok(verdict);
+            }
+        }
+        if self.kind == Kind::Stdout {
+            output.bytes(text).and_then(|()| output.flush())?;
+        } else {
+            Replacement::begin(&self.asked.file)?.write(text)?;
+        }
+        self.is_reload_due = true;
+        Ok(Exit::DONE)
+    }
+
+    /// The new file, beside the old one.
+    fn prepare(&self, text: &[u8], mode: u32) -> Result<Replacement, CliError> {
+        // Hidden, because the reader may take all files of the directory.
+        let mut file = Replacement::begin_as(".", &self.asked.file)?;
+        // First, since a write may clear the setuid bit.
+        file.write(text)?;
+        let is_there = self.asked.file.exists();
+        file.keep_rights(if is_there { self.asked.rights() } else { self.seen }, mode)?;
+        Ok(file)
+    }
+
+    fn check(&self, new: &mut Replacement, runner: &Runner<'_>) -> Result<Exit, CliError> {
+        let Some(line) = &self.asked.check else { return Ok(Exit::DONE) };
+        let Render { template, file, .. } = self.asked;
+        let endings = ["j2", "jinja", "jinja2", "tmpl", "tpl", "template", "hbs", "in"];
+        let has_ending =
+            template.extension().is_some_and(|its| endings.iter().any(|it| its == *it));
+        let name = match self.kind {
+            Kind::File => file.file_name(),
+            Kind::Stdout | Kind::Stream if has_ending => template.file_stem(),
+            Kind::Stdout | Kind::Stream => template.file_name(),
+        };
+        let path = new.end_name_in(name.unwrap_or_default())?;
+        // What it prints are messages; our stdout may be the text.
+        run(&format!("exec >&2; {line}"), path, runner)
+    }
+
+    fn install(&self, file: Replacement) -> Result<(), CliError> {
+        let mark = &mark_of(&self.asked.file);
+        if self.asked.reload.is_some() && !mark.exists() {
+            let made = File::create_new(mark).and_then(|_| sync_name(mark));
+            made.map_err(|error| unwritable(mark, &error))?;
+        }
+        file.finish_or_overwrite(self.asked.rights())
+    }
+}
+
+/// Runs a line of the shell with `DISTDB_FILE`.
+fn run(line: &str, file: &Path, runner: &Runner<'_>) -> Result<Exit, CliError> {
+    // To nginx, for one, a relative path begins in its own directory.
+    let absolute = path::absolute(file).ok().filter(|_| file != Path::new("-"));
+    let variables = [("DISTDB_FILE", absolute.as_deref().unwrap_or(file))];
+    runner.run_instead(&child::shell(line), &variables, Vec::new())
+}
+
+/// The file that exists while a reload is due, so that it is not lost if we are killed.
+fn mark_of(path: &Path) -> PathBuf {
+    let name = [".".as_ref(), path.file_name().unwrap_or_default(), ".reload".as_ref()];
+    path.with_file_name(name.into_iter().collect::<OsString>())
+}

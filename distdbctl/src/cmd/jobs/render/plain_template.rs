@@ -1,0 +1,252 @@
+//! The plain language of `render`: `{{KEY}}`, and `{{#each PREFIX}}…{{/each}}`. It is a small part
+//! of Handlebars, whose libraries can't take slashes in names, nor tell which keys a template
+//! needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use common::key::{Key, check_prefix};
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::keys::Selection;
+use common::text::CONVERT_HINT;
+
+use crate::formats::template_syntax;
+use crate::term::error::CliError;
+
+/// The most missing keys that a message names.
+const MISSING_MAX: usize = 5;
+
+#[derive(Debug)]
+pub(super) struct Template {
+    /// Runs of parts. One with a prefix is repeated for each key with it.
+    runs: Vec<(Option<String>, Vec<Part>)>,
+    /// Tags that look like another language, with the message. They count if they have no keys.
+    doubts: Vec<(Selection, String)>,
+}
+
+#[derive(Debug)]
+enum Part {
+    Text(Vec<u8>),
+    Value(Key),
+    /// Of the key whose turn it is: what follows the prefix.
+    OwnName,
+    OwnValue,
+}
+
+impl Template {
+    /// The error names the line. Only the tags must be UTF-8.
+    pub(super) fn parse(source: &[u8]) -> Result<Self, String> {
+        let mut template = Self { runs: vec![(None, Vec::new())], doubts: Vec::new() };
+        let mut rest = source;
+        while let Some((text, after)) = split_once(rest, "{{") {
+            if let Some(text) = text.strip_suffix(b"\\") {
+                template.push(Part::Text([text, b"{{"].concat()));
+                rest = after;
+                continue;
+            }
+            // In `{{{#each`, the first brace is text.
+            let inner = after.strip_prefix(b"{").map(<[u8]>::trim_ascii_start).unwrap_or_default();
+            if inner.starts_with(b"#each ") || inner.starts_with(b"/each}}") {
+                template.push(Part::Text([text, b"{"].concat()));
+                rest = &rest[text.len() + 1..];
+                continue;
+            }
+            let before = &source[..source.len() - after.len() - "{{".len()];
+            let lines = || before.rsplit(|byte| *byte == b'\n');
+            let wrong = |why: &str| format!("line {}: {why}", lines().count());
+            let tag = split_once(after, "}}").filter(|(tag, _)| !tag.contains(&b'\n'));
+            let (tag, after) =
+                tag.ok_or_else(|| wrong(r"{{ without }}; write \{{ for literal braces"))?;
+            let tag = str::from_utf8(tag)
+                .map_err(|_| wrong(&format!("the tag is not UTF-8; {CONVERT_HINT}")))?;
+            // A line with nothing but the beginning or the end of a block leaves no line behind.
+            let is_block = tag.trim().starts_with('#') || tag.trim() == "/each";
+            let (line_end, next_line) = split_once(after, "\n").unwrap_or((after, b""));
+            let is_alone = is_block && lines().next().is_none_or(is_blank) && is_blank(line_end);
+            let indent = text.iter().rev().take_while(|it| is_alone && b" \t".contains(it)).count();
+            template.push(Part::Text(text[..text.len() - indent].to_owned()));
+            let doubt = template.add(tag.trim()).map_err(|why| wrong(&why))?;
+            template.doubts.extend(doubt.map(|(selection, why)| (selection, wrong(&why))));
+            rest = if is_alone { next_line } else { after };
+        }
+        template.push(Part::Text(rest.to_owned()));
+        if template.is_in_block() {
+            Err("at the end: {{/each}} is missing".to_owned())
+        } else {
+            Ok(template)
+        }
+    }
+
+    /// Returns the doubt about the tag, if there is one.
+    fn add(&mut self, tag: &str) -> Result<Option<(Selection, String)>, String> {
+        match (tag, self.is_in_block()) {
+            ("/each", true) => self.runs.push((None, Vec::new())),
+            ("key" | "@key", true) => self.push(Part::OwnName),
+            ("value" | "this" | ".", true) => self.push(Part::OwnValue),
+            ("/each" | "@key" | ".", false) => {
+                return Err(format!("{{{{{tag}}}}} without {{{{#each PREFIX}}}}"));
+            }
+            ("else", true) => return Err("{{else}} is not supported".to_owned()),
+            (_, true) if tag.starts_with('#') => {
+                return Err("blocks can't be nested".to_owned());
+            }
+            _ if tag.starts_with('#') => {
+                let prefix =
+                    tag.strip_prefix("#each ").ok_or("the only block is {{#each PREFIX}}")?.trim();
+                check_prefix(prefix).map_err(|error| error.to_string())?;
+                self.runs.push((Some(prefix.to_owned()), Vec::new()));
+                let doubt = template_syntax::in_prefix(prefix);
+                return Ok(doubt.map(|why| (Selection::Prefix(prefix.to_owned()), why)));
+            }
+            (_, is_in_block) => {
+                let key = Key::try_from(tag).map_err(|error| error.to_string())?;
+                self.push(Part::Value(key.clone()));
+                return Ok(
+                    template_syntax::in_key(tag, is_in_block).map(|why| (Selection::Key(key), why))
+                );
+            }
+        }
+        Ok(None)
+    }
+
+    /// Refuses the first tag that looks like another language and has no keys. If all have some,
+    /// they are meant as keys, and are not doubted again.
+    pub(super) fn settle_doubts(&mut self, values: &BTreeMap<Key, Vec<u8>>) -> Result<(), String> {
+        let has_keys = |selection: &Selection| values.keys().any(|key| selection.contains(key));
+        if let Some((_, why)) = self.doubts.iter().find(|(selection, _)| !has_keys(selection)) {
+            return Err(why.clone());
+        }
+        self.doubts.clear();
+        Ok(())
+    }
+
+    fn is_in_block(&self) -> bool {
+        self.runs.last().is_some_and(|(prefix, _)| prefix.is_some())
+    }
+
+    fn push(&mut self, part: Part) {
+        self.runs.last_mut().expect("there is always a run").1.push(part);
+    }
+
+    /// The keys that it needs.
+    pub(super) fn selections(&self) -> Vec<Selection> {
+        let prefixes =
+            self.runs.iter().filter_map(|(prefix, _)| prefix.clone().map(Selection::Prefix));
+        let keys = self.runs.iter().flat_map(|(_, parts)| parts).filter_map(|part| {
+            if let Part::Value(key) = part { Some(Selection::Key(key.clone())) } else { None }
+        });
+        prefixes.chain(keys).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// The text, or `not_found` with the keys that are missing.
+    pub(super) fn fill(&self, values: &BTreeMap<Key, Vec<u8>>) -> Result<Vec<u8>, CliError> {
+        let (mut text, mut missing) = (Vec::new(), BTreeSet::new());
+        for (prefix, parts) in &self.runs {
+            let turns: Vec<(&str, &[u8])> = match prefix {
+                None => vec![Default::default()],
+                Some(prefix) => values
+                    .iter()
+                    .filter_map(|(key, value)| Some((key.as_str().strip_prefix(prefix)?, &**value)))
+                    .collect(),
+            };
+            for (own_name, own_value) in turns {
+                for part in parts {
+                    match part {
+                        Part::Text(part) => text.extend(part),
+                        Part::OwnName => text.extend(own_name.as_bytes()),
+                        Part::OwnValue => text.extend(own_value),
+                        Part::Value(key) if values.contains_key(key) => text.extend(&values[key]),
+                        Part::Value(key) => drop(missing.insert(key.as_str())),
+                    }
+                }
+            }
+        }
+        if missing.is_empty() {
+            return Ok(text);
+        }
+        let more = if missing.len() > MISSING_MAX { ", ..." } else { "" };
+        let names = missing.into_iter().take(MISSING_MAX).collect::<Vec<_>>().join(", ");
+        Err(Failure::new(ErrorCode::NotFound, format!("missing key: {names}{more}")).into())
+    }
+}
+
+fn split_once<'a>(text: &'a [u8], sign: &str) -> Option<(&'a [u8], &'a [u8])> {
+    let at = memchr::memmem::find(text, sign.as_bytes())?;
+    Some((&text[..at], &text[at + sign.len()..]))
+}
+
+fn is_blank(text: &[u8]) -> bool {
+    str::from_utf8(text).is_ok_and(|text| text.trim().is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn filled(source: &str) -> Result<String, String> {
+        let values =
+            [("port", "80"), ("web/a", "{{port}}"), ("web/b", "2"), ("webs", "3"), ("$x (y)", "4")];
+        let values = values.map(|(key, value)| (Key::try_from(key).unwrap(), value.into())).into();
+        let mut template = Template::parse(source.as_bytes())?;
+        template.settle_doubts(&values)?;
+        let text = template.fill(&values).map_err(|it| it.message)?;
+        Ok(String::from_utf8(text).unwrap())
+    }
+
+    #[test]
+    fn values_are_put_in_as_they_are() {
+        for (source, text) in [
+            (r"{{ port }} {{web/a}} \{{port}} }}", "80 {{port}} {{port}} }}"),
+            ("[{{#each web/}}{{key}}={{value}}:{{port}} {{/each}}]", "[a={{port}}:80 b=2:80 ]"),
+            ("x\n  {{#each web/}} \r\n  {{@key}}\n  {{/each}}\ny\n", "x\n  a\n  b\ny\n"),
+            ("{{port}} {{#each web/b}}\n{{this}}{{/each}}\n", "80 \n2\n"),
+            ("{{#each none/}}\n{{gone}}\n{{/each}}", ""),
+            ("up {{{#each webs}}server {{value}};{{/each}}}", "up {server 3;}"),
+            ("{{#each web/b}}{{{/each}}", "{"),
+            ("{{$x (y)}} {{#each $x}}{{value}}{{/each}}", "4 4"),
+        ] {
+            assert_eq!(filled(source).as_deref(), Ok(text), "{source}");
+        }
+    }
+
+    #[test]
+    fn a_mistake_is_named() {
+        for (source, error) in [
+            ("{{b}}{{a}}{{b}}", "missing key: a, b"),
+            ("\n{{port\n}}", "line 2: {{ without }}"),
+            ("{{#each a/}}", "at the end: {{/each}} is missing"),
+            ("{{/each}}", "line 1: {{/each}} without"),
+            ("{{#each a}}{{#each b}}", "line 1: blocks can't be nested"),
+            ("{{#if a}}", "line 1: the only block is"),
+            ("{{}}", "line 1: "),
+            ("{{#each \"web/\"}}{{/each}}", "line 1: write the prefix without quotes"),
+            ("{{#each web/ as |s|}}{{/each}}", "line 1: `as` and `in` are not"),
+            ("{{#each web/}}\n{{else}}{{/each}}", "line 2: {{else}} is not supported"),
+            ("{{! note }}", "line 1: comment tags are not supported"),
+        ] {
+            assert!(filled(source).is_err_and(|it| it.starts_with(error)), "{source}");
+        }
+    }
+
+    #[test]
+    fn a_tag_of_another_language_is_refused_even_in_a_block_without_keys() {
+        let tags = r#"key "port"; getv "/port"; range service "web"; range $i := x; .Address; - end -
+            ; /* note */; !note; > partial; {value}; this.port; @index; ../port; ~value; if ssl
+            ; port | default(80); key('port'); toJSON .; ^web; & value; /if; else if x"#;
+        for tag in tags.split(';').map(str::trim) {
+            let refusal = filled(&format!("{{{{#each none/}}}}\n{{{{{tag}}}}}{{{{/each}}}}"));
+            assert!(refusal.is_err_and(|it| it.starts_with("line 2: ")), "{tag}");
+        }
+        for prefix in ["'web/'", "“web/”", "web/*", "web/~", "s in web/", "(ls web)", "web/ key=x"]
+        {
+            let refusal = filled(&format!("{{{{#each {prefix}}}}}{{{{/each}}}}"));
+            assert!(refusal.is_err_and(|it| it.starts_with("line 1: ")), "{prefix}");
+        }
+    }
+
+    #[test]
+    fn an_ordinary_key_is_awaited() {
+        for key in ["/app/port", "my key", "app.port", "end", "env/name", "user@host"] {
+            assert_eq!(filled(&format!("{{{{{key}}}}}")), Err(format!("missing key: {key}")));
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! The template's file, in either language.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+
+use common::identity::NodeName;
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::keys::Selection;
+
+use crate::cmd::jobs::render::flags::Render;
+use crate::cmd::jobs::render::plain_template::Template;
+use crate::formats::template_syntax;
+use crate::jinja::Jinja;
+use crate::jinja::render_error::Unfilled;
+use crate::support::change_watcher::SELECTIONS_MAX;
+use crate::support::key_snapshot::Snapshot;
+use crate::term::error::{CliError, OwnCode};
+use crate::term::output::Output;
+
+/// A template that was read and parsed.
+#[derive(Debug)]
+pub(super) struct Source {
+    name: String,
+    language: Language,
+    mode: u32,
+    /// A pipe can be read only once.
+    is_file: bool,
+}
+
+#[derive(Debug)]
+enum Language {
+    Plain(Template),
+    Jinja(Jinja),
+}
+
+impl Source {
+    pub(super) fn load(asked: &Render, output: &Output) -> Result<Self, CliError> {
+        let name = asked.template.display().to_string();
+        let unreadable =
+            |error: io::Error| CliError::new(OwnCode::Input, format!("can't read {name}: {error}"));
+        let file = File::open(&asked.template).map_err(unreadable)?;
+        let own = file.metadata().map_err(unreadable)?;
+        let text = common::text::read(&file, u64::MAX).map_err(unreadable)?;
+        let target = asked.file.metadata();
+        if own.is_file() && target.is_ok_and(|it| (it.dev(), it.ino()) == (own.dev(), own.ino())) {
+            return Err(CliError::usage("FILE is the template itself"));
+        }
+        let language = if asked.jinja {
+            Language::Jinja(Jinja::parse(&name, text, output)?)
+        } else {
+            Language::Plain(parse_plain(&name, &text, output)?)
+        };
+        Ok(Self { name, language, mode: own.mode() & 0o777, is_file: own.is_file() })
+    }
+
+    /// After a failure, it is as it was.
+    pub(super) fn load_again(&mut self, asked: &Render, output: &Output) -> Result<(), CliError> {
+        if !self.is_file {
+            let message = format!("can't read {} again: it is not a regular file", self.name);
+            return Err(CliError::new(OwnCode::Input, message));
+        }
+        *self = Self::load(asked, output)?;
+        Ok(())
+    }
+
+    /// The mode of its file.
+    pub(super) fn mode(&self) -> u32 {
+        self.mode
+    }
+
+    /// The keys that it is known to need before it is filled.
+    pub(super) fn selections(&self) -> Vec<Selection> {
+        match &self.language {
+            Language::Plain(template) => template.selections(),
+            Language::Jinja(_) => Vec::new(),
+        }
+    }
+
+    /// The text, and the snapshot with what was read for it.
+    pub(super) fn fill(
+        &mut self,
+        mut snapshot: Snapshot,
+        node: &NodeName,
+    ) -> (Result<Vec<u8>, Unfilled>, Snapshot) {
+        match &mut self.language {
+            Language::Plain(template) => {
+                (fill_plain(&self.name, template, &mut snapshot), snapshot)
+            }
+            Language::Jinja(jinja) => jinja.fill(snapshot, node),
+        }
+    }
+}
+
+fn parse_plain(name: &str, text: &[u8], output: &Output) -> Result<Template, CliError> {
+    if let Some(line) = template_syntax::jinja_statement(text) {
+        let what = "this Jinja statement is copied literally; add --jinja to evaluate it";
+        output.note(&format!("warning: {name}, line {line}: {what}"));
+    }
+    if let Some(line) = template_syntax::doubled_backslash(text) {
+        let what = r"\\{{ gives \{{, not a backslash and a value; for that, use --jinja";
+        output.note(&format!("warning: {name}, line {line}: {what}"));
+    }
+    let template = Template::parse(text).map_err(|why| refusal(name, &why))?;
+    if template.selections().len() > SELECTIONS_MAX {
+        let message = format!("{name} names more than {SELECTIONS_MAX} keys and prefixes");
+        return Err(Failure::new(ErrorCode::TooLarge, message).into());
+    }
+    Ok(template)
+}
+
+fn fill_plain(
+    name: &str,
+    template: &mut Template,
+    snapshot: &mut Snapshot,
+) -> Result<Vec<u8>, Unfilled> {
+    // Prefixes come first, so that the keys below them need no request of their own.
+    template
+        .selections()
+        .iter()
+        .rev()
+        .try_for_each(|it| snapshot.read(it))
+        .map_err(Unfilled::Read)?;
+    let values = snapshot.values();
+    template.settle_doubts(values).map_err(|why| Unfilled::Template(refusal(name, &why)))?;
+    template.fill(values).map_err(Unfilled::Data)
+}
+
+fn refusal(name: &str, why: &str) -> CliError {
+    let hint = "for conditions, defaults and more, use --jinja: see distdbctl help render";
+    Failure::bad_request(format!("{name}, {why}")).with_hint(hint).into()
+}

@@ -1,0 +1,13 @@
+//! Reads and writes text formats: .env, JSON, TOML, YAML, exports and shell quoting.
+//! Nothing here talks to a node.
+
+pub(crate) mod dollar_quote;
+pub(crate) mod dotenv;
+pub(crate) mod entries;
+pub(crate) mod env_variables;
+pub(crate) mod export_lines;
+pub(crate) mod import_warnings;
+pub(crate) mod json_nesting;
+pub(crate) mod json_object;
+pub(crate) mod template_syntax;
+pub(crate) mod tree;

@@ -1,0 +1,249 @@
+//! Files of `NAME=VALUE`, as Docker Compose, the dotenv libraries, systemd and shells read them.
+//!
+//! The format has no standard. This parser accepts what most of them agree on, and rejects a common
+//! line for which they would give different values. Nothing is expanded. (`dotenvy` always
+//! expands.)
+
+use common::backup::format::MAGIC;
+use common::text::{self, CONVERT_HINT};
+
+use crate::formats::dollar_quote;
+use crate::formats::entries::{Document, Entries, wrong};
+use crate::formats::import_warnings::{Remark, shown};
+use crate::term::error::CliError;
+
+/// What is wrong with a value, and what to type instead.
+type Fault = (&'static str, &'static str);
+
+const SINGLE_QUOTES: &str = "put the exact value in single quotes";
+
+pub(crate) fn read(document: &Document, entries: &mut Entries) -> Result<(), CliError> {
+    let text = with_newlines(&document.text);
+    let (mut rest, mut line, mut count) = (text.as_slice(), document.line, 0);
+    while !rest.is_empty() {
+        let start = rest;
+        rest = skip_blanks(text::unmarked(rest));
+        if !is_over(rest) && !rest.starts_with(b";") {
+            count += usize::from(assignment(&mut rest, line, entries)?);
+        }
+        rest = rest.get(first_line(rest).len() + 1..).unwrap_or_default();
+        line += memchr::memchr_iter(b'\n', &start[..start.len() - rest.len()]).count() as u64;
+    }
+    entries.keep_last(count);
+    Ok(())
+}
+
+/// Reads up to the last line of an assignment, and tells whether it had a value.
+fn assignment(rest: &mut &[u8], line: u64, entries: &mut Entries) -> Result<bool, CliError> {
+    let exported = [&b"export "[..], b"export\t", b"declare -x "]
+        .iter()
+        .find_map(|word| rest.strip_prefix(*word).map(skip_blanks))
+        .filter(|after| !after.starts_with(b"="));
+    let text = exported.unwrap_or(rest);
+    let is_of_name =
+        |it: &&u8| it.is_ascii_alphanumeric() || b"_.-/".contains(it) || !it.is_ascii();
+    let (name, after) = text.split_at(text.iter().take_while(is_of_name).count());
+    let raw = match skip_blanks(after) {
+        [b'=', raw @ ..] if !name.is_empty() => raw,
+        after if exported.is_some() && is_over(after) => return Ok(false),
+        after if is_over(after) && is_variable_name(name) => {
+            let why = format!("{} has no value", String::from_utf8_lossy(name));
+            return Err(wrong(line, &why).with_hint("write NAME=VALUE, or remove the line"));
+        }
+        _ => return Err(unknown_format(rest, line)),
+    };
+    let foreign = || wrong(line, "it is not UTF-8").with_hint(CONVERT_HINT);
+    let name = str::from_utf8(name).map_err(|_| foreign())?;
+    let mut value = Value { rest: raw, bytes: Vec::new(), has_variable: false, has_escape: false };
+    value.read(exported.is_some()).map_err(|(why, hint)| {
+        wrong(line, &format!("the value of {} {why}", shown(name))).with_hint(hint)
+    })?;
+    str::from_utf8(&raw[..raw.len() - value.rest.len()]).map_err(|_| foreign())?;
+    if value.has_variable {
+        entries.remarks.add(Remark::Variable, name);
+    }
+    if value.has_escape {
+        entries.remarks.add(Remark::Backslash, name);
+    }
+    *rest = value.rest;
+    entries.add(line, name, value.bytes).map(|_| true)
+}
+
+/// A value that is being read.
+struct Value<'a> {
+    rest: &'a [u8],
+    bytes: Vec<u8>,
+    /// Whether another program would have expanded a part of it.
+    has_variable: bool,
+    /// Whether a shell would have removed a backslash that a regular expression needs.
+    has_escape: bool,
+}
+
+impl<'a> Value<'a> {
+    fn read(&mut self, is_exported: bool) -> Result<(), Fault> {
+        if !matches!(skip_blanks(self.rest), [b'\'' | b'"', ..] | [b'$', b'\'', ..]) {
+            return self.unquoted(is_exported);
+        }
+        self.rest = skip_blanks(self.rest);
+        // Programs that quote for a shell write 'it'\''s' or 'it'"'"'s'.
+        loop {
+            match self.rest {
+                [b'\'', rest @ ..] => self.single_quoted(rest)?,
+                [b'"', rest @ ..] => self.double_quoted(rest)?,
+                [b'$', b'\'', rest @ ..] => self.dollar_quoted(rest)?,
+                [b'\\', b'\'', rest @ ..] => {
+                    self.bytes.push(b'\'');
+                    self.rest = rest;
+                }
+                rest if is_over(skip_blanks(rest)) => return Ok(()),
+                _ => {
+                    let hint = "quote all of it, and write \\\" for a quote within double quotes";
+                    return Err(("has text after its closing quote", hint));
+                }
+            }
+        }
+    }
+
+    fn unquoted(&mut self, is_exported: bool) -> Result<(), Fault> {
+        let line = first_line(self.rest);
+        let comment = line.windows(2).position(|it| matches!(it, [b' ' | b'\t', b'#']));
+        let (raw, rest) = self.rest.split_at(comment.unwrap_or(line.len()));
+        let value = raw.trim_ascii();
+        let has = |part: &str| memchr::memmem::find(raw, part.as_bytes()).is_some();
+        let mut later_words = value.split(u8::is_ascii_whitespace).skip(1);
+        // A regular expression has other signs after its backslashes.
+        let is_escape = |it: &[u8]| it[0] == b'\\' && b" &;,'\"`!#<>".contains(&it[1]);
+        if value.ends_with(b"\\") || value.windows(2).any(is_escape) {
+            return Err(("has a backslash that only a shell would remove", SINGLE_QUOTES));
+        } else if is_exported && value.ends_with(b";") {
+            return Err(("ends with a semicolon that only a shell would remove", SINGLE_QUOTES));
+        } else if value.starts_with(b"`") {
+            return Err(("is in backticks, which may be quotes or a command", SINGLE_QUOTES));
+        } else if has("; export ") || (is_exported && later_words.any(|it| it.contains(&b'='))) {
+            return Err(("seems to contain another command", "write one NAME=VALUE per line"));
+        }
+        self.has_variable = value.windows(2).any(is_variable);
+        self.has_escape =
+            value.windows(2).any(|it| it[0] == b'\\' && b"$?*()[]{}|^\\".contains(&it[1]));
+        (self.bytes, self.rest) = (value.to_vec(), rest);
+        Ok(())
+    }
+
+    fn single_quoted(&mut self, mut text: &'a [u8]) -> Result<(), Fault> {
+        // Compose reads \' as a quote. To a shell it is a backslash, and the end.
+        let is_end = |after: &[u8]| {
+            is_over(skip_blanks(after)) || after.starts_with(b"\\'") || after.starts_with(b"\"'\"")
+        };
+        self.rest = loop {
+            let (byte, rest) = match text {
+                [] => return Err(UNCLOSED),
+                [b'\\', b'\'', rest @ ..] if !is_end(rest) => (b'\'', rest),
+                [b'\'', rest @ ..] => break rest,
+                [byte, rest @ ..] => (*byte, rest),
+            };
+            self.bytes.push(byte);
+            text = rest;
+        };
+        Ok(())
+    }
+
+    fn double_quoted(&mut self, mut text: &'a [u8]) -> Result<(), Fault> {
+        // Beside a drive letter or an unknown escape, as in C:\temp, a backslash may be just that.
+        let mut is_path = matches!(
+            text,
+            [b'A'..=b'Z' | b'a'..=b'z', b':', b'\\', b'a'..=b'z', ..]
+                | [b'.', b'\\', b'a'..=b'z', ..]
+        );
+        let mut has_control = false;
+        self.rest = loop {
+            text = match text {
+                [] => return Err(UNCLOSED),
+                [b'"', rest @ ..] => break rest,
+                [b'\\', b'\n', rest @ ..] => rest,
+                [b'\\', b'n' | b'r' | b't', ..] => {
+                    has_control = true;
+                    dollar_quote::unescape(&text[1..], &mut self.bytes)
+                }
+                [b'\\', byte @ (b'\\' | b'"' | b'$' | b'`'), rest @ ..] => {
+                    self.bytes.push(*byte);
+                    rest
+                }
+                [byte, rest @ ..] => {
+                    is_path |= *byte == b'\\';
+                    self.has_variable |= is_variable(text);
+                    self.bytes.push(*byte);
+                    rest
+                }
+            };
+        };
+        if is_path && has_control {
+            return Err(("has \\n, \\r or \\t, which may be escapes or text", SINGLE_QUOTES));
+        }
+        Ok(())
+    }
+
+    fn dollar_quoted(&mut self, mut text: &'a [u8]) -> Result<(), Fault> {
+        self.rest = loop {
+            text = match text {
+                [] => return Err(UNCLOSED),
+                [b'\'', rest @ ..] => break rest,
+                [b'\\', rest @ ..] => dollar_quote::unescape(rest, &mut self.bytes),
+                [byte, rest @ ..] => {
+                    self.bytes.push(*byte);
+                    rest
+                }
+            };
+        };
+        Ok(())
+    }
+}
+
+const UNCLOSED: Fault = ("has no closing quote", "add it where the value ends");
+
+/// The input is in none of the formats. Names the likely ones.
+fn unknown_format(text: &[u8], line: u64) -> CliError {
+    let hint = if text.starts_with(&MAGIC[..]) {
+        "this is a backup; distdbd --restore reads it"
+    } else if text.starts_with(b"\x1f\x8b") {
+        "it is compressed; run zcat FILE | distdbctl import"
+    } else if matches!(text, [b'{' | b'[', ..] | [b'/', b'/' | b'*', ..] | [b'`', b'`', ..]) {
+        "remove the comments or code fences around JSON; a .env file has no [sections]"
+    } else if first_line(text).trim_ascii().contains(&b'\t') {
+        "the text output of list can't be imported; use distdbctl list -o json, or export"
+    } else {
+        "import reads the output of export, list -o json, etcdctl get -w json and consul kv export, \
+         other JSON, and .env files"
+    };
+    wrong(line, "expected NAME=VALUE, or an input that begins with JSON").with_hint(hint)
+}
+
+/// The text with LF for CRLF; and for CR, if that ends all its lines.
+fn with_newlines(text: &[u8]) -> Vec<u8> {
+    if !text.contains(&b'\n') {
+        return text.iter().map(|byte| if *byte == b'\r' { b'\n' } else { *byte }).collect();
+    }
+    let lines = text.split(|byte| *byte == b'\n').map(|it| it.strip_suffix(b"\r").unwrap_or(it));
+    lines.flat_map(|line| line.iter().chain(b"\n")).copied().collect()
+}
+
+fn first_line(text: &[u8]) -> &[u8] {
+    &text[..memchr::memchr(b'\n', text).unwrap_or(text.len())]
+}
+
+fn skip_blanks(text: &[u8]) -> &[u8] {
+    &text[text.iter().take_while(|byte| b" \t\r".contains(byte)).count()..]
+}
+
+/// Whether the line has nothing more but a comment.
+fn is_over(text: &[u8]) -> bool {
+    matches!(text, [] | [b'\n' | b'#', ..])
+}
+
+fn is_variable_name(name: &[u8]) -> bool {
+    name.first().is_some_and(u8::is_ascii_uppercase)
+        && name.iter().all(|it| matches!(it, b'A'..=b'Z' | b'0'..=b'9' | b'_'))
+}
+
+fn is_variable(text: &[u8]) -> bool {
+    matches!(text, [b'$', b'{' | b'(' | b'_' | b'A'..=b'Z', ..])
+}

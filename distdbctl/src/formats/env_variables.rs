@@ -1,0 +1,117 @@
+//! Keys as environment variables, for `exec` and `export --format env`.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+
+use clap::Args as ClapArgs;
+use common::key::Key;
+use common::ops::failure::{ErrorCode, Failure};
+
+use crate::term::error::CliError;
+use crate::term::output::Output;
+
+/// Variables with which the writer of a key could choose what code runs. A star is any ending.
+const PROTECTED: &str = "PATH HOME SHELL ENV IFS CDPATH SHELLOPTS BASHOPTS BASH_* PS0 PS1 PS2 PS4 \
+    PROMPT_COMMAND ZDOTDIR EDITOR VISUAL PAGER LESSOPEN LD_* GCONV_PATH GLIBC_TUNABLES LOCPATH \
+    NLSPATH OPENSSL_CONF OPENSSL_ENGINES OPENSSL_MODULES XDG_CONFIG_* PYTHONPATH PYTHONHOME \
+    PYTHONSTARTUP PYTHONUSERBASE PYTHONWARNINGS PERL5* PERLLIB RUBYLIB RUBYOPT LUA_* PHPRC \
+    NODE_OPTIONS NODE_PATH CLASSPATH JAVA_TOOL_OPTIONS JDK_JAVA_OPTIONS _JAVA_OPTIONS \
+    DOTNET_STARTUP_HOOKS GIT_SSH* GIT_CONFIG* GIT_EXEC_PATH GIT_ASKPASS SSH_ASKPASS DISTDB_*";
+
+/// The limit of Linux for `NAME=VALUE`.
+const VARIABLE_BYTES_MAX: usize = 128 * 1024 - 1;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, ClapArgs)]
+pub(crate) struct Naming {
+    /// Write the names of variables in upper case
+    #[arg(long)]
+    upper: bool,
+    /// Let a key set this protected variable, such as PATH; may be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    allow: Vec<String>,
+}
+
+impl Naming {
+    /// All keys have the prefix. Those that can't or may not be variables get a warning.
+    pub(crate) fn variables(
+        &self,
+        prefix: &str,
+        values: &BTreeMap<Key, Vec<u8>>,
+        output: &Output,
+    ) -> Result<BTreeMap<String, OsString>, CliError> {
+        if values.is_empty() {
+            output.note(&format!("warning: no key has the prefix {prefix:?}"));
+        }
+        let mut keys = BTreeMap::new();
+        for (key, value) in values {
+            match self.name(key.as_str().strip_prefix(prefix).unwrap_or_default()) {
+                Err(why) => output.note(&format!("warning: {key} is left out: {why}")),
+                Ok(name) => {
+                    check_value(key, &name, value)?;
+                    if let Some(other) = keys.insert(name.clone(), key) {
+                        let message = format!("{other} and {key} would both set {name}");
+                        return Err(Failure::bad_request(message).with_hint("rename one").into());
+                    }
+                }
+            }
+        }
+        Ok(keys
+            .into_iter()
+            .map(|(name, key)| (name, OsString::from_vec(values[key].clone())))
+            .collect())
+    }
+
+    fn name(&self, rest: &str) -> Result<String, String> {
+        if rest.starts_with('/') {
+            return Err("the prefix lacks its final /".to_owned());
+        }
+        let name = rest.replace(['/', '-', '.'], "_");
+        let name = if self.upper { name.to_ascii_uppercase() } else { name };
+        let is_valid = name.starts_with(|it: char| !it.is_ascii_digit())
+            && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_');
+        let matches = |it: &str| it.strip_suffix('*').map_or(it == name, |it| name.starts_with(it));
+        if !is_valid {
+            Err(format!("{name:?} can't be the name of a variable"))
+        } else if PROTECTED.split(' ').any(matches) && !self.allow.contains(&name) {
+            Err(format!("{name} is protected; to set it, add --allow {name}"))
+        } else {
+            Ok(name)
+        }
+    }
+}
+
+fn check_value(key: &Key, name: &str, value: &[u8]) -> Result<(), Failure> {
+    if value.contains(&0) {
+        return Err(Failure::bad_request(format!(
+            "{key} has a NUL byte, which no variable can hold"
+        )));
+    }
+    if name.len() + 1 + value.len() > VARIABLE_BYTES_MAX {
+        let message =
+            format!("{key} exceeds the limit of {VARIABLE_BYTES_MAX} bytes for a variable");
+        return Err(Failure::new(ErrorCode::TooLarge, message));
+    }
+    Ok(())
+}
+
+/// A .env file, with quotes that a shell and `import` read alike.
+pub(crate) fn to_file(variables: &BTreeMap<String, OsString>) -> Result<String, CliError> {
+    let line = |(name, value): (&String, &OsString)| {
+        let text = value.to_str().filter(|it| !it.contains('\r')).ok_or_else(|| {
+            Failure::bad_request(format!(
+                "the value of {name} has a carriage return, or is not UTF-8"
+            ))
+            .with_hint("a .env file can't hold it; use distdbctl exec")
+        })?;
+        Ok(if text.chars().all(|it| it.is_ascii_alphanumeric() || "_@%+:,./-".contains(it)) {
+            format!("{name}={text}\n")
+        } else if !text.contains(['\'', '\\']) {
+            format!("{name}='{text}'\n")
+        } else {
+            let escape = |text: String, it| text.replace(it, &format!("\\{it}"));
+            format!("{name}=\"{}\"\n", "\\\"$`".chars().fold(text.to_owned(), escape))
+        })
+    };
+    variables.iter().map(line).collect()
+}

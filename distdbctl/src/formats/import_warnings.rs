@@ -1,0 +1,129 @@
+//! Counts what an import drops or may have misread, and warns once for each kind.
+
+use std::collections::BTreeMap;
+
+use common::modes::Mode;
+
+/// More unknown fields than this are not named.
+const FIELDS_MAX: usize = 8;
+
+/// Of a key or field in a message.
+const NAME_CHARACTERS_MAX: usize = 80;
+
+/// Each kind that has occurred, with its count and its first key.
+#[derive(Debug, Default)]
+pub(crate) struct Remarks(BTreeMap<Remark, (u64, String)>);
+
+/// Something about a key that the user should know.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Remark {
+    /// Lines were taken for those of the store that this `--from` names.
+    Decoded(&'static str),
+    Moved {
+        from: Mode,
+        to: Mode,
+    },
+    Unfit,
+    Lease,
+    NoValue,
+    Folder,
+    Flags,
+    Namespace,
+    Repeated,
+    Variable,
+    Backslash,
+    Encoded,
+    Glued,
+    Unknown(String),
+    OtherUnknown,
+}
+
+impl Remarks {
+    pub(crate) fn add(&mut self, remark: Remark, key: &str) {
+        self.0.entry(remark).or_insert_with(|| (0, shown(key))).0 += 1;
+    }
+
+    pub(crate) fn add_unknown(&mut self, field: &str, key: &str) {
+        let remark = Remark::Unknown(shown(field));
+        let named = self.0.keys().filter(|it| matches!(it, Remark::Unknown(_))).count();
+        let is_named = named < FIELDS_MAX || self.0.contains_key(&remark);
+        self.add(if is_named { remark } else { Remark::OtherUnknown }, key);
+    }
+
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+        self.0.iter().map(|(remark, (count, first))| {
+            remark.warning(&match count {
+                1 => format!("1 key ({first})"),
+                _ => format!("{count} keys (first: {first})"),
+            })
+        })
+    }
+}
+
+impl Remark {
+    fn warning(&self, keys: &str) -> String {
+        match self {
+            Self::Decoded(store) => format!(
+                "decoded {keys} from base64, as with --from {store}; --from json decodes nothing"
+            ),
+            Self::Moved { from, to } => format!(
+                "{keys} from {from} mode were stored in {to} mode; to keep the mode, delete them, \
+                 run distdbctl mode set PREFIX {from}, and import again",
+                from = from.as_str(),
+                to = to.as_str()
+            ),
+            Self::Unfit => format!("left out {keys} that distdb can't store"),
+            Self::Lease => format!("{keys} had leases, but no ttl_ms: they won't expire"),
+            Self::NoValue => {
+                format!(
+                    "the values of {keys} are all empty; if you exported with --keys-only, omit it"
+                )
+            }
+            Self::Folder => format!("left out Consul's folders, which have no value: {keys}"),
+            Self::Flags => format!("dropped Consul's flags of {keys}"),
+            Self::Namespace => format!(
+                "dropped Consul's namespace or partition of {keys}; use --prefix to keep them apart"
+            ),
+            Self::Repeated => format!("used the last of several values for {keys}"),
+            Self::Variable => {
+                format!(
+                    "variables are not expanded: $NAME is stored literally in the value of {keys}"
+                )
+            }
+            Self::Backslash => format!(
+                "backslashes that a shell would remove were kept in the value of {keys}; use \
+                 single quotes to avoid this warning"
+            ),
+            Self::Encoded => format!(
+                "the values of {keys} look like base64, and were not decoded; to decode them, add \
+                 --from consul, or --from etcd if the keys are encoded too"
+            ),
+            Self::Glued => format!(
+                "--prefix is prepended literally, which leaves no slash or a double slash in {keys}"
+            ),
+            Self::Unknown(field) if is_about_expiry(field) => format!(
+                "ignored the unknown field `{field}` of {keys}; a key expires only with `ttl_ms`, \
+                 in milliseconds"
+            ),
+            Self::Unknown(field) => format!("ignored the unknown field `{field}` of {keys}"),
+            Self::OtherUnknown => format!("ignored more unknown fields of {keys}"),
+        }
+    }
+}
+
+fn is_about_expiry(field: &str) -> bool {
+    ["ttl", "expir", "lease"].iter().any(|part| field.to_lowercase().contains(part))
+}
+
+/// A name of the input, fit for one line on a terminal.
+pub(crate) fn shown(name: &str) -> String {
+    let mut shown = String::new();
+    for (count, character) in name.chars().enumerate() {
+        match character {
+            _ if count == NAME_CHARACTERS_MAX => return shown + "...",
+            _ if character.is_control() => shown.extend(character.escape_default()),
+            _ => shown.push(character),
+        }
+    }
+    shown
+}

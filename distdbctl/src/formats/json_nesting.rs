@@ -1,0 +1,34 @@
+//! Finds the end of a JSON object or array in text that arrives in pieces.
+
+/// The brackets and the string that are open. Whether the text is valid is for its parser to say.
+#[derive(Debug, Default)]
+pub(crate) struct Nesting {
+    depth: usize,
+    is_in_string: bool,
+    is_escaped: bool,
+}
+
+impl Nesting {
+    pub(crate) fn take(&mut self, byte: u8) {
+        match (byte, self.is_in_string) {
+            _ if self.is_escaped => self.is_escaped = false,
+            (b'\\', true) => self.is_escaped = true,
+            (b'"', _) => self.is_in_string = !self.is_in_string,
+            (b'{' | b'[', false) => self.depth += 1,
+            (b'}' | b']', false) => self.depth = self.depth.saturating_sub(1),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn depth(&self) -> usize {
+        self.depth
+    }
+
+    pub(crate) fn is_in_string(&self) -> bool {
+        self.is_in_string
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.depth > 0 || self.is_in_string
+    }
+}

@@ -1,0 +1,82 @@
+//! A JSON object whose fields keep their order and their text: 1.10 must not become 1.1.
+
+use std::fmt;
+
+use common::ops::bytes::Base64Bytes;
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+
+/// The names and values of the fields.
+#[derive(Debug)]
+pub(crate) struct Object<'a>(Vec<(String, &'a RawValue)>);
+
+impl<'a> Object<'a> {
+    pub(crate) fn fields(&self) -> impl Iterator<Item = (&str, &'a RawValue)> {
+        self.0.iter().map(|(name, value)| (name.as_str(), *value))
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.fields().map(|(name, _)| name)
+    }
+
+    /// The field, unless it is missing or null.
+    pub(crate) fn get(&self, name: &str) -> Option<&'a RawValue> {
+        let field = self.fields().find(|(its, _)| *its == name);
+        field.map(|(_, value)| value).filter(|value| value.get() != "null")
+    }
+
+    /// Whether it has one of these fields, in any letter case.
+    pub(crate) fn has_any(&self, names: &[&str]) -> bool {
+        self.names().any(|its| names.iter().any(|name| name.eq_ignore_ascii_case(its)))
+    }
+
+    /// Consul's HTTP API and PowerShell write `Key` and `Value`.
+    pub(crate) fn lower_names(&mut self) {
+        let has = |name| self.names().any(|its| its == name);
+        if !has("key") || !(has("value") || has("value_b64")) {
+            self.0.iter_mut().for_each(|(name, _)| name.make_ascii_lowercase());
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Object<'de> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Object(Vec::new()))
+    }
+}
+
+impl<'de> Visitor<'de> for Object<'de> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some(field) = map.next_entry()? {
+            self.0.push(field);
+        }
+        Ok(self)
+    }
+}
+
+/// A string, or a number or truth value as it is written. The error completes "the value ...".
+pub(crate) fn text(value: &RawValue) -> Result<String, &'static str> {
+    match value.get().as_bytes() {
+        [b'"', ..] => serde_json::from_str(value.get()).map_err(|_| "has an invalid \\u escape"),
+        [b'{', ..] => Err("is an object"),
+        [b'[', ..] => Err("is an array"),
+        b"null" => Err("is null"),
+        _ => Ok(value.get().to_owned()),
+    }
+}
+
+pub(crate) fn is_nested(value: &RawValue) -> bool {
+    value.get().starts_with(['{', '['])
+}
+
+/// The bytes of a string in base64.
+pub(crate) fn decoded(value: &RawValue) -> Option<Vec<u8>> {
+    serde_json::from_str(value.get()).ok().map(|bytes: Base64Bytes| bytes.as_bytes().to_vec())
+}

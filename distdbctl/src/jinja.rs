@@ -1,0 +1,190 @@
+//! The language of `render --jinja`. Its functions read keys while the template is evaluated, so
+//! the snapshot knows exactly which keys the text depends on.
+//!
+//! A template gives the same text as in Jinja2 with Ansible's filters, or an error. MiniJinja is
+//! more lenient than Python, so the [`compiler`] replaces some of its operators, and [`filters`]
+//! some of its filters. `tests/jinja` has the table that compares them.
+
+mod arguments;
+mod compiler;
+mod filters;
+mod functions;
+mod methods;
+mod operators;
+mod predicates;
+mod python;
+mod range;
+pub(crate) mod render_error;
+mod string_format;
+
+use std::error::Error as _;
+use std::sync::{Arc, Mutex};
+
+use common::identity::NodeName;
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::keys::Selection;
+use common::text::CONVERT_HINT;
+use minijinja::syntax::SyntaxConfig;
+use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior};
+
+use crate::jinja::compiler::literals::Literals;
+use crate::jinja::compiler::program::Program;
+use crate::jinja::compiler::{header, name_check};
+use crate::jinja::filters::maps;
+use crate::jinja::render_error::Unfilled;
+use crate::support::key_snapshot::Snapshot;
+use crate::term::error::CliError;
+use crate::term::output::Output;
+
+/// Limits time and memory: a step is an instruction, or 64 bytes that are created. It is enough for
+/// a few lines for each of 100,000 keys. Unlike a timeout, it is the same on all machines.
+const STEPS_MAX: u64 = 5_000_000;
+
+/// Far more than a configuration file has.
+const TEXT_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// A template without syntax errors.
+#[derive(Debug)]
+pub(crate) struct Jinja {
+    name: String,
+    syntax: SyntaxConfig,
+    literals: Literals,
+    /// 1 if a header was removed from the text.
+    lines_skipped: usize,
+    /// Prefixes that look like a mistake, with the message. They count if they have no keys.
+    doubts: Vec<(String, String)>,
+}
+
+/// What is wrong in a line of a template, whatever the keys hold.
+#[derive(Debug)]
+pub(crate) struct Mistake {
+    line: usize,
+    why: String,
+}
+
+impl From<Error> for Mistake {
+    fn from(error: Error) -> Self {
+        Self { line: error.line().unwrap_or(1), why: describe(&error) }
+    }
+}
+
+impl Jinja {
+    pub(crate) fn parse(name: &str, text: Vec<u8>, output: &Output) -> Result<Self, CliError> {
+        let source = String::from_utf8(text).map_err(|error| {
+            let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+            let line = valid.split(|byte| *byte == b'\n').count();
+            Failure::bad_request(format!("{name}, line {line}: it is not UTF-8; {CONVERT_HINT}"))
+        })?;
+        let (syntax, body) = header::split(&source)
+            .map_err(|why| Failure::bad_request(format!("{name}, line 1: {why}")))?;
+        let lines_skipped = usize::from(body.len() < source.len());
+        let locate = |it: Mistake| format!("{name}, line {}: {}", it.line + lines_skipped, it.why);
+        let refuse = |mistake| Failure::bad_request(locate(mistake));
+        let literals = Literals::extract(body, &syntax).map_err(refuse)?;
+        let program = Program::compile(&literals, &syntax).map_err(refuse)?;
+        let findings = name_check::check(&program, &literals, &environment()).map_err(refuse)?;
+        for warning in findings.warnings {
+            output.note(&format!("warning: {}", locate(warning)));
+        }
+        let doubts = findings.doubts.into_iter().map(|(it, why)| (it, locate(why))).collect();
+        Ok(Self { name: name.to_owned(), syntax, literals, lines_skipped, doubts })
+    }
+
+    /// The text, and the snapshot with what was read for it.
+    pub(crate) fn fill(
+        &mut self,
+        snapshot: Snapshot,
+        node: &NodeName,
+    ) -> (Result<Vec<u8>, Unfilled>, Snapshot) {
+        let shared = Arc::new(Mutex::new(snapshot));
+        let filled = self.evaluate(&shared, node);
+        let snapshot = Arc::into_inner(shared).expect("the functions hold it only weakly");
+        let snapshot = snapshot.into_inner().expect("no holder panics");
+        let has_read = !snapshot.to_watch().is_empty();
+        let filled = filled.map_err(|error| self.explain(&error, has_read));
+        (self.settle_doubts(&snapshot).and(filled), snapshot)
+    }
+
+    /// A prefix that has had keys is meant as it is written, and is not doubted again.
+    fn settle_doubts(&mut self, snapshot: &Snapshot) -> Result<(), Unfilled> {
+        self.doubts.retain(|(prefix, _)| snapshot.below(prefix).next().is_none());
+        let was_read = |prefix: &String| snapshot.covers(&Selection::Prefix(prefix.clone()));
+        match self.doubts.iter().find(|(prefix, _)| was_read(prefix)) {
+            Some((_, why)) => Err(Unfilled::Template(Failure::bad_request(why.clone()).into())),
+            None => Ok(()),
+        }
+    }
+
+    fn evaluate(&self, snapshot: &Arc<Mutex<Snapshot>>, node: &NodeName) -> Result<Vec<u8>, Error> {
+        let mut environment = environment();
+        functions::add(&mut environment, snapshot, node);
+        let program =
+            Program::compile(&self.literals, &self.syntax).expect("it has compiled before");
+        let text = program.run(&environment).map_err(|error| {
+            if error.kind() != ErrorKind::UndefinedError {
+                return error;
+            }
+            program.without_index_checks().run(&environment).err().unwrap_or(error)
+        })?;
+        arguments::check_length(text.len())?;
+        Ok(text.into_bytes())
+    }
+
+    /// Names the line. If no key was read, the keys can't be the cause.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the library may add kinds")]
+    fn explain(&self, error: &Error, has_read: bool) -> Unfilled {
+        let line = error.line().map(|line| line + self.lines_skipped);
+        let line = line.map(|line| format!(", line {line}")).unwrap_or_default();
+        let locate = |why: &str| format!("{}{line}: {why}", self.name);
+        let located = |it: &CliError| CliError { message: locate(&it.message), ..it.clone() };
+        let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
+        match causes.find_map(|cause| cause.downcast_ref::<Unfilled>()) {
+            Some(Unfilled::Read(problem)) => return Unfilled::Read(problem.clone()),
+            Some(Unfilled::Data(problem)) => return Unfilled::Data(located(problem)),
+            Some(Unfilled::Template(problem)) => return Unfilled::Template(located(problem)),
+            None => {}
+        }
+        let (code, why) = match error.kind() {
+            ErrorKind::OutOfFuel => {
+                (ErrorCode::TooLarge, format!("the evaluation takes more than {STEPS_MAX} steps"))
+            }
+            ErrorKind::WriteFailure => {
+                (ErrorCode::TooLarge, format!("the text is longer than {TEXT_BYTES_MAX} bytes"))
+            }
+            _ => (ErrorCode::BadRequest, describe(error)),
+        };
+        let problem = CliError::from(Failure::new(code, locate(&why)));
+        match error.kind() {
+            ErrorKind::UnknownFilter
+            | ErrorKind::UnknownFunction
+            | ErrorKind::UnknownTest
+            | ErrorKind::TooManyArguments
+            | ErrorKind::MissingArgument => Unfilled::Template(problem),
+            _ if has_read => Unfilled::Data(problem),
+            _ => Unfilled::Template(problem),
+        }
+    }
+}
+
+fn describe(error: &Error) -> String {
+    let kind = error.kind();
+    error.detail().map_or_else(|| kind.to_string(), |detail| format!("{kind}: {detail}"))
+}
+
+/// Set up for configuration files: nothing is escaped, and what is undefined can't be printed.
+fn environment<'a>() -> Environment<'a> {
+    let mut environment = Environment::new();
+    filters::add(&mut environment);
+    operators::add(&mut environment);
+    predicates::add(&mut environment);
+    environment.set_unknown_method_callback(methods::call);
+    environment.add_function("dict", maps::dict);
+    environment.add_function("joiner", minijinja_contrib::globals::joiner);
+    environment.add_function("range", range::range);
+    environment.set_auto_escape_callback(|_| AutoEscape::None);
+    environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
+    environment.set_fuel(Some(STEPS_MAX));
+    // Errors then name what is undefined.
+    environment.set_debug(true);
+    environment
+}

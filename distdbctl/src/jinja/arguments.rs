@@ -1,0 +1,105 @@
+//! Arguments as Python binds them: each by position or by name, and `none` is a value.
+
+use minijinja::value::ValueKind;
+use minijinja::{Error, ErrorKind, Value};
+
+use crate::jinja::{TEXT_BYTES_MAX, python};
+
+/// A parameter, and what was given for it.
+pub(super) struct Argument {
+    name: &'static str,
+    pub(super) given: Option<Value>,
+}
+
+/// `names` are the parameters, with blanks between them.
+pub(super) fn bind<const N: usize>(
+    arguments: &[Value],
+    names: &'static str,
+) -> Result<[Argument; N], Error> {
+    let (positional, named) = split(arguments);
+    if positional.len() > N {
+        return Err(ErrorKind::TooManyArguments.into());
+    }
+    let mut names = names.split(' ');
+    let mut bound: [Argument; N] = std::array::from_fn(|at| Argument {
+        name: names.next().expect("each parameter has a name"),
+        given: positional.get(at).cloned(),
+    });
+    for (name, value) in named.first().map_or(Ok(Vec::new()), python::pairs)? {
+        let free = bound.iter_mut().find(|it| name.as_str() == Some(it.name) && it.given.is_none());
+        let why = || format!("the argument {name} is repeated or not supported");
+        free.ok_or_else(|| Error::new(ErrorKind::TooManyArguments, why()))?.given = Some(value);
+    }
+    Ok(bound)
+}
+
+/// The positional arguments, and the map of the named ones, if there is one.
+pub(super) fn split(arguments: &[Value]) -> (&[Value], &[Value]) {
+    let has_named = arguments.last().is_some_and(Value::is_kwargs);
+    arguments.split_at(arguments.len() - usize::from(has_named))
+}
+
+/// The value of a filter without further parameters.
+pub(super) fn only(arguments: &[Value]) -> Result<Argument, Error> {
+    bind(arguments, "value").map(|[value]| value)
+}
+
+impl Argument {
+    pub(super) fn value(&self) -> Result<&Value, Error> {
+        self.given.as_ref().ok_or_else(|| Error::new(ErrorKind::MissingArgument, self.name))
+    }
+
+    /// Unless it is missing or `none`.
+    pub(super) fn optional(&self) -> Option<&Value> {
+        self.given.as_ref().filter(|it| !it.is_none())
+    }
+
+    pub(super) fn string(&self) -> Result<&str, Error> {
+        self.value()?.as_str().ok_or_else(|| self.expected("a string"))
+    }
+
+    pub(super) fn string_or<'a>(&'a self, default: &'a str) -> Result<&'a str, Error> {
+        if self.given.is_some() { self.string() } else { Ok(default) }
+    }
+
+    /// Any value, as it is printed.
+    pub(super) fn text(&self) -> Result<String, Error> {
+        python::text(self.value()?)
+    }
+
+    pub(super) fn flag_or(&self, default: bool) -> bool {
+        self.given.as_ref().map_or(default, Value::is_true)
+    }
+
+    /// A width or a count. It is limited, since texts of that length are created.
+    pub(super) fn size(&self) -> Result<usize, Error> {
+        let size = Some(self.value()?).filter(|it| it.is_integer()).and_then(Value::as_usize);
+        let size = size.filter(|it| *it <= TEXT_BYTES_MAX);
+        size.ok_or_else(|| self.expected(&format!("an integer from 0 to {TEXT_BYTES_MAX}")))
+    }
+
+    pub(super) fn size_or(&self, default: usize) -> Result<usize, Error> {
+        if self.optional().is_some() { self.size() } else { Ok(default) }
+    }
+
+    pub(super) fn items(&self) -> Result<Vec<Value>, Error> {
+        python::items(self.value()?)
+    }
+
+    pub(super) fn pairs(&self) -> Result<Vec<(Value, Value)>, Error> {
+        python::pairs(self.value()?)
+    }
+
+    pub(super) fn expected(&self, what: &str) -> Error {
+        let kind = self.given.as_ref().map_or(ValueKind::Undefined, Value::kind);
+        invalid(format!("`{}` must be {what}, and this {kind} is not", self.name))
+    }
+}
+
+pub(super) fn check_length(bytes: usize) -> Result<(), Error> {
+    if bytes > TEXT_BYTES_MAX { Err(ErrorKind::WriteFailure.into()) } else { Ok(()) }
+}
+
+pub(super) fn invalid(why: impl Into<String>) -> Error {
+    Error::new(ErrorKind::InvalidOperation, why.into())
+}

@@ -1,0 +1,43 @@
+//! Ansible's first line, such as `#jinja2: trim_blocks: False`.
+
+use minijinja::syntax::SyntaxConfig;
+
+/// The syntax, and the text after the header. By default, a line with only a statement leaves no
+/// line behind.
+pub(crate) fn split(source: &str) -> Result<(SyntaxConfig, &str), String> {
+    let header = source.strip_prefix("#jinja2:").map(|it| it.split_once('\n').unwrap_or((it, "")));
+    let (header, body) = header.unwrap_or(("", source));
+    let mut syntax = SyntaxConfig::builder();
+    syntax.trim_blocks(true).lstrip_blocks(true).keep_trailing_newline(true);
+    let [mut block, mut variable, mut comment] =
+        [["{%", "%}"], ["{{", "}}"], ["{#", "#}"]].map(|pair| pair.map(str::to_owned));
+    for setting in header.split(',').map(str::trim).filter(|it| !it.is_empty()) {
+        let (name, value) = setting.split_once(':').unwrap_or((setting, ""));
+        let (name, value) = (name.trim(), value.trim());
+        let quoted = ['"', '\''].iter().find_map(|it| value.strip_prefix(*it)?.strip_suffix(*it));
+        let text = quoted.filter(|it| !it.is_empty() && !it.contains('\\')).map(str::to_owned);
+        let text = text.ok_or(format!("in the header, {name} must be a plain string in quotes"));
+        // To Python, "false" in quotes is true.
+        let flag = match (value, quoted) {
+            ("True" | "1", _) | (_, Some("true" | "True")) => Ok(true),
+            ("False" | "0", _) => Ok(false),
+            _ => Err(format!("in the header, {name} must be True or False, without quotes")),
+        };
+        match name {
+            "trim_blocks" => _ = syntax.trim_blocks(flag?),
+            "lstrip_blocks" => _ = syntax.lstrip_blocks(flag?),
+            "keep_trailing_newline" => _ = syntax.keep_trailing_newline(flag?),
+            "block_start_string" => block[0] = text?,
+            "block_end_string" => block[1] = text?,
+            "variable_start_string" => variable[0] = text?,
+            "variable_end_string" => variable[1] = text?,
+            "comment_start_string" => comment[0] = text?,
+            "comment_end_string" => comment[1] = text?,
+            _ => return Err(format!("the header's setting {name:?} is not supported")),
+        }
+    }
+    syntax.block_delimiters(block[0].clone(), block[1].clone());
+    syntax.variable_delimiters(variable[0].clone(), variable[1].clone());
+    syntax.comment_delimiters(comment[0].clone(), comment[1].clone());
+    Ok((syntax.build().map_err(|error| format!("in the header: {error}"))?, body))
+}

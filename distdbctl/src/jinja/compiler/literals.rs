@@ -1,0 +1,119 @@
+//! Hides a template's strings and numbers from the compiler.
+//!
+//! It would compute `"4" > 100` in advance, by its own rules, and it reads some escapes differently
+//! from Python. So it gets a variable for each literal, and the program gets the value back.
+
+use std::ops::Range;
+
+use minijinja::Value;
+use minijinja::machinery::{Span, Token, parse, parse_expr, tokenize};
+use minijinja::syntax::SyntaxConfig;
+
+use crate::jinja::Mistake;
+
+/// With a number, it stands for a literal.
+const VARIABLE: &str = "__distdb_literal_";
+
+/// A template whose literals are set aside.
+#[derive(Debug, Default)]
+pub(crate) struct Literals {
+    /// It has the same lines as the original.
+    pub(crate) source: String,
+    values: Vec<Value>,
+    pub(crate) arguments: Vec<Argument>,
+}
+
+/// A string among the first arguments of a filter or a function.
+#[derive(Debug)]
+pub(crate) struct Argument {
+    pub(crate) line: usize,
+    pub(crate) callee: String,
+    pub(crate) position: usize,
+    pub(crate) text: String,
+}
+
+impl Literals {
+    pub(crate) fn extract(source: &str, syntax: &SyntaxConfig) -> Result<Self, Mistake> {
+        parse(source, "", syntax.clone())?;
+        let tokens = tokenize(source, false, syntax.clone()).collect::<Result<Vec<_>, _>>()?;
+        let (tokens, spans): (Vec<Token<'_>>, Vec<Span>) = tokens.into_iter().unzip();
+        let (mut literals, mut copied, mut next) = (Self::default(), 0, 0);
+        // Adjacent strings are one.
+        for run in tokens.chunk_by(|left, right| is_string(left) && is_string(right)) {
+            let (before, first) = (&tokens[..next], spans[next]);
+            next += run.len();
+            let is_number = matches!(run, [Token::Int(_) | Token::Float(_)]);
+            let is_ordered_none = matches!(
+                (before, run),
+                (
+                    [.., Token::Lt | Token::Lte | Token::Gt | Token::Gte],
+                    [Token::Ident("none" | "None")]
+                )
+            );
+            if !(is_number || is_ordered_none || is_string(&run[0]))
+                || matches!(before, [.., Token::Dot])
+            {
+                continue;
+            }
+            let Range { start, end } =
+                first.start_offset as usize..spans[next - 1].end_offset as usize;
+            let (written, line) = (&source[start..end], usize::from(first.start_line));
+            if matches!((run, written.as_bytes()), ([Token::Int(1..)], [b'0', b'0'..=b'9', ..])) {
+                let why = format!("a number can't begin with 0; put {written} in quotes");
+                return Err(Mistake { line, why });
+            }
+            let why = "this literal is not supported".to_owned();
+            let value = value_of(written).ok_or(Mistake { line, why })?;
+            if let (Some(text), Some((callee, position)), [Token::Comma | Token::ParenClose, ..]) =
+                (value.as_str(), callee(before), &tokens[next..])
+            {
+                let (callee, text) = (callee.to_owned(), text.to_owned());
+                literals.arguments.push(Argument { line, callee, position, text });
+            }
+            let (number, newlines) =
+                (literals.values.len(), String::from_iter(written.matches('\n')));
+            literals.source += &format!("{} {VARIABLE}{number} {newlines}", &source[copied..start]);
+            literals.values.push(value);
+            copied = end;
+        }
+        literals.source += &source[copied..];
+        Ok(literals)
+    }
+
+    /// The literal that a variable stands for.
+    pub(crate) fn value(&self, variable: &str) -> Option<&Value> {
+        self.values.get(variable.strip_prefix(VARIABLE)?.parse::<usize>().ok()?)
+    }
+}
+
+fn is_string(token: &Token<'_>) -> bool {
+    matches!(token, Token::Str(_) | Token::String(_))
+}
+
+fn callee<'a>(before: &[Token<'a>]) -> Option<(&'a str, usize)> {
+    match before {
+        [.., Token::Ident(name), Token::ParenOpen] => Some((name, 0)),
+        [.., Token::Ident(name), Token::ParenOpen, _, Token::Comma] => Some((name, 1)),
+        _ => None,
+    }
+}
+
+/// Rewrites Python's escapes as the library's, and lets it read the result.
+fn value_of(written: &str) -> Option<Value> {
+    let (mut text, mut rest) = (String::new(), written.chars());
+    while let Some(next) = rest.next() {
+        if next != '\\' {
+            text.push(next);
+            continue;
+        }
+        match rest.next()? {
+            '/' => text += r"\\/",
+            'a' => text += r"\x07",
+            'v' => text += r"\x0b",
+            '\n' => {}
+            'U' | 'N' | '\r' | '\u{80}'.. => return None,
+            other => text.extend(['\\', other]),
+        }
+    }
+    parse_expr(&text).ok()?.as_const()
+}

@@ -1,0 +1,151 @@
+//! Finds misspelt names before a template runs, so also in a loop that has no keys yet.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use common::key::{Key, check_prefix};
+use minijinja::Environment;
+use minijinja::machinery::Instruction;
+use minijinja::tests::{is_filter, is_test};
+
+use crate::formats::template_syntax;
+use crate::jinja::compiler::literals::{Argument, Literals};
+use crate::jinja::compiler::program::{COLLECTION, Program};
+use crate::jinja::{Mistake, functions, methods};
+
+/// What may be a mistake.
+pub(crate) struct Findings {
+    pub(crate) warnings: Vec<Mistake>,
+    /// Prefixes that are mistakes unless they have keys.
+    pub(crate) doubts: Vec<(String, Mistake)>,
+}
+
+pub(crate) fn check(
+    program: &Program<'_>,
+    literals: &Literals,
+    environment: &Environment<'_>,
+) -> Result<Findings, Mistake> {
+    let names = Names::new(program, environment);
+    let mut blocks = BTreeSet::new();
+    for (instruction, line) in program.instructions() {
+        // The block would see the variables around the call, unlike in Jinja2.
+        if matches!(instruction, Instruction::CallBlock(name) if !blocks.insert(*name)) {
+            return Err(Mistake { line, why: "a block can't be called; use a macro".to_owned() });
+        }
+        names.check_instruction(instruction).map_err(|why| Mistake { line, why })?;
+    }
+    let mut doubts = Vec::new();
+    for argument in literals.arguments.iter().filter(|it| !names.own.contains(&*it.callee)) {
+        let mistake = |why| Mistake { line: argument.line, why };
+        names.check_argument(argument).map_err(mistake)?;
+        let doubt =
+            template_syntax::in_jinja_prefix(&argument.text).filter(|_| argument.callee == "keys");
+        doubts.extend(doubt.map(|why| (argument.text.clone(), mistake(why))));
+    }
+    Ok(Findings { warnings: names.undefined_in_loops(program), doubts })
+}
+
+struct Names<'a> {
+    environment: &'a Environment<'a>,
+    /// The template's variables and macros.
+    own: BTreeSet<&'a str>,
+    /// Its strings and fields. A macro may be stored under such a name, and called as a method.
+    fields: BTreeSet<&'a str>,
+    /// The filters and tests whose existence it asks for.
+    optional: BTreeSet<&'a str>,
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "other instructions have no such names")]
+impl<'a> Names<'a> {
+    fn new(program: &'a Program<'_>, environment: &'a Environment<'a>) -> Self {
+        let [mut own, mut fields, mut optional] = [const { BTreeSet::new() }; 3];
+        let mut last_string = None;
+        for (instruction, _) in program.instructions() {
+            match instruction {
+                Instruction::StoreLocal(name) => own.extend([*name]),
+                Instruction::SetAttr(name) => fields.extend([*name]),
+                Instruction::LoadConst(value) => last_string = value.as_str(),
+                Instruction::PerformTest("filter" | "test", ..) => optional.extend(last_string),
+                _ => {}
+            }
+            fields.extend(last_string);
+        }
+        Self { environment, own, fields, optional }
+    }
+
+    fn is_defined(&self, name: &str) -> bool {
+        self.own.contains(name)
+            || ["loop", "caller"].contains(&name)
+            || functions::NAMES.contains(&name)
+            || self.environment.globals().any(|(global, _)| global == name)
+    }
+
+    fn check_instruction(&self, instruction: &Instruction<'_>) -> Result<(), String> {
+        match *instruction {
+            Instruction::ApplyFilter(name, ..) => self.check_filter(name),
+            Instruction::PerformTest(name, ..) => self.check_test(name),
+            Instruction::CallFunction(name, _) => require(self.is_defined(name), "function", name),
+            Instruction::CallMethod(name, _) => {
+                require(methods::exists(name) || self.fields.contains(name), "method", name)
+            }
+            Instruction::Include(_) | Instruction::LoadBlocks => {
+                Err("include, import and extends are not supported".to_owned())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check_argument(&self, argument: &Argument) -> Result<(), String> {
+        let text = argument.text.as_str();
+        let wrong = |error| format!("{text:?}: {error}");
+        match (argument.callee.as_str(), argument.position) {
+            ("map", 0) => self.check_filter(text.trim_start_matches(COLLECTION)),
+            ("select" | "reject", 0) | ("selectattr" | "rejectattr", 1) => self.check_test(text),
+            ("key" | "exists", 0) => Key::try_from(text).map(drop).map_err(wrong),
+            ("keys", 0) => check_prefix(text).map_err(wrong),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_filter(&self, name: &str) -> Result<(), String> {
+        let exists = is_filter(&self.environment.empty_state(), name);
+        require(exists || self.optional.contains(name), "filter", name)
+    }
+
+    fn check_test(&self, name: &str) -> Result<(), String> {
+        let exists = is_test(&self.environment.empty_state(), name);
+        require(exists || self.optional.contains(name), "test", name)
+    }
+
+    /// Variables in loops that nothing sets, and for which the template has no test or default.
+    fn undefined_in_loops(&self, program: &Program<'_>) -> Vec<Mistake> {
+        let (mut used, mut guarded, mut loops) = (BTreeMap::new(), BTreeSet::new(), 0);
+        // Those of the current tag.
+        let mut recent = Vec::new();
+        for (instruction, line) in program.instructions() {
+            match *instruction {
+                Instruction::Iterate(_) => loops += 1,
+                Instruction::PopLoopFrame => loops -= 1,
+                Instruction::Lookup(name) if !self.is_defined(name) => {
+                    recent.push(name);
+                    if loops > 0 {
+                        used.entry(name).or_insert(line);
+                    }
+                }
+                Instruction::Emit | Instruction::EmitRaw(_) => recent.clear(),
+                Instruction::PerformTest("defined" | "undefined", ..)
+                | Instruction::ApplyFilter("default" | "d", ..)
+                | Instruction::JumpIfFalse(_)
+                | Instruction::JumpIfFalseOrPop(_)
+                | Instruction::JumpIfTrueOrPop(_) => guarded.extend(recent.drain(..)),
+                _ => {}
+            }
+        }
+        used.retain(|name, _| !guarded.contains(name));
+        let mistake = |(name, line)| Mistake { line, why: format!("{name} is never defined") };
+        used.into_iter().map(mistake).collect()
+    }
+}
+
+fn require(exists: bool, kind: &str, name: &str) -> Result<(), String> {
+    if exists { Ok(()) } else { Err(format!("unknown {kind}: {name}; see distdbctl help jinja")) }
+}

@@ -1,0 +1,170 @@
+//! A compiled template. The library has no hook for operators, so their instructions are replaced.
+
+use std::collections::BTreeMap;
+
+use minijinja::machinery::{self, Instruction, Instructions};
+use minijinja::syntax::SyntaxConfig;
+use minijinja::{AutoEscape, Environment, Error, Value};
+
+use crate::jinja::compiler::literals::Literals;
+use crate::jinja::compiler::statements::Compiler;
+use crate::jinja::operators::{
+    CHAIN, CHAIN_IN, CONCAT, FIELD, IN, INDEX, ITERABLE, LIKE, MAP, POWER, PRODUCT, REMAINDER,
+    SLICE, SUM, UNCACHED,
+};
+use crate::jinja::{Mistake, methods};
+
+/// Ansible's own filters and tests may be written with it.
+pub(crate) const COLLECTION: &str = "ansible.builtin.";
+
+pub(crate) struct Program<'a> {
+    main: Instructions<'a>,
+    blocks: BTreeMap<&'a str, Instructions<'a>>,
+}
+
+impl<'a> Program<'a> {
+    pub(crate) fn compile(literals: &'a Literals, syntax: &SyntaxConfig) -> Result<Self, Mistake> {
+        let mut compiler = Compiler::new(&literals.source);
+        compiler.statement(&machinery::parse(&literals.source, "", syntax.clone())?)?;
+        let (mut main, mut blocks) = compiler.finish();
+        blocks.values_mut().chain([&mut main]).for_each(|code| adapt(code, literals));
+        Ok(Self { main, blocks })
+    }
+
+    /// Each with its line.
+    pub(crate) fn instructions(&self) -> impl Iterator<Item = (&Instruction<'a>, usize)> {
+        [&self.main].into_iter().chain(self.blocks.values()).flat_map(|code| {
+            (0..).map_while(|at| Some((code.get(at)?, code.get_line(at).unwrap_or(1))))
+        })
+    }
+
+    /// The library names what is undefined by the instructions before it, which a detour hides.
+    pub(crate) fn without_index_checks(mut self) -> Self {
+        for code in self.blocks.values_mut().chain([&mut self.main]) {
+            let mut at = 0;
+            while let Some(instruction) = code.get(at) {
+                let target =
+                    if let Instruction::Jump(to) = instruction { code.get(*to) } else { None };
+                if matches!(target, Some(Instruction::ApplyFilter(INDEX, ..))) {
+                    *code.get_mut(at).expect("it was just read") = Instruction::GetItem;
+                }
+                at += 1;
+            }
+        }
+        self
+    }
+
+    pub(crate) fn run(&self, environment: &'a Environment<'a>) -> Result<String, Error> {
+        let mut text = String::new();
+        let (main, blocks, context) = (&self.main, &self.blocks, Value::from(()));
+        let mut output = machinery::make_string_output(&mut text);
+        machinery::eval(environment, main, context, blocks, &mut output, AutoEscape::None)?;
+        Ok(text)
+    }
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others work as in Jinja2")]
+fn adapt<'a>(code: &mut Instructions<'a>, literals: &Literals) {
+    let test = |name| Instruction::PerformTest(name, Some(2), UNCACHED);
+    let filter = |name| Instruction::ApplyFilter(name, Some(2), UNCACHED);
+    // The program ends here. Detours are added behind it.
+    let end = code.add(Instruction::Jump(u32::MAX));
+    // Checks cost steps, so sums have them only if needed.
+    let marks = |name: &str| ["e", "escape", "forceescape", "safe", "tojson"].contains(&name);
+    let has_markup = literals.arguments.iter().any(|it| it.callee == "map" && marks(&it.text))
+        || (0..end).any(
+            |at| matches!(code.get(at), Some(Instruction::ApplyFilter(name, ..)) if marks(name)),
+        );
+    for at in 0..end {
+        let old = code.get(at).expect("it is before the end").clone();
+        let new = match old {
+            Instruction::Lookup(name) => {
+                literals.value(name).cloned().map_or(old, Instruction::LoadConst)
+            }
+            Instruction::Lt => test("<"),
+            Instruction::Lte => test("<="),
+            Instruction::Gt => test(">"),
+            Instruction::Gte => test(">="),
+            Instruction::In => filter(IN),
+            Instruction::StringConcat => filter(CONCAT),
+            Instruction::Rem => filter(REMAINDER),
+            Instruction::ApplyFilter(name, count, slot) => {
+                Instruction::ApplyFilter(name.trim_start_matches(COLLECTION), count, slot)
+            }
+            Instruction::PerformTest(name, count, slot) => {
+                Instruction::PerformTest(name.trim_start_matches(COLLECTION), count, slot)
+            }
+            Instruction::Add if !has_markup => continue,
+            Instruction::GetItem if has_plain_index(code, at) => continue,
+            _ => match with_checks(old, purpose(code, at)) {
+                Some(steps) => detour(code, at, steps),
+                None => continue,
+            },
+        };
+        *code.get_mut(at).expect("it is before the end") = new;
+    }
+}
+
+/// Whether the index of the instruction `at` is a literal that needs no check.
+fn has_plain_index(code: &Instructions<'_>, at: u32) -> bool {
+    use Instruction::{Jump, JumpIfFalseOrPop, JumpIfTrueOrPop, LoadConst};
+    let is_one_branch = matches!(code.get(at - 2), Some(Jump(to) | JumpIfFalseOrPop(to) | JumpIfTrueOrPop(to)) if *to == at);
+    let Some(LoadConst(index)) = code.get(at - 1).filter(|_| !is_one_branch) else { return false };
+    index.as_str().map_or(index.is_integer(), |name| !methods::is_of_maps(name))
+}
+
+/// The test that the result of the instruction `at` is for, or [`methods::STORED`].
+fn purpose<'a>(code: &Instructions<'a>, at: u32) -> Option<&'a str> {
+    use Instruction::{JumpIfFalse, JumpIfFalseOrPop, JumpIfTrueOrPop, Not};
+    match code.get(at + 1) {
+        Some(Instruction::PerformTest(name, Some(1), _)) => Some(name),
+        Some(JumpIfFalse(_) | JumpIfFalseOrPop(_) | JumpIfTrueOrPop(_) | Not) => Some("truthy"),
+        Some(Instruction::StoreLocal(_)) => Some(methods::STORED),
+        _ => None,
+    }
+}
+
+/// The instruction with checks of its operands or its result, if it accepts more than Python.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others work as in Jinja2")]
+fn with_checks<'a>(old: Instruction<'a>, purpose: Option<&str>) -> Option<Vec<Instruction<'a>>> {
+    let load_purpose = || Instruction::LoadConst(purpose.into());
+    let filter = |name, operands| Instruction::ApplyFilter(name, Some(operands), UNCACHED);
+    let after = |check| vec![filter(check, 2), Instruction::UnpackList(2), old.clone()];
+    Some(match old {
+        // The first comparison of `a < b < c`. The type of its operator is not public.
+        Instruction::CompareAndPreserve(it) => match &*format!("{it:?}") {
+            "Eq" | "Ne" => return None,
+            "In" => vec![filter(CHAIN_IN, 2), Instruction::UnpackList(2)],
+            "NotIn" => vec![filter(CHAIN_IN, 2), Instruction::UnpackList(2), Instruction::Not],
+            _ => after(CHAIN),
+        },
+        Instruction::Add => vec![filter(SUM, 2), Instruction::UnpackList(3), old, filter(LIKE, 2)],
+        Instruction::Mul => after(PRODUCT),
+        Instruction::GetItem if purpose.is_some() => {
+            vec![load_purpose(), filter(INDEX, 3), Instruction::UnpackList(2), old]
+        }
+        Instruction::GetItem => after(INDEX),
+        Instruction::Pow => vec![old, filter(POWER, 1)],
+        Instruction::BuildMap(_) => vec![old, filter(MAP, 1)],
+        Instruction::GetAttr(name) if methods::may_hide_field(name) => {
+            vec![Instruction::LoadConst(name.into()), load_purpose(), filter(FIELD, 3), old]
+        }
+        Instruction::Slice => {
+            vec![filter(SLICE, 4), Instruction::UnpackList(5), old, filter(LIKE, 2)]
+        }
+        Instruction::PushLoop(_) => vec![filter(ITERABLE, 1), old],
+        _ => return None,
+    })
+}
+
+/// Adds several instructions in place of the one `at`, and returns the jump to them.
+fn detour<'a>(
+    code: &mut Instructions<'a>,
+    at: u32,
+    steps: Vec<Instruction<'a>>,
+) -> Instruction<'a> {
+    let line = code.get_line(at).and_then(|it| it.try_into().ok()).unwrap_or(1);
+    let positions = Vec::from_iter(steps.into_iter().map(|step| code.add_with_line(step, line)));
+    code.add(Instruction::Jump(at + 1));
+    Instruction::Jump(positions[0])
+}

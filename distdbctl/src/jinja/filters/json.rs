@@ -1,0 +1,142 @@
+//! Reads and writes JSON as Python does.
+
+use minijinja::value::ValueKind;
+use minijinja::{Error, Value};
+
+use crate::formats::tree::{self, Shape, Tree};
+use crate::jinja::arguments::{bind, check_length, invalid, only};
+use crate::jinja::filters::Filter;
+use crate::jinja::{python, range};
+
+pub(crate) const FILTERS: &[Filter] = &[
+    ("from_json fromjson", read),
+    ("to_json", |it| write(it, None, false).map(Value::from)),
+    ("to_nice_json", |it| write(it, Some(4), true).map(Value::from)),
+    ("tojson", write_for_html),
+];
+
+fn read(arguments: &[Value]) -> Result<Value, Error> {
+    let tree = tree::json::read(only(arguments)?.string()?.trim_start_matches(common::text::MARK));
+    value_of(&tree.map_err(|error| invalid(format!("the value is not JSON ({error})")))?, scalar)
+}
+
+fn scalar(text: &str) -> Option<Value> {
+    match text {
+        "null" => Some(().into()),
+        "true" | "false" => Some((text == "true").into()),
+        _ if text.contains(['.', 'e', 'E']) => text.parse::<f64>().ok().map(Value::from),
+        _ => text.parse::<i128>().ok().map(Value::from),
+    }
+}
+
+/// `scalar` reads what has no quotes.
+pub(crate) fn value_of(tree: &Tree, scalar: fn(&str) -> Option<Value>) -> Result<Value, Error> {
+    let part = |it| value_of(it, scalar);
+    match &tree.shape {
+        Shape::Text(text) => Ok(text.as_str().into()),
+        Shape::Bare(text) => scalar(text).ok_or_else(|| {
+            invalid(format!("{text}, in line {} of the value, needs quotes", tree.line))
+        }),
+        Shape::List(items) => items.iter().map(part).collect(),
+        Shape::Map(fields) => {
+            let pairs = fields.iter().map(|(name, value)| Ok((part(name)?, part(value)?)));
+            pairs.collect::<Result<Vec<_>, _>>().map(Value::from_pairs)
+        }
+    }
+}
+
+fn write_for_html(arguments: &[Value]) -> Result<Value, Error> {
+    if arguments.first().is_some_and(range::is_range) {
+        return Err(invalid("tojson takes no range; add the filter list"));
+    }
+    let escape = |text: String, it: char| text.replace(it, &format!("\\u{:04x}", u32::from(it)));
+    Ok(Value::from_safe_string("<>&'".chars().fold(write(arguments, None, true)?, escape)))
+}
+
+fn write(arguments: &[Value], width: Option<usize>, is_sorted: bool) -> Result<String, Error> {
+    let [value, indent, sort_keys, ensure_ascii, separators] =
+        bind(arguments, "value indent sort_keys ensure_ascii separators")?;
+    let indent = match &indent.given {
+        None => width,
+        Some(it) if it.is_none() => None,
+        Some(it) if it.kind() == ValueKind::Bool => Some(it.is_true().into()),
+        Some(_) => Some(indent.size()?),
+    };
+    // `to_nice_json` ignores them.
+    let given = separators.optional().filter(|_| width.is_none()).map(python::items).transpose()?;
+    let (comma, colon) = match given.as_deref() {
+        None => (if indent.or(width).is_some() { "," } else { ", " }.to_owned(), ": ".to_owned()),
+        Some([comma, colon]) => (comma.to_string(), colon.to_string()),
+        Some(_) => return Err(separators.expected("a pair")),
+    };
+    let (is_sorted, is_ascii) = (sort_keys.flag_or(is_sorted), ensure_ascii.flag_or(true));
+    let mut writer = Writer { text: String::new(), indent, comma, colon, is_sorted, is_ascii };
+    writer.value(value.value()?, 0).map(|()| writer.text)
+}
+
+struct Writer {
+    text: String,
+    indent: Option<usize>,
+    comma: String,
+    colon: String,
+    is_sorted: bool,
+    is_ascii: bool,
+}
+
+impl Writer {
+    fn value(&mut self, value: &Value, depth: usize) -> Result<(), Error> {
+        let (brackets, parts): (_, Vec<_>) = if python::is_map(value) {
+            let pairs =
+                if self.is_sorted { python::sorted_pairs(value) } else { python::pairs(value) };
+            (['{', '}'], pairs?.into_iter().map(|(name, it)| (Some(name), it)).collect())
+        } else if python::is_list(value) {
+            (['[', ']'], python::items(value)?.into_iter().map(|it| (None, it)).collect())
+        } else {
+            match value.as_str() {
+                Some(text) => self.string(text),
+                None => self.text += &word(value)?,
+            }
+            return Ok(());
+        };
+        self.text.push(brackets[0]);
+        for (at, (name, part)) in parts.iter().enumerate() {
+            self.new_line(depth + 1)?;
+            if let Some(name) = name {
+                self.string(&name.as_str().map_or_else(|| word(name), |it| Ok(it.to_owned()))?);
+                self.text += &self.colon;
+            }
+            self.value(part, depth + 1)?;
+            if at + 1 < parts.len() {
+                self.text += &self.comma;
+            } else {
+                self.new_line(depth)?;
+            }
+        }
+        self.text.push(brackets[1]);
+        Ok(())
+    }
+
+    fn new_line(&mut self, depth: usize) -> Result<(), Error> {
+        self.text.extend(self.indent.map(|width| format!("\n{}", " ".repeat(width * depth))));
+        check_length(self.text.len())
+    }
+
+    fn string(&mut self, text: &str) {
+        for next in serde_json::to_string(text).expect("any string is JSON").chars() {
+            if self.is_ascii && next > '~' {
+                self.text
+                    .extend(next.encode_utf16(&mut [0; 2]).iter().map(|it| format!("\\u{it:04x}")));
+            } else {
+                self.text.push(next);
+            }
+        }
+    }
+}
+
+/// A number, a truth value or null.
+pub(crate) fn word(value: &Value) -> Result<String, Error> {
+    if value.as_object().is_some() || python::as_float(value).is_some_and(|it| !it.is_finite()) {
+        return Err(invalid(format!("this {} can't be written as JSON or YAML", value.kind())));
+    }
+    Ok(if value.is_none() { "null".to_owned() } else { python::text(value)?.to_lowercase() })
+}

@@ -1,0 +1,65 @@
+//! The results of `escape`, `safe` and `tojson`. Jinja2 does not escape them again, but escapes
+//! the text that is added to them.
+
+use minijinja::{AutoEscape, Error, State, Value};
+
+use crate::jinja::arguments::invalid;
+use crate::jinja::python;
+
+/// The result of a filter with the arguments `all`, as markup where Jinja2's is.
+pub(crate) fn after_filter(
+    state: &State<'_, '_>,
+    name: &str,
+    all: &[Value],
+    result: Value,
+) -> Result<Value, Error> {
+    let is_escaping = *state.auto_escape() == AutoEscape::Html;
+    match (name, all) {
+        ("trim" | "center" | "indent", [text, ..]) => like(text, result),
+        ("truncate" | "replace", [text, added @ ..]) if name == "truncate" || is_escaping => {
+            if !text.is_safe() && added.iter().any(Value::is_safe) {
+                return Err(invalid(format!("use the filter escape before {name}")));
+            }
+            check_added(text, added)?;
+            like(text, result)
+        }
+        _ => Ok(result),
+    }
+}
+
+/// What is made of markup is markup.
+pub(crate) fn like(origin: &Value, result: Value) -> Result<Value, Error> {
+    if !origin.is_safe() {
+        return Ok(result);
+    }
+    if python::is_list(&result) {
+        let parts = result.try_iter()?.map(|it| like(origin, it)).collect::<Result<Vec<_>, _>>()?;
+        return Ok(if result.is_tuple() {
+            minijinja::value::Tuple::from(parts).into()
+        } else {
+            parts.into()
+        });
+    }
+    Ok(result.as_str().map(|it| Value::from_safe_string(it.to_owned())).unwrap_or(result))
+}
+
+/// Fails if Jinja2 would escape one of the values when it adds them to `origin`.
+pub(crate) fn check_added(origin: &Value, added: &[Value]) -> Result<(), Error> {
+    if origin.is_safe() && added.iter().any(needs_escaping) {
+        return Err(invalid(
+            "text that is added to the result of tojson, escape or safe would be escaped for HTML; \
+             use ~, or to_json",
+        ));
+    }
+    Ok(())
+}
+
+fn needs_escaping(value: &Value) -> bool {
+    if let Some(text) = value.as_str() {
+        return !value.is_safe() && text.contains(['<', '>', '&', '"', '\'']);
+    }
+    match python::pairs(value) {
+        Ok(pairs) => pairs.iter().any(|(_, it)| needs_escaping(it)),
+        Err(_) => value.try_iter().is_ok_and(|mut items| items.any(|it| needs_escaping(&it))),
+    }
+}

@@ -1,0 +1,209 @@
+//! Ansible's regular expressions. A pattern is refused where Python's `re` could match differently.
+
+use minijinja::value::Tuple;
+use minijinja::{Error, Value};
+use regex_lite::{Captures, Regex, RegexBuilder};
+
+use crate::jinja::arguments::{self, Argument, bind, check_length, invalid, only};
+use crate::jinja::filters::Filter;
+
+pub(crate) const FILTERS: &[Filter] = &[
+    ("regex_escape", escape),
+    ("regex_findall", find_all),
+    ("regex_replace", replace),
+    ("regex_search", search),
+];
+
+/// A pattern, and the text that it was compiled for.
+struct Search {
+    regex: Regex,
+    text: String,
+}
+
+impl Search {
+    fn new([value, pattern, ignorecase, multiline]: [&Argument; 4]) -> Result<Self, Error> {
+        let (text, pattern) = (value.text()?, pattern.string()?);
+        let wrong = |why: &str| invalid(format!("the pattern {pattern:?}: {why}"));
+        let has_flag = |rest: &str, flag| {
+            rest.chars().take_while(char::is_ascii_lowercase).any(|it| it == flag)
+        };
+        let is_multiline = multiline.flag_or(false)
+            || pattern.strip_prefix("(?").is_some_and(|it| has_flag(it, 'm'));
+        let folds =
+            ignorecase.flag_or(false) || pattern.split("(?").skip(1).any(|it| has_flag(it, 'i'));
+        if folds && !pattern.is_ascii() {
+            return Err(wrong("case can be ignored only in ASCII"));
+        }
+        let regex = RegexBuilder::new(&translate(pattern, &text, is_multiline).map_err(wrong)?)
+            .case_insensitive(ignorecase.flag_or(false))
+            .multi_line(is_multiline)
+            .build();
+        Ok(Self { regex: regex.map_err(|error| wrong(&error.to_string()))?, text })
+    }
+
+    /// Unlike the library, Python finds an empty match right after another one.
+    fn each(
+        &self,
+        most: usize,
+        mut take: impl FnMut(&Captures<'_>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let mut start = 0;
+        for _ in 0..most {
+            let Some(found) = self.regex.captures_at(&self.text, start) else { break };
+            take(&found)?;
+            let whole = found.get(0).expect("it is the match itself");
+            start = whole.end();
+            if whole.is_empty() {
+                let Some(next) = self.text[start..].chars().next() else { break };
+                // Python would look for a longer match at the same position.
+                if ["|", "*?", "??", "}?"].iter().any(|it| self.regex.as_str().contains(it)) {
+                    return Err(invalid("a pattern with | or *? must not match the empty string"));
+                }
+                start += next.len_utf8();
+            }
+        }
+        Ok(())
+    }
+
+    /// The number of the group that `1` or `g<name>` refers to, and the text after that.
+    fn group<'a>(&self, reference: &'a str) -> Result<(usize, &'a str), Error> {
+        let digits = reference.bytes().take_while(u8::is_ascii_digit).count();
+        let named = reference.strip_prefix("g<").and_then(|it| it.split_once('>'));
+        let (name, rest) = named.unwrap_or(reference.split_at(digits));
+        let number = name.parse().ok().filter(|it| *it < self.regex.captures_len());
+        let number = number.or_else(|| self.regex.capture_names().position(|it| it == Some(name)));
+        Ok((number.ok_or_else(|| invalid(format!("\\{reference} refers to no group")))?, rest))
+    }
+
+    /// Texts, each with the group that follows it.
+    fn replacement(&self, mut rest: &str) -> Result<Vec<(String, Option<usize>)>, Error> {
+        let mut parts = Vec::new();
+        while let Some((text, after)) = rest.split_once('\\') {
+            let (escaped, group, after) = match after.chars().next() {
+                Some('n') => ("\n", None, &after[1..]),
+                Some('r') => ("\r", None, &after[1..]),
+                Some('t') => ("\t", None, &after[1..]),
+                Some('\\') => ("\\", None, &after[1..]),
+                Some('g' | '1'..='9') => self.group(after).map(|it| ("", Some(it.0), it.1))?,
+                Some(it) if !it.is_ascii_alphanumeric() => ("\\", None, after),
+                _ => return Err(invalid("the replacement has an unsupported escape")),
+            };
+            parts.push((format!("{text}{escaped}"), group));
+            rest = after;
+        }
+        parts.push((rest.to_owned(), None));
+        Ok(parts)
+    }
+}
+
+/// The pattern in the library's syntax, for this text.
+fn translate(pattern: &str, text: &str, is_multiline: bool) -> Result<String, &'static str> {
+    // The library's classes have only ASCII.
+    let has_foreign = |class: fn(char) -> bool| text.chars().any(|it| !it.is_ascii() && class(it));
+    let (mut result, mut rest) = (String::new(), pattern.chars().peekable());
+    let mut class_start = None;
+    while let Some(next) = rest.next() {
+        match (next, class_start) {
+            ('\\', _) => match rest.next().ok_or("it ends in a backslash")? {
+                'w' | 'W' | 'b' | 'B' if has_foreign(char::is_alphanumeric) => {
+                    return Err(r"\w and \b need text in ASCII");
+                }
+                'd' | 'D' | 's' | 'S'
+                    if has_foreign(|it| it.is_numeric() || it.is_whitespace()) =>
+                {
+                    return Err(r"\d and \s need digits and spaces in ASCII");
+                }
+                'Z' => result += r"\z",
+                it @ ('<' | '>') => result.push(it),
+                it => result.extend(['\\', it]),
+            },
+            ('[', Some(_)) if rest.peek() == Some(&':') => {
+                return Err("Python has no POSIX classes");
+            }
+            ('[' | '&' | '~' | ' ' | '#', Some(_)) => result.extend(['\\', next]),
+            ('[', None) => {
+                result.extend([next].into_iter().chain(rest.next_if_eq(&'^')));
+                class_start = Some(result.len());
+            }
+            (']', Some(start)) if start < result.len() => {
+                result.push(next);
+                class_start = None;
+            }
+            ('*' | '+' | '?' | '}', None) if rest.peek() == Some(&'+') => {
+                return Err("possessive repetition is not supported");
+            }
+            // In Python, it also matches before a final newline.
+            ('$', None) if !is_multiline && text.ends_with('\n') => {
+                if text.lines().count() > 1 {
+                    return Err(r"for several lines with a final newline, write \Z, or use trim");
+                }
+                result += "(?m:$)";
+            }
+            _ => result.push(next),
+        }
+    }
+    Ok(result)
+}
+
+/// Where the first match begins.
+pub(crate) fn position(arguments: &[Value]) -> Result<Option<usize>, Error> {
+    let bound = bind(arguments, "value pattern ignorecase multiline")?;
+    let search = Search::new(bound.each_ref())?;
+    Ok(search.regex.find(&search.text).map(|found| found.start()))
+}
+
+fn replace(arguments: &[Value]) -> Result<Value, Error> {
+    let [value, pattern, replacement, ignorecase, multiline, count] =
+        bind(arguments, "value pattern replacement ignorecase multiline count")?;
+    let search = Search::new([&value, &pattern, &ignorecase, &multiline])?;
+    let parts = search.replacement(replacement.string_or("")?)?;
+    let most = Some(count.size_or(0)?).filter(|it| *it > 0).unwrap_or(usize::MAX);
+    let (mut result, mut copied) = (String::new(), 0);
+    search.each(most, |found| {
+        let whole = found.get(0).expect("it is the match itself");
+        result += &search.text[copied..whole.start()];
+        copied = whole.end();
+        parts.iter().try_for_each(|(text, group)| {
+            result += text;
+            result.extend(group.and_then(|it| found.get(it)).map(|it| it.as_str()));
+            check_length(result.len())
+        })
+    })?;
+    Ok((result + &search.text[copied..]).into())
+}
+
+fn find_all(arguments: &[Value]) -> Result<Value, Error> {
+    let [value, pattern, multiline, ignorecase] =
+        bind(arguments, "value regex multiline ignorecase")?;
+    let mut all = Vec::new();
+    Search::new([&value, &pattern, &ignorecase, &multiline])?.each(usize::MAX, |found| {
+        let group = |at| Value::from(found.get(at).map_or("", |it| it.as_str()));
+        all.push(match found.len() {
+            count @ (1 | 2) => group(count - 1),
+            count => Tuple::from(Vec::from_iter((1..count).map(group))).into(),
+        });
+        check_length(size_of_val(&*all))
+    })?;
+    Ok(all.into())
+}
+
+fn search(arguments: &[Value]) -> Result<Value, Error> {
+    let (positional, named) = arguments::split(arguments);
+    let (first, groups) = positional.split_at(positional.len().min(2));
+    let bound = bind(&[first, named].concat(), "value regex ignorecase multiline")?;
+    let search = Search::new(bound.each_ref())?;
+    let Some(found) = search.regex.captures(&search.text) else { return Ok(().into()) };
+    let group = |reference: &Value| {
+        let reference = reference.as_str().and_then(|it| it.strip_prefix('\\'));
+        let (number, _) =
+            search.group(reference.ok_or_else(|| invalid(r"write a group as '\\1'"))?)?;
+        Ok(Value::from(found.get(number).map(|it| it.as_str())))
+    };
+    if groups.is_empty() { Ok(found[0].into()) } else { groups.iter().map(group).collect() }
+}
+
+fn escape(arguments: &[Value]) -> Result<Value, Error> {
+    let is_special = |it| "()[]{}?*+-|^$\\.&~# \t\n\r\x0b\x0c".contains(it);
+    let escaped = |it| is_special(it).then_some('\\').into_iter().chain([it]);
+    Ok(String::from_iter(only(arguments)?.text()?.chars().flat_map(escaped)).into())
+}

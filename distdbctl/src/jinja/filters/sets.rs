@@ -1,0 +1,173 @@
+//! Ansible's set filters. They give the order of a set of Python, if that is the same in each run,
+//! as it is for numbers. Otherwise, they keep the order of their input.
+
+use std::collections::BTreeSet;
+
+use minijinja::{Error, Value};
+
+use crate::jinja::arguments::bind;
+use crate::jinja::filters::Filter;
+use crate::jinja::filters::lists::identity;
+use crate::jinja::python;
+
+pub(crate) const FILTERS: &[Filter] = &[
+    ("difference", |it| combine(it, Table::difference, |left, right| left && !right)),
+    ("intersect", |it| combine(it, Table::intersection, |left, right| left && right)),
+    ("symmetric_difference", |it| combine(it, Table::either, |left, right| left != right)),
+    ("union", |it| combine(it, |left, right| left.copy().merged(right), |_, _| true)),
+];
+
+fn combine(
+    arguments: &[Value],
+    of_tables: fn(&Table, &Table) -> Table,
+    keeps: fn(bool, bool) -> bool,
+) -> Result<Value, Error> {
+    let [left, right] = bind(arguments, "a b")?;
+    let lists = [left.items()?, right.items()?];
+    let hashed = |item: &Value| Some((hash(item)?, item.clone()));
+    let entries = lists.each_ref().map(|it| it.iter().map(hashed).collect::<Option<Vec<_>>>());
+    if let [Some(left), Some(right)] = entries {
+        let table = of_tables(&Table::of(0, &left), &Table::of(0, &right));
+        return Ok(table.entries().map(|(_, item)| item.clone()).collect());
+    }
+    let [left, right] = lists.each_ref().map(|it| BTreeSet::from_iter(it.iter().map(identity)));
+    let mut seen = BTreeSet::new();
+    let is_kept = |item: &Value| {
+        let it = identity(item);
+        keeps(left.contains(&it), right.contains(&it)) && seen.insert(it)
+    };
+    Ok(lists.into_iter().flatten().filter(is_kept).collect())
+}
+
+/// Python's, for a number (its remainder by a prime) and a tuple of numbers (after xxHash).
+fn hash(value: &Value) -> Option<u64> {
+    const PRIME: i128 = (1 << 61) - 1;
+    const MIX: [u64; 3] = [0x27d4_eb2f_1656_67c5, 0xc2b2_ae3d_27d4_eb4f, 0x9e37_79b1_85eb_ca87];
+    if value.is_tuple() {
+        let mixed = value.try_iter().ok()?.try_fold(MIX[0], |sum, item| {
+            let sum = sum.wrapping_add(hash(&item)?.wrapping_mul(MIX[1]));
+            Some(sum.rotate_left(31).wrapping_mul(MIX[2]))
+        })?;
+        return Some(mixed.wrapping_add(value.len()? as u64 ^ MIX[0] ^ 3_527_539));
+    }
+    let whole = match python::as_float(value) {
+        Some(float) if float.is_normal() => {
+            let bits = i128::from(float.abs().to_bits());
+            let size = (bits % (1 << 52) + (1 << 52)) << ((bits >> 52) - 1075).rem_euclid(61);
+            if float < 0.0 { -size } else { size }
+        }
+        Some(_) | None => i128::try_from(python::number(value)?).ok()?,
+    };
+    let rest = i64::try_from(whole % PRIME).ok()?;
+    Some(u64::from_ne_bytes(if rest == -1 { -2 } else { rest }.to_ne_bytes()))
+}
+
+/// An item after its hash.
+type Entry = (u64, Value);
+
+/// A hash table that probes and grows as a set of CPython does. Its size is a power of two.
+#[derive(Clone)]
+struct Table {
+    slots: Vec<Option<Entry>>,
+    /// The empty slots that have had an entry.
+    vacated: BTreeSet<usize>,
+    count: usize,
+}
+
+impl Table {
+    /// It begins with more than `size` slots.
+    fn of<'a>(size: usize, entries: impl IntoIterator<Item = &'a Entry>) -> Self {
+        let slots = vec![None; (size + 1).next_power_of_two().max(8)];
+        let mut table = Self { slots, vacated: BTreeSet::new(), count: 0 };
+        entries.into_iter().for_each(|it| table.insert(it));
+        table
+    }
+
+    fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.slots.iter().flatten()
+    }
+
+    /// The slot that has the entry, or else the one that would get it.
+    fn find(&self, entry: &Entry) -> Result<usize, usize> {
+        let (mut next, mut rest, mut vacated) = (entry.0, entry.0, None);
+        loop {
+            let first = usize::try_from(next % self.slots.len() as u64).expect("it is an index");
+            let run = if first + 10 <= self.slots.len() { 10 } else { 1 };
+            for at in first..first + run {
+                match &self.slots[at] {
+                    Some(it) if it == entry => return Ok(at),
+                    Some(_) => {}
+                    None if self.vacated.contains(&at) => vacated = Some(at),
+                    None => return Err(vacated.unwrap_or(at)),
+                }
+            }
+            rest >>= 5;
+            next = 5 * first as u64 + 1 + rest;
+        }
+    }
+
+    fn insert(&mut self, entry: &Entry) {
+        let Err(at) = self.find(entry) else { return };
+        self.slots[at] = Some(entry.clone());
+        self.count += 1;
+        if !self.vacated.remove(&at) && self.is_full_with(0) {
+            *self = self.rebuilt();
+        }
+    }
+
+    /// Whether it was there.
+    fn remove(&mut self, entry: &Entry) -> bool {
+        let Ok(at) = self.find(entry) else { return false };
+        self.slots[at] = None;
+        self.count -= 1;
+        self.vacated.insert(at)
+    }
+
+    fn is_full_with(&self, more: usize) -> bool {
+        5 * (self.count + self.vacated.len() + more) >= 3 * (self.slots.len() - 1)
+    }
+
+    fn rebuilt(&self) -> Self {
+        Self::of(self.count * if self.count > 50_000 { 2 } else { 4 }, self.entries())
+    }
+
+    fn merged(mut self, other: &Self) -> Self {
+        if self.is_full_with(other.count) {
+            self = Self::of(2 * (self.count + other.count), self.entries());
+        }
+        if self.count == 0 && self.slots.len() == other.slots.len() {
+            return other.clone();
+        }
+        other.entries().for_each(|it| self.insert(it));
+        self
+    }
+
+    /// It may have another size, and so another order.
+    fn copy(&self) -> Self {
+        Self::of(0, None).merged(self)
+    }
+
+    fn intersection(&self, other: &Self) -> Self {
+        let (small, large) = if other.count > self.count { (self, other) } else { (other, self) };
+        Self::of(0, small.entries().filter(|it| large.find(it).is_ok()))
+    }
+
+    fn difference(&self, other: &Self) -> Self {
+        if self.count / 4 <= other.count {
+            return Self::of(0, self.entries().filter(|it| other.find(it).is_err()));
+        }
+        let mut rest = self.copy();
+        other.entries().for_each(|it| _ = rest.remove(it));
+        rest
+    }
+
+    fn either(&self, other: &Self) -> Self {
+        let mut result = other.copy();
+        for entry in self.entries() {
+            if !result.remove(entry) {
+                result.insert(entry);
+            }
+        }
+        result
+    }
+}

@@ -1,0 +1,122 @@
+//! The filter `wordwrap`. The crate `textwrap` breaks lines at other places than Python does.
+
+use std::collections::VecDeque;
+
+use minijinja::{Error, Value};
+
+use crate::jinja::arguments::{bind, check_length};
+use crate::jinja::python;
+
+pub(crate) fn wordwrap(arguments: &[Value]) -> Result<Value, Error> {
+    let [value, width, long_words, newline, hyphens] =
+        bind(arguments, "value width break_long_words wrapstring break_on_hyphens")?;
+    let layout = Layout {
+        width: if width.given.is_some() { width.size()? } else { 79 },
+        breaks_long_words: long_words.flag_or(true),
+        breaks_at_hyphens: hyphens.flag_or(true),
+    };
+    if layout.width == 0 {
+        return Err(width.expected("positive"));
+    }
+    if hyphens.flag_or(false) && hyphens.value()?.kind() != minijinja::value::ValueKind::Bool {
+        return Err(hyphens.expected("true or false"));
+    }
+    let newline = if newline.optional().is_some() { newline.string()? } else { "\n" };
+    let paragraphs = python::lines(value.string()?, false);
+    let text = Vec::from_iter(paragraphs.into_iter().map(|it| layout.wrap(it))).join("\n");
+    check_length(text.matches('\n').count().saturating_mul(newline.len()))?;
+    Ok(text.replace('\n', newline).into())
+}
+
+struct Layout {
+    width: usize,
+    breaks_long_words: bool,
+    breaks_at_hyphens: bool,
+}
+
+impl Layout {
+    fn wrap(&self, paragraph: &str) -> String {
+        let paragraph = Vec::from_iter(paragraph.chars());
+        let (mut pieces, mut text) = (self.pieces(&paragraph), String::new());
+        let is_blank = |piece: &&[char]| piece.iter().all(|it| it.is_whitespace() || *it == '\x1f');
+        while let Some(first) = pieces.front() {
+            if !text.is_empty() && is_blank(first) {
+                pieces.pop_front();
+            }
+            let mut line = self.take_line(&mut pieces);
+            if line.last().is_some_and(is_blank) {
+                line.pop();
+            }
+            if !line.is_empty() && !text.is_empty() {
+                text.push('\n');
+            }
+            text.extend(line.concat());
+        }
+        text
+    }
+
+    /// Runs of blanks, and the parts of words. A line may end after each.
+    fn pieces<'a>(&self, paragraph: &'a [char]) -> VecDeque<&'a [char]> {
+        let is_blank = |it: &char| matches!(it, ' ' | '\t');
+        let mut pieces = VecDeque::new();
+        for word in paragraph.chunk_by(|left, right| is_blank(left) == is_blank(right)) {
+            let mut start = 0;
+            for end in 1..=word.len() {
+                if end == word.len() || self.breaks_at_hyphens && may_break(word, end) {
+                    pieces.push_back(&word[start..end]);
+                    start = end;
+                }
+            }
+        }
+        pieces
+    }
+
+    fn take_line<'a>(&self, pieces: &mut VecDeque<&'a [char]>) -> Vec<&'a [char]> {
+        let (mut line, mut free) = (Vec::new(), self.width);
+        while let Some(piece) = pieces.front().filter(|it| it.len() <= free) {
+            free -= piece.len();
+            line.extend(pieces.pop_front());
+        }
+        let Some(&long) = pieces.front().filter(|it| it.len() > self.width) else { return line };
+        if self.breaks_long_words {
+            let hyphen = long[..free].iter().rposition(|it| *it == '-');
+            let hyphen =
+                hyphen.filter(|at| self.breaks_at_hyphens && dashes(long[..*at].iter()) < *at);
+            let (head, tail) = long.split_at(hyphen.map_or(free, |at| at + 1));
+            line.push(head);
+            pieces[0] = tail;
+        } else if line.is_empty() {
+            line.extend(pieces.pop_front());
+        }
+        line
+    }
+}
+
+/// After a hyphen with two letters on each side, and around a dash as in `this--that`.
+fn may_break(word: &[char], at: usize) -> bool {
+    let (before, after) = word.split_at(at);
+    if before.ends_with(&['-']) == after.starts_with(&['-']) {
+        return false;
+    }
+    let (start, end) = (at - dashes(before.iter().rev()), at + dashes(after.iter()));
+    let (left, right) = (&word[..start], &word[end..]);
+    if end - start == 1 {
+        return at == end && has_two_letters(left.iter().rev()) && has_two_letters(right.iter());
+    }
+    left.last().is_some_and(|it| is_of_word(*it) || "!\"'&.,?".contains(*it))
+        && right.first().is_some_and(|it| is_of_word(*it))
+}
+
+fn dashes<'a>(text: impl Iterator<Item = &'a char>) -> usize {
+    text.take_while(|it| **it == '-').count()
+}
+
+/// At its start. A hyphen may be between them.
+fn has_two_letters<'a>(mut text: impl Iterator<Item = &'a char>) -> bool {
+    let is_letter = |it: &char| it.is_alphabetic() || *it == '_';
+    text.next().is_some_and(is_letter) && text.take(2).find(|it| **it != '-').is_some_and(is_letter)
+}
+
+fn is_of_word(it: char) -> bool {
+    it.is_alphanumeric() || it == '_'
+}

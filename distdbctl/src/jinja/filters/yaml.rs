@@ -1,0 +1,65 @@
+//! Reads and writes YAML 1.1 as Ansible does.
+
+mod writer;
+
+use std::sync::LazyLock;
+
+use minijinja::{Error, Value};
+use regex_lite::Regex;
+
+use crate::formats::tree;
+use crate::jinja::arguments::{invalid, only};
+use crate::jinja::filters::{Filter, json};
+
+pub(crate) const FILTERS: &[Filter] = &[
+    ("from_yaml", read),
+    ("to_nice_yaml", |it| writer::write(it, 4, Some(false))),
+    ("to_yaml", |it| writer::write(it, 2, None)),
+];
+
+/// The numbers and dates of YAML 1.1.
+static TYPED: LazyLock<Regex> = LazyLock::new(|| {
+    let pattern = r"(?x)^(?:
+        [-+]? (?: 0b[01_]+ | 0[0-7_]* | 0x[[:xdigit:]_]+ | [1-9][\d_]* (?::[0-5]?\d)* )
+      | (?: [-+]? \d[\d_]* \. | \.\d ) [\d_]* (?:[eE][-+]\d+)?
+      | [-+]? \d[\d_]* (?::[0-5]?\d)+ \.[\d_]*
+      | [-+]? \.(?:inf|Inf|INF) | \.(?:nan|NaN|NAN)
+      | \d{4}-\d\d-\d\d
+      | \d{4}-\d\d?-\d\d? (?:[Tt]|\s+) \d\d?:\d\d:\d\d (?:\.\d*)? (?:\s*(?:Z|[-+]\d\d?(?::\d\d)?))?
+    )$";
+    Regex::new(pattern).expect("it is well-formed")
+});
+
+fn read(arguments: &[Value]) -> Result<Value, Error> {
+    let value = only(arguments)?;
+    let Some(text) = value.value()?.as_str() else { return value.value().cloned() };
+    let tree = tree::yaml::read(text.trim_start_matches(common::text::MARK));
+    json::value_of(
+        &tree.map_err(|error| invalid(format!("the value is not YAML ({error})")))?,
+        scalar,
+    )
+}
+
+/// What a scalar without quotes means. `None` for dates, numbers in base 60, and the like.
+fn scalar(text: &str) -> Option<Value> {
+    match text {
+        "" | "~" | "null" | "Null" | "NULL" => Some(().into()),
+        "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => Some(true.into()),
+        "no" | "No" | "NO" | "false" | "False" | "FALSE" | "off" | "Off" | "OFF" => {
+            Some(false.into())
+        }
+        "<<" | "=" => None,
+        _ if text.starts_with(char::is_alphabetic) || !TYPED.is_match(text) => Some(text.into()),
+        _ if text.contains('.') => text.replace('_', "").parse::<f64>().ok().map(Value::from),
+        _ => {
+            let (radix, prefix) = match text.trim_start_matches(['+', '-']).as_bytes() {
+                [b'0', b'x', ..] => (16, "0x"),
+                [b'0', b'b', ..] => (2, "0b"),
+                [b'0', ..] => (8, ""),
+                _ => (10, ""),
+            };
+            let digits = text.replacen(prefix, "", 1).replace('_', "");
+            i128::from_str_radix(&digits, radix).ok().map(Value::from)
+        }
+    }
+}

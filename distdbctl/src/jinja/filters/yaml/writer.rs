@@ -1,0 +1,208 @@
+//! Writes YAML with the quotes, indentation and line breaks of Ansible's. It writes no anchors.
+
+use minijinja::{Error, Value};
+
+use crate::jinja::arguments::{bind, check_length, invalid};
+use crate::jinja::filters::{json, yaml};
+use crate::jinja::python::{self, is_list, is_map};
+use crate::jinja::range;
+
+/// A longer name would need the syntax `? name`.
+const NAME_BYTES_MAX: usize = 122;
+
+/// `step` and `flow` are the defaults of `indent` and `default_flow_style`.
+pub(super) fn write(arguments: &[Value], step: usize, flow: Option<bool>) -> Result<Value, Error> {
+    let [value, indent, width, sort_keys, style, explicit_start] =
+        bind(arguments, "value indent width sort_keys default_flow_style explicit_start")?;
+    let step = Some(indent.size_or(step)?).filter(|it| (2..10).contains(it)).unwrap_or(2);
+    let mut writer = Writer {
+        text: String::new(),
+        column: 0,
+        is_in_margin: true,
+        step,
+        width: Some(width.size_or(0)?).filter(|it| *it > 2 * step).unwrap_or(80),
+        is_sorted: sort_keys.flag_or(true),
+        flow: if style.given.is_some() { style.optional().map(Value::is_true) } else { flow },
+    };
+    if explicit_start.flag_or(false) {
+        writer.put("---");
+    }
+    writer.value(value.value()?, None, false)?;
+    Ok((writer.text + "\n").into())
+}
+
+struct Writer {
+    text: String,
+    column: usize,
+    /// Whether the line has only blanks and the dashes of lists so far.
+    is_in_margin: bool,
+    step: usize,
+    width: usize,
+    is_sorted: bool,
+    /// Whether to use brackets. `None` means only around scalars.
+    flow: Option<bool>,
+}
+
+impl Writer {
+    /// `outer` is the indentation of the list or map that has the value.
+    fn value(
+        &mut self,
+        value: &Value,
+        outer: Option<usize>,
+        is_in_flow: bool,
+    ) -> Result<(), Error> {
+        check_length(self.text.len())?;
+        let inner = outer.unwrap_or(0) + self.step;
+        let parts: Vec<_> = if is_map(value) {
+            let pairs =
+                if self.is_sorted { python::sorted_pairs(value) } else { python::pairs(value) };
+            pairs?.into_iter().map(|(name, it)| (Some(name), it)).collect()
+        } else if range::is_range(value) {
+            return Err(invalid("a range can't be written as YAML; add the filter list"));
+        } else if is_list(value) {
+            python::items(value)?.into_iter().map(|it| (None, it)).collect()
+        } else {
+            return self.scalar(value, Some(inner), is_in_flow);
+        };
+        let is_flat = parts.iter().all(|(_, it)| it.as_object().is_none());
+        if is_in_flow || parts.is_empty() || self.flow.unwrap_or(is_flat) {
+            self.word(if is_map(value) { "{" } else { "[" });
+            for (at, (name, part)) in parts.iter().enumerate() {
+                self.put(if at > 0 { "," } else { "" });
+                if self.column > self.width {
+                    self.indent(inner);
+                }
+                name.iter().try_for_each(|name| self.name(name, true))?;
+                self.value(part, Some(inner), true)?;
+            }
+            self.put(if is_map(value) { "}" } else { "]" });
+            return Ok(());
+        }
+        // A list below a name is not indented.
+        let own = outer
+            .map_or(0, |outer| if is_list(value) && !self.is_in_margin { outer } else { inner });
+        for (name, part) in &parts {
+            self.indent(own);
+            if let Some(name) = name {
+                self.name(name, false)?;
+            } else {
+                self.put("-");
+                self.is_in_margin = true;
+            }
+            self.value(part, Some(own), false)?;
+        }
+        Ok(())
+    }
+
+    fn name(&mut self, name: &Value, is_in_flow: bool) -> Result<(), Error> {
+        if name.as_str().is_some_and(|it| it.len() > NAME_BYTES_MAX || it.contains(['\n', '\r'])) {
+            return Err(invalid(format!(
+                "a name in YAML must be one line of at most {NAME_BYTES_MAX} bytes"
+            )));
+        }
+        self.scalar(name, None, is_in_flow).map(|()| self.put(":"))
+    }
+
+    /// Without `indent`, it stays on one line.
+    fn scalar(
+        &mut self,
+        value: &Value,
+        indent: Option<usize>,
+        is_in_flow: bool,
+    ) -> Result<(), Error> {
+        let Some(text) = value.as_str() else {
+            let word = json::word(value)?;
+            let needs_point = value.is_number() && !word.contains('.');
+            self.word(&if needs_point { word.replace('e', ".0e") } else { word });
+            return Ok(());
+        };
+        if text.contains(['\u{85}', '\u{2028}', '\u{2029}']) {
+            return Err(invalid("Unicode line separators can't be written as YAML; use to_json"));
+        }
+        let (quote, body) =
+            if text.contains(is_special) || text.contains(" \n") || text.contains("\n ") {
+                ("\"", text.chars().map(escaped).collect())
+            } else if is_plain(text, is_in_flow) {
+                ("", text.to_owned())
+            } else {
+                ("'", text.replace('\'', "''"))
+            };
+        self.word(quote);
+        match indent {
+            Some(indent) => self.fold(&body, indent, quote == "\"")?,
+            None => self.put(&body),
+        }
+        self.put(quote);
+        Ok(())
+    }
+
+    /// Breaks a line at the first blank beyond the width.
+    fn fold(&mut self, body: &str, indent: usize, has_escapes: bool) -> Result<(), Error> {
+        for (at, next) in body.char_indices() {
+            let (before, after) = (&body[..at], &body[at + next.len_utf8()..]);
+            let is_gap = next == ' ' && at > 0 && !after.is_empty() && !before.ends_with(' ');
+            if next == '\n' {
+                self.text.push('\n');
+                if !after.starts_with('\n') {
+                    self.indent(indent);
+                }
+            } else if is_gap && self.column > self.width && (has_escapes || !after.starts_with(' '))
+            {
+                self.indent(indent);
+                self.put(if after.starts_with(' ') { "\\" } else { "" });
+            } else {
+                self.put(next.encode_utf8(&mut [0; 4]));
+            }
+            check_length(self.text.len())?;
+        }
+        Ok(())
+    }
+
+    fn indent(&mut self, column: usize) {
+        if !self.is_in_margin {
+            self.text.push('\n');
+            self.column = 0;
+        }
+        self.put(&" ".repeat(column.saturating_sub(self.column)));
+        self.is_in_margin = true;
+    }
+
+    /// After a blank, unless there is one or an opening bracket.
+    fn word(&mut self, text: &str) {
+        if self.column > 0 && !self.text.ends_with([' ', '[', '{']) {
+            self.put(" ");
+        }
+        self.put(text);
+    }
+
+    fn put(&mut self, text: &str) {
+        self.text += text;
+        self.column += text.chars().count();
+        self.is_in_margin = false;
+    }
+}
+
+/// Whether it is read as the same string without quotes.
+fn is_plain(text: &str, is_in_flow: bool) -> bool {
+    let padded = format!("{text} ");
+    let has_syntax = text.starts_with(|it| " #,[]{}&*!|>'\"%@`".contains(it))
+        || text.ends_with(' ')
+        || ["- ", "? ", "---", "..."].iter().any(|it| padded.starts_with(it))
+        || [": ", " #", "\n"].iter().any(|it| padded.contains(it))
+        || is_in_flow && text.contains(|it| ",?[]{}:".contains(it));
+    !has_syntax && yaml::scalar(text).is_some_and(|it| it.as_str().is_some())
+}
+
+fn is_special(it: char) -> bool {
+    it.is_control() && it != '\n' || matches!(it, '\u{feff}' | '\u{fffe}'..)
+}
+
+fn escaped(it: char) -> String {
+    match ("\0\x07\x08\t\n\x0b\x0c\r\x1b\"\\".find(it), u32::from(it)) {
+        (Some(at), _) => format!("\\{}", &"0abtnvfre\"\\"[at..=at]),
+        _ if !is_special(it) => it.to_string(),
+        (None, code @ ..=0xff) => format!("\\x{code:02X}"),
+        (None, code @ 0x100..=0xffff) => format!("\\u{code:04X}"),
+        (None, code) => format!("\\U{code:08X}"),
+    }
+}

@@ -1,0 +1,122 @@
+//! What a template can read: keys, environment variables, and the names of node and machine.
+
+use std::env::{self, VarError};
+use std::sync::{Arc, Mutex, Weak};
+
+use common::identity::NodeName;
+use common::key::{Key, check_prefix};
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::keys::Selection;
+use minijinja::value::{Kwargs, Rest, ValueOrKwargs};
+use minijinja::{Environment, Error, ErrorKind, Value};
+
+use crate::jinja::arguments::invalid;
+use crate::jinja::render_error::Unfilled;
+use crate::support::change_watcher::SELECTIONS_MAX;
+use crate::support::key_snapshot::Snapshot;
+
+/// All that [`add`] defines.
+pub(super) const NAMES: [&str; 6] = ["key", "exists", "keys", "env", "node", "hostname"];
+
+pub(super) fn add(to: &mut Environment<'_>, snapshot: &Arc<Mutex<Snapshot>>, node: &NodeName) {
+    let reader = Reader(Arc::downgrade(snapshot));
+    let (for_key, for_exists) = (reader.clone(), reader.clone());
+    to.add_function("key", move |name: &str, rest: Rest<ValueOrKwargs>| for_key.key(name, &rest));
+    to.add_function("exists", move |name: &str| for_exists.exists(name));
+    to.add_function("keys", move |prefix: &str| reader.keys(prefix));
+    to.add_function("env", variable);
+    to.add_global("node", node.as_str());
+    if let Ok(hostname) = nix::unistd::gethostname() {
+        to.add_global("hostname", hostname.to_string_lossy().into_owned());
+    }
+}
+
+/// The functions' way to the snapshot, which outlives the evaluation.
+#[derive(Clone)]
+struct Reader(Weak<Mutex<Snapshot>>);
+
+impl Reader {
+    /// A missing key is an error, not an undefined value, which some filters would let pass.
+    fn key(&self, name: &str, rest: &[ValueOrKwargs]) -> Result<Value, Error> {
+        let default = default_in(rest)?;
+        let found = self.with(&one(name)?, |it| it.values().get(name).map(|it| text(name, it)))?;
+        found.or(default.map(Ok)).unwrap_or_else(|| {
+            let missing = Failure::new(ErrorCode::NotFound, format!("missing key: {name}"));
+            let missing = missing.with_hint("if it is optional, write key(NAME, DEFAULT)");
+            Err(raise(Unfilled::Data(missing.into())))
+        })
+    }
+
+    fn exists(&self, name: &str) -> Result<bool, Error> {
+        self.with(&one(name)?, |it| it.values().contains_key(name))
+    }
+
+    fn keys(&self, prefix: &str) -> Result<Value, Error> {
+        check_prefix(prefix).map_err(|error| invalid(format!("{prefix:?}: {error}")))?;
+        let pairs = self.with(&Selection::Prefix(prefix.to_owned()), |snapshot| {
+            let pairs = snapshot.below(prefix).map(|(rest, value)| {
+                text(&format!("{prefix}{rest}"), value).map(|value| (Value::from(rest), value))
+            });
+            pairs.collect::<Result<Vec<_>, _>>()
+        })?;
+        pairs.map(Value::from_pairs)
+    }
+
+    /// Looks at the snapshot, once it has these keys.
+    fn with<T>(&self, selection: &Selection, look: impl Fn(&Snapshot) -> T) -> Result<T, Error> {
+        let shared = self.0.upgrade().expect("it outlives the evaluation");
+        let mut snapshot = shared.lock().expect("no holder panics");
+        if !snapshot.covers(selection) {
+            if snapshot.is_full() {
+                let message = format!(
+                    "it reads more than {SELECTIONS_MAX} keys and prefixes; call keys() for their \
+                     common prefix first"
+                );
+                return Err(raise(Unfilled::Data(
+                    Failure::new(ErrorCode::TooLarge, message).into(),
+                )));
+            }
+            snapshot.read(selection).map_err(|problem| raise(Unfilled::Read(problem)))?;
+        }
+        Ok(look(&snapshot))
+    }
+}
+
+fn variable(name: &str, rest: Rest<ValueOrKwargs>) -> Result<Value, Error> {
+    let why = match (env::var(name), default_in(&rest)?) {
+        (Ok(value), _) => return Ok(value.into()),
+        (Err(VarError::NotPresent), Some(default)) => return Ok(default),
+        (Err(VarError::NotPresent), None) => "is not set; set it, or write env(NAME, DEFAULT)",
+        (Err(VarError::NotUnicode(_)), _) => "is not UTF-8",
+    };
+    let failure = Failure::bad_request(format!("the environment variable {name} {why}"));
+    Err(raise(Unfilled::Template(failure.into())))
+}
+
+/// The second argument, or `default=`. The library's optional arguments would drop a `none`.
+fn default_in(rest: &[ValueOrKwargs]) -> Result<Option<Value>, Error> {
+    match rest {
+        [] => Ok(None),
+        [named] if named.is_kwargs() => {
+            let named = Kwargs::try_from(Value::clone(named))?;
+            let default = named.get::<Value>("default")?;
+            named.assert_all_used().map(|()| Some(default))
+        }
+        [default] => Ok(Some(Value::clone(default))),
+        _ => Err(ErrorKind::TooManyArguments.into()),
+    }
+}
+
+fn one(name: &str) -> Result<Selection, Error> {
+    Key::try_from(name).map(Selection::Key).map_err(|error| invalid(format!("{name:?}: {error}")))
+}
+
+fn text(key: &str, value: &[u8]) -> Result<Value, Error> {
+    let text = str::from_utf8(value).map(Value::from);
+    text.map_err(|_| invalid(format!("the value of {key} is not UTF-8")))
+}
+
+/// Ends the evaluation with an error of ours.
+fn raise(unfilled: Unfilled) -> Error {
+    invalid(unfilled.to_string()).with_source(unfilled)
+}

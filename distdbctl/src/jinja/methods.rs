@@ -1,0 +1,229 @@
+//! Python's methods. Most are those of `minijinja-contrib`.
+
+use minijinja::value::Rest;
+use minijinja::{Error, State, Value};
+use minijinja_contrib::pycompat::unknown_method_callback as library;
+
+use crate::jinja::arguments::{Argument, bind, invalid, only};
+use crate::jinja::filters::{lists, markup};
+use crate::jinja::{python, range, string_format};
+
+/// Those of strings, maps, lists and `loop`.
+const NAMES: &str = "capitalize center changed copy count cycle endswith find format get index \
+    isalnum isalpha isascii isdigit islower isnumeric isspace isupper items join keys ljust lower \
+    lstrip partition removeprefix removesuffix replace rfind rjust rpartition rsplit rstrip split \
+    splitlines startswith strip title upper values zfill";
+
+pub(super) fn exists(name: &str) -> bool {
+    NAMES.split(' ').any(|it| it == name)
+}
+
+/// Whether Python's maps have this method, which then hides a field.
+pub(super) fn is_of_maps(name: &str) -> bool {
+    "clear copy fromkeys get items keys pop popitem setdefault update values"
+        .split(' ')
+        .any(|it| it == name)
+}
+
+const OF_LISTS: [&str; 10] =
+    ["append", "clear", "copy", "count", "extend", "insert", "pop", "remove", "reverse", "sort"];
+
+/// Whether it needs [`check_field`]. That costs steps, so `loop.index` goes without.
+pub(super) fn may_hide_field(name: &str) -> bool {
+    name != "index" && (exists(name) || is_of_maps(name) || OF_LISTS.contains(&name))
+}
+
+/// The purpose of a value that is assigned to a variable.
+pub(super) const STORED: &str = "=";
+
+/// A map with a method `name`, to be read in place of `value`. The author probably means a field,
+/// so there is one only if the test `purpose` can't tell them apart, or if a missing field is stored.
+pub(super) fn stand_in(
+    state: &mut State<'_, '_>,
+    value: &Value,
+    name: &str,
+    purpose: Option<&str>,
+) -> Option<Value> {
+    let field = value.get_attr(name).ok()?;
+    let method = Value::from_function(|_: Rest<Value>| -> Result<Value, Error> {
+        Err(invalid("a method can't be called through a variable"))
+    });
+    let is_harmless = match purpose? {
+        STORED => field.is_undefined(),
+        test => {
+            state.perform_test(test, &[field]).ok()?
+                == state.perform_test(test, std::slice::from_ref(&method)).ok()?
+        }
+    };
+    is_harmless.then(|| Value::from_pairs([(Value::from(name), method)]))
+}
+
+/// Returns the value, unless `VALUE.NAME` would be a method in Python.
+pub(super) fn check_field(
+    state: &mut State<'_, '_>,
+    value: &Value,
+    name: &str,
+    purpose: Option<&str>,
+) -> Result<Value, Error> {
+    let is_method = if value.as_str().is_some() {
+        exists(name) && !is_of_maps(name) && !["changed", "cycle"].contains(&name)
+    } else if python::is_list(value) {
+        OF_LISTS.contains(&name)
+    } else {
+        python::is_dict(value) && is_of_maps(name)
+    };
+    if is_method {
+        return stand_in(state, value, name, purpose).ok_or_else(|| {
+            invalid(format!(".{name} is a method; call it, or write [{name:?}] for a field"))
+        });
+    }
+    Ok(value.clone())
+}
+
+pub(super) fn call(
+    state: &mut State<'_, '_>,
+    value: &Value,
+    name: &str,
+    arguments: &[Value],
+) -> Result<Value, Error> {
+    if let Some(text) = value.as_str() {
+        let all = [vec![value.clone()], python::all_defined(state, arguments)?].concat();
+        match (name, &*all) {
+            ("format" | "join", [_, added @ ..]) | ("replace", [_, _, added @ ..]) => {
+                markup::check_added(value, added)?;
+            }
+            _ => {}
+        }
+        return markup::like(value, of_string(state, text, name, &all)?);
+    }
+    match (name, arguments) {
+        ("copy", []) if value.as_object().is_some() => Ok(value.clone()),
+        // The library would turn an undefined default into `none`.
+        ("get", [key, default]) if python::is_map(value) && !default.is_kwargs() => {
+            let found = value.get_item(&python::defined(state, key)?)?;
+            Ok(if found.is_undefined() { default.clone() } else { found })
+        }
+        ("index", [item]) if python::is_list(value) => {
+            let position = python::defined(state, value)?.try_iter()?.position(|it| it == *item);
+            position.map(Value::from).ok_or_else(|| invalid("the item is not in the list"))
+        }
+        ("keys" | "values", []) => {
+            python::items(&library(state, value, name, &[])?).map(Value::from)
+        }
+        _ => {
+            let arguments = python::all_defined(state, arguments)?;
+            library(state, &range::listed(value)?, name, &arguments)
+        }
+    }
+}
+
+/// `all` begins with the string itself.
+fn of_string(
+    state: &mut State<'_, '_>,
+    text: &str,
+    name: &str,
+    all: &[Value],
+) -> Result<Value, Error> {
+    let (own, arguments) = (&all[0], &all[1..]);
+    Ok(match name {
+        "center" | "ljust" | "rjust" => pad(name, all)?,
+        "endswith" | "startswith"
+            if arguments.iter().any(|it| python::is_list(it) && !it.is_tuple()) =>
+        {
+            return Err(invalid(format!("{name} takes a string or a tuple, not a list")));
+        }
+        "format" => string_format::braces(state, text, arguments)?,
+        "isdigit" if !text.is_ascii() && text.chars().all(char::is_numeric) => {
+            return Err(invalid("isdigit supports only ASCII digits"));
+        }
+        "index" => {
+            let at = text.find(only(arguments)?.string()?);
+            text[..at.ok_or_else(|| invalid("the substring was not found"))?].chars().count().into()
+        }
+        "isspace" if arguments.is_empty() => {
+            (!text.is_empty() && text.chars().all(python::is_space)).into()
+        }
+        "strip" if arguments.is_empty() => text.trim_matches(python::is_space).into(),
+        "lstrip" if arguments.is_empty() => text.trim_start_matches(python::is_space).into(),
+        "rstrip" if arguments.is_empty() => text.trim_end_matches(python::is_space).into(),
+        "join" => {
+            let items = only(arguments)?.items()?;
+            if items.iter().any(|it| it.as_str().is_none()) {
+                return Err(invalid("the method join takes only strings; use the filter join"));
+            }
+            lists::join(&[items.into(), own.clone()])?
+        }
+        "partition" | "rpartition" => {
+            let mark = only(arguments)?;
+            let mark = separator(&mark)?;
+            let (found, otherwise) = match name {
+                "partition" => (text.split_once(mark), (text, "", "")),
+                _ => (text.rsplit_once(mark), ("", "", text)),
+            };
+            found.map_or(otherwise, |(before, after)| (before, mark, after)).into()
+        }
+        "removeprefix" => text.strip_prefix(only(arguments)?.string()?).unwrap_or(text).into(),
+        "removesuffix" => text.strip_suffix(only(arguments)?.string()?).unwrap_or(text).into(),
+        "split" | "rsplit" => split(all, name == "rsplit")?,
+        "splitlines" => {
+            let [keepends] = bind(arguments, "keepends")?;
+            Value::from_iter(python::lines(text, keepends.flag_or(false)))
+        }
+        "title" => {
+            only(all)?;
+            let words = text.split_inclusive(|it: char| !it.is_lowercase() && !it.is_uppercase());
+            let words =
+                words.map(|it| Ok(library(state, &it.into(), "capitalize", &[])?.to_string()));
+            words.collect::<Result<String, Error>>()?.into()
+        }
+        "zfill" => {
+            let zeros = "0".repeat(only(arguments)?.size()?.saturating_sub(text.chars().count()));
+            let (sign, digits) = text.split_at(usize::from(text.starts_with(['+', '-'])));
+            format!("{sign}{zeros}{digits}").into()
+        }
+        _ => library(state, own, name, arguments)?,
+    })
+}
+
+pub(super) fn pad(method: &str, arguments: &[Value]) -> Result<Value, Error> {
+    let [value, width, fillchar] = bind(arguments, "value width fillchar")?;
+    let (text, width, fill) = (value.string()?, width.size()?, fillchar.string_or(" ")?);
+    if fill.chars().count() != 1 {
+        return Err(fillchar.expected("one character"));
+    }
+    let missing = width.saturating_sub(text.chars().count());
+    let left = match method {
+        "ljust" => 0,
+        "rjust" => missing,
+        _ => (missing + width % 2) / 2,
+    };
+    Ok(format!("{}{text}{}", fill.repeat(left), fill.repeat(missing - left)).into())
+}
+
+pub(super) fn split(arguments: &[Value], is_from_right: bool) -> Result<Value, Error> {
+    let [value, mark, most] = bind(arguments, "value sep maxsplit")?;
+    let turned = |it: &str| if is_from_right { it.chars().rev().collect() } else { it.to_owned() };
+    let (text, most): (String, _) = (turned(value.string()?), limit(&most)?);
+    let mut parts: Vec<_> = match mark.optional() {
+        Some(_) => {
+            text.splitn(most.saturating_add(1), &turned(separator(&mark)?)).map(turned).collect()
+        }
+        None => python::words(&text, most).into_iter().map(turned).collect(),
+    };
+    if is_from_right {
+        parts.reverse();
+    }
+    Ok(Value::from_iter(parts))
+}
+
+fn separator(mark: &Argument) -> Result<&str, Error> {
+    Some(mark.string()?)
+        .filter(|it| !it.is_empty())
+        .ok_or_else(|| invalid("the separator is empty"))
+}
+
+/// A negative count means no limit.
+pub(super) fn limit(count: &Argument) -> Result<usize, Error> {
+    let is_negative = count.optional().and_then(Value::as_i64).is_some_and(i64::is_negative);
+    if is_negative { Ok(usize::MAX) } else { count.size_or(usize::MAX) }
+}

@@ -1,0 +1,214 @@
+//! The operators that the library evaluates differently from Python, as filters and tests.
+
+use std::cmp::Ordering;
+
+use minijinja::{Environment, Error, State, Value};
+
+use crate::jinja::arguments::{check_length, invalid};
+use crate::jinja::filters::markup;
+use crate::jinja::python::{self, defined, text};
+use crate::jinja::{methods, range};
+
+/// In place of the slot in which the library caches a filter or a test.
+pub(super) const UNCACHED: u8 = !0;
+
+// No template can write these as the name of a filter.
+pub(super) const CHAIN: &str = "<<";
+pub(super) const CHAIN_IN: &str = "(in<)";
+pub(super) const CONCAT: &str = "~";
+pub(super) const FIELD: &str = "(field)";
+pub(super) const IN: &str = "(in)";
+pub(super) const INDEX: &str = "[]";
+pub(super) const ITERABLE: &str = "(for)";
+pub(super) const LIKE: &str = "(like)";
+pub(super) const MAP: &str = "{}";
+pub(super) const POWER: &str = "**";
+pub(super) const PRODUCT: &str = "*";
+pub(super) const REMAINDER: &str = "%";
+pub(super) const SKIPPED: &str = "(skipped)";
+pub(super) const SLICE: &str = "[:]";
+pub(super) const SUM: &str = "+";
+
+pub(super) fn add(to: &mut Environment<'_>) {
+    let relations = [
+        ("< lt lessthan", Ordering::is_lt as fn(Ordering) -> bool),
+        ("<= le", Ordering::is_le),
+        ("> gt greaterthan", Ordering::is_gt),
+        (">= ge", Ordering::is_ge),
+    ];
+    for (names, holds) in relations {
+        for name in names.split(' ') {
+            to.add_test(name, move |state: &State<'_, '_>, left: &Value, right: &Value| {
+                order(state, left, right).map(holds)
+            });
+        }
+    }
+    // It returns the operands, to be unpacked onto the stack again.
+    to.add_filter(CHAIN, |state: &State<'_, '_>, left: &Value, right: &Value| {
+        order(state, left, right).map(|_| vec![right.clone(), left.clone()])
+    });
+    to.add_filter(IN, |state: &State<'_, '_>, item: &Value, all: &Value| {
+        is_in(state, &defined(state, item)?, all)
+    });
+    // It returns the result, and the operand of the next comparison.
+    to.add_filter(CHAIN_IN, |state: &State<'_, '_>, item: &Value, all: &Value| {
+        is_in(state, &defined(state, item)?, all).map(|it| vec![Value::from(it), all.clone()])
+    });
+    to.add_test("in", is_in);
+    to.add_test("contains", |state: &State<'_, '_>, all: &Value, item: &Value| {
+        is_in(state, item, all)
+    });
+    to.add_filter(CONCAT, concat);
+    to.add_filter(FIELD, methods::check_field);
+    // In a loop over a string, the library would not know `loop.last`.
+    to.add_filter(ITERABLE, |all: &Value| {
+        if all.as_str().is_some() {
+            python::items(all).map(Value::from)
+        } else {
+            python::iterable(all)
+        }
+    });
+    to.add_filter(REMAINDER, remainder);
+    to.add_filter(SLICE, check_slice);
+    to.add_filter(LIKE, |origin: &Value, result: Value| {
+        if range::is_range(origin) { range::of(&result) } else { markup::like(origin, result) }
+    });
+    to.add_filter(SKIPPED, |_: &Value| -> Result<Value, Error> {
+        Err(invalid("`loop` would count an item that this if skips; filter the list first"))
+    });
+    to.add_filter(SUM, check_sum);
+    to.add_filter(PRODUCT, check_product);
+    to.add_filter(POWER, check_power);
+    to.add_filter(MAP, check_map);
+    to.add_filter(INDEX, check_item);
+}
+
+/// Returns the operands, last first.
+fn check_item(
+    state: &mut State<'_, '_>,
+    all: Value,
+    index: Value,
+    purpose: Option<&str>,
+) -> Result<Vec<Value>, Error> {
+    let all = match (check_index(&all, &index), index.as_str()) {
+        (Ok(()), _) => all,
+        (Err(error), Some(name)) => methods::stand_in(state, &all, name, purpose).ok_or(error)?,
+        (Err(error), None) => return Err(error),
+    };
+    Ok(vec![index, all])
+}
+
+/// Returns the operands, last first, and then the whole for [`LIKE`].
+fn check_slice(all: Value, start: Value, end: Value, step: Value) -> Result<Vec<Value>, Error> {
+    if all.is_none() || all.is_undefined() {
+        return Err(invalid(format!("a value that is {} can't be sliced", all.kind())));
+    }
+    if [&start, &end, &step].into_iter().any(|it| python::as_float(it).is_some()) {
+        return Err(invalid("a slice takes integers; divide with //"));
+    }
+    Ok(vec![step, end, start, range::listed(&all)?, all])
+}
+
+/// Returns the operands, last first, and then any markup among them for [`LIKE`].
+fn check_sum(state: &State<'_, '_>, left: Value, right: Value) -> Result<Vec<Value>, Error> {
+    if *state.auto_escape() == minijinja::AutoEscape::None && left.kind() == right.kind() {
+        markup::check_added(&left, std::slice::from_ref(&right))?;
+        markup::check_added(&right, std::slice::from_ref(&left))?;
+    }
+    let markup = [&left, &right].into_iter().find(|it| it.is_safe()).cloned();
+    Ok(vec![right, left, markup.into()])
+}
+
+/// Returns the operands, last first.
+fn check_product(left: Value, right: Value) -> Result<Vec<Value>, Error> {
+    let both = vec![right, left];
+    if both.iter().any(|it| python::as_float(it).is_some())
+        && both.iter().any(|it| it.len().is_some())
+    {
+        return Err(invalid("a string or a list is repeated only by an integer; divide with //"));
+    }
+    Ok(both)
+}
+
+pub(super) fn check_index(all: &Value, index: &Value) -> Result<(), Error> {
+    if python::as_float(index).is_some()
+        && !python::is_map(all)
+        && !all.get_item(index)?.is_undefined()
+    {
+        return Err(invalid("an index must be an integer; divide with //"));
+    }
+    let is_method = index.as_str().is_some_and(methods::is_of_maps) && python::is_dict(all);
+    if is_method && all.get_item(index)?.is_undefined() {
+        return Err(invalid(format!(
+            "the map has no field {index}, only such a method; use .get()"
+        )));
+    }
+    Ok(())
+}
+
+fn check_power(power: Value) -> Result<Value, Error> {
+    if python::as_float(&power).is_some_and(|it| !it.is_finite()) {
+        return Err(invalid("the power is out of range"));
+    }
+    Ok(power)
+}
+
+fn check_map(map: Value) -> Result<Value, Error> {
+    if map.try_iter()?.any(|name| name.as_object().is_some() && !name.is_tuple()) {
+        return Err(invalid("a list or a map can't be the name of a field"));
+    }
+    Ok(map)
+}
+
+fn order(state: &State<'_, '_>, left: &Value, right: &Value) -> Result<Ordering, Error> {
+    python::order(&defined(state, left)?, &defined(state, right)?)
+}
+
+fn is_in(state: &State<'_, '_>, item: &Value, all: &Value) -> Result<bool, Error> {
+    let is_text = item.as_str().is_some() && all.as_str().is_some();
+    let is_name = python::is_map(all) && (item.as_object().is_none() || item.is_tuple());
+    if !(is_text || is_name || python::is_list(all) || all.is_undefined()) {
+        return Err(invalid(format!("a {} can't be looked for in a {}", item.kind(), all.kind())));
+    }
+    range::contains(all, item).map_or_else(|| minijinja::tests::is_in(state, item, all), Ok)
+}
+
+fn concat(state: &mut State<'_, '_>, left: &Value, right: &Value) -> Result<Value, Error> {
+    let is_markup =
+        *state.auto_escape() != minijinja::AutoEscape::None && (left.is_safe() || right.is_safe());
+    if is_markup {
+        return Ok(Value::from_safe_string(
+            state.format(left.clone())? + &state.format(right.clone())?,
+        ));
+    }
+    let whole = text(&defined(state, left)?)? + &text(&defined(state, right)?)?;
+    check_length(whole.len()).map(|()| whole.into())
+}
+
+/// With a string on its left, it formats.
+fn remainder(state: &mut State<'_, '_>, left: &Value, right: &Value) -> Result<Value, Error> {
+    let (left, right) = (defined(state, left)?, defined(state, right)?);
+    if left.as_str().is_some() {
+        let values = if right.is_tuple() { python::items(&right)? } else { vec![right] };
+        return state.apply_filter("format", &[vec![left], values].concat());
+    }
+    modulo(&left, &right)
+}
+
+/// The result has the sign of the divisor.
+pub(super) fn modulo(left: &Value, right: &Value) -> Result<Value, Error> {
+    let (Some(left), Some(right)) = (python::number(left), python::number(right)) else {
+        return Err(invalid("only numbers can be divided; to convert a value, use the filter int"));
+    };
+    if !right.is_true() {
+        return Err(invalid("division by zero"));
+    }
+    if left.is_integer() && right.is_integer() {
+        let (left, right) = (i128::try_from(left)?, i128::try_from(right)?);
+        let rest = left.wrapping_rem(right);
+        return Ok(Value::from(if rest.signum() == -right.signum() { rest + right } else { rest }));
+    }
+    let (left, right) = (f64::try_from(left)?, f64::try_from(right)?);
+    let rest = left % right;
+    Ok(Value::from(if rest * right.signum() < 0.0 { rest + right } else { rest.copysign(right) }))
+}

@@ -1,0 +1,83 @@
+//! Jinja's tests, as in `x is odd`, where the library lacks them or differs.
+
+use minijinja::value::{Rest, ValueOrKwargs};
+use minijinja::{Environment, Error, State, Value};
+
+use crate::jinja::arguments::{Argument, bind, invalid, only};
+use crate::jinja::filters::regex;
+use crate::jinja::operators::modulo;
+use crate::jinja::python;
+
+/// Its arguments are all defined.
+type Test = (&'static str, fn(&[Value]) -> Result<bool, Error>);
+
+const TESTS: &[Test] = &[
+    ("all", |it| Ok(only(it)?.items()?.iter().all(Value::is_true))),
+    ("any", |it| Ok(only(it)?.items()?.iter().any(Value::is_true))),
+    ("divisibleby", is_divisible),
+    ("even", |it| Ok(!modulo(only(it)?.value()?, &2.into())?.is_true())),
+    ("falsy", |it| Ok(!only(it)?.flag_or(false))),
+    ("lower", |it| Ok(minijinja::tests::is_lower(&only(it)?.text()?.into()))),
+    ("match", |it| Ok(regex::position(it)? == Some(0))),
+    ("odd", |it| Ok(modulo(only(it)?.value()?, &2.into())? == Value::from(1))),
+    ("regex", |it| Ok(regex::position(it)?.is_some())),
+    ("search", |it| Ok(regex::position(it)?.is_some())),
+    ("subset", |it| bind(it, "a b").and_then(|[part, all]| is_subset(&part, &all))),
+    ("superset", |it| bind(it, "a b").and_then(|[all, part]| is_subset(&part, &all))),
+    ("truthy", |it| Ok(only(it)?.flag_or(false))),
+    ("upper", |it| Ok(minijinja::tests::is_upper(&only(it)?.text()?.into()))),
+    ("version", is_version),
+    ("version_compare", is_version),
+];
+
+pub(super) fn add(to: &mut Environment<'_>) {
+    for (name, test) in TESTS {
+        to.add_test(*name, move |state: &State<'_, '_>, all: Rest<ValueOrKwargs>| {
+            test(&python::all_defined(state, &all.into_values())?)
+        });
+    }
+    to.add_test("mapping", python::is_dict);
+    for name in ["iterable", "sequence"] {
+        to.add_test(name, |value: &Value| !value.is_none() && value.try_iter().is_ok());
+    }
+}
+
+fn is_divisible(arguments: &[Value]) -> Result<bool, Error> {
+    let [value, divisor] = bind(arguments, "value num")?;
+    Ok(!modulo(value.value()?, divisor.value()?)?.is_true())
+}
+
+fn is_subset(part: &Argument, all: &Argument) -> Result<bool, Error> {
+    let mut all = all.items()?;
+    all.sort();
+    Ok(part.items()?.iter().all(|item| all.binary_search(item).is_ok()))
+}
+
+fn is_version(arguments: &[Value]) -> Result<bool, Error> {
+    let [left, right, operator] = bind(arguments, "value version operator")?;
+    let order = python::order(&version(&left)?, &version(&right)?);
+    let order = order.map_err(|_| invalid("one version has a number where the other has text"))?;
+    Ok(match operator.string_or("eq")? {
+        "==" | "=" | "eq" => order.is_eq(),
+        "!=" | "<>" | "ne" => order.is_ne(),
+        "<" | "lt" => order.is_lt(),
+        "<=" | "le" => order.is_le(),
+        ">" | "gt" => order.is_gt(),
+        ">=" | "ge" => order.is_ge(),
+        _ => return Err(operator.expected("a comparison, such as >=")),
+    })
+}
+
+/// Ansible's loose version: runs of digits, of small letters and of anything else but dots.
+fn version(value: &Argument) -> Result<Value, Error> {
+    if !value.flag_or(false) {
+        return Err(value.expected("a version"));
+    }
+    let class = |it: &char| (it.is_ascii_digit(), it.is_ascii_lowercase(), *it == '.');
+    let text = Vec::from_iter(value.text()?.chars());
+    let runs = text.chunk_by(|left, right| class(left) == class(right)).filter(|run| run[0] != '.');
+    Ok(runs
+        .map(String::from_iter)
+        .map(|it| it.parse::<u128>().map_or(it.into(), Value::from))
+        .collect())
+}

@@ -1,0 +1,220 @@
+//! How Python prints, iterates and orders values.
+
+use std::cmp::Ordering;
+
+use minijinja::value::ValueKind;
+use minijinja::{Error, ErrorKind, State, Value};
+
+use crate::formats::tree::DEPTH_MAX;
+use crate::jinja::arguments::invalid;
+use crate::jinja::range::is_range;
+
+/// The value, unless a part of it is undefined. That of an `if` without `else` is an empty string.
+/// It pays for a walk through the value, and limits its depth, so later walks need not.
+pub(super) fn defined(state: &State<'_, '_>, value: &Value) -> Result<Value, Error> {
+    if value.is_undefined() {
+        return minijinja::filters::string(state, value);
+    }
+    if value.as_object().is_some() {
+        walk(state, value, 0)?;
+    }
+    Ok(value.clone())
+}
+
+pub(super) fn all_defined(state: &State<'_, '_>, values: &[Value]) -> Result<Vec<Value>, Error> {
+    values.iter().map(|it| defined(state, it)).collect()
+}
+
+fn walk(state: &State<'_, '_>, value: &Value, depth: usize) -> Result<(), Error> {
+    state.consume_fuel(1 + value.as_str().map_or(0, |it| it.len() as u64 / 64))?;
+    if value.is_undefined() {
+        return Err(Error::new(ErrorKind::UndefinedError, "an item or a field is undefined"));
+    }
+    if depth > DEPTH_MAX {
+        return Err(invalid("the value is nested too deeply"));
+    }
+    if is_list(value) || is_map(value) {
+        for item in value.try_iter()?.checked() {
+            let item = item?;
+            walk(state, &item, depth + 1)?;
+            if is_map(value) {
+                walk(state, &value.get_item(&item)?, depth + 1)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn is_list(value: &Value) -> bool {
+    matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable) || is_range(value)
+}
+
+pub(super) fn is_map(value: &Value) -> bool {
+    value.kind() == ValueKind::Map
+}
+
+/// To the library, some of its private types are maps, too.
+pub(super) fn is_dict(value: &Value) -> bool {
+    let name = value.as_object().and_then(|it| it.type_name().rsplit("::").next());
+    is_map(value) && !matches!(name, Some("Loop" | "Macro" | "Namespace"))
+}
+
+/// Truth values are numbers, too.
+pub(super) fn number(value: &Value) -> Option<Value> {
+    if value.kind() == ValueKind::Bool {
+        return Some(u8::from(value.is_true()).into());
+    }
+    value.is_number().then(|| value.clone())
+}
+
+pub(super) fn as_float(value: &Value) -> Option<f64> {
+    (value.is_number() && !value.is_integer()).then(|| f64::try_from(value.clone()).ok())?
+}
+
+pub(super) fn items(value: &Value) -> Result<Vec<Value>, Error> {
+    iterable(value)?.try_iter()?.checked().collect()
+}
+
+/// To the library, `none` is an empty list.
+pub(super) fn iterable(value: &Value) -> Result<Value, Error> {
+    if value.is_none() {
+        return Err(invalid("none is not iterable; to allow it, add `or []`"));
+    }
+    Ok(value.clone())
+}
+
+pub(super) fn pairs(value: &Value) -> Result<Vec<(Value, Value)>, Error> {
+    let pairs = value
+        .as_object()
+        .filter(|_| is_map(value))
+        .and_then(minijinja::value::DynObject::try_iter_pairs);
+    let why = || format!("expected a map, not a {}; from_json parses a value", value.kind());
+    Ok(pairs.ok_or_else(|| invalid(why()))?.collect())
+}
+
+pub(super) fn sorted_pairs(value: &Value) -> Result<Vec<(Value, Value)>, Error> {
+    let mut pairs = pairs(value)?;
+    sort(&mut pairs, false).map(|()| pairs)
+}
+
+/// Python's `str`.
+pub(super) fn text(value: &Value) -> Result<String, Error> {
+    value.as_str().map_or_else(|| repr(value, false), |it| Ok(it.to_owned()))
+}
+
+pub(super) fn repr(value: &Value, is_sorted: bool) -> Result<String, Error> {
+    let part = |it: &Value| repr(it, is_sorted);
+    if is_range(value) {
+        Err(invalid("a range can't be printed; add the filter list"))
+    } else if is_map(value) && !is_dict(value) {
+        Err(invalid("a macro or a namespace can't be printed; call it, or name a field"))
+    } else if is_map(value) {
+        let pairs = if is_sorted { sorted_pairs(value) } else { pairs(value) }?;
+        let fields = pairs.iter().map(|it| Ok(format!("{}: {}", part(&it.0)?, part(&it.1)?)));
+        Ok(format!("{{{}}}", fields.collect::<Result<Vec<_>, Error>>()?.join(", ")))
+    } else if is_list(value) {
+        let parts = items(value)?.iter().map(part).collect::<Result<Vec<_>, _>>()?;
+        Ok(match (value.is_tuple() || !value.get_attr("grouper")?.is_undefined(), &*parts) {
+            (true, [only]) => format!("({only},)"),
+            (true, _) => format!("({})", parts.join(", ")),
+            (false, _) => format!("[{}]", parts.join(", ")),
+        })
+    } else if value.kind() == ValueKind::Plain {
+        Err(invalid("a function can't be printed; call it, as in key(\"NAME\")"))
+    } else if let Some(text) = value.as_str() {
+        Ok(if value.is_safe() { format!("Markup({})", quoted(text)) } else { quoted(text) })
+    } else {
+        Ok(as_float(value).map_or_else(|| value.to_string(), float_text))
+    }
+}
+
+fn quoted(text: &str) -> String {
+    let quote = if text.contains('\'') && !text.contains('"') { '"' } else { '\'' };
+    // Rust escapes the same characters, and also a combining mark that comes first.
+    let is_printable = |it: char| format!(" {it}").escape_debug().count() == 2;
+    let escaped = text.chars().map(|it| match it {
+        '"' | '\'' if it != quote => it.to_string(),
+        '"' | '\'' | '\\' | '\n' | '\r' | '\t' => it.escape_default().to_string(),
+        _ if is_printable(it) => it.to_string(),
+        ..='\u{ff}' => format!("\\x{:02x}", u32::from(it)),
+        '\u{100}'..='\u{ffff}' => format!("\\u{:04x}", u32::from(it)),
+        _ => format!("\\U{:08x}", u32::from(it)),
+    });
+    format!("{quote}{}{quote}", String::from_iter(escaped))
+}
+
+/// Rust changes to an exponent at the same sizes, but writes it without sign and padding.
+pub(super) fn float_text(number: f64) -> String {
+    let text = format!("{number:?}").to_lowercase();
+    match text.split_once('e').and_then(|(digits, it)| Some((digits, it.parse::<i32>().ok()?))) {
+        Some((digits, exponent)) => format!("{digits}e{exponent:+03}"),
+        None => text,
+    }
+}
+
+/// Only numbers, strings and lists have an order, each among themselves.
+pub(super) fn order(left: &Value, right: &Value) -> Result<Ordering, Error> {
+    if let (Some(left), Some(right)) = (left.as_str(), right.as_str()) {
+        return Ok(left.cmp(right));
+    }
+    if let (Some(left), Some(right)) = (number(left), number(right)) {
+        let has_nan = [&left, &right].into_iter().filter_map(as_float).any(f64::is_nan);
+        return if has_nan { Err(invalid("nan has no order")) } else { Ok(left.cmp(&right)) };
+    }
+    if is_range(left) || is_range(right) {
+        return Err(invalid("a range has no order; add the filter list"));
+    }
+    if is_list(left) && is_list(right) && left.is_tuple() == right.is_tuple() {
+        let (left, right) = (items(left)?, items(right)?);
+        let different = left.iter().zip(&right).find(|(left, right)| left != right);
+        return different.map_or(Ok(left.len().cmp(&right.len())), |it| order(it.0, it.1));
+    }
+    Err(invalid(format!(
+        "a {} can't be compared with a {}; to convert a value, use the filter int or float",
+        left.kind(),
+        right.kind()
+    )))
+}
+
+/// A stable sort by the first of each pair. It needs a total order, so it uses the library's, and
+/// then checks that Python's agrees.
+pub(super) fn sort(pairs: &mut [(Value, Value)], is_reversed: bool) -> Result<(), Error> {
+    let directed = |it: Ordering| if is_reversed { it.reverse() } else { it };
+    pairs.sort_by(|left, right| directed(left.0.cmp(&right.0)));
+    for pair in pairs.windows(2) {
+        if directed(order(&pair[0].0, &pair[1].0)?).is_gt() {
+            return Err(invalid("values of different types can't be sorted"));
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn is_space(it: char) -> bool {
+    it.is_whitespace() || matches!(it, '\x1c'..='\x1f')
+}
+
+/// Python's `split` without a separator.
+pub(super) fn words(text: &str, most_cuts: usize) -> Vec<&str> {
+    let (mut words, mut rest) = (Vec::new(), text.trim_start_matches(is_space));
+    while !rest.is_empty() {
+        let cut = rest.split_once(is_space).filter(|_| words.len() < most_cuts);
+        let (word, after) = cut.unwrap_or((rest, ""));
+        words.push(word);
+        rest = after.trim_start_matches(is_space);
+    }
+    words
+}
+
+/// Python's `splitlines`.
+pub(super) fn lines(text: &str, keeps_ends: bool) -> Vec<&str> {
+    let is_break =
+        |it| matches!(it, '\n'..='\r' | '\x1c'..='\x1e' | '\u{85}' | '\u{2028}' | '\u{2029}');
+    let (mut lines, mut rest) = (Vec::new(), text);
+    while !rest.is_empty() {
+        let (at, found) = rest.match_indices(is_break).next().unwrap_or((rest.len(), ""));
+        let end = at + if rest[at..].starts_with("\r\n") { 2 } else { found.len() };
+        lines.push(&rest[..if keeps_ends { end } else { at }]);
+        rest = &rest[end..];
+    }
+    lines
+}

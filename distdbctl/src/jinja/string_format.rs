@@ -1,0 +1,138 @@
+//! Python's `%` and `str.format`. The library gets one field at a time, if it agrees with Python.
+
+use std::sync::LazyLock;
+
+use minijinja::{Error, ErrorKind, State, Value};
+use minijinja_contrib::pycompat::unknown_method_callback;
+use regex_lite::{Captures, Regex};
+
+use crate::jinja::arguments::{self, check_length, invalid};
+use crate::jinja::filters::markup;
+use crate::jinja::python::{self, all_defined};
+
+/// The groups are the name, the flags with the sizes, and the type.
+static PERCENT: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"%(?:\(([^()]*)\))?([-+ #\d.]*)[hlL]?(.?)").expect("it is well-formed")
+});
+
+/// The groups are the name, its subscripts, and the format.
+static BRACES: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"\{\{|\}\}|\{(\w*)((?:\[[^\[\]]+\])*)(?::([^{}]*))?\}|[{}]")
+        .expect("it is well-formed")
+});
+
+/// Surplus values are an error, or `key("n") % 2` would be the value of the key.
+pub(super) fn percent(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
+    let arguments = all_defined(state, arguments)?;
+    let (pattern, values) = arguments.split_first().ok_or(ErrorKind::MissingArgument)?;
+    markup::check_added(pattern, values)?;
+    let mismatch =
+        || invalid("the format does not have a % for each value; to calculate, use the filter int");
+    let mut unused = values.iter();
+    let text = fill(&PERCENT, &python::text(pattern)?, |field| {
+        let value = match (field.get(1), values) {
+            _ if &field[0] == "%%" => return Ok("%".to_owned()),
+            (None, _) => unused.next().ok_or_else(mismatch)?.clone(),
+            (Some(name), [map]) => part(unused.next().unwrap_or(map), &name.as_str().into())?,
+            (Some(_), _) => return Err(mismatch()),
+        };
+        let value = match &field[3] {
+            "s" => python::text(&value)?.into(),
+            "d" | "i" | "o" | "x" | "X" if field[2].contains('.') => {
+                return Err(invalid("an integer takes no precision; to add zeros, write %03d"));
+            }
+            "d" | "i" if value.is_number() => state.apply_filter("int", &[value])?,
+            _ => value,
+        };
+        let pattern = Value::from(format!("%{}{}", &field[2], &field[3]));
+        let library = Value::from_function(minijinja::filters::format);
+        by_characters(&value, |it| library.call(state, &[pattern, it]))
+    })?;
+    if unused.next().is_some() { Err(mismatch()) } else { markup::like(pattern, text) }
+}
+
+pub(super) fn braces(
+    state: &mut State<'_, '_>,
+    pattern: &str,
+    arguments: &[Value],
+) -> Result<Value, Error> {
+    let (positional, named) = arguments::split(arguments);
+    let (positional, named) =
+        (Value::from(positional.to_vec()), named.first().cloned().unwrap_or_default());
+    let index = |name: &str| name.parse::<usize>().map_or_else(|_| name.into(), Value::from);
+    let (mut counted, mut is_numbered) = (0_usize, false);
+    fill(&BRACES, pattern, |field| {
+        let name = match field.get(1).map(|it| it.as_str()) {
+            None if field[0].len() == 2 => return Ok(field[0][1..].to_owned()),
+            None => return Err(invalid("a field of the format is malformed or not supported")),
+            Some("") => {
+                counted += 1;
+                Value::from(counted - 1)
+            }
+            Some(name) => {
+                is_numbered |= index(name).is_number();
+                index(name)
+            }
+        };
+        if is_numbered && counted > 0 {
+            return Err(invalid("the format has fields with and without numbers"));
+        }
+        let value = part(if name.is_number() { &positional } else { &named }, &name)?;
+        let mut path = field[2].split(['[', ']']).filter(|it| !it.is_empty());
+        let value = path.try_fold(value, |it, name| part(&it, &index(name)))?;
+        in_format(state, &value, field.get(3).map_or("", |it| it.as_str()))
+    })
+}
+
+fn in_format(state: &mut State<'_, '_>, value: &Value, format: &str) -> Result<String, Error> {
+    if format.is_empty() {
+        return python::text(value);
+    }
+    let sizes = format.rsplit(['<', '>', '^', '=']).next().unwrap_or_default();
+    let is_supported = if value.as_str().is_some() {
+        // With `{:03}`, Python turns the string "4" into 400, and the library adds blanks.
+        !sizes.starts_with('0')
+    } else {
+        // Without a type, they change to an exponent at different sizes.
+        python::number(value).is_some()
+            && (!sizes.contains('.') || sizes.ends_with(|it: char| !it.is_ascii_digit()))
+    };
+    if !is_supported {
+        return Err(invalid(format!("{{:{format}}} is not supported for a {}", value.kind())));
+    }
+    let pattern = Value::from(format!("{{:{format}}}"));
+    by_characters(value, |it| unknown_method_callback(state, &pattern, "format", &[it]))
+}
+
+fn fill(
+    fields: &Regex,
+    pattern: &str,
+    mut text_of: impl FnMut(&Captures<'_>) -> Result<String, Error>,
+) -> Result<Value, Error> {
+    let (mut text, mut copied) = (String::new(), 0);
+    for field in fields.captures_iter(pattern) {
+        let whole = field.get(0).expect("it is the match itself");
+        text += &pattern[copied..whole.start()];
+        text += &text_of(&field)?;
+        check_length(text.len())?;
+        copied = whole.end();
+    }
+    Ok((text + &pattern[copied..]).into())
+}
+
+fn part(all: &Value, name: &Value) -> Result<Value, Error> {
+    let found = all.get_item(name).ok().filter(|it| !it.is_undefined());
+    found.ok_or_else(|| invalid(format!("the format has no value for the field {name}")))
+}
+
+/// The library measures widths in bytes, so it gets a NUL for each character of a string.
+fn by_characters(
+    value: &Value,
+    format: impl FnOnce(Value) -> Result<Value, Error>,
+) -> Result<String, Error> {
+    let Some(mut own) = value.as_str().filter(|it| !it.is_ascii()).map(str::chars) else {
+        return Ok(format(value.clone())?.to_string());
+    };
+    let text = format("\0".repeat(own.clone().count()).into())?.to_string();
+    Ok(text.chars().map(|it| if it == '\0' { own.next().unwrap_or(it) } else { it }).collect())
+}

@@ -1,0 +1,128 @@
+//! Binary keys: the flag that names and shows them, and the note of commands that leave them out.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+
+use clap::Args as ClapArgs;
+use common::key::Key;
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::keys::{Moment, Read};
+use common::ops::reply::Item;
+use common::ops::request::{Call, Request};
+use common::ops::scan::{Page, Scan};
+use common::ops::span::Span;
+
+use crate::formats::dollar_quote;
+use crate::term::arguments;
+use crate::term::client::{Client, decode};
+use crate::term::error::{CliError, Code};
+use crate::term::output::Output;
+
+// How a command reads its keys and bounds.
+#[derive(Debug, Clone, Copy, Default, ClapArgs)]
+pub(crate) struct Binary {
+    /// Include binary keys; keys are typed and printed with escapes such as \x00 (raft mode)
+    #[arg(id = "binary", long)]
+    pub(crate) is_on: bool,
+}
+
+impl Binary {
+    pub(crate) fn key(self, text: &OsStr) -> Result<Key, CliError> {
+        if self.is_on {
+            return Ok(
+                Key::from_bytes(&unescaped(text)?).map_err(|it| arguments::key_failure(&it))?
+            );
+        }
+        arguments::key(text).map_err(|problem| match Key::from_bytes(text.as_bytes()) {
+            Ok(_) => problem.with_hint("if it is meant to be a binary key, add --binary"),
+            Err(_) => problem,
+        })
+    }
+
+    /// The keys with `prefix` from `start` up to `end`.
+    pub(crate) fn span(
+        self,
+        prefix: Option<&OsStr>,
+        start: Option<&OsStr>,
+        end: Option<&OsStr>,
+    ) -> Result<Span, CliError> {
+        let (prefix, bounds) = (prefix.unwrap_or_default(), [start, end]);
+        if self.is_on {
+            let [start, end] = bounds.map(|it| it.map(unescaped).transpose());
+            return Ok(Span::bytes(&unescaped(prefix)?, start?.as_deref(), end?.as_deref()));
+        }
+        let [start, end] = bounds.map(|it| it.map(arguments::prefix).transpose());
+        Ok(Span::bounded(&arguments::prefix(prefix)?, start?.as_deref(), end?.as_deref()))
+    }
+}
+
+fn unescaped(text: &OsStr) -> Result<Vec<u8>, CliError> {
+    dollar_quote::unescape_all(text.as_bytes()).map_err(|at| {
+        let failure =
+            Failure::bad_request(format!("the key has an unknown escape at byte {}", at + 1));
+        failure.with_hint(r"with --binary, write a byte as \xNN, and a backslash as \\").into()
+    })
+}
+
+/// A scan of the present, or of the past.
+pub(crate) fn scan(span: Span, at: Option<Moment>) -> Scan {
+    let mut scan = Scan::new(span);
+    match at {
+        Some(Moment::Revision(revision)) => scan.revision = Some(revision),
+        Some(Moment::UnixMs(ms)) => scan.at_ms = Some(ms),
+        None => {}
+    }
+    scan
+}
+
+/// The node has just answered for the text keys, so it needs to ask no other.
+fn counting(span: Span, at: Option<Moment>) -> Request {
+    let mut scan = scan(span, at);
+    (scan.count_only, scan.read) = (true, Some(Read::Stale));
+    Request::Scan(scan)
+}
+
+/// Whether a prefix has binary keys. A daemon that does not understand the question has none.
+pub(crate) fn has_any(
+    client: &mut Client,
+    prefix: &str,
+    at: Option<Moment>,
+) -> Result<bool, CliError> {
+    use ErrorCode::{BadRequest, ModeMismatch, UnknownOp};
+    match client.ask::<Page>(&counting(Span::prefix(prefix), at)) {
+        Err(CliError { code: Code::Node(BadRequest | ModeMismatch | UnknownOp), .. }) => Ok(false),
+        page => Ok(page?.omitted.is_some()),
+    }
+}
+
+/// Reads only the binary keys of a prefix, page by page.
+pub(crate) fn pages(
+    client: &mut Client,
+    prefix: &str,
+    at: Option<Moment>,
+    mut take: impl FnMut(Vec<Item>) -> Result<(), CliError>,
+) -> Result<(), CliError> {
+    let mut scan = scan(Span::prefix(prefix).with_binary(), at);
+    scan.read = Some(Read::Stale);
+    client.pages(Request::Scan(scan), |_, mut page: Page| {
+        page.items.retain(|item| item.key.is_binary());
+        take(page.items)
+    })
+}
+
+/// Says if a range of texts has left out binary keys at one of these moments. The command's result
+/// does not depend on it, so it neither retries nor fails.
+pub(crate) fn note_omitted(
+    client: &mut Client,
+    span: &Span,
+    moments: &[Option<Moment>],
+    output: &Output,
+) {
+    let counts = moments.iter().filter(|_| span.is_text_only()).filter_map(|at| {
+        let line = client.ask_once(&Call::new(counting(span.clone(), *at)), client.deadline());
+        decode::result::<Page>(&line.ok()?).ok()?.omitted
+    });
+    if let Some(count) = counts.max() {
+        output.note(&format!("binary keys left out: {count}; list --binary shows them"));
+    }
+}

@@ -1,0 +1,166 @@
+//! Wakes a command when it has to read its keys again.
+//!
+//! Unlike `watch`, this needs no history: each time that the watches begin, anything may have
+//! changed. A read after that misses nothing, however long the outage was.
+
+use std::time::{Duration, Instant};
+
+use common::client::retry::Awaits;
+use common::client::watch::{Event, PROGRESS, Watches};
+use common::client::{Machine, Patience};
+use common::ops::admin::Watch;
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::keys::Selection;
+use common::ops::request::Request;
+use distdb_client::raw::Clock;
+use nix::sys::signal::Signal;
+
+use crate::process::signals::Signals;
+use crate::process::waiting;
+use crate::term::client::Client;
+use crate::term::error::{CliError, Code};
+use crate::term::flags::Globals;
+use crate::term::outage::Outage;
+use crate::term::output::Output;
+
+/// The most selections: a connection's watches count as its open requests.
+pub(crate) const SELECTIONS_MAX: usize = common::ops::OUTSTANDING_MAX - 24;
+
+/// The most events that are read at a time, so that a stream of changes can't keep us here.
+const EVENTS_MAX: usize = 1_024;
+
+/// Why a wait has ended.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Woke {
+    Changed,
+    Due,
+    Interrupted(Signal),
+}
+
+/// Watches, over one connection after the other.
+pub(crate) struct Changes {
+    pub(crate) client: Client,
+    pub(crate) outage: Outage,
+    watches: Watches,
+    /// Whether all watches have begun since the last outage.
+    has_begun: bool,
+}
+
+impl Changes {
+    /// Fails if there is no daemon: its name is probably wrong. Later outages are waited out.
+    pub(crate) fn new(globals: &Globals, selections: Vec<Selection>) -> Result<Self, CliError> {
+        let mut client = Client::lasting(globals)?;
+        client.connect(Awaits::Known, client.deadline())?;
+        let watches = watches_of(selections, &client);
+        Ok(Self { client, outage: Outage::default(), watches, has_begun: false })
+    }
+
+    /// Ends the watches, and begins these.
+    pub(crate) fn watch_instead(&mut self, selections: Vec<Selection>) {
+        // The old ones end with their connection.
+        self.client = self.client.another();
+        (self.watches, self.has_begun) = (watches_of(selections, &self.client), false);
+    }
+
+    /// Waits for a change, at most `until` then. A hangup that is kept ends the wait, too.
+    pub(crate) fn wait(
+        &mut self,
+        until: Option<Instant>,
+        signals: &Signals,
+        output: &Output,
+    ) -> Result<Woke, CliError> {
+        loop {
+            if let Some(signal) = signals.ending() {
+                return Ok(Woke::Interrupted(signal));
+            }
+            if signals.has_hangup() {
+                return Ok(Woke::Due);
+            }
+            match self.turn() {
+                Ok(true) => return Ok(Woke::Changed),
+                Ok(false) if until.is_some_and(|until| until <= Instant::now()) => {
+                    return Ok(Woke::Due);
+                }
+                Ok(false) => {}
+                Err(problem) => self.bear(problem, output)?,
+            }
+            let wake_at = self.watches.wake_at().map(|at| Clock::Monotonic.instant(at));
+            let fds = self.client.as_fd().into_iter().chain([signals.as_fd()]);
+            waiting::until_readable_by(fds, wake_at.into_iter().chain(until).min());
+        }
+    }
+
+    /// Waits for a change, through outages of any length. For a thread that handles no signals.
+    pub(crate) fn wait_silently(&mut self) -> Result<(), CliError> {
+        loop {
+            match self.turn() {
+                Ok(true) => return Ok(()),
+                Ok(false) => {}
+                Err(problem) => self.rest_after(&problem)?,
+            }
+            let wake_at = self.watches.wake_at().map(|at| Clock::Monotonic.instant(at));
+            waiting::until_readable_by(self.client.as_fd(), wake_at);
+        }
+    }
+
+    /// Begins anew after a pause if the problem may pass, be it ours or that of a read.
+    pub(crate) fn bear(&mut self, problem: CliError, output: &Output) -> Result<(), CliError> {
+        self.rest_after(&problem)?;
+        self.outage.bear(problem, "to resume", &self.client.globals, output)
+    }
+
+    fn rest_after(&mut self, problem: &CliError) -> Result<(), CliError> {
+        let is_passing =
+            matches!(problem.code, Code::Node(ErrorCode::Quota | ErrorCode::Compacted));
+        if !is_passing && !self.client.may_pass(problem, Patience::Lasting) {
+            return Err(problem.clone());
+        }
+        self.rest(self.client.pause_after(problem));
+        Ok(())
+    }
+
+    /// Ends the watches. The next wait takes this long.
+    pub(crate) fn rest(&mut self, pause: Duration) {
+        self.watches.start_over(Clock::Monotonic.now() + pause);
+        self.has_begun = false;
+    }
+
+    /// Whether something may have changed.
+    fn turn(&mut self) -> Result<bool, CliError> {
+        let mut has_changed = false;
+        for count in 0.. {
+            if count >= EVENTS_MAX && has_changed && self.watches.is_running() {
+                break;
+            }
+            match self.client.turn(&mut self.watches, Clock::Monotonic) {
+                Ok(None) => break,
+                Ok(Some(Event::Changes(..) | Event::Begun(..))) => has_changed = true,
+                Ok(Some(Event::Progress(..) | Event::Behind(..) | Event::Responding)) => {}
+                Ok(Some(Event::Interrupted(error))) => return Err(error.into()),
+                // The start of a watch has a timeout of its own.
+                Ok(Some(Event::Silent)) if !self.has_begun => {}
+                Ok(Some(Event::Silent)) => {
+                    let message =
+                        "the node is not responding; it may be partitioned from the cluster";
+                    return Err(Failure::new(ErrorCode::NoQuorum, message).into());
+                }
+                // A change of modes ends a watch, too. If the reason lasts, the next one is refused.
+                Err(problem) if self.has_begun => {
+                    return Err(Failure::new(ErrorCode::ShuttingDown, problem.message).into());
+                }
+                Err(problem) => return Err(problem),
+            }
+        }
+        let has_just_begun = self.watches.is_running() && !self.has_begun;
+        self.has_begun |= has_just_begun;
+        Ok(has_just_begun || has_changed && self.watches.is_running())
+    }
+}
+
+fn watches_of(selections: Vec<Selection>, client: &Client) -> Watches {
+    let request = |(at, selection)| {
+        Request::Watch(Watch { progress: (at == 0).then_some(PROGRESS), ..Watch::new(selection) })
+    };
+    let requests = selections.into_iter().enumerate().map(request).collect();
+    Watches::new(Clock::Monotonic.now(), requests, client.policy())
+}

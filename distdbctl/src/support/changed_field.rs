@@ -1,0 +1,137 @@
+//! Tells automation whether an administrative command has changed anything.
+//!
+//! The answers about members, modes and versions have a field `changed`. The other released answers
+//! can't get one, so it is added here, by comparing with a read before the command.
+
+use clap::Args as ClapArgs;
+use common::ops::access::AccessRules;
+use common::ops::cluster::Transferred;
+use common::ops::failure::ErrorCode;
+use common::ops::reply::{Compacted, Revoked};
+use common::ops::request::Request;
+use common::ops::status::Status;
+use common::ops::trust::OpenInvitations;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::term::answer::{Answer, CommandOutput, Object, Text};
+use crate::term::client::{Client, Deadline, decode};
+use crate::term::error::{CliError, Code};
+use crate::term::exit::Exit;
+
+#[derive(Debug, Clone, Copy, ClapArgs)]
+pub(crate) struct IfExists {
+    /// Succeed without a change if it does not exist
+    #[arg(long)]
+    pub(crate) if_exists: bool,
+}
+
+/// The answer of `--if-exists` if there is nothing to do.
+#[derive(Serialize)]
+struct Skipped {
+    changed: bool,
+    /// Only for a promotion, whose goal is not reached if the member does not exist.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    exists: Option<bool>,
+}
+
+/// Turns a problem into an answer if it is only that the object does not exist, or already votes.
+pub(crate) fn excuse(request: &Request, problem: CliError) -> Result<Box<dyn Answer>, CliError> {
+    let is_absent = matches!(problem.code, Code::Node(ErrorCode::NotFound | ErrorCode::LeaseLost));
+    // That refusal has no code of its own.
+    let is_voter = problem.message.ends_with(" is already a voter");
+    if !(is_absent || is_voter) || problem.may_be_applied() {
+        return Err(problem);
+    }
+    let exists = matches!(request, Request::MemberPromote(_)).then_some(is_voter);
+    let warning = (exists == Some(false)).then(|| format!("not promoted: {}", problem.message));
+    Ok(Box::new(
+        CommandOutput::new(Text::NOTHING, Skipped { changed: false, exists }).with_warning(warning),
+    ))
+}
+
+/// Finds out from the line of an answer whether its request has changed anything.
+pub(crate) type Judge = Box<dyn Fn(&[u8]) -> Option<bool>>;
+
+/// Call this before sending `request`. `None` if its answer needs no addition, or the read fails.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the answers of the others say what happened")]
+pub(crate) fn judge(client: &mut Client, request: &Request) -> Option<Judge> {
+    Some(match request {
+        Request::MemberInvite(_) | Request::AgentInvite(_) | Request::AccessRemove(_) => {
+            Box::new(|_| Some(true))
+        }
+        Request::LeaseRevoke(_) => by(|after: Revoked| !after.duplicate),
+        Request::AccessAllow(allow) => {
+            let AccessRules { rules } = read(client, &Request::AccessList)?;
+            let rule = rules.iter().find(|it| it.who == allow.who && it.prefix == allow.prefix);
+            let rule = rule.cloned();
+            by(move |after: AccessRules| !after.rules.iter().any(|it| Some(it) == rule.as_ref()))
+        }
+        Request::MemberWithdraw(withdraw) => {
+            let OpenInvitations { invitations } = read(client, &Request::Invitations)?;
+            let was_open = invitations.iter().any(|it| it.invitation == withdraw.invitation);
+            Box::new(move |_| Some(was_open))
+        }
+        Request::TransferLeader(_) => {
+            let leader = current_status(client)?.leader?;
+            by(move |after: Transferred| after.leader != leader)
+        }
+        Request::Compact(_) => {
+            let floor = current_status(client)?.raft?.floor;
+            by(move |after: Compacted| after.floor > floor)
+        }
+        _ => return None,
+    })
+}
+
+fn by<R: DeserializeOwned>(differs: impl Fn(R) -> bool + 'static) -> Judge {
+    Box::new(move |line| decode::result(line).ok().map(&differs))
+}
+
+/// A linearizable read makes the node catch up first.
+fn current_status(client: &mut Client) -> Option<Status> {
+    read::<AccessRules>(client, &Request::AccessList)?;
+    read(client, &Request::Status)
+}
+
+fn read<R: DeserializeOwned>(client: &mut Client, request: &Request) -> Option<R> {
+    client.ask_until(request, Deadline::after(client.timeout() / 2)).ok()?.result
+}
+
+/// An answer with the field `changed` in each of its objects.
+#[derive(Serialize)]
+pub(crate) struct Changed {
+    pub(crate) changed: bool,
+    #[serde(skip)]
+    pub(crate) answer: Box<dyn Answer>,
+    /// Whether the field is printed even if there is no object. Released output stays empty.
+    #[serde(skip)]
+    pub(crate) stands_alone: bool,
+}
+
+impl Answer for Changed {
+    fn text(&self) -> Result<Text, CliError> {
+        self.answer.text()
+    }
+
+    fn json(&self, lines: &mut Vec<u8>) {
+        let mut objects = Vec::new();
+        self.answer.json(&mut objects);
+        if objects.is_empty() && self.stands_alone {
+            self.object(lines);
+        }
+        // As text, so that the other fields keep their order.
+        for fields in objects.split(|byte| *byte == b'\n').filter_map(|it| it.strip_suffix(b"}")) {
+            lines.extend(fields);
+            lines.extend(format!(",\"changed\":{}}}\n", self.changed).bytes());
+        }
+    }
+
+    fn warning(&self) -> Option<&str> {
+        self.answer.warning()
+    }
+
+    fn exit(&self) -> Exit {
+        self.answer.exit()
+    }
+}

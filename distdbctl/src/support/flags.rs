@@ -1,0 +1,187 @@
+//! The groups of flags that several commands for keys share.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use clap::Args as ClapArgs;
+use common::clock::context::Context;
+use common::identity::LeaseId;
+use common::ops::acks::Acks;
+use common::ops::compare::Conditions;
+use common::ops::keys::Moment;
+use common::ops::request::OnceId;
+use distdb_input::time::Clock;
+
+use crate::term::arguments::duration;
+use crate::term::error::CliError;
+use crate::term::output::Output;
+
+// What every write takes.
+#[derive(Debug, Clone, Default, ClapArgs)]
+pub(crate) struct Writing {
+    /// How many nodes must have the write on disk before it is acknowledged (causal mode)
+    #[arg(long, value_name = "N|majority|all")]
+    acks: Option<Acks>,
+    /// The writes that you have seen: the `context` of an earlier response (causal mode)
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) context: Option<Context>,
+    #[command(flatten)]
+    pub(crate) once: Once,
+}
+
+impl Writing {
+    pub(crate) fn acks(&self) -> Acks {
+        self.acks.unwrap_or_default()
+    }
+}
+
+// A value of the command line, or of stdin.
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Source {
+    /// The value, up to 1 MiB (1.5 in raft mode); default, or '-': stdin
+    #[arg(allow_negative_numbers = true)]
+    pub(crate) value: Option<OsString>,
+    /// Whether the value stands behind `--`, so that `-` is a value.
+    #[arg(skip)]
+    pub(crate) is_literal: bool,
+}
+
+// Under what a key is written, in raft mode.
+#[derive(Debug, Clone, Default, ClapArgs)]
+pub(crate) struct Guard {
+    /// Only if the key was last written at this revision (0: does not exist); else exit 3 (raft mode)
+    #[arg(long, value_name = "N")]
+    pub(crate) if_revision: Option<u64>,
+    /// Only if this fencing token is that of the lock's latest holder; else exit 3 (raft mode)
+    #[arg(long, value_name = "TOKEN")]
+    pub(crate) fence: Option<u64>,
+    /// Print the previous value, if there was one (raft mode)
+    #[arg(long)]
+    pub(crate) previous: bool,
+}
+
+// What a put can have besides, in raft mode.
+#[derive(Debug, Clone, Default, ClapArgs)]
+pub(crate) struct PutGuard {
+    /// Only if the key does not exist; else exit 3 (raft mode)
+    #[arg(long, conflicts_with = "if_exists")]
+    pub(crate) if_absent: bool,
+    /// Only if the key exists; else exit 3 (raft mode)
+    #[arg(long)]
+    pub(crate) if_exists: bool,
+    /// Only if the key has this value; else exit 3 (raft mode)
+    #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
+    pub(crate) if_value: Option<OsString>,
+    /// Delete the key after this time, unless it is put again (raft mode)
+    #[arg(long, value_name = "DURATION", value_parser = duration, conflicts_with = "lease")]
+    pub(crate) ttl: Option<Duration>,
+    /// Delete the key when this lease expires (raft mode)
+    #[arg(long, value_name = "ID")]
+    pub(crate) lease: Option<LeaseId>,
+    /// Keep the lease of the key, which must exist; else exit 1 (raft mode)
+    #[arg(long, conflicts_with_all = ["lease", "ttl", "if_absent", "fence"])]
+    pub(crate) keep_lease: bool,
+    /// Keep the value of the key, which must exist; else exit 1 (raft mode)
+    #[arg(long, conflicts_with_all = ["value", "ttl", "if_absent", "fence"])]
+    pub(crate) keep_value: bool,
+}
+
+// That something is done once.
+#[derive(Debug, Clone, Default, ClapArgs)]
+pub(crate) struct Once {
+    /// An idempotency key: a repeat within 24 hours is not applied again (raft mode)
+    #[arg(long, value_name = "ID", value_parser = once_id)]
+    pub(crate) once: Option<OnceId>,
+}
+
+fn once_id(text: &str) -> Result<OnceId, String> {
+    OnceId::new(text.into()).ok_or_else(|| "expected 1 to 256 bytes".to_owned())
+}
+
+// A point of history.
+#[derive(Debug, Clone, Copy, Default, ClapArgs)]
+pub(crate) struct When {
+    /// As of this revision (raft mode)
+    #[arg(long, value_name = "N", conflicts_with = "at")]
+    pub(crate) rev: Option<u64>,
+    /// As of this time: '10 min ago', '2026-01-31 12:00 local', 2026-01-31T12:00:00Z or @SECONDS;
+    /// without a zone, UTC (raft mode)
+    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, value_parser = unix_ms)]
+    pub(crate) at: Option<u64>,
+}
+
+impl When {
+    pub(crate) fn moment(self) -> Option<Moment> {
+        self.rev.map(Moment::Revision).or(self.at.map(Moment::UnixMs))
+    }
+}
+
+/// A point in time, in milliseconds since 1970.
+/// A revision or a time.
+#[derive(Debug, Clone)]
+pub(crate) struct Point {
+    pub(crate) moment: Moment,
+    doubts: Vec<String>,
+}
+
+impl Point {
+    pub(crate) fn read(text: &str) -> Result<Self, String> {
+        let clock = Clock::system();
+        match text.trim().parse().ok().filter(|_| clock.bare_milliseconds(text).is_none()) {
+            Some(revision) => {
+                let doubts = Vec::from_iter(clock.revision_doubt(revision));
+                Ok(Self { moment: Moment::Revision(revision), doubts })
+            }
+            None => clock
+                .read(text)
+                .map(|it| Self { moment: Moment::UnixMs(it.unix_ms), doubts: it.doubts }),
+        }
+    }
+
+    /// The moment, after the warnings about how it was written.
+    pub(crate) fn warned(&self, output: &Output) -> Moment {
+        self.doubts.iter().for_each(|doubt| output.note(&format!("warning: {doubt}")));
+        self.moment
+    }
+}
+
+fn unix_ms(text: &str) -> Result<u64, String> {
+    let is_revision = text.parse::<u64>().is_ok();
+    let explain =
+        |why| if is_revision { format!("{why}, or --rev {text} for a revision") } else { why };
+    Clock::system().read(text).map(|it| it.unix_ms).map_err(explain)
+}
+
+pub(crate) fn conditions(guard: &Guard) -> Conditions {
+    let Guard { if_revision, fence, previous: _ } = *guard;
+    Conditions { if_revision, fence, ..Conditions::default() }
+}
+
+/// Writes that need consensus always wait for a majority.
+pub(crate) fn check_acks(takes_consensus: bool, acks: Acks) -> Result<(), CliError> {
+    match acks {
+        Acks::Nodes(1) | Acks::Majority => Ok(()),
+        Acks::Nodes(_) | Acks::All if takes_consensus => Err(CliError::usage(
+            "with a condition, --acks can only be majority: conditions need raft mode",
+        )),
+        Acks::Nodes(_) | Acks::All => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_told_in_three_ways() {
+        assert_eq!(unix_ms("@1.5"), Ok(1_500));
+        assert_eq!(unix_ms("@1795629846.097"), Ok(1_795_629_846_097));
+        assert_eq!(unix_ms("1970-01-01T00:01:00Z"), Ok(60_000));
+        let now = unix_ms("0s ago").expect("a time");
+        let then = unix_ms("10 min ago").expect("a time");
+        assert!((599_000..=601_000).contains(&(now - then)));
+        for wrong in ["", "soon", "@", "@-1", "ago", "10 min", "1960-01-01T00:00:00Z"] {
+            assert!(unix_ms(wrong).is_err(), "{wrong:?}");
+        }
+    }
+}

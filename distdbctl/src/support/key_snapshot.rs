@@ -1,0 +1,175 @@
+//! The keys that one pass of `render` or `exec` reads.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use common::key::Key;
+use common::modes::Mode;
+use common::ops::failure::ErrorCode;
+use common::ops::keys::{Get, Moment, Range, Read, Selection};
+use common::ops::reply::{self, Header, Item};
+use common::ops::request::Request;
+use common::ops::status::Hello;
+use serde::de::IgnoredAny;
+
+use crate::support::binary_keys;
+use crate::support::change_watcher::SELECTIONS_MAX;
+use crate::term::answer;
+use crate::term::client::Client;
+use crate::term::error::{CliError, Code};
+use crate::term::output::Output;
+
+/// Keys and their values, read on demand.
+///
+/// Invariants: keys in raft mode are all of one revision, so the file never shows half of a
+/// transaction. A key keeps the value with which it was first read. A prefix is read completely.
+#[derive(Debug)]
+pub(crate) struct Snapshot {
+    client: Client,
+    /// Whether access rules may hide keys from us.
+    is_limited: bool,
+    revision: Option<u64>,
+    read: BTreeSet<Selection>,
+    values: BTreeMap<Key, Vec<u8>>,
+}
+
+impl Snapshot {
+    pub(crate) fn new(client: Client, hello: &Hello) -> Self {
+        let is_limited = hello.peer.as_ref().is_none_or(|peer| peer.uid != 0);
+        Self { client, is_limited, revision: None, read: BTreeSet::new(), values: BTreeMap::new() }
+    }
+
+    /// All that was read.
+    pub(crate) fn values(&self) -> &BTreeMap<Key, Vec<u8>> {
+        &self.values
+    }
+
+    /// The same. It closes the connection.
+    pub(crate) fn into_values(self) -> BTreeMap<Key, Vec<u8>> {
+        self.values
+    }
+
+    /// Those of them with a prefix, and what follows the prefix.
+    pub(crate) fn below<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (&'a str, &'a [u8])> {
+        let from = self.values.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        from.map_while(move |(key, value)| Some((key.as_str().strip_prefix(prefix)?, &**value)))
+    }
+
+    /// Whether these keys were read, by themselves or below a prefix.
+    pub(crate) fn covers(&self, selection: &Selection) -> bool {
+        let name = match selection {
+            Selection::Key(key) => key.as_str(),
+            Selection::Prefix(prefix) => prefix,
+        };
+        let is_above = |it: &Selection| matches!(it, Selection::Prefix(it) if name.starts_with(it));
+        self.read.contains(selection)
+            || self.read.range(Selection::Prefix(String::new())..).any(is_above)
+    }
+
+    /// Whether one more selection could not be watched.
+    pub(crate) fn is_full(&self) -> bool {
+        self.read.len() >= SELECTIONS_MAX
+    }
+
+    pub(crate) fn read(&mut self, selection: &Selection) -> Result<(), CliError> {
+        if !self.covers(selection) {
+            // Before and after, since the rules may change meanwhile.
+            self.check_complete(selection)?;
+            let items = self.items(selection)?;
+            self.check_complete(selection)?;
+            for item in items {
+                let value = answer::of(&item)?;
+                self.values.entry(item.key).or_insert(value);
+            }
+        }
+        self.read.insert(selection.clone());
+        Ok(())
+    }
+
+    /// What was read. The watch of a prefix goes on when we lose the permission for a part of it,
+    /// but that of its [`probe`] ends; so these are added, as far as there is space.
+    pub(crate) fn to_watch(&self) -> Vec<Selection> {
+        let probes = self.read.iter().filter(|_| self.is_limited).filter_map(probe);
+        let probes = probes.map(Selection::Key).filter(|it| !self.read.contains(it));
+        self.read.iter().cloned().chain(probes).take(SELECTIONS_MAX).collect()
+    }
+
+    /// Says if the prefixes that were read also have binary keys.
+    pub(crate) fn note_omitted(&mut self, output: &Output) {
+        for selection in self.read.iter().filter(|_| self.revision.is_some()) {
+            binary_keys::note_omitted(&mut self.client, &selection.clone().into(), &[None], output);
+        }
+    }
+
+    /// A list silently leaves out the keys that we may not read.
+    fn check_complete(&mut self, selection: &Selection) -> Result<(), CliError> {
+        let (true, Selection::Prefix(prefix), Some(key)) =
+            (self.is_limited, selection, probe(selection))
+        else {
+            return Ok(());
+        };
+        match self.client.ask::<IgnoredAny>(&Request::get(key, Some(Read::Stale))) {
+            Err(problem) if problem.code == Code::Node(ErrorCode::Denied) => {
+                let message = format!(
+                    "this user lacks the right read for the whole prefix {prefix:?}, so the result \
+                     would be incomplete"
+                );
+                Err(CliError { message, ..problem })
+            }
+            outcome => outcome.map(drop),
+        }
+    }
+
+    fn items(&mut self, selection: &Selection) -> Result<Vec<Item>, CliError> {
+        // Only the answer tells the mode, and only raft mode has old revisions.
+        let (revisions, items) = self.ask(selection, None)?;
+        self.revision = self.revision.or(revisions.first().copied());
+        if revisions.iter().all(|it| Some(*it) == self.revision) {
+            return Ok(items);
+        }
+        Ok(self.ask(selection, self.revision.map(Moment::Revision))?.1)
+    }
+
+    /// The revisions at which keys in raft mode were read, and all items.
+    fn ask(
+        &mut self,
+        selection: &Selection,
+        at: Option<Moment>,
+    ) -> Result<(Vec<u64>, Vec<Item>), CliError> {
+        let (mut revisions, mut items) = (Vec::new(), Vec::new());
+        let mut add = |header: &Header, more: Vec<Item>| {
+            let counts = match header.mode {
+                // The later pages are read at the revision of the first.
+                Some(Mode::Raft) => revisions.is_empty(),
+                Some(Mode::Broadcast | Mode::Causal) => false,
+                // A prefix with several modes: each page has a revision of its own.
+                None => header.term.is_some(),
+            };
+            revisions.extend(header.revision.filter(|_| counts));
+            items.extend(more);
+            Ok(())
+        };
+        match selection.clone() {
+            Selection::Key(key) => {
+                let get = Request::Get(Get { at, ..Get::new(key) });
+                self.client
+                    .pages(get, |header, it: reply::Get| add(header, Vec::from_iter(it.item)))
+            }
+            Selection::Prefix(prefix) => {
+                let list = Request::List(Range { prefix, at, ..Range::new() });
+                self.client.pages(list, |header, page: reply::List| add(header, page.items))
+            }
+        }?;
+        Ok((revisions, items))
+    }
+}
+
+/// A key that we may read just if we may read all of a prefix. Rules are for prefixes, so that is
+/// the prefix itself. No key is empty; a noncharacter stands in, for which nobody has a rule.
+fn probe(selection: &Selection) -> Option<Key> {
+    let Selection::Prefix(prefix) = selection else { return None };
+    Key::try_from(if prefix.is_empty() { "\u{10ffff}" } else { prefix.as_str() }).ok()
+}

@@ -1,0 +1,231 @@
+//! Acquires a lock under a lease, and runs a command while it is held. `lock`, `elect` and `once`
+//! use all of it; `queue` and `register` use the lease and the supervision.
+
+mod claim;
+pub(crate) mod flags;
+pub(crate) mod held_lease;
+mod holder;
+pub(crate) mod supervised_child;
+
+use std::ffi::OsString;
+use std::io;
+use std::os::fd::AsFd;
+
+use common::identity::LeaseId;
+use common::key::Key;
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::locks::{Lock, Sharing};
+use common::ops::reply::Claimed;
+use common::ops::request::Request;
+use common::value::Value;
+use nix::sys::signal::Signal;
+
+use crate::process::boottime::{Alarm, BootTime};
+use crate::process::signals::{self, Signals};
+use crate::process::{child, waiting};
+use crate::support::locking::claim::{Claim, Outcome};
+use crate::support::locking::held_lease::HeldLease;
+use crate::support::locking::supervised_child::{Charge, Ending};
+use crate::term::answer::{CommandOutput, Text};
+use crate::term::client::Client;
+use crate::term::error::{CliError, Code};
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::{MessageStyle, Output};
+
+/// HOST:PID, the default value of a lock, which shows others who holds it.
+pub(crate) fn whereabouts() -> Value {
+    let host = nix::unistd::gethostname().unwrap_or_default();
+    let text = format!("{}:{}", host.display(), std::process::id());
+    Value::try_from(text.into_bytes()).expect("a host's name is short")
+}
+
+/// The lock to acquire.
+pub(crate) struct Wanted {
+    pub(crate) name: Key,
+    pub(crate) sharing: Sharing,
+    pub(crate) value: Value,
+    pub(crate) is_election: bool,
+}
+
+impl Wanted {
+    fn claim(&self, lease: LeaseId, no_wait: bool) -> Request {
+        let (sharing, value) = (self.sharing, self.value.clone());
+        let lock = Lock { sharing, value, no_wait, ..Lock::new(self.name.clone(), lease) };
+        if self.is_election { Request::Elect(lock) } else { Request::Lock(lock) }
+    }
+}
+
+/// An acquired lock.
+pub(crate) struct Held {
+    pub(crate) held_lease: HeldLease,
+    pub(crate) token: u64,
+    pub(crate) signals: &'static Signals,
+}
+
+impl Held {
+    /// Runs the command while it is held.
+    pub(crate) fn run(
+        &mut self,
+        command: &[OsString],
+        voice: MessageStyle,
+    ) -> Result<Ending, CliError> {
+        let Self { held_lease, token, signals } = self;
+        let variables =
+            [("DISTDB_TOKEN", token.to_string()), ("DISTDB_LEASE", held_lease.id.to_string())];
+        Charge::begin(command, &variables, None, held_lease.deadlines(), voice)?
+            .attend(held_lease, signals)
+    }
+
+    /// Lets others have it.
+    pub(crate) fn release(self, name: &Key, is_lost: bool, output: &Output) {
+        if is_lost {
+            self.held_lease.abandon();
+        } else {
+            give_back(self.held_lease, Some((name, self.token)), output);
+        }
+    }
+}
+
+pub(crate) fn hold(
+    globals: &Globals,
+    wanted: Wanted,
+    claim: &flags::Claim,
+    command: &[OsString],
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    child::close_inherited();
+    let mut held = match get(globals, &wanted, claim, output)? {
+        Ok(held) => held,
+        Err(exit) => return Ok(exit),
+    };
+    if command.is_empty() {
+        return stay(held, &wanted.name, output)?.exit(&wanted.name);
+    }
+    let ending = held.run(command, output.voice());
+    held.release(&wanted.name, matches!(ending, Ok(Ending::Lost(_))), output);
+    ending?.exit(&wanted.name)
+}
+
+/// Acquires the lock, or returns the exit code for not getting it.
+pub(crate) fn get(
+    globals: &Globals,
+    wanted: &Wanted,
+    claim: &flags::Claim,
+    output: &mut Output,
+) -> Result<Result<Held, Exit>, CliError> {
+    let wait = claim.nonblock.then_some(globals.timeout).or(claim.wait);
+    let give_up_at = wait.map(|wait| BootTime::now() + wait);
+    let no_wait = claim.nonblock || claim.wait.is_some_and(|wait| wait.is_zero());
+    let client = Client::lasting(globals)?;
+    let mut held_lease = if give_up_at.is_some() && !no_wait {
+        HeldLease::begin_patiently(client, claim.ttl, give_up_at, None)?
+    } else {
+        HeldLease::begin(client, claim.ttl)?
+    };
+    // From here on a signal has to wait until the claim is given back.
+    let signals = Signals::catch()?;
+    loop {
+        let lock = wanted.claim(held_lease.id, no_wait);
+        let outcome = Claim::new(lock, no_wait, give_up_at, &mut held_lease, signals).wait(output);
+        match outcome {
+            Ok(Outcome::Held(token)) => return Ok(Ok(Held { held_lease, token, signals })),
+            Ok(Outcome::Lapsed) => {
+                output.note("the lease ended while waiting; rejoining the queue");
+                let client = held_lease.another_client();
+                held_lease = match HeldLease::begin_patiently(
+                    client,
+                    claim.ttl,
+                    give_up_at,
+                    Some(signals),
+                ) {
+                    Ok(held_lease) => held_lease,
+                    Err(problem) => {
+                        return signals.ending().map(signals::die_of).map(Err).ok_or(problem);
+                    }
+                };
+            }
+            Ok(Outcome::Interrupted(signal)) => {
+                give_back(held_lease, None, output);
+                return Ok(Err(signals::die_of(signal)));
+            }
+            Err(problem) => {
+                let (client, lease) = (held_lease.another_client(), held_lease.id);
+                give_back(held_lease, None, output);
+                if problem.code != Code::Node(ErrorCode::Busy) {
+                    return Err(problem);
+                }
+                let hint = holder::describe(client, &wanted.name, lease).unwrap_or_else(|| {
+                    format!("distdbctl leader {} shows who holds it", wanted.name)
+                });
+                output.fail(&problem.with_hint(hint));
+                return Ok(Err(Exit::of_code(Some(claim.conflict_exit_code.into()))));
+            }
+        }
+    }
+}
+
+/// Holds it until stdin ends.
+fn stay(mut held: Held, name: &Key, output: &mut Output) -> Result<Ending, CliError> {
+    let Held { held_lease, token, signals } = &mut held;
+    let outcome = tell(*token, held_lease, output).and_then(|()| wait(held_lease, signals));
+    held.release(name, matches!(outcome, Ok(Stay::Lost(_))), output);
+    Ok(match outcome? {
+        Stay::Over => Ending::Ended(Exit::DONE),
+        Stay::Interrupted(signal) => Ending::Ended(signals::die_of(signal)),
+        Stay::Lost(why) => Ending::Lost(why),
+    })
+}
+
+/// The token alone, or as JSON with its lease, for a script that goes on once it is there.
+fn tell(token: u64, held_lease: &HeldLease, output: &mut Output) -> Result<(), CliError> {
+    let claimed = Claimed { token, lease: held_lease.id };
+    output.answer(&CommandOutput::new(Text::plain(token), claimed))?;
+    output.flush()
+}
+
+/// Why it is held no longer.
+enum Stay {
+    Over,
+    Interrupted(Signal),
+    Lost(String),
+}
+
+fn wait(held_lease: &mut HeldLease, signals: &Signals) -> Result<Stay, CliError> {
+    let alarm = Alarm::new()?;
+    let stdin = io::stdin();
+    loop {
+        if let Err(problem) = held_lease.turn() {
+            return Ok(Stay::Lost(problem.message));
+        }
+        let kill_at = held_lease.deadlines().kill_at;
+        if BootTime::now() >= kill_at {
+            return Ok(Stay::Lost("the lease could not be renewed in time".to_owned()));
+        }
+        if let Some(signal) = signals.ending() {
+            return Ok(Stay::Interrupted(signal));
+        }
+        if waiting::has_ended(stdin.as_fd()) {
+            return Ok(Stay::Over);
+        }
+        let _ = alarm.set(kill_at.min(held_lease.wake_at()));
+        let ours = [alarm.as_fd(), signals.as_fd(), stdin.as_fd()];
+        waiting::until_readable(ours.into_iter().chain(held_lease.as_fd()));
+    }
+}
+
+/// Releases the lock. If that fails, it is released when its lease expires.
+pub(crate) fn give_back(held_lease: HeldLease, claim: Option<(&Key, u64)>, output: &Output) {
+    let Err(problem) = held_lease.end(claim) else { return };
+    if !problem.is_lease_over() {
+        output.note(&format!(
+            "could not release the lock ({problem}); it is released when its lease expires"
+        ));
+    }
+}
+
+/// The error for work that was done, but may be done again because others don't know of it.
+pub(crate) fn unrecorded(why: &CliError) -> CliError {
+    let message = format!("the command has ended, but its result could not be stored: {why}");
+    CliError::from(Failure::new(ErrorCode::LeaseLost, message)).with_hint("it may be run again")
+}

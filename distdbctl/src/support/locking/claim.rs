@@ -1,0 +1,139 @@
+//! Waits for a lock, and keeps the lease of the claim alive meanwhile.
+
+use std::time::Duration;
+
+use common::client::{Machine, lock};
+use common::key::Key;
+use common::ops::failure::ErrorCode;
+use common::ops::request::Request;
+use distdb_client::raw::Clock;
+use nix::sys::signal::Signal;
+
+use crate::process::boottime::{Alarm, BootTime};
+use crate::process::signals::Signals;
+use crate::process::waiting;
+use crate::support::locking::held_lease::{HeldLease, not_renewed};
+use crate::support::locking::holder;
+use crate::term::client::Client;
+use crate::term::error::{CliError, Code};
+use crate::term::output::Output;
+
+/// A shorter wait is not worth a message.
+const NOTE_AFTER: Duration = Duration::from_millis(300);
+
+/// What came of a claim.
+#[derive(Debug)]
+pub(super) enum Outcome {
+    /// It is ours, under this token.
+    Held(u64),
+    /// The lease has ended before: the position in the queue is lost.
+    Lapsed,
+    /// A signal came first.
+    Interrupted(Signal),
+}
+
+/// A claim to a lock that was not granted yet.
+pub(super) struct Claim<'a> {
+    name: Key,
+    /// Whether to fail at once if the lock is taken.
+    no_wait: bool,
+    claim: lock::Claim,
+    held_lease: &'a mut HeldLease,
+    signals: &'a Signals,
+    /// Separate from the lease's client, whose keep-alives must not be blocked.
+    client: Client,
+    /// The lease's count of reconnections when the claim was sent.
+    reconnects: u64,
+}
+
+impl<'a> Claim<'a> {
+    pub(super) fn new(
+        lock: Request,
+        no_wait: bool,
+        give_up_at: Option<BootTime>,
+        held_lease: &'a mut HeldLease,
+        signals: &'a Signals,
+    ) -> Self {
+        let (client, now) = (held_lease.another_client(), Clock::Boot.now());
+        let name = lock.key().expect("a lock has a name").clone();
+        let give_up_at = give_up_at.map(|at| now + at.remaining());
+        let claim = lock::Claim::new(now, lock, give_up_at, client.policy());
+        Self { name, no_wait, claim, held_lease, signals, client, reconnects: 0 }
+    }
+
+    /// Waits until the lock is granted and enough of the lease is left to start a command.
+    pub(super) fn wait(mut self, output: &Output) -> Result<Outcome, CliError> {
+        let alarm = Alarm::new()?;
+        let (mut token, mut renew_by, mut was_overdue) = (None, None, false);
+        let is_watched = !self.no_wait && output.has_spectator();
+        let mut note_at = is_watched.then(|| BootTime::now() + NOTE_AFTER);
+        loop {
+            if let Err(problem) = self.held_lease.turn() {
+                return lapsed(problem);
+            }
+            if let Some(signal) = self.signals.ending() {
+                return Ok(Outcome::Interrupted(signal));
+            }
+            if token.is_none() {
+                match self.turn() {
+                    Ok(answer) => token = answer,
+                    Err(problem) if problem.code == Code::Node(ErrorCode::LeaseLost) => {
+                        return lapsed(problem);
+                    }
+                    Err(problem) => return Err(problem),
+                }
+            }
+            if let Some(token) = token.filter(|_| self.held_lease.is_fresh()) {
+                return Ok(Outcome::Held(token));
+            }
+            // Keep-alives that commit too late to count would keep the lock for ever.
+            if token.is_some()
+                && renew_by.get_or_insert_with(|| self.held_lease.patience()).remaining().is_zero()
+            {
+                return Err(not_renewed());
+            }
+            if token.is_none() && note_at.take_if(|at| BootTime::now() >= *at).is_some() {
+                self.note_holder(output);
+            }
+            let is_overdue = BootTime::now() >= self.held_lease.deadlines().kill_at;
+            if !std::mem::replace(&mut was_overdue, is_overdue) && is_overdue && token.is_none() {
+                output.note(
+                    "still waiting, but the lease is not renewed; distdbctl explain shows why",
+                );
+            }
+            self.sleep(&alarm, token.is_some(), note_at);
+        }
+    }
+
+    fn note_holder(&self, output: &Output) {
+        let client = self.held_lease.another_client();
+        if let Some(holder) = holder::describe(client, &self.name, self.held_lease.id) {
+            output.note(&format!("{holder}; waiting"));
+        }
+    }
+
+    /// Asks where that is due, and looks for the answer.
+    fn turn(&mut self) -> Result<Option<u64>, CliError> {
+        if self.reconnects != self.held_lease.reconnects() {
+            (self.client, self.reconnects) =
+                (self.held_lease.another_client(), self.held_lease.reconnects());
+            self.claim.on_moved(Clock::Boot.now());
+        }
+        Ok(self.client.turn(&mut self.claim, Clock::Boot)?.map(|claimed| claimed.token))
+    }
+
+    fn sleep(&self, alarm: &Alarm, is_granted: bool, note_at: Option<BootTime>) {
+        let ask_at = self.claim.wake_at().map(BootTime::from);
+        let others = [ask_at, note_at].into_iter().flatten().filter(|_| !is_granted);
+        let _ = alarm.set(others.fold(self.held_lease.wake_at(), BootTime::min));
+        let link = self.client.as_fd().filter(|_| !is_granted);
+        let ours = [Some(alarm.as_fd()), Some(self.signals.as_fd())];
+        let fds = ours.into_iter().chain([self.held_lease.as_fd(), link]);
+        waiting::until_readable(fds.flatten());
+    }
+}
+
+/// An ended lease is an ordinary outcome; any other problem is an error.
+fn lapsed(problem: CliError) -> Result<Outcome, CliError> {
+    if problem.is_lease_over() { Ok(Outcome::Lapsed) } else { Err(problem) }
+}

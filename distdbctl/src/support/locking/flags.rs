@@ -1,0 +1,24 @@
+//! The flags that `lock` and `elect` share.
+
+use std::time::Duration;
+
+use clap::Args as ClapArgs;
+
+use crate::term::arguments::{duration_or_zero, ttl};
+
+// What holding takes.
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Claim {
+    /// Fail instead of waiting
+    #[arg(short = 'n', long, visible_alias = "nb", alias = "nonblocking")]
+    pub(crate) nonblock: bool,
+    /// Wait at most this long
+    #[arg(short, long, value_name = "DURATION", conflicts_with = "nonblock", value_parser = duration_or_zero)]
+    pub(crate) wait: Option<Duration>,
+    /// The exit code if it is busy with -n, or still busy after -w
+    #[arg(short = 'E', long, value_name = "CODE", default_value_t = 4)]
+    pub(crate) conflict_exit_code: u8,
+    /// Release the lock after this time if the holder loses contact
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = ttl)]
+    pub(crate) ttl: Duration,
+}

@@ -1,0 +1,193 @@
+//! Keeps the lease of a command alive from the command's own loop, and revokes it afterwards.
+
+use std::os::fd::BorrowedFd;
+use std::time::{Duration, Instant};
+
+use common::client::lease::KeepAlive;
+use common::client::{Machine, Patience};
+use common::identity::LeaseId;
+use common::key::Key;
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::locks::{Claimant, LeaseGrant, NamedLease, Unlock};
+use common::ops::reply::{Lease, Revoked, Unlocked};
+use common::ops::request::Request;
+use common::time::millis;
+use distdb_client::raw::Clock;
+use serde::de::DeserializeOwned;
+
+use crate::process::boottime::BootTime;
+use crate::process::helper::guard::Deadlines;
+use crate::process::signals::Signals;
+use crate::process::waiting;
+use crate::term::client::{Client, Deadline};
+use crate::term::error::{CliError, Code, OwnCode};
+
+/// A live node accepts a connection at once.
+const CONNECT_MAX: Duration = Duration::from_millis(100);
+
+/// However short the wait for a lock is, a healthy cluster gets this long to grant its lease.
+const GRANT_MIN: Duration = Duration::from_secs(1);
+
+/// A lease, with the client that keeps it alive.
+#[derive(Debug)]
+pub(crate) struct HeldLease {
+    client: Client,
+    pub(crate) id: LeaseId,
+    keep_alive: KeepAlive,
+}
+
+impl HeldLease {
+    /// Begins a lease.
+    pub(crate) fn begin(mut client: Client, ttl: Duration) -> Result<Self, CliError> {
+        let deadline = client.deadline();
+        let (lease, keep_alive) = grant(&mut client, ttl, deadline)?;
+        Ok(Self { client, id: lease, keep_alive })
+    }
+
+    /// The same through an outage: until `give_up_at`, or a terminating signal among `signals`.
+    pub(super) fn begin_patiently(
+        mut client: Client,
+        ttl: Duration,
+        give_up_at: Option<BootTime>,
+        signals: Option<&Signals>,
+    ) -> Result<Self, CliError> {
+        let left = || give_up_at.map_or(Duration::MAX, BootTime::remaining);
+        loop {
+            // In rounds, because the lease counts from the start of the request that gets it.
+            let deadline = Deadline::after(left().max(GRANT_MIN).min(client.timeout()));
+            let problem = match grant(&mut client, ttl, deadline) {
+                Ok((lease, keep_alive)) => return Ok(Self { client, id: lease, keep_alive }),
+                // Whether a lease was granted that nobody uses is no unknown outcome for the user.
+                Err(problem) if problem.code == Code::Node(ErrorCode::LeaderLost) => {
+                    Failure::new(ErrorCode::NoLeader, "the cluster has lost its leader").into()
+                }
+                Err(problem) => CliError { applied: None, ..problem },
+            };
+            let pause = client.pause_after(&problem);
+            let is_mistyped = problem.code == Code::Own(OwnCode::UnknownNode);
+            if is_mistyped
+                || !client.may_pass(&problem, Patience::Lasting)
+                || pause >= left()
+                || signals.and_then(Signals::ending).is_some()
+            {
+                return Err(problem);
+            }
+            waiting::until_readable_by(signals.map(Signals::as_fd), Some(Instant::now() + pause));
+        }
+    }
+
+    /// Until when the lease is certainly ours.
+    pub(crate) fn deadlines(&self) -> Deadlines {
+        let (term_at, kill_at) = (self.keep_alive.warn_at(), self.keep_alive.deadline());
+        Deadlines { term_at: term_at.into(), kill_at: kill_at.into() }
+    }
+
+    /// Whether there is enough of it left to begin something.
+    pub(crate) fn is_fresh(&self) -> bool {
+        self.keep_alive.is_fresh(Clock::Boot.now())
+    }
+
+    /// Renews it until there is enough left to begin something: a request may have taken long.
+    pub(crate) fn freshen(&mut self) -> Result<(), CliError> {
+        let deadline = self.client.deadline();
+        while self.turn().map(|_| !self.is_fresh())? {
+            if deadline.remaining().is_zero() {
+                return Err(not_renewed());
+            }
+            let wake_at = Instant::now() + self.wake_at().remaining();
+            waiting::until_readable_by(self.as_fd(), Some(wake_at));
+        }
+        Ok(())
+    }
+
+    /// Stores the result of the work. This is tried for a TTL at least, or the work is done twice.
+    pub(crate) fn conclude<R: DeserializeOwned>(&self, request: &Request) -> Result<R, CliError> {
+        let reply = self.client.another().ask_until(request, self.patience())?;
+        Ok(reply.result.expect("it is good news"))
+    }
+
+    /// The timeout from now on, or a TTL if that is longer.
+    pub(crate) fn patience(&self) -> Deadline {
+        Deadline::after(self.keep_alive.ttl().max(self.client.timeout()))
+    }
+
+    /// When there is something to do, even if nothing has come.
+    pub(crate) fn wake_at(&self) -> BootTime {
+        self.keep_alive.wake_at().expect("a keep-alive is always due or awaited").into()
+    }
+
+    /// Readable once there is something to do.
+    pub(crate) fn as_fd(&self) -> Option<BorrowedFd<'_>> {
+        self.client.as_fd()
+    }
+
+    /// How often the connection was dropped because its node seemed to have failed.
+    pub(crate) fn reconnects(&self) -> u64 {
+        self.keep_alive.reconnects()
+    }
+
+    /// A second client that starts with the lease's current node.
+    pub(crate) fn another_client(&self) -> Client {
+        self.client.another()
+    }
+
+    /// Sends and receives keep-alives. Returns whether one was confirmed; fails if the lease ended.
+    pub(crate) fn turn(&mut self) -> Result<bool, CliError> {
+        let mut is_renewed = false;
+        while self.client.turn(&mut self.keep_alive, Clock::Boot)?.is_some() {
+            is_renewed = true;
+        }
+        Ok(is_renewed)
+    }
+
+    /// Releases the claim, if any, and revokes the lease. If that times out, expiry does both.
+    pub(crate) fn end(self, claim: Option<(&Key, u64)>) -> Result<(), CliError> {
+        // On a new connection: on the old one there may be an answer that nobody waits for.
+        let mut client = self.client.another();
+        let last = self.deadlines().kill_at.remaining();
+        let last = last.clamp(CONNECT_MAX, client.timeout().max(CONNECT_MAX));
+        let deadline = Deadline::after(last);
+        if let Some((name, token)) = claim {
+            let by = Claimant::Token(token);
+            let unlock = Request::Unlock(Unlock { name: name.clone(), by });
+            client.ask_until::<Unlocked>(&unlock, deadline)?;
+        }
+        client.ask_until::<Revoked>(&self.revoke(), deadline).map(drop)
+    }
+
+    /// Tries to revoke a lease that we consider lost, so that others need not wait if it is not.
+    pub(crate) fn abandon(self) {
+        let deadline = Deadline::after(CONNECT_MAX);
+        let _ = self.client.another().ask_until::<Revoked>(&self.revoke(), deadline);
+    }
+
+    fn revoke(&self) -> Request {
+        Request::LeaseRevoke(NamedLease { lease: self.id })
+    }
+}
+
+fn grant(
+    client: &mut Client,
+    ttl: Duration,
+    deadline: Deadline,
+) -> Result<(LeaseId, KeepAlive), CliError> {
+    let request = Request::LeaseGrant(LeaseGrant::new(millis(ttl)));
+    // Of several tries the last was heard; what is counted from the first is safe.
+    let sent = Clock::Boot.now();
+    let reply: Lease = client.ask_until(&request, deadline)?.result.expect("it is good news");
+    Ok((reply.lease, KeepAlive::new(sent, &reply, client.policy())))
+}
+
+/// The error for a lock that was lost while held.
+pub(crate) fn lost(name: &Key, why: &str) -> CliError {
+    let message = format!("{} was lost: {why}", name.as_str());
+    CliError::from(Failure::new(ErrorCode::LeaseLost, message))
+        .with_hint("another client may already hold it")
+}
+
+/// No keep-alive was confirmed within a third of the TTL.
+pub(super) fn not_renewed() -> CliError {
+    let message = "the lease could not be renewed in time; the command was not started";
+    let hint = "choose a longer --ttl; distdbctl explain shows slow disks and links";
+    Failure::new(ErrorCode::LeaseLost, message).with_hint(hint).into()
+}

@@ -1,0 +1,36 @@
+//! Finds out who holds a lock, for a user who did not get it.
+
+use std::time::Duration;
+
+use common::identity::LeaseId;
+use common::key::Key;
+use common::ops::locks::Leader;
+use common::ops::reply::Holder;
+use common::ops::request::{Call, Request};
+
+use crate::term::answer;
+use crate::term::client::{Client, Deadline, decode};
+
+/// The answer only improves a message, and no lease is renewed while we wait for it.
+const LOOKUP_MAX: Duration = Duration::from_millis(500);
+
+/// Enough for the default value, HOST:PID. One given with `--value` may be much longer.
+const VALUE_CHARS_MAX: usize = 100;
+
+/// Says who holds `name`. `None` if it is free, is ours, or the node does not answer in time.
+pub(super) fn describe(mut client: Client, name: &Key, ours: LeaseId) -> Option<String> {
+    let call = Call::new(Request::Leader(Leader::new(name.clone())));
+    let line = client.ask_once(&call, Deadline::after(LOOKUP_MAX)).ok()?;
+    let holder: Holder = decode::result(&line).ok()?;
+    let lease = holder.lease.filter(|lease| *lease != ours)?;
+    let value = answer::value(&holder.value, &holder.value_b64).ok()?.unwrap_or_default();
+    let who =
+        if value.is_empty() { "another client".into() } else { String::from_utf8_lossy(&value) };
+    // Another client chose the value, so control characters must not reach the terminal.
+    let who = who.replace(char::is_control, " ");
+    let others = match holder.holders {
+        0 | 1 => String::new(),
+        holders => format!(" and {} more", holders - 1),
+    };
+    Some(format!("{name} is held by {who:.VALUE_CHARS_MAX$} (lease {lease}){others}"))
+}

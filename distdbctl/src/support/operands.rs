@@ -1,0 +1,57 @@
+//! Turns the values and prefixes on a command line into those of a request.
+
+use std::ffi::OsStr;
+use std::io::{IsTerminal, Read, stdin};
+use std::os::unix::ffi::OsStrExt;
+
+use common::ops::failure::{ErrorCode, Failure};
+use common::sizes::RAFT_VALUE_BYTES_MAX;
+use common::value::Value;
+
+use crate::support::flags::Source;
+use crate::term::arguments;
+use crate::term::error::{CliError, OwnCode};
+
+pub(crate) fn value_of(text: &OsStr) -> Result<Value, CliError> {
+    checked(text.as_encoded_bytes().to_vec())
+}
+
+/// The value that the command line has, or stdin.
+pub(crate) fn value(source: &Source) -> Result<Value, CliError> {
+    match &source.value {
+        Some(value) if source.is_literal || value != "-" => checked(value.as_bytes().to_vec()),
+        None if stdin().is_terminal() => {
+            Err(CliError::usage("VALUE is missing, and stdin is a terminal").with_hint(
+                "pass VALUE, redirect a file with < FILE, or use '-' to read from the terminal",
+            ))
+        }
+        None | Some(_) => checked(read_value()?),
+    }
+}
+
+fn read_value() -> Result<Vec<u8>, CliError> {
+    let mut bytes = Vec::new();
+    // One byte past the bound tells a value that is too long from one that just fits.
+    let mut limited = stdin().lock().take(RAFT_VALUE_BYTES_MAX as u64 + 1);
+    match limited.read_to_end(&mut bytes) {
+        Ok(_) => Ok(bytes),
+        Err(error) => Err(CliError::new(OwnCode::Input, format!("can't read stdin: {error}"))),
+    }
+}
+
+pub(crate) fn checked(bytes: Vec<u8>) -> Result<Value, CliError> {
+    let is_cut = bytes.len() > RAFT_VALUE_BYTES_MAX;
+    Value::try_from(bytes).map_err(|error| {
+        let message = if is_cut {
+            "value is longer than the limit of 1,572,864 bytes".to_owned()
+        } else {
+            error.to_string()
+        };
+        Failure::new(ErrorCode::TooLarge, message).into()
+    })
+}
+
+/// Without one, all keys are meant.
+pub(crate) fn prefix(text: Option<&OsStr>) -> Result<String, CliError> {
+    text.map_or(Ok(String::new()), arguments::prefix)
+}

@@ -1,0 +1,137 @@
+//! Reads the input, and sends its requests.
+
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, SyncSender, TrySendError};
+use std::time::Duration;
+
+use common::client::pipeline::{Asked, Order};
+use common::ops::Id;
+use common::ops::request::Call;
+use distdb_client::raw::Writer;
+
+use crate::support::pipeline::source::{Next, Refused, Source};
+use crate::term::client::session::pipelined::Running;
+use crate::term::error::CliError;
+
+/// A line of input, on its way from the sender to the receiver.
+pub(super) enum Pending<T> {
+    /// It was sent, and will be answered.
+    Sent {
+        id: u64,
+        known: T,
+        may_change: bool,
+    },
+    Refused(Refused),
+    /// The input can't be read any further.
+    Unreadable(CliError),
+}
+
+impl<T> Pending<T> {
+    pub(super) fn may_change(&self) -> bool {
+        matches!(self, Self::Sent { may_change: true, .. })
+    }
+}
+
+/// Why the sender stops early: nobody takes what it sends.
+struct Stop;
+
+/// The sending half.
+pub(super) struct Sender<T> {
+    writer: Writer,
+    queue: SyncSender<Pending<T>>,
+    /// Has an element for each answer that the receiver has taken.
+    answered: Receiver<()>,
+    /// Requests without an answer, as far as is known.
+    unanswered: usize,
+    order: Order,
+    timeout: Duration,
+    session: Option<Arc<Running>>,
+    id: u64,
+}
+
+impl<T> Sender<T> {
+    pub(super) fn new(
+        writer: Writer,
+        (queue, answered): (SyncSender<Pending<T>>, Receiver<()>),
+        timeout: Duration,
+        session: Option<Arc<Running>>,
+    ) -> Self {
+        let order = Order::new(session.is_some());
+        Self { writer, queue, answered, unanswered: 0, order, timeout, session, id: 0 }
+    }
+
+    /// Sends all requests. Once it returns, the queue has an end.
+    pub(super) fn run(mut self, mut source: impl Source<Known = T>) {
+        // Nobody takes what is left: then nobody needs to know.
+        let _ = self.send_all(&mut source).and_then(|()| self.flush());
+    }
+
+    fn send_all(&mut self, source: &mut impl Source<Known = T>) -> Result<(), Stop> {
+        loop {
+            if !source.is_ready() {
+                self.flush()?; // The next line may be long in coming.
+            }
+            self.id += 1;
+            match source.next(self.id) {
+                Next::Ask(asked, known) => self.send(asked, known)?,
+                Next::Nothing => {}
+                Next::Refused(last) if last.is_last => return self.queue(Pending::Refused(last)),
+                Next::Refused(refused) => self.queue(Pending::Refused(refused))?,
+                Next::Broken(problem) => return self.queue(Pending::Unreadable(problem)),
+                Next::End => return Ok(()),
+            }
+        }
+    }
+
+    fn send(&mut self, asked: Asked, known: T) -> Result<(), Stop> {
+        self.keep_order(&asked)?;
+        let may_change = asked.may_change();
+        self.queue(Pending::Sent { id: self.id, known, may_change })?;
+        let line = self.line(asked);
+        self.writer.send(&line).map_err(|_| Stop)
+    }
+
+    /// Waits for the earlier answers, if the request must see what those lines did.
+    fn keep_order(&mut self, asked: &Asked) -> Result<(), Stop> {
+        self.unanswered -= self.answered.try_iter().count();
+        if self.order.add(asked) {
+            self.flush()?;
+            while self.unanswered > 0 {
+                self.answered.recv().map_err(|_| Stop)?;
+                self.unanswered -= 1;
+            }
+        }
+        self.unanswered += 1;
+        Ok(())
+    }
+
+    fn line(&self, asked: Asked) -> Vec<u8> {
+        match asked {
+            Asked::Line { line, .. } => line,
+            Asked::Command(mut call) => {
+                if let Some(session) = &self.session {
+                    session.tell(&mut call.request);
+                }
+                let (id, timeout) = (Some(Id::Unsigned(self.id)), Some(self.timeout));
+                Call { id, timeout, ..*call }.to_line()
+            }
+        }
+    }
+
+    /// Queues what the receiver is to wait for. If the queue is full, all answers that could
+    /// drain it must have been requested.
+    fn queue(&mut self, pending: Pending<T>) -> Result<(), Stop> {
+        match self.queue.try_send(pending) {
+            Ok(()) => Ok(()),
+            Err(TrySendError::Disconnected(_)) => Err(Stop),
+            Err(TrySendError::Full(pending)) => {
+                self.flush()?;
+                self.queue.send(pending).map_err(|_| Stop)
+            }
+        }
+    }
+
+    fn flush(&mut self) -> Result<(), Stop> {
+        self.writer.flush().map_err(|_| Stop) // The receiver finds out, and says so.
+    }
+}

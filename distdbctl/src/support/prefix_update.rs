@@ -1,0 +1,266 @@
+//! Changes the keys with a prefix to a wanted state in one transaction, for `apply` and `revert`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use common::client::retry::modes_of;
+use common::identity::LeaseId;
+use common::key::Key;
+use common::modes::{Mode, ModeTable};
+use common::ops::bytes;
+use common::ops::compare::{Relation, Target};
+use common::ops::failure::{Applied, ErrorCode, Failure};
+use common::ops::fenced::{FencedTransaction, KeyCount};
+use common::ops::keys::{Moment, Range};
+use common::ops::reply::{Difference, Item, List};
+use common::ops::request::{Call, Request};
+use common::ops::scan::{DeleteRange, Page, Scan};
+use common::ops::span::Span;
+use common::ops::status::Status;
+use common::ops::transaction::{Assign, Comparison, STEPS_MAX, Step, Transacted, Transaction};
+use common::sizes::LINE_BYTES_MAX;
+use common::value::Value;
+
+use crate::support::printing::differences;
+use crate::support::{binary_keys, operands};
+use crate::term::answer;
+use crate::term::client::{Client, decode};
+use crate::term::error::{CliError, Code};
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+
+/// So many keys can each have a condition, beside the one for their prefix.
+const NAMED_MAX: usize = STEPS_MAX - 1;
+
+/// What a key has, or should have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Setting {
+    pub(crate) value: Value,
+    pub(crate) lease: Option<LeaseId>,
+}
+
+impl Setting {
+    pub(crate) fn of(item: &Item) -> Result<Self, CliError> {
+        Ok(Self { value: operands::checked(answer::of(item)?)?, lease: item.lease })
+    }
+}
+
+/// The keys in raft mode with a prefix, at one moment.
+pub(crate) struct Keys {
+    prefix: String,
+    modes: ModeTable,
+    at: Moment,
+    /// Whether binary keys were read, too.
+    has_binary: bool,
+    /// That of the latest write to any of them. All later writes have a higher one.
+    revision: u64,
+    pub(crate) settings: BTreeMap<Key, Setting>,
+}
+
+impl Keys {
+    pub(crate) fn read(
+        client: &mut Client,
+        prefix: &str,
+        at: Option<Moment>,
+    ) -> Result<Self, CliError> {
+        let modes = modes(client)?;
+        if !modes.may_have(prefix, Mode::Raft) {
+            return Err(needs_raft(prefix, modes.mode_of(prefix)));
+        }
+        let at = at.map_or_else(|| latest(client, prefix).map(Moment::Revision), Ok)?;
+        let (mut revision, mut settings) = (0, BTreeMap::new());
+        for item in items_at(client, prefix, at, &modes)? {
+            revision = revision.max(item.mod_revision);
+            settings.insert(item.key.clone(), Setting::of(&item)?);
+        }
+        Ok(Self { prefix: prefix.to_owned(), modes, at, has_binary: false, revision, settings })
+    }
+
+    /// Whether there were binary keys with the prefix.
+    pub(crate) fn omits_any(&self, client: &mut Client) -> Result<bool, CliError> {
+        binary_keys::has_any(client, &self.prefix, Some(self.at))
+    }
+
+    /// Reads these, too.
+    pub(crate) fn add_binary(&mut self, client: &mut Client) -> Result<(), CliError> {
+        self.has_binary = true;
+        binary_keys::pages(client, &self.prefix, Some(self.at), |items| {
+            for item in items {
+                self.revision = self.revision.max(item.mod_revision);
+                self.settings.insert(item.key.clone(), Setting::of(&item)?);
+            }
+            Ok(())
+        })
+    }
+
+    /// Writes what differs, unless these keys have changed since they were read, and prints it.
+    pub(crate) fn change_to(
+        &self,
+        wanted: &BTreeMap<Key, Setting>,
+        is_dry_run: bool,
+        client: &mut Client,
+        output: &mut Output,
+    ) -> Result<Exit, CliError> {
+        let mut modes = wanted.keys().map(|key| (key.as_str(), self.modes.mode_of(key.as_str())));
+        if let Some((key, mode)) = modes.find(|(_, mode)| *mode != Mode::Raft) {
+            return Err(needs_raft(key, mode));
+        }
+        if [Mode::Causal, Mode::Broadcast].iter().any(|it| self.modes.may_have(&self.prefix, *it)) {
+            output.note("keys in causal and broadcast mode stay as they are");
+        }
+        let changes = differences(&self.settings, wanted);
+        if changes.is_empty() {
+            output.note("nothing to change");
+            return Ok(Exit::DONE);
+        }
+        let request = self.request(&changes, wanted).map_err(|it| it.applied(Applied::No))?;
+        if is_dry_run {
+            if let Some(raft) = client.ask::<Status>(&Request::Status)?.raft {
+                let checked = request.check_version(raft.cluster_version);
+                checked.map_err(|it| self.explain(it.into()).applied(Applied::No))?;
+            }
+            return output.answer(&differences::listed(changes)?);
+        }
+        let done: Transacted = client.ask(&request).map_err(|it| self.explain(it))?;
+        if !done.succeeded {
+            let message = format!(
+                "another client has changed {:?} meanwhile; nothing was applied",
+                self.prefix
+            );
+            let problem = CliError::from(Failure::new(ErrorCode::ConditionFailed, message));
+            return Err(problem.with_hint("check its history, and try again").applied(Applied::No));
+        }
+        let printed = output.answer(&differences::listed(changes)?).and_then(|_| output.flush());
+        printed.map_err(|problem| problem.applied(Applied::Yes))?;
+        output.note(&format!("written as revision {}", done.revision));
+        Ok(Exit::DONE)
+    }
+
+    /// Says why the command needs a newer cluster.
+    fn explain(&self, problem: CliError) -> CliError {
+        let is_old = matches!(problem.code, Code::Node(ErrorCode::Version | ErrorCode::UnknownOp));
+        if !is_old || self.settings.len() <= NAMED_MAX {
+            return problem;
+        }
+        let message = format!(
+            "{:?} has {} keys, and guarding more than {NAMED_MAX} against concurrent changes needs \
+             cluster version 3; nothing was applied",
+            self.prefix,
+            self.settings.len()
+        );
+        CliError { message, ..problem }.with_hint(
+            "upgrade all nodes and run distdbctl upgrade finalize, or use longer prefixes",
+        )
+    }
+
+    fn request(
+        &self,
+        changes: &[Difference],
+        wanted: &BTreeMap<Key, Setting>,
+    ) -> Result<Request, CliError> {
+        let too_large = |size, unit, limit| {
+            let message =
+                format!("the change has {size} {unit}, but one transaction is limited to {limit}");
+            let failure = Failure::new(ErrorCode::TooLarge, message);
+            Err(failure.with_hint("nothing was applied; split it by longer prefixes").into())
+        };
+        if changes.len() > STEPS_MAX {
+            return too_large(changes.len(), "keys", STEPS_MAX);
+        }
+        let steps = changes.iter().map(|it| self.step(&it.key, wanted.get(&it.key)));
+        let call = Call::new(self.unless_changed(Transaction::of(steps)));
+        let bytes = call.to_line().len();
+        if bytes > LINE_BYTES_MAX {
+            too_large(bytes, "bytes", LINE_BYTES_MAX)
+        } else {
+            Ok(call.request)
+        }
+    }
+
+    /// One condition finds any put. Without a put, a deletion shows in the number of keys. Counting
+    /// needs cluster version 3, so the keys are named instead if they are few.
+    fn unless_changed(&self, mut transaction: Transaction) -> Request {
+        let all = Span::prefix(&self.prefix);
+        let all = if self.has_binary { all.with_binary() } else { all };
+        let no_put = Comparison::new(all.clone(), Relation::Less, Target::Mod(self.revision + 1));
+        transaction.compares.push(no_put);
+        if self.settings.len() > NAMED_MAX {
+            let mut counted = FencedTransaction::new(transaction);
+            counted.counts.push(KeyCount::new(all, self.settings.len() as u64));
+            return Request::TransactFenced(counted);
+        }
+        let exists =
+            |key: &Key| Comparison::new(key.clone().into(), Relation::Greater, Target::Version(0));
+        transaction.compares.extend(self.settings.keys().map(exists));
+        Request::Transact(transaction)
+    }
+
+    fn step(&self, key: &Key, wanted: Option<&Setting>) -> Step {
+        let Some(Setting { value, lease }) = wanted else {
+            return Step::DeleteRange(DeleteRange::new(key.clone().into()));
+        };
+        let mut put = Assign::new(key.clone());
+        put.value = Some(value.clone());
+        put.keep_lease =
+            lease.is_some() && self.settings.get(key).is_some_and(|now| now.lease == *lease);
+        put.lease = lease.filter(|_| !put.keep_lease);
+        Step::Put(put)
+    }
+}
+
+/// The current revision of raft mode, whatever the modes within the prefix.
+pub(crate) fn latest(client: &mut Client, prefix: &str) -> Result<u64, CliError> {
+    let mut scan = Scan::new(Span::prefix(prefix));
+    scan.count_only = true;
+    client.ask::<Page>(&Request::Scan(scan))?.revision.ok_or_else(decode::contradictory)
+}
+
+/// Only those in raft mode.
+pub(crate) fn items_at(
+    client: &mut Client,
+    prefix: &str,
+    at: Moment,
+    modes: &ModeTable,
+) -> Result<Vec<Item>, CliError> {
+    let (range, mut items) =
+        (Range { prefix: prefix.to_owned(), at: Some(at), ..Range::new() }, Vec::new());
+    client.pages(Request::List(range), |_, page: List| {
+        items.extend(
+            page.items.into_iter().filter(|it| modes.mode_of(it.key.as_str()) == Mode::Raft),
+        );
+        Ok(())
+    })?;
+    Ok(items)
+}
+
+/// The keys whose values differ.
+pub(crate) fn differences(
+    before: &BTreeMap<Key, Setting>,
+    after: &BTreeMap<Key, Setting>,
+) -> Vec<Difference> {
+    let keys = BTreeSet::from_iter(before.keys().chain(after.keys()));
+    keys.into_iter().filter_map(|key| difference(key, before.get(key), after.get(key))).collect()
+}
+
+pub(crate) fn difference(
+    key: &Key,
+    before: Option<&Setting>,
+    after: Option<&Setting>,
+) -> Option<Difference> {
+    let values = [before, after].map(|setting| setting.map(|it| it.value.clone()));
+    (values[0] != values[1]).then(|| {
+        let [(before, before_b64), (after, after_b64)] =
+            values.map(|it| it.map_or((None, None), bytes::split));
+        Difference { key: key.clone(), before, before_b64, after, after_b64 }
+    })
+}
+
+pub(crate) fn needs_raft(name: &str, mode: Mode) -> CliError {
+    let message =
+        format!("{name:?} is in {} mode, but this command needs raft mode", mode.as_str());
+    Failure::new(ErrorCode::ModeMismatch, message).into()
+}
+
+/// The mode table of a node that serves.
+pub(crate) fn modes(client: &mut Client) -> Result<ModeTable, CliError> {
+    modes_of(&client.ask(&Request::Status)?).ok_or_else(decode::contradictory)
+}

@@ -1,0 +1,57 @@
+//! The warnings for lists that are printed only in part. A limit that the user has set gets none.
+
+use common::client::txn;
+use common::ops::request::Request;
+use common::ops::scan::{Page, RangeDeleted};
+use common::ops::transaction::StepDone;
+
+use crate::term::client::decode;
+
+/// For a reply that is printed as it came.
+pub(crate) fn in_reply(request: Request, line: &[u8]) -> Option<String> {
+    if txn::general(&request).is_some() {
+        return in_results(&txn::result(&request, line).ok()?.results);
+    }
+    if let Request::DeleteRange(_) = request {
+        return in_page(&decode::result::<RangeDeleted>(line).ok()?.previous?);
+    }
+    let name = request.name();
+    has_next_page(request, line)
+        .then(|| format!("the answer to {name} is cut; ask for its next page to get the rest"))
+}
+
+/// For a command in a batch, which has only one request for it.
+pub(crate) fn in_batch(request: Request, line: &[u8]) -> Option<String> {
+    let warning = "the list is cut: a batch prints only the first page; run the command alone";
+    has_next_page(request, line).then(|| warning.to_owned())
+}
+
+fn has_next_page(mut request: Request, line: &[u8]) -> bool {
+    decode::next_page(&mut request, line).unwrap_or(false)
+}
+
+/// For the first cut list of a transaction.
+pub(crate) fn in_results(results: &[StepDone]) -> Option<String> {
+    results.iter().find_map(|result| match result {
+        StepDone::Put { previous } | StepDone::DeleteRange { previous, .. } => {
+            previous.as_ref().and_then(in_page)
+        }
+        StepDone::Scan(page) => in_page(page),
+        StepDone::Transact { results, .. } => in_results(results),
+        StepDone::Incr { .. } => None,
+    })
+}
+
+/// For the keys that a transaction or a deletion returns.
+pub(crate) fn in_page(page: &Page) -> Option<String> {
+    page.cut.then(|| match page.revision {
+        Some(revision) => format!(
+            "the request was executed, but the answer omits some keys of revision {revision}; \
+             read them with list --rev"
+        ),
+        None => format!(
+            "a list of the transaction is cut after {} keys; read all with distdbctl list",
+            page.items.len()
+        ),
+    })
+}

@@ -1,0 +1,152 @@
+//! What `put`, `delete` and `list` do with ranges and general transactions, in raft mode.
+
+use std::ffi::{OsStr, OsString};
+
+use clap::Args as ClapArgs;
+use common::ops::compare::{Relation, Target};
+use common::ops::failure::{Applied, ErrorCode, Failure};
+use common::ops::keys;
+use common::ops::reply::{Item, Written};
+use common::ops::request::Request;
+use common::ops::scan::{DeleteRange, RangeDeleted, Scan, Sort};
+use common::ops::span::Span;
+use common::ops::transaction::{Assign, Comparison, Step, StepDone, Transacted, Transaction};
+
+use crate::support::binary_keys::Binary;
+use crate::support::printing::items::{self, cells};
+use crate::support::printing::truncation;
+use crate::support::single_request::Ask;
+use crate::term::answer::{self, CommandOutput, Text};
+use crate::term::client::{Client, decode};
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::flags::words;
+use crate::term::output::Output;
+
+// The bounds of a range.
+#[derive(Debug, Clone, Default, ClapArgs)]
+pub(crate) struct Bounds {
+    /// Only this key and those after it (raft mode)
+    #[arg(long, value_name = "KEY")]
+    start: Option<OsString>,
+    /// Only the keys before this one (raft mode)
+    #[arg(long, value_name = "KEY")]
+    end: Option<OsString>,
+}
+
+impl Bounds {
+    pub(crate) fn are_given(&self) -> bool {
+        self.start.is_some() || self.end.is_some()
+    }
+
+    /// The keys with `prefix` within the bounds.
+    pub(crate) fn span(&self, prefix: Option<&OsStr>, binary: Binary) -> Result<Span, CliError> {
+        let (start, end) = (self.start.as_deref(), self.end.as_deref());
+        // It is usually an empty variable.
+        if [start, end].into_iter().flatten().any(OsStr::is_empty) {
+            return Err(CliError::usage("--start and --end must not be empty")
+                .with_hint("omit the flag for a range that is open at that end"));
+        }
+        binary.span(prefix, start, end)
+    }
+}
+
+words! {
+    /// What keys are sorted by.
+    SortBy: Sort {
+        /// The key's bytes
+        Key,
+        /// The number of writes
+        Version,
+        /// The revision that created it
+        Create,
+        /// The revision of its last write
+        Mod,
+        /// The value's bytes
+        Value,
+    }
+}
+
+/// A put that keeps the value or the lease of its key.
+pub(crate) fn put_keeping(put: keys::Put, keep_value: bool, keep_lease: bool) -> Ask {
+    let keys::Put { key, value, conditions, lease, previous, .. } = put;
+    let mut assign = Assign::new(key.clone());
+    (assign.value, assign.keep_value) = ((!keep_value).then_some(value), keep_value);
+    (assign.lease, assign.keep_lease, assign.previous) = (lease, keep_lease, previous);
+    let conditions = [
+        conditions.if_exists.then_some((Relation::Greater, Target::Version(0))),
+        conditions.if_revision.map(|revision| (Relation::Equal, Target::Mod(revision))),
+        conditions.if_value.map(|value| (Relation::Equal, Target::Value(value))),
+    ];
+    let of_key = |(relation, target)| Comparison::new(key.clone().into(), relation, target);
+    let mut transaction = Transaction::of([Step::Put(assign)]);
+    transaction.compares = conditions.into_iter().flatten().map(of_key).collect();
+    Ask::trying(Request::Transact(transaction), kept)
+}
+
+fn kept(done: Transacted) -> Result<CommandOutput<Written>, CliError> {
+    let Some(StepDone::Put { previous }) = done.results.into_iter().next() else {
+        return Err(Failure::new(ErrorCode::ConditionFailed, "the condition is false").into());
+    };
+    let written = Written { duplicate: done.duplicate, ..Written::at(done.revision) };
+    let Some(page) = previous else { return Ok(items::written(written)) };
+    if let Some(revision) = page.revision.filter(|_| page.cut) {
+        let message = "the value was stored, but the previous one is too long for the answer";
+        let problem = CliError::from(Failure::new(ErrorCode::TooLarge, message));
+        let hint = format!("read it with distdbctl get --rev {revision}");
+        return Err(problem.applied(Applied::Yes).with_hint(hint));
+    }
+    let item = page.items.into_iter().next();
+    let (previous, previous_b64) = item.map_or((None, None), |it| (it.value, it.value_b64));
+    let text = Text::Previous(done.revision.to_string(), answer::value(&previous, &previous_b64)?);
+    Ok(CommandOutput::new(text, Written { previous, previous_b64, ..written }))
+}
+
+pub(crate) fn delete(span: Span, previous: bool) -> Ask {
+    let mut delete = DeleteRange::new(span);
+    delete.previous = previous;
+    Ask::trying(Request::DeleteRange(delete), deleted)
+}
+
+/// Outside a batch, all previous keys are fetched, page by page.
+pub(crate) fn delete_and_list(
+    client: &mut Client,
+    ask: &Ask,
+    span: &Span,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    let mut done: RangeDeleted = decode::result(&ask.ask(client)?)?;
+    let rest = done.previous.as_ref().and_then(|page| Scan::new(span.clone()).rest(page));
+    if let Some((all, rest)) = done.previous.as_mut().zip(rest) {
+        let fetched = client.pages(Request::Scan(rest), |_, page| {
+            all.append(page);
+            Ok(())
+        });
+        // The keys are gone, so what has come is printed.
+        fetched.err().iter().for_each(|problem| output.note(&problem.to_string()));
+    }
+    output.answer(&deleted(done)?)
+}
+
+/// The number of keys, or the keys as they were.
+fn deleted(done: RangeDeleted) -> Result<CommandOutput<RangeDeleted>, CliError> {
+    let (text, warning) = match &done.previous {
+        Some(page) => (Text::Cells(rows(&page.items)?), truncation::in_page(page)),
+        None => (Text::plain(done.deleted), None),
+    };
+    let unlisted = done.previous.as_ref().and_then(|page| done.deleted.checked_sub(page.count?));
+    let note = unlisted.filter(|count| *count > 0).map(|count| {
+        let before = done.revision - 1;
+        format!(
+            "binary keys that were also deleted: {count}; list --binary --rev {before} shows them"
+        )
+    });
+    let has_deleted = done.deleted > 0;
+    let said = CommandOutput::new(text, done).or(has_deleted, Exit::NO);
+    Ok(said.or(warning.is_none(), Exit::BAD_DATA).with_warning(warning.or(note)))
+}
+
+/// The key and the value of each item.
+pub(crate) fn rows(items: &[Item]) -> Result<Vec<Vec<Vec<u8>>>, CliError> {
+    items.iter().map(cells).collect()
+}

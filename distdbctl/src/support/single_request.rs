@@ -1,0 +1,122 @@
+//! Commands that consist of one request and one answer. Each is defined once, and behaves the same
+//! on its own and in a batch.
+
+use std::sync::Arc;
+
+use common::ops::request::{OnceId, Request};
+use serde::de::DeserializeOwned;
+
+use crate::support::changed_field::{self, Changed, IfExists};
+use crate::support::flags::Once;
+use crate::term::answer::Answer;
+use crate::term::client::{Client, decode};
+use crate::term::error::CliError;
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+
+/// How an answer is understood.
+pub(crate) type View = Box<dyn Fn(&[u8]) -> Result<Box<dyn Answer>, CliError> + Send>;
+
+/// Adds what only the command knows to a problem.
+pub(crate) type Explain = Arc<dyn Fn(CliError) -> CliError + Send + Sync>;
+
+/// What a command asks, and how its answer is understood.
+pub(crate) struct Ask {
+    pub(crate) request: Request,
+    pub(crate) once: Option<OnceId>,
+    pub(crate) view: View,
+    /// Improves the problem of a request that failed.
+    pub(crate) explain: Explain,
+    /// What is doubtful about its input.
+    pub(crate) warnings: Vec<String>,
+    pub(crate) if_exists: bool,
+}
+
+impl Ask {
+    /// A request whose reply `see` turns into output.
+    pub(crate) fn new<R: DeserializeOwned, A: Answer + 'static>(
+        request: Request,
+        see: impl Fn(R) -> A + Send + 'static,
+    ) -> Self {
+        Self::trying(request, move |reply| Ok(see(reply)))
+    }
+
+    /// Like `new`, but `see` may reject the reply.
+    pub(crate) fn trying<R: DeserializeOwned, A: Answer + 'static>(
+        request: Request,
+        see: impl Fn(R) -> Result<A, CliError> + Send + 'static,
+    ) -> Self {
+        Self::viewing(request, Box::new(move |line| Ok(Box::new(see(decode::result(line)?)?))))
+    }
+
+    /// Like `trying`, but `view` gets the reply as it came.
+    pub(crate) fn viewing(request: Request, view: View) -> Self {
+        Self {
+            request,
+            once: None,
+            view,
+            explain: Arc::new(|problem| problem),
+            warnings: Vec::new(),
+            if_exists: false,
+        }
+    }
+
+    /// Passes its problems through `explain`.
+    pub(crate) fn explaining(
+        self,
+        explain: impl Fn(CliError) -> CliError + Send + Sync + 'static,
+    ) -> Self {
+        let (view, explain): (View, Explain) = (self.view, Arc::new(explain));
+        let of_view = Arc::clone(&explain);
+        Self { view: Box::new(move |line| view(line).map_err(&*of_view)), explain, ..self }
+    }
+
+    /// Makes it execute at most once under that id, across all clients.
+    pub(crate) fn once(self, once: Once) -> Self {
+        Self { once: once.once, ..self }
+    }
+
+    /// With that flag, it succeeds if its object does not exist.
+    pub(crate) fn if_exists(self, IfExists { if_exists }: IfExists) -> Self {
+        let (inner, request) = (self.view, self.request.clone());
+        let view: View = Box::new(move |line| match inner(line) {
+            Err(it) if if_exists => changed_field::excuse(&request, it),
+            outcome => outcome,
+        });
+        Self { view, if_exists, ..self }
+    }
+
+    /// Sends the request and prints the answer. Each page is printed before the next is fetched.
+    pub(crate) fn run(
+        mut self,
+        client: &mut Client,
+        output: &mut Output,
+    ) -> Result<Exit, CliError> {
+        self.warnings.iter().for_each(|warning| output.note(warning));
+        let mut exit = Exit::DONE;
+        let judge = output.is_json().then(|| changed_field::judge(client, &self.request)).flatten();
+        loop {
+            let line = match self.ask(client) {
+                Err(problem) if self.if_exists => {
+                    return output.answer(&*changed_field::excuse(&self.request, problem)?);
+                }
+                line => line?,
+            };
+            let mut answer = (self.view)(&line)?;
+            if let Some(changed) = judge.as_ref().and_then(|judge| judge(&line)) {
+                let stands_alone = self.if_exists;
+                answer = Box::new(Changed { changed, answer, stands_alone });
+            }
+            let answered = output.answer(&*answer)?;
+            exit = if exit == Exit::DONE { answered } else { exit };
+            if !decode::next_page(&mut self.request, &line)? {
+                return Ok(exit);
+            }
+        }
+    }
+
+    /// The answer, as it came.
+    pub(crate) fn ask(&self, client: &mut Client) -> Result<Vec<u8>, CliError> {
+        client.ask_line(&self.request, self.once.as_ref()).map_err(|it| (self.explain)(it))
+    }
+}

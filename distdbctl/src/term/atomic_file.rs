@@ -1,0 +1,201 @@
+//! Writes a file atomically. By default, only its owner can read it.
+
+pub(crate) mod destination;
+pub(crate) mod permissions;
+
+use std::ffi::{OsStr, OsString};
+use std::fmt::Display;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind, Write};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, symlink};
+use std::path::{Path, PathBuf};
+
+use tempfile::TempDir;
+
+use crate::term::atomic_file::destination::{Destination, directory_of};
+use crate::term::atomic_file::permissions::{Owner, Rights, copy_attributes};
+use crate::term::error::{CliError, OwnCode};
+
+/// The ending of a file that is being written.
+pub(crate) const UNFINISHED: &str = ".unfinished";
+
+/// How many bytes are written between two syncs. One long sync would delay those of a node on the
+/// same disk.
+pub(crate) const SYNC_BYTES: usize = 4 * 1024 * 1024;
+
+/// The endings of systemd's units.
+const UNITS: &str = "automount device mount path service slice socket swap target timer";
+
+/// A file that is being written. It is removed if this is dropped before [`Self::finish`].
+#[derive(Debug)]
+pub(crate) struct Replacement {
+    pub(crate) path: PathBuf,
+    /// `None` for a pipe, a device or an open descriptor, which is written directly.
+    pub(crate) unfinished: Option<PathBuf>,
+    file: File,
+    unsynced: usize,
+    /// Holds the unfinished file, if that needs its final name.
+    folder: Option<TempDir>,
+}
+
+impl Replacement {
+    pub(crate) fn begin(path: &Path) -> Result<Self, CliError> {
+        Self::begin_as("", path)
+    }
+
+    /// The same, with a `prefix` for the name that it has until it is whole.
+    pub(crate) fn begin_as(prefix: &str, path: &Path) -> Result<Self, CliError> {
+        let (mut path, mut unfinished) = (path.to_owned(), None);
+        // A descriptor shares its offset with its copy, and a socket can't be opened by name.
+        let copy = |fd: BorrowedFd<'_>| fd.try_clone_to_owned().map(File::from);
+        let file = Destination::of(&path).and_then(|destination| match destination {
+            Destination::File(real) => {
+                let mut name = OsString::from(prefix);
+                name.push(real.file_name().unwrap_or_default());
+                name.push(format!(".{:08x}{UNFINISHED}", rand::random::<u32>()));
+                let new = unfinished.insert(real.with_file_name(name));
+                path = real;
+                OpenOptions::new().write(true).create_new(true).mode(0o600).open(new)
+            }
+            Destination::Stdout => copy(io::stdout().as_fd()),
+            Destination::Stderr => copy(io::stderr().as_fd()),
+            Destination::Descriptor => OpenOptions::new().append(true).open(&path),
+            Destination::Special => OpenOptions::new().write(true).open(&path),
+        });
+        let file = file.map_err(|error| unwritable(&path, &error))?;
+        Ok(Self { path, unfinished, file, unsynced: 0, folder: None })
+    }
+
+    pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), CliError> {
+        self.unsynced += bytes.len();
+        let mut written = self.file.write_all(bytes);
+        if self.unfinished.is_some() && self.unsynced >= SYNC_BYTES {
+            (written, self.unsynced) = (written.and_then(|()| self.file.sync_data()), 0);
+        }
+        written.map_err(|error| unwritable(&self.path, &error))
+    }
+
+    /// Gives it the owner, the mode and the ACL of the file that it replaces, except for what is
+    /// `wanted` instead. If there is no such file, it gets `mode`.
+    pub(crate) fn keep_rights(&self, wanted: Rights, mode: u32) -> Result<(), CliError> {
+        if self.unfinished.is_none() {
+            return Ok(());
+        }
+        let failed = |what, error| unwritable(&self.path, &format!("its {what}: {error}"));
+        let old = self.path.metadata().ok();
+        let owner = Owner {
+            uid: wanted.owner.uid.or(old.as_ref().map(MetadataExt::uid)),
+            gid: wanted.owner.gid.or(old.as_ref().map(MetadataExt::gid)),
+        };
+        let what = if owner == wanted.owner { "owner can't be set" } else { "owner can't be kept" };
+        owner.give(&self.file).map_err(|error| failed(what, error))?;
+        if old.is_some() {
+            copy_attributes(&self.path, &self.file)
+                .map_err(|it| failed("ACL can't be kept", it))?;
+        }
+        let mode = wanted.mode.or(old.map(|old| old.mode())).or(Some(mode));
+        let set = Rights { mode, ..Rights::default() }.give(&self.file);
+        set.map_err(|error| failed("mode can't be set", error))
+    }
+
+    /// Gives the unfinished file a hidden name that ends in `name`, for programs that tell its
+    /// format by that. It stays in its directory, where they look for the files that it includes.
+    /// The whole name of a systemd unit has a meaning, so that gets a hidden folder instead.
+    pub(crate) fn end_name_in(&mut self, name: &OsStr) -> Result<&Path, CliError> {
+        let old = self.unfinished.as_mut();
+        let old = old.ok_or_else(|| unwritable(&self.path, &"it is not a regular file"))?;
+        let ending = Path::new(name).extension().unwrap_or_default();
+        let new = if UNITS.split(' ').any(|it| ending == it) {
+            let folder = folder_for_unit(directory_of(old), name);
+            let folder = folder.map_err(|error| unwritable(&self.path, &error))?;
+            self.folder.insert(folder).path().join(name)
+        } else {
+            let mut new = OsString::from(format!(".{:016x}.", rand::random::<u64>()));
+            new.push(name);
+            old.with_file_name(new)
+        };
+        fs::rename(&old, &new).map_err(|error| unwritable(&self.path, &error))?;
+        *old = new;
+        Ok(old)
+    }
+
+    /// Makes it durable, and gives it its name.
+    pub(crate) fn finish(self) -> Result<(), CliError> {
+        self.rename().map_err(|error| unwritable(&self.path, &error))
+    }
+
+    /// The same, but a file that is a mount point, as in a container, is overwritten: it can't be
+    /// replaced. That is not atomic, so it is only for a content that can be made again.
+    pub(crate) fn finish_or_overwrite(self, wanted: Rights) -> Result<(), CliError> {
+        let finished = match (self.rename(), &self.unfinished) {
+            (Err(error), Some(unfinished)) if error.kind() == ErrorKind::ResourceBusy => {
+                overwrite(unfinished, &self.path, wanted)
+            }
+            (renamed, _) => renamed,
+        };
+        finished.map_err(|error| unwritable(&self.path, &error))
+    }
+
+    fn rename(&self) -> io::Result<()> {
+        let Some(unfinished) = &self.unfinished else { return Ok(()) };
+        self.file.sync_all()?;
+        fs::rename(unfinished, &self.path)?;
+        sync_name(&self.path)
+    }
+}
+
+impl Drop for Replacement {
+    fn drop(&mut self) {
+        // It is not there any more if it was finished.
+        let _ = self.unfinished.as_ref().map(fs::remove_file);
+    }
+}
+
+/// A hidden folder with links to the other units of the directory, and to their drop-ins.
+fn folder_for_unit(directory: &Path, name: &OsStr) -> io::Result<TempDir> {
+    let folder = tempfile::Builder::new().prefix(".distdb-").tempdir_in(directory)?;
+    // If we may not list the directory, neither may the checker.
+    for entry in fs::read_dir(directory).into_iter().flatten() {
+        let other = entry?.file_name();
+        let is_type = |part: &str| UNITS.split(' ').any(|it| it == part);
+        if other == name || !other.to_string_lossy().rsplit('.').take(2).any(is_type) {
+            continue;
+        }
+        let Ok(drop_ins) = fs::read_dir(directory.join(&other)) else {
+            symlink(Path::new("..").join(&other), folder.path().join(&other))?;
+            continue;
+        };
+        // systemd would ignore a link to their directory.
+        fs::create_dir(folder.path().join(&other))?;
+        for drop_in in drop_ins {
+            let path = Path::new(&other).join(drop_in?.file_name());
+            symlink(Path::new("../..").join(&path), folder.path().join(&path))?;
+        }
+    }
+    Ok(folder)
+}
+
+/// The file is cut only at the end, so that a reader never finds it empty.
+fn overwrite(from: &Path, to: &Path, wanted: Rights) -> io::Result<()> {
+    let mut file = OpenOptions::new().write(true).open(to)?;
+    wanted.give(&file)?;
+    let length = io::copy(&mut File::open(from)?, &mut file)?;
+    file.set_len(length)?;
+    file.sync_all()
+}
+
+/// Makes the name of a file durable.
+pub(crate) fn sync_name(path: &Path) -> io::Result<()> {
+    match File::open(directory_of(path)) {
+        // A directory that we may only write to can't be opened.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+            Ok(rustix::fs::syncfs(File::open(path)?)?)
+        }
+        directory => directory?.sync_all(),
+    }
+}
+
+pub(crate) fn unwritable(path: &Path, why: &impl Display) -> CliError {
+    CliError::new(OwnCode::Output, format!("can't write {}: {why}", path.display()))
+}

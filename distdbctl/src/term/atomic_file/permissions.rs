@@ -1,0 +1,120 @@
+//! The permissions of a file: its owner, mode, ACL and other extended attributes.
+
+use std::fs::{File, Metadata, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::path::Path;
+
+use rustix::fs::{XattrFlags, fremovexattr, fsetxattr, getxattr, listxattr};
+use rustix::io::Errno;
+
+const ACL: &[u8] = b"system.posix_acl_access";
+
+/// These vouch for the old content. The kernel drops or renews them at a write, too.
+const OF_CONTENT: [&[u8]; 3] = [b"security.capability", b"security.ima", b"security.evm"];
+
+/// Linux's limit for the value of an attribute, and for the list of names.
+const ATTRIBUTE_BYTES_MAX: usize = 64 * 1024;
+
+/// What a file is to have. `None` leaves a part as it is.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Rights {
+    pub(crate) mode: Option<u32>,
+    pub(crate) owner: Owner,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Owner {
+    pub(crate) uid: Option<u32>,
+    pub(crate) gid: Option<u32>,
+}
+
+impl Rights {
+    /// Whether a file has them.
+    pub(crate) fn hold(self, file: &Metadata) -> bool {
+        self.mode.is_none_or(|mode| mode == file.mode() & 0o7777)
+            && self.owner.uid.is_none_or(|uid| uid == file.uid())
+            && self.owner.gid.is_none_or(|gid| gid == file.gid())
+    }
+
+    /// The owner comes first, since a change of it clears the setuid bit.
+    pub(super) fn give(self, file: &File) -> io::Result<()> {
+        self.owner.give(file)?;
+        self.mode.map_or(Ok(()), |mode| file.set_permissions(Permissions::from_mode(mode)))
+    }
+}
+
+impl Owner {
+    pub(super) fn give(self, file: &File) -> io::Result<()> {
+        if self == Self::default() { Ok(()) } else { fchown(file, self.uid, self.gid) }
+    }
+}
+
+/// Gives `new` the extended attributes of `old`. Call it before the mode is copied: the group bits
+/// of a file with an ACL are its mask, and would otherwise give access to the owning group.
+///
+/// Only a failure with an ACL is an error; the others may need privileges.
+pub(crate) fn copy_attributes(old: &Path, new: &File) -> io::Result<()> {
+    let (mut names, mut value) = (vec![0; ATTRIBUTE_BYTES_MAX], vec![0; ATTRIBUTE_BYTES_MAX]);
+    let length = match listxattr(old, &mut names[..]) {
+        Err(Errno::NOTSUP) => return Ok(()),
+        listed => listed?,
+    };
+    let names = names[..length].split(|byte| *byte == 0);
+    let names = names.filter(|name| !name.is_empty() && !OF_CONTENT.contains(name));
+    // An ACL comes last, since it may take away the permission to write the others.
+    let (acls, others): (Vec<_>, Vec<_>) = names.partition(|name| name.starts_with(b"system."));
+    let mut copy = |name: &[u8]| {
+        let length = getxattr(old, name, &mut value[..])?;
+        fsetxattr(new, name, &value[..length], XattrFlags::empty())
+    };
+    for name in others {
+        let _ = copy(name);
+    }
+    // The directory's default ACL may have given it one that the old file does not have.
+    match fremovexattr(new, ACL) {
+        Ok(()) | Err(Errno::NODATA | Errno::NOTSUP) => Ok(acls.into_iter().try_for_each(copy)?),
+        Err(errno) => Err(errno.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use rustix::fs::setxattr;
+
+    use super::*;
+    use crate::term::atomic_file::Replacement;
+
+    #[test]
+    fn a_replaced_file_keeps_its_acl_and_gets_none_from_the_directory() {
+        let directory = tempfile::tempdir().unwrap();
+        let (with, without) = (directory.path().join("with"), directory.path().join("without"));
+        fs::write(&with, "old").unwrap();
+        fs::write(&without, "old").unwrap();
+        let set = |path: &Path, name, uid| setxattr(path, name, &acl(uid), XattrFlags::empty());
+        if set(&with, ACL, 70_001) == Err(Errno::NOTSUP) {
+            return; // This file system has no ACLs.
+        }
+        set(directory.path(), b"system.posix_acl_default", 70_002).unwrap();
+        for (path, kept) in [(&with, Some(acl(70_001))), (&without, None)] {
+            let mut file = Replacement::begin(path).unwrap();
+            file.write(b"new").unwrap();
+            file.keep_rights(Rights::default(), 0o644).unwrap();
+            file.finish().unwrap();
+            let mut value = [0; 256];
+            let length = getxattr(path, ACL, &mut value[..]).ok();
+            assert_eq!(length.map(|length| value[..length].to_vec()), kept);
+        }
+    }
+
+    /// `u::rw,u:UID:r,g::-,m::r,o::-`, as the kernel stores it: a version, and then tag,
+    /// permissions and id of each entry.
+    fn acl(uid: u32) -> Vec<u8> {
+        let none = u32::MAX;
+        let entries = [(1, 6, none), (2, 4, uid), (4, 0, none), (16, 4, none), (32, 0, none)];
+        let words = entries.into_iter().flat_map(|(tag, allowed, id)| [tag | allowed << 16, id]);
+        [2].into_iter().chain(words).flat_map(u32::to_le_bytes).collect()
+    }
+}

@@ -1,0 +1,61 @@
+//! The session of a pipelined command: one thread adds it to requests, another updates it from
+//! replies.
+
+use std::sync::{Mutex, MutexGuard};
+
+use common::client::session::Seen;
+use common::ops::request::Request;
+
+use crate::term::client::session::file::SessionFile;
+use crate::term::error::CliError;
+
+/// A session in memory, which may be ahead of its file.
+#[derive(Debug)]
+pub(crate) struct Running {
+    file: SessionFile,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    seen: Seen,
+    /// Whether the file has all of it.
+    is_saved: bool,
+}
+
+impl Running {
+    /// Goes on from what the file has.
+    pub(crate) fn begin((file, seen): (SessionFile, Seen)) -> Self {
+        let state = Mutex::new(State { seen, is_saved: true });
+        Self { file, state }
+    }
+
+    /// Adds the session's current position to a request.
+    pub(crate) fn tell(&self, request: &mut Request) {
+        self.state().seen.tell(request);
+    }
+
+    /// Takes note of an answer.
+    pub(crate) fn note(&self, line: &[u8]) -> Result<(), CliError> {
+        let seen = Seen::of(line)?;
+        let mut state = self.state();
+        if state.seen.merge(&seen) {
+            state.is_saved = false;
+        }
+        Ok(())
+    }
+
+    /// Writes unsaved updates to the file.
+    pub(crate) fn save(&self) -> Result<(), CliError> {
+        let mut state = self.state();
+        if !state.is_saved {
+            self.file.add(&state.seen)?;
+            state.is_saved = true;
+        }
+        Ok(())
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no holder of a session panics")
+    }
+}
