@@ -1,5 +1,5 @@
-//! Checks the layering: the imports match the table in the crate documentation, and the programs
-//! have no import cycles either.
+//! Checks the layering: the imports of each crate match the table in its documentation, and the
+//! modules within a folder have no import cycles either.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -43,18 +43,30 @@ fn imports<'a>(text: &'a str, parent: &'a str) -> impl Iterator<Item = &'a str> 
 
 #[test]
 fn imports_point_down() {
-    assert_imports_point_down("src", 200);
-    assert_imports_point_down("protocol/src", 100);
+    assert_imports_point_down("src", "lib", 200);
+    assert_imports_point_down("protocol/src", "lib", 100);
 }
 
-fn assert_imports_point_down(folder: &str, imports_min: usize) {
+#[test]
+fn imports_of_the_cli_point_down() {
+    assert_imports_point_down("../distdbctl/src", "main", 200);
+}
+
+#[test]
+fn imports_of_the_daemon_point_down() {
+    assert_imports_point_down("../distdbd/src", "main", 50);
+}
+
+/// Checks the crate in `folder` against the table in its root module, `lib` or `main`.
+fn assert_imports_point_down(folder: &str, top: &str, imports_min: usize) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
-    let page = fs::read_to_string(root.join("lib.rs")).expect("the first page");
+    let page = fs::read_to_string(root.join(format!("{top}.rs"))).expect("the first page");
     let rows = rows(&page);
     let ranks: BTreeMap<&str, usize> =
         (0..).zip(&rows).flat_map(|(at, row)| row.iter().map(move |name| (*name, at))).collect();
-    let modules = page.lines().filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';'));
-    for module in modules {
+    let declaration = if top == "lib" { "pub mod " } else { "mod " };
+    let modules = page.lines().filter_map(|line| line.strip_prefix(declaration)?.strip_suffix(';'));
+    for module in modules.filter(|module| !module.contains("tests")) {
         assert!(ranks.contains_key(module), "{module} is in no row of the table");
     }
     let (mut all, mut checked) = (Vec::new(), 0);
@@ -62,7 +74,7 @@ fn assert_imports_point_down(folder: &str, imports_min: usize) {
     for file in all {
         let name = file.strip_prefix(&root).expect("it is below").to_string_lossy().into_owned();
         let module = name.split(['/', '.']).next().unwrap_or_default();
-        if module == "lib" || name.contains("tests") {
+        if module == top || name.contains("tests") {
             continue;
         }
         let text = fs::read_to_string(&file).expect("a source");
@@ -77,6 +89,11 @@ fn assert_imports_point_down(folder: &str, imports_min: usize) {
 
 /// Fails if modules directly below `folder`, whose path in its crate is `parent`, form a circle.
 fn assert_no_circle(folder: &str, parent: &str) {
+    assert_no_circle_among(6, folder, parent);
+}
+
+/// Like [`assert_no_circle`], for a folder that is known to have at least `arrows_min` imports.
+fn assert_no_circle_among(arrows_min: usize, folder: &str, parent: &str) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
     let (mut all, mut arrows) = (Vec::new(), BTreeSet::new());
     files(&root, &mut all);
@@ -87,7 +104,7 @@ fn assert_no_circle(folder: &str, parent: &str) {
         let others = imports(&text, parent).filter(|it| *it != module && !name.contains("tests"));
         arrows.extend(others.map(|import| (module.to_owned(), import.to_owned())));
     }
-    assert!(arrows.len() > 5, "only {arrows:?} were found");
+    assert!(arrows.len() >= arrows_min, "only {arrows:?} were found in {folder}");
     // An arrow to a module that imports nothing is part of no circle.
     for _ in 0..arrows.len() {
         let importers: BTreeSet<_> = arrows.iter().map(|(from, _)| from.clone()).collect();
@@ -101,9 +118,35 @@ fn no_modules_of_a_program_import_one_another() {
     assert_no_circle("../distdbd/src", "crate::");
     assert_no_circle("../distdbd/gateway/src", "crate::");
     assert_no_circle("../distdbctl/src", "crate::");
-    assert_no_circle("../distdbctl/src/cmd", "crate::cmd::");
+    assert_no_circle("../distdbctl/src/cli", "crate::cli::");
+    assert_no_circle("../distdbctl/src/support", "crate::support::");
+    assert_no_circle("../distdbctl/src/formats", "crate::formats::");
     assert_no_circle("../distdbctl/src/tools/check", "crate::tools::check::");
     assert_no_circle("../distdbctl/src/term", "crate::term::");
+}
+
+#[test]
+fn no_commands_of_the_cli_import_one_another() {
+    assert_no_circle_among(0, "../distdbctl/src/cmd", "crate::cmd::");
+    for (group, arrows_min) in [("cluster", 1), ("config", 1), ("data", 0), ("jobs", 1)] {
+        let folder = format!("../distdbctl/src/cmd/{group}");
+        assert_no_circle_among(arrows_min, &folder, &format!("crate::cmd::{group}::"));
+    }
+}
+
+/// MiniJinja promises no stability for `machinery`, so an upgrade must have few files to repair.
+#[test]
+fn only_the_template_compiler_uses_the_machinery_of_minijinja() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../distdbctl/src");
+    let mut users = Vec::new();
+    files(&root, &mut users);
+    users.retain(|file| {
+        let text = fs::read_to_string(file).expect("a source");
+        text.lines().any(|line| !line.trim_start().starts_with("//") && line.contains("machinery"))
+    });
+    assert!(!users.is_empty(), "no use was found");
+    users.retain(|file| !file.starts_with(root.join("jinja/compiler")));
+    assert!(users.is_empty(), "{users:?} use minijinja::machinery");
 }
 
 #[test]
