@@ -58,31 +58,31 @@
 //!   or raft mode where that matters.
 //! - Deletions are remembered until all nodes have been down at the same time.
 
-mod deletion;
-mod donor;
+mod prefix_deletion;
+mod sync_donor;
 pub mod doubt;
 pub mod heartbeat;
-mod link;
+mod peer_links;
 pub mod message;
-mod pair;
+mod with_membership;
 mod read;
 mod repair;
-mod report;
+mod status_report;
 mod standalone;
 pub mod store;
 mod sync;
-mod traced;
+mod trace_events;
 mod write;
 
 #[doc(hidden)]
 pub use crate::cluster::membership::Record;
-pub(crate) use pair::Pair;
+pub(crate) use with_membership::Pair;
 pub use standalone::Broadcast;
 
 use std::time::Duration;
 
-use crate::broadcast::deletion::Deletions;
-use crate::broadcast::link::{Link, Links};
+use crate::broadcast::prefix_deletion::Deletions;
+use crate::broadcast::peer_links::{Link, Links};
 use crate::broadcast::store::Store;
 use crate::broadcast::sync::Sync;
 use crate::cluster::hello::Hello;

@@ -12,13 +12,13 @@
 //!    node's vector clock counts how many writes of each node it has applied (Fidge 1988; Mattern
 //!    1989). A node id is fresh with each data directory, and a counter is durable before it is
 //!    sent, so a dot is never used twice.
-//! 2. **Write** (`request`). A write replaces the versions of its key that its client has seen, and
+//! 2. **Write** (`client_writes`). A write replaces the versions of its key that its client has seen, and
 //!    adds one; a deletion adds none. It carries its causal past: what its writer has seen since
 //!    its previous write.
 //! 3. **Deliver** (`delivery`). A write is applied if it is the next of its writer, and its past
 //!    was applied (waiting causal broadcast: Cachin, Guerraoui, Rodrigues 2011, §3.9.4). Until then
 //!    it waits in a bounded buffer.
-//! 4. **Links** (`outgoing`). Unacknowledged writes are sent again, with exponential back-off. A
+//! 4. **Links** (`reliable_links`). Unacknowledged writes are sent again, with exponential back-off. A
 //!    node that sees that a member lacks another node's writes relays them. Writes that some member
 //!    lacks are kept in a bounded, durable log.
 //! 5. **Join** (`patch`, `antientropy`). A node that lacks more than the log holds fetches a
@@ -28,7 +28,7 @@
 //!    the one with the lowest id becomes ready.
 //! 6. **Acknowledgements** (`acks`). A write is acknowledged to its client once the requested
 //!    number of members have it on their disks.
-//! 7. **Sessions** (`parked`). A request may carry what its client has seen. It waits until this
+//! 7. **Sessions** (`waiting_requests`). A request may carry what its client has seen. It waits until this
 //!    node has seen that, too. This gives read-your-writes, monotonic reads, and
 //!    writes-follow-reads (Terry et al. 1994), across all nodes.
 //! 8. **Resolvers** (`resolver`) decide what readers see of concurrent versions. They do not change
@@ -51,7 +51,7 @@
 //! - A node has applied each writer's writes up to its clock, each once, and everything they depend
 //!   on. Asserted in `delivery`.
 //! - Nodes with equal clocks hold equal versions.
-//! - A message or an answer is sent only after everything that it reports is synced (`durable`): if
+//! - A message or an answer is sent only after everything that it reports is synced (`durability`): if
 //!   a member is known to have a write, it has it on its disk.
 //! - There are no tombstones. The clock shows that a version is gone, so there is nothing to
 //!   collect, and a node may be away for any time (Bieniusa et al. 2012).
@@ -65,32 +65,32 @@
 
 mod acks;
 mod antientropy;
-mod deletion;
+mod prefix_deletion;
 mod delivery;
-mod donor;
-mod durable;
+mod transfer_donor;
+mod durability;
 pub mod hybrid;
 pub mod log;
 pub mod message;
-mod outgoing;
-mod parked;
+mod reliable_links;
+mod waiting_requests;
 pub mod patch;
 mod peer;
-mod probed;
+mod probe_heartbeats;
 mod read;
-mod receipt;
+mod write_receipt;
 pub mod record;
 mod recovery;
-mod repeated;
-mod report;
-mod request;
-mod saving;
+mod request_checks;
+mod status_report;
+mod client_writes;
+mod persistence;
 pub mod snapshot;
-mod staging;
+mod staged_state;
 pub mod store;
 #[cfg(test)]
 mod tests;
-mod traced;
+mod trace_events;
 pub mod tree;
 pub mod version;
 pub mod write;
@@ -105,20 +105,20 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::causal::acks::Awaited;
 use crate::causal::antientropy::Pull;
-use crate::causal::deletion::Deletions;
+use crate::causal::prefix_deletion::Deletions;
 use crate::causal::delivery::Incoming;
-use crate::causal::donor::Gift;
-use crate::causal::durable::{Mark, Syncing};
+use crate::causal::transfer_donor::Gift;
+use crate::causal::durability::{Mark, Syncing};
 use crate::causal::hybrid::HybridClock;
 use crate::causal::log::Log;
 use crate::causal::message::Message;
-use crate::causal::parked::Parked;
+use crate::causal::waiting_requests::Parked;
 use crate::causal::peer::Peer;
-use crate::causal::probed::Probed;
+use crate::causal::probe_heartbeats::Probed;
 use crate::causal::record::{Record, Step};
-use crate::causal::saving::{Snapshots, Steps};
+use crate::causal::persistence::{Snapshots, Steps};
 use crate::causal::store::Store;
-use crate::causal::traced::Traced;
+use crate::causal::trace_events::Traced;
 use crate::clock::VectorClock;
 use crate::cluster::detector::{Detector, Transition};
 use crate::config::Config;

@@ -20,7 +20,7 @@
 //! test -p tests --test all scripts::`, and review the diff.
 
 pub mod durable;
-mod stage;
+mod harness;
 
 use std::error::Error;
 use std::time::Duration;
@@ -34,7 +34,7 @@ use common::ops::keys::{Range, Selection};
 use common::ops::request::Request;
 use common::value::Value;
 
-use stage::Stage;
+use harness::Stage;
 
 /// What a script can say.
 #[derive(Debug, goldenscript::Command)]

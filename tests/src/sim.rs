@@ -19,11 +19,11 @@
 //! Throughout the run, [`crate::check`] verifies every commit of every node.
 //!
 //! ```text
-//!  clients.rs ──┐                             ┌── mischief.rs   crash, partition, ...
-//!               ▼                             ▼
-//!  agenda.rs ─▶ world.rs: inbox ─▶ Node::step ─▶ commit ─▶ outbox ─▶ check
-//!               ▲                                            │
-//!               └── connect.rs ◀── network.rs: delay, loss ◀─┘
+//!  *_clients.rs ─────┐                             ┌── faults.rs   crash, partition, ...
+//!                    ▼                             ▼
+//!  event_queue.rs ─▶ world.rs: inbox ─▶ Node::step ─▶ commit ─▶ outbox ─▶ check
+//!                    ▲                                            │
+//!                    └── connect.rs ◀── network.rs: delay, loss ◀─┘
 //! ```
 //!
 //! A machine models the real daemon: inputs that arrive while the node is busy go into one commit,
@@ -35,37 +35,37 @@
 //! - Bytes: nodes exchange messages, not frames. `tests/tests/wire.rs` tests the encoding.
 //! - Damaged or hostile messages: peers are trusted, once they have passed the handshake.
 
-mod agenda;
-mod callers;
+mod event_queue;
+mod raft_clients;
 mod causal_healing;
 mod causal_statistics;
-mod clients;
+mod broadcast_clients;
 mod commit;
 mod connect;
-pub mod crowd;
-mod data;
+pub mod large_cluster;
+mod txn_and_lease_requests;
 pub mod dice;
-mod followers;
+mod watch_clients;
 mod gateways;
 mod healing;
-mod holders;
-mod judge;
+mod lease_holders;
+mod checkers;
 pub mod lab;
 mod machine;
-mod mischief;
+mod faults;
 mod network;
 pub mod profile;
-mod questions;
+mod raft_requests;
 mod raft_healing;
-mod raft_mischief;
+mod raft_faults;
 mod raft_stalls;
 pub mod recorder;
 pub mod report;
-mod sessions;
+mod causal_clients;
 pub mod statistics;
-mod storm;
-mod tasks;
-mod trust;
+mod size_limits;
+mod background_tasks;
+mod credentials;
 mod world;
 
 use common::check::Violation;

@@ -13,13 +13,13 @@
 //! | retried writes | all present, each applied once | [`Writer`] |
 //! | transfers | compare and swap loses nothing, the sum is constant | [`Transfers`] |
 //! | causal keys | an acknowledged write is present, or was replaced | [`causal`] |
-//! | keys in broadcast mode | equal everywhere after a sync | [`spread`] |
+//! | keys in broadcast mode | equal everywhere after a sync | [`broadcast_keys`] |
 //! | a lock | no fenced write by a former holder | [`locks`] |
 //! | the state | the same hash on every node | at rest |
-//! | service | no long gap while a majority is up | [`pulse`] |
+//! | service | no long gap while a majority is up | [`availability`] |
 //! | recovery | service resumes soon after a fault has ended | [`faults`] |
-//! | terms | few for each fault | [`judge`] |
-//! | memory, descriptors, threads, logs | bounded | [`vitals`] |
+//! | terms | few for each fault | [`final_checks`] |
+//! | memory, descriptors, threads, logs | bounded | [`resource_usage`] |
 //!
 //! Any violation is a panic in the thread that detects it, so the soak test can share its checks
 //! with the other tests. After a failure, the directory of the run is kept.
@@ -33,16 +33,16 @@
 pub mod checks;
 pub mod faults;
 pub mod gateways;
-pub mod hostile;
-pub mod judge;
+pub mod malformed_input;
+pub mod final_checks;
 pub mod locks;
 pub mod machines;
-pub mod pulse;
+pub mod availability;
 pub mod report;
-pub mod rot;
-pub mod spread;
+pub mod log_corruption;
+pub mod broadcast_keys;
 pub mod storm;
-pub mod vitals;
+pub mod resource_usage;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -56,12 +56,12 @@ use crate::sim::dice::Dice;
 use crate::soak::checks::Checks;
 use crate::soak::faults::Mischief;
 use crate::soak::gateways::Gateways;
-use crate::soak::judge::Judge;
+use crate::soak::final_checks::Judge;
 use crate::soak::locks::Locks;
 use crate::soak::machines::Machines;
-use crate::soak::pulse::Pulse;
+use crate::soak::availability::Pulse;
 use crate::soak::report::Report;
-use crate::soak::vitals::Vitals;
+use crate::soak::resource_usage::Vitals;
 
 /// How long a round lasts, its judgement aside.
 const ROUND: Duration = Duration::from_secs(30);
@@ -156,7 +156,7 @@ fn round(machines: &mut Machines, mischief: &mut Mischief<'_>, number: u64) -> S
         for node in 0..sockets.len() {
             let (pulse, sockets, is_over) = (&pulse, &sockets, &is_over);
             scope.spawn(move || pulse.beat(&sockets[node], node, is_over));
-            scope.spawn(move || spread::write(&sockets[node], node, number, is_over));
+            scope.spawn(move || broadcast_keys::write(&sockets[node], node, number, is_over));
         }
         for client in 0..gateways::CLIENTS {
             let (gateways, is_over) = (&gateways, &is_over);

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use tests::sim::crowd::{self, Figures};
+use tests::sim::large_cluster::{self, Figures};
 use tests::sim::lab::Lab;
 
 /// The run itself fails if a hung member, a partition or a one-way link is not found in time.
 fn run(lab: Lab, members: usize) -> Figures {
-    let figures = crowd::run(lab, members, 1).unwrap_or_else(|it| panic!("{members}: {it:?}"));
+    let figures = large_cluster::run(lab, members, 1).unwrap_or_else(|it| panic!("{members}: {it:?}"));
     assert_eq!((figures.lossy.0.closed, figures.paused.closed), (0, 0), "{members}: {figures}");
     figures
 }
@@ -28,6 +28,6 @@ fn an_idle_member_sends_no_more_among_many_and_all_failures_are_found() {
 /// clients' requests would time out, and their leases expire.
 #[test]
 fn an_unanswered_request_finds_a_dead_link_to_the_leader() {
-    let took = crowd::forward_over_dead_links(24, 1).unwrap_or_else(|it| panic!("{it:?}"));
+    let took = large_cluster::forward_over_dead_links(24, 1).unwrap_or_else(|it| panic!("{it:?}"));
     assert!(took <= Duration::from_millis(1_600), "{took:?}");
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use crate::causal::receipt::Receipt;
+use crate::causal::write_receipt::Receipt;
 use crate::causal::{Causal, Effects, Timer};
 use crate::clock::context::Context;
 use crate::clock::{Dot, VectorClock};

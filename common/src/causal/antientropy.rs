@@ -24,8 +24,8 @@ use std::time::Duration;
 
 use crate::causal::message::{Message, SyncChunk};
 use crate::causal::record::Step;
-use crate::causal::staging::{Staged, Taken};
-use crate::causal::traced::held_of;
+use crate::causal::staged_state::{Staged, Taken};
+use crate::causal::trace_events::held_of;
 use crate::causal::write::Write;
 use crate::causal::{Causal, Effects};
 use crate::clock::VectorClock;

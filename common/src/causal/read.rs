@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use crate::causal::resolver::View;
-use crate::causal::traced::dots;
+use crate::causal::trace_events::dots;
 use crate::causal::version::Version;
 use crate::causal::{Causal, Effects};
 use crate::clock::NODES_MAX;

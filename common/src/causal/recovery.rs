@@ -10,7 +10,7 @@ use crate::causal::Causal;
 use crate::causal::hybrid::HybridClock;
 use crate::causal::log::Log;
 use crate::causal::record::{Record, Step};
-use crate::causal::saving::{Snapshots, Steps};
+use crate::causal::persistence::{Snapshots, Steps};
 use crate::causal::snapshot::Snapshot;
 use crate::causal::store::Store;
 use crate::causal::write::Write;
@@ -144,8 +144,8 @@ impl Causal {
             detectors: BTreeMap::new(),
             deaf: BTreeSet::new(),
             acks: super::acks::Awaited::default(),
-            parked: super::parked::Parked::default(),
-            deletions: super::deletion::Deletions::default(),
+            parked: super::waiting_requests::Parked::default(),
+            deletions: super::prefix_deletion::Deletions::default(),
             pull: None,
             gifts: BTreeMap::new(),
             pinned: BTreeMap::new(),

@@ -3,7 +3,7 @@
 //! Ids such as `L2` and `L18` refer to the cases in `spec/PROPERTIES.md`; tests quote the
 //! requirement.
 
-mod asking;
+mod requests;
 mod bounds;
 mod clients;
 mod links;

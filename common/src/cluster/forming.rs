@@ -28,11 +28,11 @@
 //!
 //! - A seed forgets the candidates when it restarts. That matters only if they are not seeds.
 
-mod obstacle;
-mod round;
+mod wait_reason;
+mod discovery_round;
 
-pub use obstacle::WaitReason;
-pub use round::{ProbeResult, Round};
+pub use wait_reason::WaitReason;
+pub use discovery_round::{ProbeResult, Round};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

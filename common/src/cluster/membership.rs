@@ -9,15 +9,15 @@
 //! | file | what it decides |
 //! |---|---|
 //! | `links` | which peers are connected, and when a silent one is given up |
-//! | `joining` | who becomes a member, and how the others hear of it |
+//! | `admission` | who becomes a member, and how the others hear of it |
 //! | `removal` | who leaves, and who may take over a name |
-//! | `rotation` | when a member may use a new key |
+//! | `key_rotation` | when a member may use a new key |
 //! | `version` | the version of a cluster without a log |
 
-mod joining;
+mod admission;
 mod links;
 mod removal;
-mod rotation;
+mod key_rotation;
 mod version;
 
 use std::sync::Arc;

@@ -11,7 +11,7 @@
 //! 3. The survivor is the node whose log would win an election (Raft §5.4.1), voter or not. Among
 //!    equal summaries the first name wins, so that all machines come to the same plan.
 
-pub(crate) mod prospect;
+pub(crate) mod election_forecast;
 #[cfg(test)]
 mod tests;
 
@@ -22,8 +22,8 @@ use std::str::FromStr;
 
 use crate::cluster::members::Member;
 #[doc(hidden)]
-pub use crate::cluster::recovery::prospect::History;
-use crate::cluster::recovery::prospect::{Elector, Prospect};
+pub use crate::cluster::recovery::election_forecast::History;
+use crate::cluster::recovery::election_forecast::{Elector, Prospect};
 use crate::cluster::survey::{Knowledge, Response, Survey, listed};
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::term::{EntryId, Index, Term};

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::members::Member;
-use crate::cluster::recovery::prospect::{Elector, Prospect};
+use crate::cluster::recovery::election_forecast::{Elector, Prospect};
 use crate::cluster::survey::{Knowledge, Response, Survey, listed};
 use crate::identity::{NodeId, NodeName};
 use crate::node::host_facts::HostFacts;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::cluster::hello::PROTOCOL;
-use crate::cluster::recovery::prospect::Roster;
+use crate::cluster::recovery::election_forecast::Roster;
 use crate::identity::NodeId;
 use crate::raft::configuration::Configuration;
 use crate::raft::log::Log;

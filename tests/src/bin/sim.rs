@@ -71,7 +71,7 @@ fn arguments() -> Option<Arguments> {
 fn measure(lab: Lab, members: usize, seed: u64) -> bool {
     RUNNING.set(seed);
     println!("{lab}, {members} members, seed {seed}");
-    let outcome = sim::crowd::run(lab, members, seed);
+    let outcome = sim::large_cluster::run(lab, members, seed);
     match &outcome {
         Ok(figures) => println!("{figures}"),
         Err(violation) => println!("{}: {}", violation.property, violation.what),

@@ -11,7 +11,7 @@ mod elections;
 pub mod leases;
 mod ledger;
 mod matching;
-mod past;
+mod historical_reads;
 mod persistence;
 mod soundness;
 mod streams;

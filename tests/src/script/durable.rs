@@ -23,16 +23,16 @@
 //! script does not depend on timers, as long as only one node can win an election during `live`.
 
 mod clients;
-mod narrator;
+mod transcript;
 mod network;
-mod stage;
+mod harness;
 
 use std::error::Error;
 use std::time::Duration;
 
 use common::modes::Mode;
 
-use stage::Stage;
+use harness::Stage;
 
 /// The result of a command. An error fails the script.
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
@@ -150,8 +150,8 @@ impl goldenscript::Runner for Runner {
             }
             Command::Timeout(node) => stage.time_out(node)?,
             Command::Brief => stage.narrator.is_brief = true,
-            Command::Logs => return Ok(stage.show(narrator::Narrator::log_of)),
-            Command::Versions => return Ok(stage.show(narrator::Narrator::versions_of)),
+            Command::Logs => return Ok(stage.show(transcript::Narrator::log_of)),
+            Command::Versions => return Ok(stage.show(transcript::Narrator::versions_of)),
             Command::Request(request) => stage.request(request)?,
         }
         if command.moves_much() {

@@ -11,26 +11,26 @@ use crate::describe::Names;
 use crate::host::{Host, Setup, StartError};
 use common::check::Violation;
 
-use super::agenda::Agenda;
-use super::callers::Callers;
-use super::clients::Clients;
+use super::event_queue::Agenda;
+use super::raft_clients::Callers;
+use super::broadcast_clients::Clients;
 use super::connect::Dial;
 use super::dice::Dice;
-use super::followers::Followers;
+use super::watch_clients::Followers;
 use super::gateways::Gateways;
-use super::holders::Holders;
-use super::judge::Judge;
+use super::lease_holders::Holders;
+use super::checkers::Judge;
 use super::lab::Lab;
 use super::machine::{Clock, Machine};
-use super::mischief::Mischief;
+use super::faults::Mischief;
 use super::network::{Arrival, Network};
 use super::profile::Profile;
 use super::recorder::{Recorder, Recording};
-use super::sessions::Sessions;
+use super::causal_clients::Sessions;
 use super::statistics::Statistics;
-use super::storm;
-use super::tasks::Work;
-use super::trust::Trust;
+use super::size_limits;
+use super::background_tasks::Work;
+use super::credentials::Trust;
 
 /// Where peers reach a machine at first.
 const PORT: u64 = 7_101;
@@ -119,7 +119,7 @@ impl World {
             Lab::Causal => Profile::draw_causal(&mut dice),
             Lab::Raft => Profile::draw_raft(&mut dice),
         };
-        let is_storm = storm::is_storm(lab, seed) && recording != Recording::Trace;
+        let is_storm = size_limits::is_storm(lab, seed) && recording != Recording::Trace;
         if is_storm {
             profile.take_time();
         }

@@ -14,10 +14,10 @@ use crate::cluster::causal;
 use crate::cluster::client::{key, text};
 use crate::sim::dice::Dice;
 use crate::soak::machines::{Machines, POWERED, SMALL};
-use crate::soak::pulse::Pulse;
+use crate::soak::availability::Pulse;
 use crate::soak::report::Report;
-use crate::soak::vitals::Vitals;
-use crate::soak::{hostile, rot, wait_until};
+use crate::soak::resource_usage::Vitals;
+use crate::soak::{log_corruption, malformed_input, wait_until};
 
 /// A kind of harm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -230,7 +230,7 @@ impl<'a> Mischief<'a> {
             }
             Kind::Hostile => {
                 let address = scene.machines.cluster.address(victim);
-                hostile::write(&address, self.dice);
+                malformed_input::write(&address, self.dice);
                 scene.machines.cluster.intrude(victim);
             }
             Kind::FullDisk => return self.fill(scene),
@@ -397,15 +397,15 @@ impl<'a> Mischief<'a> {
         }
         let data_dir = machines.cluster.data_dir(victim).to_owned();
         let start = match kind == Kind::Rot || kind == Kind::TornTail {
-            true if kind == Kind::Rot => rot::damage(&data_dir, self.dice),
-            true => rot::tear(&data_dir, self.dice),
+            true if kind == Kind::Rot => log_corruption::damage(&data_dir, self.dice),
+            true => log_corruption::tear(&data_dir, self.dice),
             false => None,
         }
-        .map(|damage| rot::start(&mut machines.cluster, victim, &damage));
+        .map(|damage| log_corruption::start(&mut machines.cluster, victim, &damage));
         if kind == Kind::Rot || kind == Kind::TornTail {
             self.report.tell_start(start);
         }
-        if start != Some(rot::Start::Serves) {
+        if start != Some(log_corruption::Start::Serves) {
             self.last(0, 1_000);
             machines.cluster.wipe(victim);
             machines.cluster.restart(victim);

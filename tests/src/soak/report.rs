@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use crate::soak::faults::{Kind, Recoveries};
-use crate::soak::rot::Start;
-use crate::soak::vitals::Vitals;
+use crate::soak::log_corruption::Start;
+use crate::soak::resource_usage::Vitals;
 use crate::soak::{Options, Seen};
 
 /// What clients do.

@@ -9,11 +9,11 @@
 mod causal;
 mod clients;
 mod disks;
-mod meetings;
+mod two_clusters;
 mod raft;
-mod stage;
+mod harness;
 mod watchers;
-mod weather;
+mod mixed_faults;
 
 use std::fs;
 use std::path::Path;
@@ -21,7 +21,7 @@ use std::time::Instant;
 
 use crate::sim::dice::Dice;
 use crate::soak::Options;
-use stage::Stage;
+use harness::Stage;
 
 /// What happens.
 #[derive(Debug, Clone, Copy)]
@@ -41,7 +41,7 @@ enum Act {
 
 /// All there are.
 const SCENES: &[Scene] = &[
-    scene("everything", weather::ask_for_everything),
+    scene("everything", mixed_faults::ask_for_everything),
     scene("long-entries", |stage, _| raft::write_long_entries(stage)),
     scene("large-outcomes", |stage, _| raft::remember_outcomes(stage)),
     scene("large-claims", |stage, _| raft::claim(stage)),
@@ -58,7 +58,7 @@ const SCENES: &[Scene] = &[
     on_small_disks("full-catch-up", |stage, _| disks::catch_up_without_space(stage)),
     on_small_disks("full-restart", |stage, _| disks::restart_without_space(stage)),
     on_small_disks("all-full", |stage, _| disks::fill_all(stage)),
-    Scene { name: "meetings", act: Act::Alone(meetings::meet) },
+    Scene { name: "meetings", act: Act::Alone(two_clusters::meet) },
 ];
 
 const fn scene(name: &'static str, act: fn(&mut Stage, &mut Dice)) -> Scene {

@@ -20,7 +20,7 @@ mod disk;
 mod names;
 mod recovery;
 mod replay;
-mod told;
+mod events;
 
 use super::{Behaviour, Line};
 
@@ -30,8 +30,8 @@ pub(super) use corrupt::corruptions;
 const LAB: u64 = 2;
 
 pub(super) fn behaviour(lines: &[Line]) -> Result<Behaviour, String> {
-    let entries = lines.iter().filter(|line| line.lab == LAB).map(told::Entry::of);
+    let entries = lines.iter().filter(|line| line.lab == LAB).map(events::Entry::of);
     let mut entries = entries.collect::<Result<Vec<_>, _>>()?;
-    entries.retain(|entry| !matches!(entry.told, told::Told::Other));
+    entries.retain(|entry| !matches!(entry.told, events::Told::Other));
     replay::replay(&entries)
 }

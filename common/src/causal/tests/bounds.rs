@@ -3,7 +3,7 @@
 
 use proptest::prelude::*;
 
-use super::asking::*;
+use super::requests::*;
 use super::*;
 use crate::sizes::{
     ANSWER_BYTES_MAX, CAUSAL_RECORD_BYTES_MAX, FRAME_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX,

@@ -1,8 +1,8 @@
 //! Sessions: clients that send what they have seen.
 
-use super::asking::*;
+use super::requests::*;
 use super::*;
-use crate::causal::repeated::AWAITED_MAX;
+use crate::causal::request_checks::AWAITED_MAX;
 use crate::ops::failure::ErrorCode;
 
 /// L8: "put without context creates false siblings": 1,000 puts in a row through random nodes, by a

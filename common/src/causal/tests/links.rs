@@ -1,6 +1,6 @@
 //! Every write arrives exactly once despite message loss, and acknowledgements are accurate.
 
-use super::asking::*;
+use super::requests::*;
 use super::*;
 
 /// L2: "retry not idempotent (counter +2)": every acknowledgement is lost once, and every message

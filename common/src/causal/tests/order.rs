@@ -1,6 +1,6 @@
 //! The order of writes, and the result of concurrent ones.
 
-use super::asking::*;
+use super::requests::*;
 use super::*;
 use crate::protocol::allowance::LogAllowance;
 

@@ -1,6 +1,6 @@
 //! State transfers: for nodes that lack more than the logs have.
 
-use super::asking::*;
+use super::requests::*;
 use super::*;
 
 /// Space for a few writes.

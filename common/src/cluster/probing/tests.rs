@@ -1,4 +1,5 @@
-//! One prober, with peers that are played by hand. `tests/src/sim/crowd.rs` runs whole clusters.
+//! One prober, with peers that are played by hand. Whole clusters run in
+//! `tests/src/sim/large_cluster.rs`.
 
 use super::*;
 use crate::config::{Keeping, Seating};

@@ -1,7 +1,7 @@
 //! The workloads of `distdbctl bench` for etcd: `etcd_load OP COUNT SECONDS HOST:PORT...` prints
 //! the answers, or the events, per second. COUNT is the number of clients, or of watchers for
 //! `watch`. With `--times`, it prints the failures and latencies instead, as
-//! `distdbctl bench -o json` does. With `--scene`, it runs one of the [`scenes`].
+//! `distdbctl bench -o json` does. With `--scene`, it runs one of the [`workloads`].
 //!
 //! It speaks just enough gRPC for that, on one connection to each member. A full client would use
 //! much of the CPU time that it shares with etcd, and make etcd look slower than it is.
@@ -10,7 +10,7 @@
 
 mod grpc;
 mod protobuf;
-mod scenes;
+mod workloads;
 mod servers;
 
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ const WATCHED: &[u8] = b"watched";
 fn main() -> io::Result<()> {
     let mut words: Vec<String> = std::env::args().skip(1).collect();
     if words.first().is_some_and(|word| word == "--scene") {
-        for figure in scenes::run(&words[1..])? {
+        for figure in workloads::run(&words[1..])? {
             let decimals = if figure >= 100.0 || figure.fract() == 0.0 { 0 } else { 2 };
             println!("{figure:.decimals$}");
         }
@@ -160,7 +160,7 @@ fn watch(mut grpc: Grpc, watchers: usize, time: Duration) -> io::Result<Tally> {
     (0..watchers).try_for_each(|_| grpc.send(stream, &field(1, &field(1, WATCHED)), false))?;
     let (begun, mut events) = (Instant::now(), 0);
     while begun.elapsed() < time {
-        events += fields(&grpc.next_message()?, scenes::EVENTS).count();
+        events += fields(&grpc.next_message()?, workloads::EVENTS).count();
     }
     Ok(Tally { per_second: events as f64 / begun.elapsed().as_secs_f64(), ..Tally::default() })
 }

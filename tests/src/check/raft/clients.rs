@@ -21,7 +21,7 @@ use common::ops::request::Request;
 use common::value::Value;
 
 use super::ledger::Ledger;
-use super::past;
+use super::historical_reads;
 
 /// What a client said, and what it heard.
 #[derive(Debug)]
@@ -193,7 +193,7 @@ fn position_of(
         (Ask::Swap { key, before, value }, Reply::Txn(done)) => {
             judge_swap(ledger, (key, before.as_ref(), value), done)
         }
-        (Ask::Past(asked), _) => past::judge(ledger, asked, reply, state).map(|()| (state, false)),
+        (Ask::Past(asked), _) => historical_reads::judge(ledger, asked, reply, state).map(|()| (state, false)),
         (Ask::Once { key }, Reply::Count(count)) => {
             if count.value != 1 || !ledger.is_written_at(key, count.written.revision) {
                 return Err(format!("revision {} did not count it to 1", count.written.revision));

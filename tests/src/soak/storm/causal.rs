@@ -10,7 +10,7 @@ use common::ops::request::{Call, Request};
 use common::sizes::VALUE_BYTES_MAX;
 
 use super::clients::{ask_all, value};
-use super::stage::Stage;
+use super::harness::Stage;
 use crate::cluster::client::key;
 
 /// Puts that wait: more than fits into a record.

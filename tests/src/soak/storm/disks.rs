@@ -10,7 +10,7 @@ use common::ops::status::Check;
 use std::time::Duration;
 
 use super::clients::{ask_all, value};
-use super::stage::{NODES, Stage};
+use super::harness::{NODES, Stage};
 use crate::cluster::client::{Outcome, key};
 use crate::soak::wait_until;
 

@@ -18,7 +18,7 @@ use common::ops::txn::Txn;
 use common::sizes::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::clients::{ask_all, follow, value};
-use super::stage::Stage;
+use super::harness::Stage;
 use crate::cluster::client::{Outcome, key, text};
 use crate::soak::wait_until;
 

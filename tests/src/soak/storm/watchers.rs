@@ -15,7 +15,7 @@ use common::ops::request::{Call, Request};
 use common::sizes::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::clients::{ask_all, value};
-use super::stage::Stage;
+use super::harness::Stage;
 use crate::cluster::client::{Client, key};
 
 /// Connections that are badly behaved.

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::replay::{Clock, Replay, has};
-use super::told::Dot;
+use super::events::Dot;
 
 /// A node's disk.
 #[derive(Debug, Default)]

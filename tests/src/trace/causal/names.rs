@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::told::Dot;
+use super::events::Dot;
 
 /// All that was named, in the order of its names.
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::disk::Disk;
 use super::replay::{Replay, clock_of};
-use super::told::Shown;
+use super::events::Shown;
 
 impl Replay {
     pub(super) fn recover(&mut self, machine: &str, id: &str, shown: &Shown) {

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use super::super::Behaviour;
 use super::disk::Disk;
 use super::names::Names;
-use super::told::{Dot, Entry, Held, Made, Shown, Told, Way};
+use super::events::{Dot, Entry, Held, Made, Shown, Told, Way};
 
 /// A clock, by the ids of nodes.
 pub(super) type Clock = BTreeMap<String, u64>;

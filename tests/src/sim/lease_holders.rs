@@ -23,8 +23,8 @@ use common::ops::request::{Call, Request};
 use common::protocol::{Answer, RequestId};
 use common::time::{Time, millis};
 
-use super::callers::{CALLERS, lost, policy};
-use super::data::LEASES;
+use super::raft_clients::{CALLERS, lost, policy};
+use super::txn_and_lease_requests::LEASES;
 use super::machine::Clock;
 use super::world::{Happening, World};
 use crate::check::raft::leases::Belief;

@@ -11,7 +11,7 @@ use common::ops::fault::FaultKind;
 use common::ops::request::Request;
 
 use super::clients::ask_at_random;
-use super::stage::{NODES, Stage};
+use super::harness::{NODES, Stage};
 use crate::cluster::client::Outcome;
 use crate::sim::dice::Dice;
 

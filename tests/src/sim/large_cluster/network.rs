@@ -14,7 +14,7 @@ use common::raft::Raft;
 use common::storage::Save;
 use common::time::Time;
 
-use crate::sim::agenda::Agenda;
+use crate::sim::event_queue::Agenda;
 use crate::sim::dice::Dice;
 
 /// How long a packet takes.

@@ -2,7 +2,7 @@
 
 use crate::soak::machines::Machines;
 use crate::soak::report::Report;
-use crate::soak::{Seen, spread};
+use crate::soak::{Seen, broadcast_keys};
 
 /// Elections for each fault, at most: a fault can cost one when it begins and one when it ends,
 /// each of them may be split a few times, and a busy machine may hold one in between.
@@ -31,7 +31,7 @@ impl Judge {
         let through_gateways = seen.gateways.judge();
         report.take(&seen, checked, through_gateways);
         let cluster = &machines.cluster;
-        spread::sync(cluster);
+        broadcast_keys::sync(cluster);
         cluster.wait_converged();
         for node in 0..machines.members {
             seen.written.assert_kept(cluster, node);

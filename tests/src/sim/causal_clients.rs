@@ -25,7 +25,7 @@ use common::protocol::{Answer, Input, RequestId};
 use common::value::Value;
 use serde::de::IgnoredAny;
 
-use super::callers::{CALLERS, TIMEOUT, line_of, lost};
+use super::raft_clients::{CALLERS, TIMEOUT, line_of, lost};
 use super::world::{Happening, World};
 use crate::check::causal::sessions::SessionCheck;
 

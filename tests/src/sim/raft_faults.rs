@@ -14,7 +14,7 @@ use common::protocol::Input;
 use common::value::Value;
 
 use super::lab::Lab;
-use super::mischief::Mischief;
+use super::faults::Mischief;
 use super::world::{Happening, World};
 
 /// Long names that are stored at once: more than what is left of the smallest log when its disk is

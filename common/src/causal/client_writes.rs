@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::access::Actor;
-use crate::causal::deletion::DELETIONS_MAX;
+use crate::causal::prefix_deletion::DELETIONS_MAX;
 use crate::causal::read::SIBLINGS_BYTES_MAX;
-use crate::causal::receipt::{Action, Receipt};
+use crate::causal::write_receipt::{Action, Receipt};
 use crate::causal::version::Version;
 use crate::causal::write::{LAMPORT_MAX, REPLACES_MAX, Tagged, Write};
 use crate::causal::{Causal, Effects, hybrid, resolver};

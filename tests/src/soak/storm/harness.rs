@@ -18,7 +18,7 @@ use super::clients::{ask_all, value};
 use crate::cluster::LocalCluster;
 use crate::cluster::client::{Client, key};
 use crate::cluster::mount::Mount;
-use crate::soak::{spread, wait_until};
+use crate::soak::{broadcast_keys, wait_until};
 
 /// A few entries make a snapshot, so that all that a node holds is soon read back.
 const FLAGS: &[&str] = &["--snapshot-every", "20", "--segment-size", "1M"];
@@ -153,7 +153,7 @@ impl Stage {
             self.look();
             sockets.iter().all(|socket| is_serving(socket))
         });
-        spread::sync(&self.cluster); // A prefix may have got broadcast mode, which promises no more.
+        broadcast_keys::sync(&self.cluster); // A prefix may have got broadcast mode, which promises no more.
         wait_until(&format!("all hold the same {when}"), SETTLED_MAX, || {
             self.look();
             let nodes: Vec<_> = self.cluster.running().collect();

@@ -1,6 +1,6 @@
 //! The machines of a script, and what their daemons would do around the core.
 
-mod forming;
+mod bootstrap;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -16,12 +16,12 @@ use common::time::Time;
 
 use super::Outcome;
 use super::clients::Clients;
-use super::narrator::Narrator;
+use super::transcript::Narrator;
 use super::network::{Network, Packet};
 use crate::check::causal::CausalChecks;
 use crate::check::raft::RaftChecks;
 use crate::host::{Host, Pace, Setup};
-use forming::Joining;
+use bootstrap::Joining;
 
 const PACE: Pace = Pace {
     heartbeat_interval: Duration::from_millis(100),

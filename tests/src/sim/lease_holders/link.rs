@@ -7,7 +7,7 @@ use common::ops::request::Call;
 use common::protocol::{Answer, Input, RequestId};
 use common::time::Time;
 
-use crate::sim::callers::{line_of, lost};
+use crate::sim::raft_clients::{line_of, lost};
 use crate::sim::world::World;
 
 /// It has at most one open request.

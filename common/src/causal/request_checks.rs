@@ -1,8 +1,8 @@
 //! Checks whether a request can be carried out, and whether it already was.
 
 use crate::causal::Causal;
-use crate::causal::receipt::{Action, Receipt};
-use crate::causal::request::{Done, Job};
+use crate::causal::write_receipt::{Action, Receipt};
+use crate::causal::client_writes::{Done, Job};
 use crate::causal::resolver;
 use crate::key::Key;
 use crate::kv::outcome::Outcome;

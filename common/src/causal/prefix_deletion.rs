@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use crate::access::Actor;
-use crate::causal::receipt::{Action, Receipt};
-use crate::causal::request::{Cause, Job};
+use crate::causal::write_receipt::{Action, Receipt};
+use crate::causal::client_writes::{Cause, Job};
 use crate::causal::store::Store;
 use crate::causal::write::Write;
 use crate::causal::{Causal, Effects};

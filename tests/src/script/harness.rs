@@ -1,7 +1,7 @@
 //! The environment of a script: its hosts, and the messages in flight between them.
 
 mod link;
-mod look;
+mod inspect;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;

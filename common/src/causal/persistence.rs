@@ -1,9 +1,9 @@
 //! What causal mode writes to the disk: a record for each commit, and snapshots.
 
-use crate::causal::durable::Changes;
+use crate::causal::durability::Changes;
 use crate::causal::record::{Record, Step};
 use crate::causal::snapshot::Snapshot;
-use crate::causal::staging::JOIN_BYTES;
+use crate::causal::staged_state::JOIN_BYTES;
 use crate::causal::write::{Tagged, WRITE_BYTES_MAX, Write};
 use crate::causal::{Causal, Effects, Timer};
 use crate::observe::{CausalDetail, CausalEvent};

@@ -15,7 +15,7 @@ use common::ops::watching::Events;
 use common::protocol::{Answer, Input, RequestId};
 use common::time::Time;
 
-use super::callers::{line_of, policy};
+use super::raft_clients::{line_of, policy};
 use super::world::{Happening, World};
 use crate::check::raft::watches::Stretch;
 

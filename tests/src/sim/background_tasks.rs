@@ -10,7 +10,7 @@ use common::storage::is_full;
 use common::storage::snapshot::Content;
 
 use super::network::Packet;
-use super::trust::HIDEOUT;
+use super::credentials::HIDEOUT;
 use super::world::{Happening, World};
 use crate::host::key_of;
 
