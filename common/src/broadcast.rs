@@ -76,17 +76,17 @@ mod write;
 
 #[doc(hidden)]
 pub use crate::cluster::membership::Record;
-pub(crate) use with_membership::Pair;
+pub(crate) use with_membership::ReplicaWithMembership;
 pub use standalone::Broadcast;
 
 use std::time::Duration;
 
-use crate::broadcast::prefix_deletion::Deletions;
-use crate::broadcast::peer_links::{Link, Links};
+use crate::broadcast::prefix_deletion::BroadcastDeletions;
+use crate::broadcast::peer_links::{BroadcastPeer, BroadcastPeers};
 use crate::broadcast::store::Store;
-use crate::broadcast::sync::Sync;
+use crate::broadcast::sync::SyncProgress;
 use crate::cluster::hello::Hello;
-use crate::cluster::membership::{Membership, News, Roster};
+use crate::cluster::membership::{Membership, MembershipEvent, MembersView};
 use crate::config::Config;
 use crate::identity::{Incarnation, NodeId};
 use crate::modes::Mode;
@@ -105,16 +105,16 @@ pub const FOUND_PATIENCE: u32 = 10;
 pub(crate) struct Replica {
     config: Config,
     incarnation: Incarnation,
-    roster: Roster,
+    roster: MembersView,
     store: Store,
     /// Lamport's: at least as high as every clock seen.
     clock: u64,
     /// The number of writes of this incarnation.
     number: u64,
-    links: Links,
+    links: BroadcastPeers,
     ready: bool,
-    sync: Sync,
-    deletions: Deletions,
+    sync: SyncProgress,
+    deletions: BroadcastDeletions,
     timers: Timers<Timer>,
     /// See [`message::Heartbeat::mesh`].
     mesh: u64,
@@ -129,7 +129,7 @@ enum Timer {
     /// The donor has not answered.
     Retry,
     /// No ready member was found.
-    Patience,
+    DonorWait,
     /// Time to continue a deletion.
     Deletion,
 }
@@ -146,10 +146,10 @@ impl Replica {
             store: Store::default(),
             clock: 0,
             number: 0,
-            links: Links::default(),
+            links: BroadcastPeers::default(),
             ready: false,
-            sync: Sync::default(),
-            deletions: Deletions::default(),
+            sync: SyncProgress::default(),
+            deletions: BroadcastDeletions::default(),
             timers: Timers::default(),
             disk_full: false,
             mesh: 0,
@@ -190,14 +190,14 @@ impl Replica {
     fn on_tick(&mut self, now: Time, effects: &mut Effects) {
         while let Some(timer) = self.timers.take_due(now) {
             match timer {
-                Timer::Gather | Timer::Patience => self.consider_sync(now, effects),
+                Timer::Gather | Timer::DonorWait => self.consider_sync(now, effects),
                 Timer::Retry => self.on_donor_silent(now, effects),
                 Timer::Deletion => self.go_on_deleting(now, effects),
             }
         }
     }
 
-    fn set_roster(&mut self, roster: Roster) {
+    fn set_roster(&mut self, roster: MembersView) {
         let mut known: Vec<NodeId> = roster.others.iter().map(|(id, _)| *id).collect();
         known.push(self.config.node);
         known.sort_unstable();
@@ -206,25 +206,25 @@ impl Replica {
     }
 
     fn on_peer_up(&mut self, now: Time, hello: &Hello, effects: &mut Effects) {
-        self.links.connect(hello.node, Link::new(hello.name.clone(), hello.incarnation));
+        self.links.connect(hello.node, BroadcastPeer::new(hello.name.clone(), hello.incarnation));
         self.on_relinked(Some(hello.node), effects);
         self.consider_sync(now, effects);
     }
 
-    fn on_news(&mut self, now: Time, news: News, effects: &mut Effects) {
-        match news {
-            News::Joined => self.begin_gathering(now),
-            News::Learned => self.consider_sync(now, effects),
-            News::Unlinked(peer) => {
+    fn on_membership_event(&mut self, now: Time, event: MembershipEvent, effects: &mut Effects) {
+        match event {
+            MembershipEvent::Joined => self.begin_gathering(now),
+            MembershipEvent::Learned => self.consider_sync(now, effects),
+            MembershipEvent::Unlinked(peer) => {
                 if !self.ready && self.links.get(peer).is_some_and(|link| link.ready) {
-                    self.begin_patience(now);
+                    self.begin_donor_wait(now);
                 }
                 self.links.disconnect(peer);
                 self.on_relinked(None, effects);
                 self.on_donor_gone(now, peer, effects);
                 self.consider_sync(now, effects);
             }
-            News::Beat => {
+            MembershipEvent::Beat => {
                 if !self.roster.is_probed {
                     self.send_heartbeat(effects);
                 }

@@ -97,28 +97,28 @@ pub mod write;
 
 pub use distdb_protocol::resolver;
 pub use recovery::RecoverError;
-pub(crate) use recovery::Replay;
+pub(crate) use recovery::CausalLogReplay;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use rand_chacha::ChaCha8Rng;
 
-use crate::causal::acks::Awaited;
-use crate::causal::antientropy::Pull;
-use crate::causal::prefix_deletion::Deletions;
-use crate::causal::delivery::Incoming;
-use crate::causal::transfer_donor::Gift;
-use crate::causal::durability::{Mark, Syncing};
+use crate::causal::acks::AckWaiters;
+use crate::causal::antientropy::IncomingTransfer;
+use crate::causal::prefix_deletion::CausalDeletions;
+use crate::causal::delivery::DeliveryBuffer;
+use crate::causal::transfer_donor::PinnedState;
+use crate::causal::durability::{RecordEndState, SyncingRecord};
 use crate::causal::hybrid::HybridClock;
 use crate::causal::log::Log;
 use crate::causal::message::Message;
-use crate::causal::waiting_requests::Parked;
-use crate::causal::peer::Peer;
-use crate::causal::probe_heartbeats::Probed;
+use crate::causal::waiting_requests::ParkedRequests;
+use crate::causal::peer::CausalPeer;
+use crate::causal::probe_heartbeats::ProbedHeartbeats;
 use crate::causal::record::{Record, Step};
-use crate::causal::persistence::{Snapshots, Steps};
+use crate::causal::persistence::{SnapshotSchedule, UnsavedSteps};
 use crate::causal::store::Store;
-use crate::causal::trace_events::Traced;
+use crate::causal::trace_events::TracedChanges;
 use crate::clock::VectorClock;
 use crate::cluster::detector::{Detector, Transition};
 use crate::config::Config;
@@ -164,31 +164,31 @@ pub struct Causal {
     /// When this process began, and the log's clock at that time.
     log_begun: (Time, u64),
     /// The steps for the next record.
-    steps: Steps,
-    syncing: Option<Syncing>,
-    durable: Mark,
+    steps: UnsavedSteps,
+    syncing: Option<SyncingRecord>,
+    durable: RecordEndState,
     /// The clock at this node's last write.
-    told: VectorClock,
-    incoming: Incoming,
+    last_write_clock: VectorClock,
+    incoming: DeliveryBuffer,
     /// The connected peers.
-    peers: BTreeMap<NodeId, Peer>,
+    peers: BTreeMap<NodeId, CausalPeer>,
     /// The writes that each member is known to have on its disk.
     known: BTreeMap<NodeId, VectorClock>,
     detectors: BTreeMap<NodeId, Detector>,
     /// Disconnected members that did not hear this node, by their last heartbeat.
     deaf: BTreeSet<NodeId>,
-    acks: Awaited,
-    parked: Parked,
-    deletions: Deletions,
-    pull: Option<Pull>,
-    gifts: BTreeMap<NodeId, Gift>,
+    acks: AckWaiters,
+    parked: ParkedRequests,
+    deletions: CausalDeletions,
+    pull: Option<IncomingTransfer>,
+    pinned_states: BTreeMap<NodeId, PinnedState>,
     /// For each peer, the last session in which it asked for this node's state on its connection.
     pinned: BTreeMap<NodeId, u64>,
     sessions_begun: u64,
     /// Other nodes have writes of this node up to this counter, which its disk has lost: these
     /// numbers are not used again.
     owed: u64,
-    snapshots: Snapshots,
+    snapshots: SnapshotSchedule,
     timers: Timers<Timer>,
     free_space: FreeSpace,
     /// When the disk last had free space.
@@ -199,7 +199,7 @@ pub struct Causal {
     /// The last one that has left. Like acknowledgements, they wait for the disk.
     beats_sent: u64,
     /// `None` while heartbeats go to all peers at each interval.
-    probed: Option<Probed>,
+    probed: Option<ProbedHeartbeats>,
     /// When writes were last sent.
     pumped: Time,
     /// Whether there may be writes to send.
@@ -213,7 +213,7 @@ pub struct Causal {
     /// Whether there are watches.
     is_watched: bool,
     /// Only if the node is traced.
-    traced: Option<Box<Traced>>,
+    traced: Option<Box<TracedChanges>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -353,7 +353,7 @@ impl Causal {
         self.want(effects);
         self.consider_founding(effects);
         self.look_at_donor(now, effects);
-        self.drop_old_gifts(now);
+        self.drop_old_pinned_states(now);
         if self.probed.is_none() || self.log.len() > 0 {
             self.release_log(effects);
         }

@@ -294,7 +294,7 @@ impl Node {
             }
             Input::Receiving(peer) if !self.is_connected(peer) => {}
             Input::Receiving(peer) => {
-                self.hear_traffic(now, peer, cluster::probing::Traffic::Bulk);
+                self.hear_traffic(now, peer, cluster::probing::TrafficKind::Bulk);
                 self.step_all(now, &input, effects);
             }
             Input::Knocked(peer) => self.on_knocked(now, peer),

@@ -31,7 +31,7 @@ use common::value::Value;
 use crate::sim::dice::Dice;
 
 /// How long clients wait, at most.
-const PATIENCE: Duration = Duration::from_secs(3);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Keys of a folder: few, so that requests meet.
 const KEYS: usize = 6;
@@ -67,7 +67,7 @@ impl Bounds<'_> {
         let id = "o".repeat(self.dice.pick(&[1, 255, 256]));
         let once = (is_write && tag.is_none() && self.dice.chance(0.2))
             .then(|| OnceId::new(format!("{}{id}", self.dice.below(9))[..id.len()].into()));
-        let timeout = Some(self.dice.pick(&[Duration::ZERO, PATIENCE / 10, PATIENCE]));
+        let timeout = Some(self.dice.pick(&[Duration::ZERO, CLIENT_TIMEOUT / 10, CLIENT_TIMEOUT]));
         Call { timeout, tag, once: once.flatten(), ..Call::new(request) }
     }
 
@@ -86,7 +86,7 @@ impl Bounds<'_> {
                 selection: self.selection(),
                 from: self.maybe_number(),
                 previous: self.dice.chance(0.7),
-                progress: self.dice.chance(0.2).then_some(PATIENCE / 10),
+                progress: self.dice.chance(0.2).then_some(CLIENT_TIMEOUT / 10),
             }),
             "cancel" => Request::Cancel(Cancel { target: Id::Unsigned(self.number()) }),
             "wait" => match self.dice.below(3) {

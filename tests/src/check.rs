@@ -50,7 +50,7 @@ pub struct Batch<'a> {
     /// Its store before.
     pub before: &'a BTreeMap<Key, Entry>,
     /// What is different in its store since then.
-    pub changes: &'a [Changed<'a>],
+    pub changes: &'a [ChangedKey<'a>],
     /// Whether it was ready before.
     pub was_ready: bool,
 }
@@ -72,7 +72,7 @@ impl Batch<'_> {
 
 /// A key whose entry is not what it was.
 #[derive(Debug)]
-pub struct Changed<'a> {
+pub struct ChangedKey<'a> {
     /// Which.
     pub key: &'a Key,
     /// What it held.
@@ -100,12 +100,12 @@ trait Check: fmt::Debug {
 #[derive(Debug)]
 pub struct Checks {
     checks: Vec<(&'static str, Box<dyn Check>)>,
-    nodes: BTreeMap<NodeId, Known>,
+    nodes: BTreeMap<NodeId, LastNodeState>,
 }
 
 /// How a node was.
 #[derive(Debug, Default)]
-struct Known {
+struct LastNodeState {
     hash: u64,
     store: BTreeMap<Key, Entry>,
     is_ready: bool,
@@ -124,17 +124,17 @@ impl Checks {
     /// Checkers that have seen nothing.
     pub fn new(network: Network) -> Self {
         let checks: Vec<(&'static str, Box<dyn Check>)> = vec![
-            ("nothing invented", Box::<invention::Invention>::default()),
-            ("versions unique", Box::<versions::Versions>::default()),
-            ("own write visible", Box::<own_write::OwnWrite>::default()),
-            ("store monotone", Box::<monotone::Monotone>::default()),
-            ("no resurrection", Box::<resurrection::Resurrection>::default()),
+            ("nothing invented", Box::<invention::NothingInvented>::default()),
+            ("versions unique", Box::<versions::UniqueVersions>::default()),
+            ("own write visible", Box::<own_write::OwnWriteVisible>::default()),
+            ("store monotone", Box::<monotone::MonotoneCheck>::default()),
+            ("no resurrection", Box::<resurrection::NoResurrection>::default()),
             ("served only when ready", Box::<readiness::ServedOnlyWhenReady>::default()),
             ("sync complete", Box::<sync::SyncComplete>::default()),
-            ("sent once to each peer", Box::<recipients::Recipients>::default()),
-            ("delivered once, in order", Box::<delivery::Delivery>::default()),
+            ("sent once to each peer", Box::<recipients::RecipientsCheck>::default()),
+            ("delivered once, in order", Box::<delivery::DeliveryCheck>::default()),
             ("watch without gap", Box::<watches::WatchWithoutGap>::default()),
-            ("lag accounted", Box::new(lag::Lag::new(network))),
+            ("lag accounted", Box::new(lag::LagCheck::new(network))),
             ("answered once", Box::<answers::AnsweredOnce>::default()),
         ];
         Self { checks, nodes: BTreeMap::new() }
@@ -191,12 +191,12 @@ impl Checks {
 fn difference<'a>(
     before: &'a BTreeMap<Key, Entry>,
     after: &'a BTreeMap<Key, Entry>,
-) -> Vec<Changed<'a>> {
+) -> Vec<ChangedKey<'a>> {
     let gone = before.iter().filter(|(key, _)| !after.contains_key(*key));
-    let gone = gone.map(|(key, entry)| Changed { key, before: Some(entry), after: None });
+    let gone = gone.map(|(key, entry)| ChangedKey { key, before: Some(entry), after: None });
     let news = after.iter().filter_map(|(key, entry)| {
         let known = before.get(key);
-        (known != Some(entry)).then_some(Changed { key, before: known, after: Some(entry) })
+        (known != Some(entry)).then_some(ChangedKey { key, before: known, after: Some(entry) })
     });
     gone.chain(news).collect()
 }

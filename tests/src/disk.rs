@@ -20,20 +20,20 @@ const SECTOR_BYTES: usize = 512;
 /// Invariant: `used` is what the files take.
 #[derive(Debug, Clone)]
 pub struct SimulatedDisk {
-    files: BTreeMap<String, File>,
+    files: BTreeMap<String, SimulatedFile>,
     /// What was removed, and may be there again after a crash.
-    removed: Vec<(String, File)>,
+    removed: Vec<(String, SimulatedFile)>,
     used: u64,
     capacity: u64,
     /// After how many changes that succeed one fails, and how.
     failure: Option<(u32, DiskFailure)>,
     is_queueing: bool,
-    queue: VecDeque<Queued>,
+    queue: VecDeque<QueuedDiskWrite>,
 }
 
 /// A change that is not made yet.
 #[derive(Debug, Clone)]
-enum Queued {
+enum QueuedDiskWrite {
     Write(String, u64, Vec<u8>),
     Sync(String),
 }
@@ -48,7 +48,7 @@ pub enum DiskFailure {
 }
 
 #[derive(Debug, Clone, Default)]
-struct File {
+struct SimulatedFile {
     bytes: Vec<u8>,
     /// The sectors that were written since the last sync, as they were then.
     unsynced: BTreeMap<usize, Vec<u8>>,
@@ -102,15 +102,15 @@ impl SimulatedDisk {
         for _ in 0..changes {
             let Some(queued) = self.queue.pop_front() else { break };
             let outcome = self.change(|disk| match queued {
-                Queued::Write(file, offset, bytes) => disk.get_mut(&file)?.write(offset, &bytes),
-                Queued::Sync(file) => disk.get_mut(&file).map(|file| file.unsynced.clear()),
+                QueuedDiskWrite::Write(file, offset, bytes) => disk.get_mut(&file)?.write(offset, &bytes),
+                QueuedDiskWrite::Sync(file) => disk.get_mut(&file).map(|file| file.unsynced.clear()),
             });
             outcome.inspect_err(|_| self.queue.clear())?;
         }
         Ok(())
     }
 
-    fn enqueue(&mut self, queued: Queued) -> io::Result<()> {
+    fn enqueue(&mut self, queued: QueuedDiskWrite) -> io::Result<()> {
         self.queue.push_back(queued);
         if self.is_queueing { Ok(()) } else { self.work(1) }
     }
@@ -173,16 +173,16 @@ impl SimulatedDisk {
         }
         self.used = used;
         self.removed.clear();
-        self.files.insert(name.to_owned(), File { bytes, ..File::default() });
+        self.files.insert(name.to_owned(), SimulatedFile { bytes, ..SimulatedFile::default() });
         Ok(())
     }
 
-    fn get_mut(&mut self, name: &str) -> io::Result<&mut File> {
+    fn get_mut(&mut self, name: &str) -> io::Result<&mut SimulatedFile> {
         self.files.get_mut(name).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 }
 
-impl File {
+impl SimulatedFile {
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let from = usize::try_from(offset).map_err(|_| io::ErrorKind::InvalidInput)?;
         let to = from + bytes.len();
@@ -224,11 +224,11 @@ impl Disk for SimulatedDisk {
     }
 
     fn write(&mut self, file: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.enqueue(Queued::Write(file.to_owned(), offset, bytes.to_vec()))
+        self.enqueue(QueuedDiskWrite::Write(file.to_owned(), offset, bytes.to_vec()))
     }
 
     fn sync(&mut self, file: &str) -> io::Result<()> {
-        self.enqueue(Queued::Sync(file.to_owned()))
+        self.enqueue(QueuedDiskWrite::Sync(file.to_owned()))
     }
 
     fn length(&self, file: &str) -> io::Result<u64> {

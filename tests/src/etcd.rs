@@ -36,7 +36,7 @@ use tempfile::TempDir;
 
 use crate::cluster::LocalCluster;
 use crate::cluster::client::Client;
-use crate::etcd::server::Server;
+use crate::etcd::server::EtcdProcess;
 use crate::etcd::translation::text;
 
 /// Asks both `count` things that `seed` decides.
@@ -77,7 +77,7 @@ fn shrink(mut requests: Vec<Value>, mut told: String) -> String {
 
 /// Asks empty servers one thing after the other, until they differ.
 fn play(requests: &[Value]) -> Result<(), String> {
-    let mut pair = Pair::start();
+    let mut pair = ComparedServers::start();
     for request in requests {
         if request["op"] == "watch" {
             // Who has been told of this has been told all.
@@ -90,8 +90,8 @@ fn play(requests: &[Value]) -> Result<(), String> {
 }
 
 /// Both servers, each the only member of its cluster.
-struct Pair {
-    etcd: Server,
+struct ComparedServers {
+    etcd: EtcdProcess,
     distdb: LocalCluster,
     client: Client,
     /// The latest revision.
@@ -104,12 +104,12 @@ struct Pair {
     _dir: TempDir,
 }
 
-impl Pair {
+impl ComparedServers {
     fn start() -> Self {
         // In memory: nobody pulls the plug, and syncing would take most of the time.
         let dir = tempfile::Builder::new().prefix("distdb-etcd-").tempdir_in("/dev/shm");
         let dir = dir.expect("/dev/shm takes a directory");
-        let etcd = Server::start(dir.path());
+        let etcd = EtcdProcess::start(dir.path());
         let mut distdb = LocalCluster::empty_in(dir.path().to_owned(), Mode::Raft, &[]);
         distdb.add();
         let (client, told) = (distdb.client(0), String::new());

@@ -17,7 +17,7 @@ use common::storage::{Save, StorageError, is_full};
 use common::time::Time;
 
 use crate::disk::SimulatedDisk;
-use crate::host::jobs::Jobs;
+use crate::host::jobs::BackgroundJobs;
 
 /// A place where a node can run. The node in it dies with its process; the disk stays.
 #[derive(Debug)]
@@ -42,14 +42,14 @@ pub struct Host {
 #[derive(Debug)]
 enum State {
     Down(SimulatedDisk),
-    Up(Box<Process>),
+    Up(Box<NodeProcess>),
 }
 
 #[derive(Debug)]
-struct Process {
+struct NodeProcess {
     node: Node,
     storage: Storage<SimulatedDisk>,
-    jobs: Jobs,
+    jobs: BackgroundJobs,
 }
 
 /// A key for each number.
@@ -72,7 +72,7 @@ fn bytes_of(input: &common::node::Input) -> usize {
 #[derive(Debug, Clone, Copy)]
 pub struct Setup {
     /// Heartbeats.
-    pub pace: Pace,
+    pub pace: HeartbeatTiming,
     /// In which mode a cluster is founded.
     pub mode: Mode,
     /// How many vote.
@@ -93,7 +93,7 @@ pub struct Setup {
 
 /// How often nodes say that they live, and when they are taken for dead.
 #[derive(Debug, Clone, Copy)]
-pub struct Pace {
+pub struct HeartbeatTiming {
     /// See [`Config::heartbeat_interval`].
     pub heartbeat_interval: Duration,
     /// See [`Config::election_timeout`].
@@ -262,7 +262,7 @@ impl Host {
             .map_err(|error| StartError::Broken(error.to_string()))?
             .replacing_after(pace.election_timeout * 3);
         node.hear(self.clock);
-        self.state = State::Up(Box::new(Process { node, storage, jobs: Jobs::new(seed) }));
+        self.state = State::Up(Box::new(NodeProcess { node, storage, jobs: BackgroundJobs::new(seed) }));
         Ok(())
     }
 
@@ -337,19 +337,19 @@ impl Host {
         inputs: impl IntoIterator<Item = common::node::Input>,
     ) -> io::Result<(Submitted, Vec<Record>)> {
         let effects = self.take(now, inputs)?;
-        let Process { node, storage, .. } = self.process();
+        let NodeProcess { node, storage, .. } = self.process();
         if !node.is_syncing() {
             storage.disk_mut().set_queueing(true);
         }
         let has_log = storage.wal_bytes() > 0;
-        let mut copying = Copying { storage, records: Vec::new() };
+        let mut copying = RecordingStorage { storage, records: Vec::new() };
         let outcome = expect_free_space(has_log, node.submit(now, effects, &mut copying));
         outcome.map(|submitted| (submitted, copying.records))
     }
 
     /// Lets the node's long work run beside its steps.
     pub fn take_jobs(&mut self, now: Time, longest: Duration) {
-        let Process { node, jobs, .. } = self.process();
+        let NodeProcess { node, jobs, .. } = self.process();
         jobs.take_from(node, now, longest);
     }
 
@@ -370,7 +370,7 @@ impl Host {
         self.commits = self.commits.wrapping_add(1);
         let clients_read = self.commits.is_multiple_of(self.setup.reads_every);
         let stalled = self.stalled_client;
-        let Process { node, storage, jobs } = self.process();
+        let NodeProcess { node, storage, jobs } = self.process();
         jobs.end_due(now);
         let mut effects = Effects::default();
         node.step(now, Input::Wall(unix_ms), &mut effects);
@@ -391,7 +391,7 @@ impl Host {
         Ok(effects)
     }
 
-    fn process(&mut self) -> &mut Process {
+    fn process(&mut self) -> &mut NodeProcess {
         match &mut self.state {
             State::Up(process) => process,
             State::Down(_) => panic!("only a running node is driven"),
@@ -406,12 +406,12 @@ fn expect_free_space<T>(has_log: bool, outcome: io::Result<T>) -> io::Result<T> 
 }
 
 /// Storage that shows its records to the checkers.
-struct Copying<'a> {
+struct RecordingStorage<'a> {
     storage: &'a mut Storage<SimulatedDisk>,
     records: Vec<Record>,
 }
 
-impl Save<Record> for Copying<'_> {
+impl Save<Record> for RecordingStorage<'_> {
     fn save(&mut self, records: &[Record]) -> io::Result<()> {
         self.records.extend_from_slice(records);
         self.storage.save(records)

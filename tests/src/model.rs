@@ -29,11 +29,11 @@ use common::term::Stamp;
 /// What there is at a revision.
 type Keys = BTreeMap<Key, Item>;
 
-type Done = Result<Outcome, Refused>;
+type ModelOutcome = Result<Outcome, Refused>;
 
 /// A change of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Told {
+pub struct ModelEvent {
     pub revision: u64,
     pub key: Key,
     pub kind: EventKind,
@@ -55,7 +55,7 @@ pub struct Model {
     pub keys: Keys,
     /// What there was at each revision, from 1 on.
     pub states: Vec<Arc<Keys>>,
-    pub events: Vec<Told>,
+    pub events: Vec<ModelEvent>,
     pub leases: BTreeMap<LeaseId, ModelLease>,
     /// Claims in the order they came.
     pub claims: BTreeMap<Key, Vec<(u64, Claim)>>,
@@ -306,7 +306,7 @@ impl Model {
             if before != after {
                 let kind = if after.is_some() { EventKind::Put } else { kind_of_removal };
                 let (key, author, log_ms) = (key.clone(), self.author.clone(), self.log_ms);
-                self.events.push(Told { revision, key, kind, author, log_ms, before, after });
+                self.events.push(ModelEvent { revision, key, kind, author, log_ms, before, after });
             }
         }
         self.keep();
@@ -342,22 +342,22 @@ impl Model {
         before
     }
 
-    pub(crate) fn compact(&mut self, floor: u64) -> Done {
+    pub(crate) fn compact(&mut self, floor: u64) -> ModelOutcome {
         if floor > self.revision() {
             return Err(Refused::Future);
         }
         if floor > self.floor {
             self.floor = floor;
-            let its = self.events.iter_mut().filter(|told| told.revision == floor);
-            its.for_each(|told| told.before = None);
+            let its = self.events.iter_mut().filter(|event| event.revision == floor);
+            its.for_each(|event| event.before = None);
         }
         Ok(Outcome::Compacted { floor: self.floor })
     }
 
-    pub(crate) fn compact_older(&mut self, age_ms: u64) -> Done {
+    pub(crate) fn compact_older(&mut self, age_ms: u64) -> ModelOutcome {
         let since = self.log_ms.saturating_sub(age_ms);
-        let last = self.events.iter().rfind(|told| told.log_ms < since);
-        self.compact(last.map_or(1, |told| told.revision + 1).min(self.revision()))
+        let last = self.events.iter().rfind(|event| event.log_ms < since);
+        self.compact(last.map_or(1, |event| event.revision + 1).min(self.revision()))
     }
 
     pub(crate) fn check_mode(&self, key: &Key) -> Result<(), Refused> {

@@ -34,7 +34,7 @@ use common::ops::keys::{Range, Selection};
 use common::ops::request::Request;
 use common::value::Value;
 
-use harness::Stage;
+use harness::BroadcastHarness;
 
 /// What a script can say.
 #[derive(Debug, goldenscript::Command)]
@@ -132,7 +132,7 @@ pub enum Command {
 /// Runs scripts. Each has its own stage.
 #[derive(Debug, Default)]
 pub struct Runner {
-    stage: Stage,
+    harness: BroadcastHarness,
 }
 
 impl goldenscript::Runner for Runner {
@@ -143,63 +143,63 @@ impl goldenscript::Runner for Runner {
         command: &Command,
         _context: &goldenscript::Context,
     ) -> Result<String, Box<dyn Error>> {
-        let stage = &mut self.stage;
+        let harness = &mut self.harness;
         match command {
-            Command::Cluster(nodes) => stage.cluster(nodes),
-            Command::Bootstrap(node) => stage.bootstrap(node),
-            Command::Start(node) => stage.start(node),
-            Command::Crash(node) => stage.crash(node),
-            Command::Wipe(node) => stage.wipe(node),
-            Command::Connect(one, other) => stage.connect(one, other),
-            Command::Disconnect(one, other) => stage.disconnect(one, other),
+            Command::Cluster(nodes) => harness.cluster(nodes),
+            Command::Bootstrap(node) => harness.bootstrap(node),
+            Command::Start(node) => harness.start(node),
+            Command::Crash(node) => harness.crash(node),
+            Command::Wipe(node) => harness.wipe(node),
+            Command::Connect(one, other) => harness.connect(one, other),
+            Command::Disconnect(one, other) => harness.disconnect(one, other),
             Command::Deliver { from, to, count } => {
                 let count = match count.as_deref() {
                     Some("all") => usize::MAX,
                     Some(digits) => digits.parse()?,
                     None => 1,
                 };
-                stage.deliver(from, to, count)
+                harness.deliver(from, to, count)
             }
-            Command::Drop(from, to) => stage.drop_first(from, to),
-            Command::Copy(from, to) => stage.copy_first(from, to),
-            Command::Late(from, to) => stage.deliver_late(from, to),
-            Command::Settle => stage.settle(),
-            Command::Advance(millis) => stage.advance(Duration::from_millis(*millis)),
-            Command::Live(millis) => stage.live(Duration::from_millis(*millis)),
-            Command::Fill { node, keys, bytes } => stage.fill(node, *keys, *bytes),
-            Command::Store(node) => stage.store(node),
-            Command::Members(node) => stage.members(node),
-            Command::Compare => stage.compare(),
-            Command::Flight => Ok(stage.flight()),
+            Command::Drop(from, to) => harness.drop_first(from, to),
+            Command::Copy(from, to) => harness.copy_first(from, to),
+            Command::Late(from, to) => harness.deliver_late(from, to),
+            Command::Settle => harness.settle(),
+            Command::Advance(millis) => harness.advance(Duration::from_millis(*millis)),
+            Command::Live(millis) => harness.live(Duration::from_millis(*millis)),
+            Command::Fill { node, keys, bytes } => harness.fill(node, *keys, *bytes),
+            Command::Store(node) => harness.store(node),
+            Command::Members(node) => harness.members(node),
+            Command::Compare => harness.compare(),
+            Command::Flight => Ok(harness.flight()),
             Command::Put(node, key, value) => {
                 let (key, value) = (Key::try_from(key.as_str())?, Bytes::from(value.clone()));
-                stage.ask(node, Request::put(key, Value::try_from(value)?))
+                harness.ask(node, Request::put(key, Value::try_from(value)?))
             }
             Command::Delete { node, key, prefix } => {
                 let selection = match key {
                     Some(key) => Selection::Key(Key::try_from(key.as_str())?),
                     None => all_with(prefix.as_ref()),
                 };
-                stage.ask(node, Request::delete(selection))
+                harness.ask(node, Request::delete(selection))
             }
             Command::Get(node, key) => {
                 let key = Key::try_from(key.as_str())?;
-                stage.ask(node, Request::get(key, None))
+                harness.ask(node, Request::get(key, None))
             }
             Command::List(node, prefix) => {
                 let prefix = prefix.clone().unwrap_or_default();
-                stage.ask(node, Request::List(Range { prefix, ..Range::new() }))
+                harness.ask(node, Request::List(Range { prefix, ..Range::new() }))
             }
-            Command::Watch { node, prefix } => stage.ask(node, watch(prefix.as_ref())),
+            Command::Watch { node, prefix } => harness.ask(node, watch(prefix.as_ref())),
             Command::Wait(node, condition) => {
-                stage.ask(node, Request::Wait(condition.parse::<Condition>()?))
+                harness.ask(node, Request::Wait(condition.parse::<Condition>()?))
             }
-            Command::Sync(node) => stage.ask(node, Request::Sync(Sync::new())),
+            Command::Sync(node) => harness.ask(node, Request::Sync(Sync::new())),
             Command::Remove(node, member) => {
-                stage.ask(node, Request::MemberRemove(OfMember::new(member.clone())))
+                harness.ask(node, Request::MemberRemove(OfMember::new(member.clone())))
             }
-            Command::Finalize(node) => stage.ask(node, Request::UpgradeFinalize),
-            Command::Status(node) => stage.ask(node, Request::Status),
+            Command::Finalize(node) => harness.ask(node, Request::UpgradeFinalize),
+            Command::Status(node) => harness.ask(node, Request::Status),
         }
     }
 }

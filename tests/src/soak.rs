@@ -54,14 +54,14 @@ use crate::cluster::transfers::{Told, Transfers};
 use crate::cluster::writer::{Progress, Writer, Written};
 use crate::sim::dice::Dice;
 use crate::soak::checks::Checks;
-use crate::soak::faults::Mischief;
+use crate::soak::faults::FaultInjector;
 use crate::soak::gateways::Gateways;
-use crate::soak::final_checks::Judge;
+use crate::soak::final_checks::FinalChecks;
 use crate::soak::locks::Locks;
 use crate::soak::machines::Machines;
-use crate::soak::availability::Pulse;
+use crate::soak::availability::AvailabilityProbe;
 use crate::soak::report::Report;
-use crate::soak::resource_usage::Vitals;
+use crate::soak::resource_usage::ResourceUsage;
 
 /// How long a round lasts, its judgement aside.
 const ROUND: Duration = Duration::from_secs(30);
@@ -83,7 +83,7 @@ pub struct Options {
 
 /// What a round's clients saw.
 #[derive(Debug)]
-pub struct Seen {
+pub struct RoundResults {
     /// Its number.
     pub number: u64,
     pub checks: Checks,
@@ -104,12 +104,12 @@ pub struct Seen {
 ///
 /// If a promise is broken.
 pub fn run(options: &Options) -> Report {
-    report::tell_begin(options);
+    report::print_begin(options);
     let mut machines = Machines::start(&options.dir);
     let mut report = Report::begin();
-    let mut judge = Judge::new(machines.cluster.term_of(&[0]));
+    let mut judge = FinalChecks::new(machines.cluster.term_of(&[0]));
     let mut dice = Dice::new(options.seed);
-    let mut vitals = Vitals::default();
+    let mut usage = ResourceUsage::default();
     let mut number = 0;
     while number == 0 || report.began.elapsed() < options.time {
         number += 1;
@@ -118,13 +118,13 @@ pub fn run(options: &Options) -> Report {
         }
         let left = options.time.saturating_sub(report.began.elapsed());
         let time = ROUND.min(left.max(Duration::from_secs(5)));
-        let mut mischief = Mischief::new(&mut dice, &mut report, &mut vitals, time);
-        let seen = round(&mut machines, &mut mischief, number);
-        let faults = mischief.count();
+        let mut injector = FaultInjector::new(&mut dice, &mut report, &mut usage, time);
+        let seen = round(&mut machines, &mut injector, number);
+        let faults = injector.count();
         judge.judge(&machines, seen, faults, &mut report);
-        vitals.look(&mut machines.cluster, true);
-        vitals.judge();
-        report.tell_round(number, &vitals);
+        usage.look(&mut machines.cluster, true);
+        usage.judge();
+        report.print_round(number, &usage);
         machines.forget(number);
         if number % 3 == 2 {
             let seed = options.seed.wrapping_add(number);
@@ -135,27 +135,27 @@ pub fn run(options: &Options) -> Report {
             machines.shrink();
         }
     }
-    report.close(&vitals);
+    report.close(&usage);
     machines.stop();
     report
 }
 
 /// Clients at work, and harm done to those who serve them.
-fn round(machines: &mut Machines, mischief: &mut Mischief<'_>, number: u64) -> Seen {
+fn round(machines: &mut Machines, injector: &mut FaultInjector<'_>, number: u64) -> RoundResults {
     let sockets = machines.sockets();
     let writer = Writer::new(&machines.cluster, u128::from(number));
     let transfers = Transfers::open(&machines.cluster);
     let gateways = machines.gateways(number);
-    let checks = machines.check(mischief.time());
-    let (is_over, progress, pulse) = (AtomicBool::new(false), Progress::default(), Pulse::new());
+    let checks = machines.check(injector.time());
+    let (is_over, progress, availability) = (AtomicBool::new(false), Progress::default(), AvailabilityProbe::new());
     let mut causal = None;
     let (written, told, locks) = thread::scope(|scope| {
-        let end = End(&is_over);
+        let end = RoundEndGuard(&is_over);
         let written = scope.spawn(|| writer.run(&is_over, &progress));
         let locks = scope.spawn(|| locks::contend(&sockets, number, &is_over));
         for node in 0..sockets.len() {
-            let (pulse, sockets, is_over) = (&pulse, &sockets, &is_over);
-            scope.spawn(move || pulse.beat(&sockets[node], node, is_over));
+            let (availability, sockets, is_over) = (&availability, &sockets, &is_over);
+            scope.spawn(move || availability.beat(&sockets[node], node, is_over));
             scope.spawn(move || broadcast_keys::write(&sockets[node], node, number, is_over));
         }
         for client in 0..gateways::CLIENTS {
@@ -164,22 +164,22 @@ fn round(machines: &mut Machines, mischief: &mut Mischief<'_>, number: u64) -> S
         }
         let told = transfers.run_during(TELLERS, || {
             causal = Some(causal::write_during(&sockets, CAUSAL, number, |doors| {
-                mischief.go_on(machines, doors, &pulse);
+                injector.go_on(machines, doors, &availability);
             }));
         });
-        mischief.note_gap(pulse.longest());
+        injector.note_gap(availability.longest());
         drop(end);
         let all = "all clients come to their end";
         (written.join().expect(all), told, locks.join().expect(all))
     });
     let (transfers, causal) = ((transfers, told), causal.expect("it has ended"));
-    Seen { number, checks, gateways, written, transfers, causal, locks }
+    RoundResults { number, checks, gateways, written, transfers, causal, locks }
 }
 
 /// Ends the clients of a round when it is dropped, also by a panic.
-struct End<'a>(&'a AtomicBool);
+struct RoundEndGuard<'a>(&'a AtomicBool);
 
-impl Drop for End<'_> {
+impl Drop for RoundEndGuard<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }

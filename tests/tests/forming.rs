@@ -14,11 +14,11 @@ use common::invitation::{Invitation, Verifier};
 use common::modes::Mode;
 use common::node::Input;
 use common::time::Time;
-use tests::host::{Host, Pace, Setup};
+use tests::host::{Host, HeartbeatTiming, Setup};
 use tests::sim::dice::Dice;
 
 const SETUP: Setup = Setup {
-    pace: Pace {
+    pace: HeartbeatTiming {
         heartbeat_interval: Duration::from_millis(100),
         election_timeout: Duration::from_secs(1),
     },

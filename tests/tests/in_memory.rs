@@ -19,7 +19,7 @@ use common::protocol::{Answer, Outbox, Protocol, RequestId};
 use common::raft::Raft;
 use common::storage::snapshot::Content;
 use common::time::Time;
-use tests::host::{Host, Pace, Setup, key_of};
+use tests::host::{Host, HeartbeatTiming, Setup, key_of};
 use tests::sim::dice::Dice;
 
 const BEAT: Duration = Duration::from_millis(100);
@@ -57,7 +57,7 @@ impl Fleet {
     /// A cluster of one node.
     pub(super) fn new(seed: u64, seating: Seating, snapshot_every: u64) -> Self {
         let setup = Setup {
-            pace: Pace { heartbeat_interval: BEAT, election_timeout: BEAT * 4 },
+            pace: HeartbeatTiming { heartbeat_interval: BEAT, election_timeout: BEAT * 4 },
             mode: Mode::Raft,
             seating,
             snapshot_every,

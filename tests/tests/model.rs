@@ -25,7 +25,7 @@ use common::ops::request::{OnceId, Request};
 use common::ops::txn::Txn;
 use common::term::Stamp;
 use common::value::Value;
-use tests::model::{Model, Told, in_order};
+use tests::model::{Model, ModelEvent, in_order};
 
 const NOW: Stamp = Stamp { log_ms: 1_000, unix_ms: 1_700_000_000_000 };
 
@@ -246,9 +246,9 @@ fn any_action() -> impl Strategy<Value = Action> {
     ]
 }
 
-fn told(event: &Event) -> Told {
+fn told(event: &Event) -> ModelEvent {
     let Event { key, kind, revision, author, log_ms, before, after, .. } = event.clone();
-    Told { revision, key, kind, author, log_ms, before, after }
+    ModelEvent { revision, key, kind, author, log_ms, before, after }
 }
 
 /// All that can be asked.
@@ -272,14 +272,14 @@ fn compare(state: &State, model: &Model) {
         for (revision, keys) in from_floor {
             assert_eq!(history.at(store, &key, revision), keys.get(&key), "{key} at {revision}");
         }
-        let is_its = |told: &&Told| told.key == key && told.revision >= model.floor;
-        let all: Vec<Told> = model.events.iter().rev().filter(is_its).cloned().collect();
+        let is_its = |told: &&ModelEvent| told.key == key && told.revision >= model.floor;
+        let all: Vec<ModelEvent> = model.events.iter().rev().filter(is_its).cloned().collect();
         assert_eq!(history.of(store, &key).map(told).collect::<Vec<_>>(), all, "{key}");
     }
     for from in model.floor..=model.revision() + 1 {
-        let is_its = |told: &&Told| told.revision >= from;
-        let all: Vec<Told> = model.events.iter().filter(is_its).cloned().collect();
-        let mut since: Vec<Told> = history.since(from).map(told).collect();
+        let is_its = |told: &&ModelEvent| told.revision >= from;
+        let all: Vec<ModelEvent> = model.events.iter().filter(is_its).cloned().collect();
+        let mut since: Vec<ModelEvent> = history.since(from).map(told).collect();
         assert!(since.is_sorted_by_key(|told| told.revision));
         since.sort_by(|one, next| (one.revision, &one.key).cmp(&(next.revision, &next.key)));
         assert_eq!(since, all, "since {from}");

@@ -75,14 +75,14 @@ impl Replica {
         beat: &Heartbeat,
         effects: &mut Effects,
     ) {
-        let mut is_told = self.clock < beat.clock;
+        let mut has_advanced = self.clock < beat.clock;
         self.see_clock(beat.clock);
         let missed = self.links.hear_all_up_to(from, beat.number);
         self.observe_missed(from, missed, effects);
-        is_told |= missed > 0;
+        has_advanced |= missed > 0;
         let same_members = beat.members == self.roster.hash;
         let link = self.links.get_mut(from).expect("only connected peers are heard");
-        let news = link.subscribed_at.is_none()
+        let has_changed = link.subscribed_at.is_none()
             || link.ready != beat.ready
             || link.same_members != same_members
             || link.mesh != beat.mesh
@@ -95,10 +95,10 @@ impl Replica {
         link.disk_full = beat.disk_full;
         link.is_merged &= link.doubt == beat.doubt;
         link.doubt = beat.doubt;
-        if self.config.is_traced && (news || is_told) {
+        if self.config.is_traced && (has_changed || has_advanced) {
             self.observe_heartbeat(from, beat, effects);
         }
-        if news {
+        if has_changed {
             self.consider_sync(now, effects);
         }
     }

@@ -9,7 +9,7 @@ use crate::identity::{Incarnation, NodeId, NodeName};
 
 /// A connected peer.
 #[derive(Debug, Clone)]
-pub(super) struct Link {
+pub(super) struct BroadcastPeer {
     pub(super) name: NodeName,
     pub(super) incarnation: Incarnation,
     /// By the peer's last heartbeat, like the fields below.
@@ -29,7 +29,7 @@ pub(super) struct Link {
     pub(super) acknowledged: u64,
 }
 
-impl Link {
+impl BroadcastPeer {
     /// A peer that has sent no heartbeat yet.
     pub(super) fn new(name: NodeName, incarnation: Incarnation) -> Self {
         Self {
@@ -52,14 +52,14 @@ impl Link {
 ///
 /// Invariant: `all` has the keys of `links`.
 #[derive(Debug, Default)]
-pub(super) struct Links {
-    links: BTreeMap<NodeId, Link>,
+pub(super) struct BroadcastPeers {
+    links: BTreeMap<NodeId, BroadcastPeer>,
     all: Arc<[NodeId]>,
     heard: BTreeMap<NodeId, Heard>,
 }
 
-impl Links {
-    pub(super) fn connect(&mut self, peer: NodeId, link: Link) {
+impl BroadcastPeers {
+    pub(super) fn connect(&mut self, peer: NodeId, link: BroadcastPeer) {
         self.links.insert(peer, link);
         self.all = self.links.keys().copied().collect();
     }
@@ -69,11 +69,11 @@ impl Links {
         self.all = self.links.keys().copied().collect();
     }
 
-    pub(super) fn get(&self, peer: NodeId) -> Option<&Link> {
+    pub(super) fn get(&self, peer: NodeId) -> Option<&BroadcastPeer> {
         self.links.get(&peer)
     }
 
-    pub(super) fn get_mut(&mut self, peer: NodeId) -> Option<&mut Link> {
+    pub(super) fn get_mut(&mut self, peer: NodeId) -> Option<&mut BroadcastPeer> {
         self.links.get_mut(&peer)
     }
 
@@ -82,7 +82,7 @@ impl Links {
         &self.all
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (NodeId, &Link)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (NodeId, &BroadcastPeer)> {
         self.links.iter().map(|(peer, link)| (*peer, link))
     }
 
@@ -150,9 +150,9 @@ impl Links {
         for (peer, theirs) in theirs {
             let is_connected = self.links.contains_key(peer);
             let ours = self.heard.entry(*peer).or_insert(*theirs);
-            let is_news = (ours.incarnation, ours.number) < (theirs.incarnation, theirs.number)
+            let is_later = (ours.incarnation, ours.number) < (theirs.incarnation, theirs.number)
                 || forgotten && ours.incarnation == theirs.incarnation;
-            if !is_connected && is_news {
+            if !is_connected && is_later {
                 *ours = *theirs;
                 continue;
             }
@@ -173,7 +173,7 @@ impl Links {
 
     /// For each connected peer, the number after which its writes arrive here.
     pub(super) fn subscribed(&self) -> BTreeMap<NodeId, Heard> {
-        let heard = |(peer, link): (NodeId, &Link)| {
+        let heard = |(peer, link): (NodeId, &BroadcastPeer)| {
             let (incarnation, number) = (link.incarnation, link.subscribed_at?);
             Some((peer, Heard { incarnation, number, missed: 0 }))
         };
@@ -190,15 +190,15 @@ impl Links {
 mod tests {
     use super::*;
 
-    fn connected(incarnation: u64) -> (Links, NodeId) {
+    fn connected(incarnation: u64) -> (BroadcastPeers, NodeId) {
         let peer = NodeId(7);
-        let mut links = Links::default();
+        let mut links = BroadcastPeers::default();
         links.connect(peer, link(incarnation));
         (links, peer)
     }
 
-    fn link(incarnation: u64) -> Link {
-        Link::new("b".parse().expect("a name"), Incarnation(incarnation))
+    fn link(incarnation: u64) -> BroadcastPeer {
+        BroadcastPeer::new("b".parse().expect("a name"), Incarnation(incarnation))
     }
 
     /// S9: a reconnect neither repeats nor reorders what is applied.

@@ -15,12 +15,12 @@ const KEYS_MAX: usize = 5_000;
 
 /// The deletions that are under way; they are done one after another.
 #[derive(Debug, Default)]
-pub(super) struct Deletions {
-    all: VecDeque<Deletion>,
+pub(super) struct BroadcastDeletions {
+    all: VecDeque<BroadcastDeletion>,
 }
 
 #[derive(Debug)]
-struct Deletion {
+struct BroadcastDeletion {
     request: RequestId,
     prefix: String,
     /// The clock at the time of the request: later writes stay.
@@ -39,7 +39,7 @@ impl Replica {
         effects: &mut Effects,
     ) {
         let (clock, start, deleted) = (self.clock, None, 0);
-        self.deletions.all.push_back(Deletion { request, prefix, clock, start, deleted });
+        self.deletions.all.push_back(BroadcastDeletion { request, prefix, clock, start, deleted });
         if self.deletions.all.len() == 1 {
             self.go_on_deleting(now, effects);
         }
@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn a_long_deletion_holds_up_nobody_and_takes_nothing_later() {
         let (mut node, now, mut requests) = (node(), Time::default(), 0);
-        let mut ask = |node: &mut Broadcast, request| {
+        let mut send = |node: &mut Broadcast, request| {
             requests += 1;
             let id = RequestId { connection: requests, sequence: 1 };
             let mut effects = Effects::default();
@@ -137,11 +137,11 @@ mod tests {
         let name = |n: usize| Key::try_from(format!("k/{n:06}").as_str()).expect("a key");
         let put = |n: usize| Request::put(name(n), Value::default());
         let keys = 2 * KEYS_MAX + 1;
-        (0..keys).for_each(|n| ask(&mut node, put(n)));
+        (0..keys).for_each(|n| send(&mut node, put(n)));
         let selection = Selection::Prefix("k/".to_owned());
-        ask(&mut node, Request::delete(selection));
+        send(&mut node, Request::delete(selection));
         assert_eq!(node.store().range("", None).count(), keys - KEYS_MAX);
-        ask(&mut node, put(keys - 1));
+        send(&mut node, put(keys - 1));
         while node.deadline() == Some(now) {
             let before = node.store().keys();
             node.step(now, Input::Tick, &mut Effects::default());

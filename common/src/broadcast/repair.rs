@@ -12,7 +12,7 @@ use crate::time::Time;
 
 /// A repair that is under way; it merges the states of all ready peers one after another.
 #[derive(Debug)]
-pub(super) struct Repair {
+pub(super) struct RepairProgress {
     /// The client's request; `None` if the node began it by itself.
     pub(super) request: Option<RequestId>,
     pub(super) left: BTreeSet<NodeId>,
@@ -51,7 +51,7 @@ impl Replica {
         left: BTreeSet<NodeId>,
         effects: &mut Effects,
     ) {
-        self.sync.repair = Some(Repair { request, left, from: Vec::new(), changed: 0 });
+        self.sync.repair = Some(RepairProgress { request, left, from: Vec::new(), changed: 0 });
         self.continue_repair(now, effects);
     }
 
@@ -63,7 +63,7 @@ impl Replica {
                 return;
             }
         }
-        let Some(Repair { request, from, changed, .. }) = self.sync.repair.take() else { return };
+        let Some(RepairProgress { request, from, changed, .. }) = self.sync.repair.take() else { return };
         effects.observe(Event::Repair { changed });
         if let Some(request) = request {
             let reply = Reply::Sync(Synced { from, changed, differing: None });

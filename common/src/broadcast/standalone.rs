@@ -5,7 +5,7 @@ use std::convert::Infallible;
 
 use crate::broadcast::message::Message;
 use crate::broadcast::store::Store;
-use crate::broadcast::{Effects, Pair, Replica};
+use crate::broadcast::{Effects, ReplicaWithMembership, Replica};
 use crate::cluster::hello::Hello;
 use crate::cluster::joining::Welcome;
 use crate::cluster::members::Member;
@@ -56,8 +56,8 @@ impl Broadcast {
         Self { replica: Replica::new(config, &membership), membership }
     }
 
-    fn pair(&mut self) -> Pair<'_> {
-        Pair { membership: &mut self.membership, replica: &mut self.replica }
+    fn pair(&mut self) -> ReplicaWithMembership<'_> {
+        ReplicaWithMembership { membership: &mut self.membership, replica: &mut self.replica }
     }
 }
 
@@ -254,9 +254,9 @@ mod tests {
     use crate::storage::Save;
 
     #[derive(Default)]
-    struct Saved(Vec<Record>);
+    struct SavedMemberRecords(Vec<Record>);
 
-    impl Save<Record> for Saved {
+    impl Save<Record> for SavedMemberRecords {
         fn save(&mut self, records: &[Record]) -> io::Result<()> {
             self.0.extend_from_slice(records);
             Ok(())
@@ -270,7 +270,7 @@ mod tests {
         let (now, mut effects) = (Time::default(), Effects::default());
         let mut joiner = joined(now, &mut effects);
         joiner.flush(now, &mut effects);
-        let mut saved = Saved::default();
+        let mut saved = SavedMemberRecords::default();
         effects.commit(&mut saved).expect("in memory");
         let [record] = saved.0.as_slice() else { panic!("{:?}", saved.0) };
         assert_eq!((record.cluster, record.members.len()), (ClusterId(7), 2));

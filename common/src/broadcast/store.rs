@@ -75,7 +75,7 @@ impl Store {
     pub fn merge(&mut self, write: Write) -> Merged {
         let Write { key, entry } = write;
         let key_bytes = key.as_str().len();
-        let of = |entry: &Entry| (entry_hash(&key, entry), Weight::of(key_bytes, entry));
+        let of = |entry: &Entry| (entry_hash(&key, entry), StoreTotals::of(key_bytes, entry));
         let (version, added) = (entry.version, of(&entry));
         let is_later = |held: &&Entry| version <= held.version;
         let before =
@@ -89,7 +89,7 @@ impl Store {
         Merged::Won(before.and_then(|before| before.value))
     }
 
-    fn shift(&mut self, added: Weight, removed: Weight) {
+    fn shift(&mut self, added: StoreTotals, removed: StoreTotals) {
         self.keys = self.keys + added.keys - removed.keys;
         self.tombstones = self.tombstones + added.tombstones - removed.tombstones;
         self.bytes = self.bytes + added.bytes - removed.bytes;
@@ -148,13 +148,13 @@ impl Store {
 
 /// What an entry adds to the totals of a store.
 #[derive(Default)]
-struct Weight {
+struct StoreTotals {
     keys: u64,
     tombstones: u64,
     bytes: u64,
 }
 
-impl Weight {
+impl StoreTotals {
     fn of(key_bytes: usize, entry: &Entry) -> Self {
         let value_bytes = entry.value.as_ref().map_or(0, |value| value.as_bytes().len());
         Self {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::broadcast::doubt::Doubt;
 use crate::broadcast::message::{Heard, Message, SyncChunk};
-use crate::broadcast::repair::Repair;
+use crate::broadcast::repair::RepairProgress;
 use crate::broadcast::{Effects, FOUND_PATIENCE, Replica, Timer};
 use crate::identity::{Incarnation, NodeId};
 use crate::key::Key;
@@ -25,31 +25,31 @@ const BEHIND_MAX: u32 = 10;
 
 /// The progress of this node's syncs.
 #[derive(Debug, Default)]
-pub(super) struct Sync {
+pub(super) struct SyncProgress {
     /// Numbers the sessions, to recognise answers to old ones.
     sessions: u64,
-    session: Option<Session>,
+    session: Option<SyncSession>,
     /// Donors that have failed since the last success.
     failed: BTreeSet<NodeId>,
     /// Until then, the node waits for members that are not connected.
     gather_until: Time,
     /// Until then, it waits for a ready member.
-    patience_until: Time,
+    donor_deadline: Time,
     /// Set if the node serves but may lack keys that an absent member has.
     pub(super) doubt: Option<Doubt>,
-    pub(super) repair: Option<Repair>,
+    pub(super) repair: Option<RepairProgress>,
 }
 
 /// The transfer of one donor's state, chunk by chunk.
 #[derive(Debug)]
-struct Session {
+struct SyncSession {
     donor: NodeId,
     number: u64,
     chunk: u64,
     after: Option<Key>,
     tries: u32,
     /// When the chunk was last asked for, and how long to wait for it.
-    asked: Time,
+    requested_at: Time,
     wait: Duration,
     /// The number of the donor's latest write when the wait began.
     writes: u64,
@@ -66,7 +66,7 @@ struct Session {
     won: u64,
 }
 
-impl Sync {
+impl SyncProgress {
     pub(super) fn is_under_way(&self) -> bool {
         self.session.is_some()
     }
@@ -77,7 +77,7 @@ impl Sync {
     }
 }
 
-impl Session {
+impl SyncSession {
     /// Whether the donor had all writes that this node will not get directly: those from before it
     /// was connected to the writer, and those that it has dropped since.
     fn is_covered_by(&self, first: &SyncChunk) -> bool {
@@ -99,7 +99,7 @@ impl Session {
     }
 }
 
-impl Sync {
+impl SyncProgress {
     pub(super) fn take_request(&mut self) -> Option<RequestId> {
         self.repair.take().and_then(|repair| repair.request)
     }
@@ -109,14 +109,14 @@ impl Replica {
     pub(super) fn begin_gathering(&mut self, now: Time) {
         self.sync.gather_until = now + self.gather_time();
         self.timers.set(Timer::Gather, self.sync.gather_until);
-        self.begin_patience(now);
+        self.begin_donor_wait(now);
     }
 
     /// Also called when a ready peer is lost. A sync may take longer than the patience lasts, and a
     /// short break of its link must not make the node serve an empty store.
-    pub(super) fn begin_patience(&mut self, now: Time) {
-        self.sync.patience_until = now + self.config.election_timeout * FOUND_PATIENCE;
-        self.timers.set(Timer::Patience, self.sync.patience_until);
+    pub(super) fn begin_donor_wait(&mut self, now: Time) {
+        self.sync.donor_deadline = now + self.config.election_timeout * FOUND_PATIENCE;
+        self.timers.set(Timer::DonorWait, self.sync.donor_deadline);
     }
 
     /// Continues the sync if possible. Called after every change that it may depend on.
@@ -149,7 +149,7 @@ impl Replica {
             && others.iter().all(|peer| ours < *peer)
         {
             self.become_ready(Readiness::Founded, effects);
-        } else if now >= self.sync.patience_until
+        } else if now >= self.sync.donor_deadline
             && self.links.all().iter().all(|peer| ours < *peer)
         {
             self.sync.doubt = Some(self.own_doubt());
@@ -172,7 +172,7 @@ impl Replica {
     fn become_ready(&mut self, how: Readiness, effects: &mut Effects) {
         self.ready = true;
         self.timers.cancel(Timer::Gather);
-        self.timers.cancel(Timer::Patience);
+        self.timers.cancel(Timer::DonorWait);
         effects.observe(Event::BecomeReady { how, keys: self.store.keys() });
         self.send_heartbeat(effects);
     }
@@ -182,13 +182,13 @@ impl Replica {
             // Earlier writes of peers come only from the donor: it must have heard `before`.
             self.store.clear();
         }
-        self.sync.session = Some(Session {
+        self.sync.session = Some(SyncSession {
             donor,
             number: 0,
             chunk: 0,
             after: None,
             tries: 0,
-            asked: now,
+            requested_at: now,
             wait: self.config.election_timeout / 2,
             writes: 0,
             behind: 0,
@@ -215,7 +215,7 @@ impl Replica {
         let after = session.after.clone();
         effects.observe(Event::RequestSync { donor, session: number, chunk });
         effects.send(donor, Message::SyncRequest { session: number, chunk, after });
-        (session.asked, session.writes) = (now, self.links.latest_write(donor));
+        (session.requested_at, session.writes) = (now, self.links.latest_write(donor));
         self.timers.set(Timer::Retry, now + session.wait);
     }
 
@@ -240,7 +240,7 @@ impl Replica {
             return; // An answer to a repeated request.
         }
         // A late answer to an earlier request would shorten the wait too much, so it at most halves.
-        let took = now.since(session.asked);
+        let took = now.since(session.requested_at);
         session.wait = session.wait.min(took * 2).max(session.wait / 2);
         session.wait = session.wait.max(self.config.election_timeout / 2);
         if chunk.chunk == 0 {
@@ -358,7 +358,7 @@ impl Replica {
     pub(super) fn sync_reason(&self) -> String {
         if !self.roster.has_joined {
             let unreached = || "it has not reached any member of the cluster to join".to_owned();
-            return self.roster.obstacle.clone().unwrap_or_else(unreached);
+            return self.roster.wait_reason.clone().unwrap_or_else(unreached);
         }
         if let Some(session) = &self.sync.session {
             let donor = self.links.get(session.donor).map_or("?", |link| link.name.as_str());

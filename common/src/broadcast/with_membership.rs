@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::broadcast::message::Message;
 use crate::broadcast::{Effects, Replica};
-use crate::cluster::membership::{Action, Gossip, Membership};
+use crate::cluster::membership::{MembershipAction, MembershipGossip, Membership};
 use crate::identity::NodeId;
 use crate::ops::request::Request;
 use crate::ops::served::MembershipOp;
@@ -20,12 +20,12 @@ use crate::time::Time;
 const STILL_SAVING: Message = Message::SyncRefused { session: u64::MAX };
 
 /// Both parts, borrowed for a step.
-pub(crate) struct Pair<'a> {
+pub(crate) struct ReplicaWithMembership<'a> {
     pub(crate) membership: &'a mut Membership,
     pub(crate) replica: &'a mut Replica,
 }
 
-impl Pair<'_> {
+impl ReplicaWithMembership<'_> {
     pub(crate) fn step(
         &mut self,
         now: Time,
@@ -115,17 +115,17 @@ impl Pair<'_> {
         }
         for action in self.membership.take_actions() {
             match action {
-                Action::Send(to, gossip) => effects.send(to, message_of(gossip)),
-                Action::SendEach(to, gossip) => effects.send_each(&to, message_of(gossip)),
-                Action::KeepAlive(to) => effects.send_early(Recipients::Each(to), STILL_SAVING),
-                Action::Disconnect(peer) => effects.disconnect(peer),
-                Action::Observe(event) => effects.observe(event),
-                Action::Verify(node, key, address) => {
+                MembershipAction::Send(to, gossip) => effects.send(to, message_of(gossip)),
+                MembershipAction::SendEach(to, gossip) => effects.send_each(&to, message_of(gossip)),
+                MembershipAction::KeepAlive(to) => effects.send_early(Recipients::Each(to), STILL_SAVING),
+                MembershipAction::Disconnect(peer) => effects.disconnect(peer),
+                MembershipAction::Observe(event) => effects.observe(event),
+                MembershipAction::Verify(node, key, address) => {
                     effects.task(Task::Verify(node, key, address));
                 }
-                Action::MakeKey => effects.task(Task::MakeKey),
-                Action::Retire => effects.task(Task::Retire),
-                Action::Tell(now, news) => self.replica.on_news(now, news, effects),
+                MembershipAction::MakeKey => effects.task(Task::MakeKey),
+                MembershipAction::Retire => effects.task(Task::Retire),
+                MembershipAction::Notify(now, event) => self.replica.on_membership_event(now, event, effects),
             }
         }
     }
@@ -173,10 +173,10 @@ impl Pair<'_> {
     }
 }
 
-fn message_of(gossip: Gossip) -> Message {
+fn message_of(gossip: MembershipGossip) -> Message {
     match gossip {
-        Gossip::Members(members) => Message::Members(members),
-        Gossip::RotateKey => Message::RotateKey,
-        Gossip::Version(version) => Message::Version(version),
+        MembershipGossip::Members(members) => Message::Members(members),
+        MembershipGossip::RotateKey => Message::RotateKey,
+        MembershipGossip::Version(version) => Message::Version(version),
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use crate::causal::write_receipt::Receipt;
+use crate::causal::write_receipt::WriteReceipt;
 use crate::causal::{Causal, Effects, Timer};
 use crate::clock::context::Context;
 use crate::clock::{Dot, VectorClock};
@@ -24,8 +24,8 @@ const DOT_TEXT_BYTES: usize = 28;
 ///
 /// Invariant: `by_write` has the entries of `all`.
 #[derive(Debug, Default)]
-pub(super) struct Awaited {
-    all: WaitingRequests<Wait>,
+pub(super) struct AckWaiters {
+    all: WaitingRequests<AckWaiter>,
     /// Grouped by the required `Acks`, then in the order of writes: the first in a group are done
     /// first.
     by_write: BTreeSet<(Acks, Dot, RequestId)>,
@@ -33,23 +33,23 @@ pub(super) struct Awaited {
 
 /// A waiting client.
 #[derive(Debug)]
-struct Wait {
+struct AckWaiter {
     acks: Acks,
     /// The awaited write: of this node, or of another that has handled the same request.
     dot: Dot,
-    answer: Due,
+    answer: DeferredReply,
 }
 
 /// The answer to a client once enough members have its write.
 #[derive(Debug)]
-struct Due {
-    receipt: Receipt,
+struct DeferredReply {
+    receipt: WriteReceipt,
     /// What the client has seen then. `None` means all that this node has, for a client that sent
     /// no context.
     seen: Option<Context>,
 }
 
-impl Awaited {
+impl AckWaiters {
     /// Whether a client waits for a write of `writer` after `counter`.
     pub(super) fn has_behind(&self, writer: NodeId, counter: u64) -> bool {
         self.groups().any(|(acks, node)| {
@@ -73,13 +73,13 @@ impl Awaited {
         self.all.len()
     }
 
-    fn add(&mut self, request: RequestId, deadline: Time, wait: Wait) {
+    fn add(&mut self, request: RequestId, deadline: Time, wait: AckWaiter) {
         self.forget(request);
         self.by_write.insert((wait.acks, wait.dot, request));
         self.all.add(request, wait, Some(deadline));
     }
 
-    fn take(&mut self, request: RequestId) -> Option<Wait> {
+    fn take(&mut self, request: RequestId) -> Option<AckWaiter> {
         let wait = self.all.take(request)?;
         self.by_write.remove(&(wait.acks, wait.dot, request));
         Some(wait)
@@ -101,7 +101,7 @@ impl Causal {
         &mut self,
         request: RequestId,
         (acks, deadline): (Acks, Time),
-        (receipt, dot): (Receipt, Option<Dot>),
+        (receipt, dot): (WriteReceipt, Option<Dot>),
         mut seen: Option<Context>,
         effects: &mut Effects,
     ) {
@@ -112,12 +112,12 @@ impl Causal {
                 seen.wait_for(&self.clock);
             }
         }
-        let answer = Due { receipt, seen };
+        let answer = DeferredReply { receipt, seen };
         let Some(dot) = dot.filter(|dot| self.holders(*dot).count() < self.needed(acks)) else {
             self.answer_awaited(request, (dot, acks), answer, effects);
             return;
         };
-        self.acks.add(request, deadline, Wait { acks, dot, answer });
+        self.acks.add(request, deadline, AckWaiter { acks, dot, answer });
         self.timers.set_by(Timer::Deadline, deadline);
     }
 
@@ -177,7 +177,7 @@ impl Causal {
             let all = first..=(acks, self.last_of(node, self.needed(acks)), last);
             let done: Vec<_> = self.acks.by_write.range(all).map(|(.., id)| *id).collect();
             for request in done {
-                let Wait { dot, answer, .. } = self.acks.take(request).expect("it is in both");
+                let AckWaiter { dot, answer, .. } = self.acks.take(request).expect("it is in both");
                 self.answer_awaited(request, (Some(dot), acks), answer, effects);
             }
         }
@@ -187,7 +187,7 @@ impl Causal {
         &mut self,
         request: RequestId,
         (dot, acks): (Option<Dot>, Acks),
-        answer: Due,
+        answer: DeferredReply,
         effects: &mut Effects,
     ) {
         if let Some(dot) = dot {

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use crate::causal::message::{Message, SyncChunk};
 use crate::causal::record::Step;
-use crate::causal::staged_state::{Staged, Taken};
+use crate::causal::staged_state::{StagedState, MergedChunk};
 use crate::causal::trace_events::held_of;
 use crate::causal::write::Write;
 use crate::causal::{Causal, Effects};
@@ -42,37 +42,37 @@ use crate::time::Time;
 const MEANWHILE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// An unanswered question is repeated after this many heartbeats, or later if answers take longer.
-const ASK_HEARTBEATS: u32 = 5;
+const RETRY_HEARTBEATS: u32 = 5;
 
 /// A donor is given up after this many election timeouts without progress.
-const PATIENCE: u32 = 60;
+const STALL_TIMEOUTS_MAX: u32 = 60;
 
 /// The most keys that a dry run lists; further ones are only counted.
 const DIFFERING_MAX: usize = 1_000;
 
 /// A transfer from a donor to this node.
 #[derive(Debug)]
-pub(super) struct Pull {
+pub(super) struct IncomingTransfer {
     donor: NodeId,
     session: u64,
     /// When it last made progress.
     heard: Time,
     /// The last question to the donor, and when it was sent.
-    question: Message,
-    asked: Time,
+    last_request: Message,
+    requested_at: Time,
     /// When to repeat the question, and whether it was repeated.
     again: Time,
     is_repeated: bool,
     /// How long to wait for an answer.
     pace: Duration,
     /// The merged state; `None` until the donor has answered.
-    staged: Option<Box<Staged>>,
+    staged: Option<Box<StagedState>>,
     /// The client's request, if it was started by one, and whether it is a dry run.
-    by_hand: Option<ByHand>,
+    manual: Option<ManualRepair>,
 }
 
 #[derive(Debug)]
-struct ByHand {
+struct ManualRepair {
     request: RequestId,
     prefix: String,
     dry_run: bool,
@@ -88,7 +88,7 @@ impl Causal {
             && self.peers.contains_key(&donor)
             && self.free_space == FreeSpace::Free
         {
-            self.ask_state(now, donor, None, effects);
+            self.request_state(now, donor, None, effects);
         }
     }
 
@@ -120,56 +120,56 @@ impl Causal {
             (false, Some(donor)) => {
                 let prefix = prefix.unwrap_or_default();
                 let (changed, differing) = (0, Vec::new());
-                let by_hand = ByHand { request, prefix, dry_run, changed, differing };
-                self.ask_state(now, donor, Some(by_hand), effects);
+                let manual = ManualRepair { request, prefix, dry_run, changed, differing };
+                self.request_state(now, donor, Some(manual), effects);
                 return;
             }
         };
         effects.answer(request, Answer::Reply(self.header(None), outcome));
     }
 
-    fn ask_state(
+    fn request_state(
         &mut self,
         now: Time,
         donor: NodeId,
-        by_hand: Option<ByHand>,
+        manual: Option<ManualRepair>,
         effects: &mut Effects,
     ) {
         self.sessions_begun = self.sessions_begun.wrapping_add(1);
         let session = self.sessions_begun;
-        let question = Message::SyncAsk { session };
-        let (heard, asked, is_repeated, staged) = (now, now, false, None);
-        let pace = self.config.heartbeat_interval * ASK_HEARTBEATS;
+        let last_request = Message::SyncAsk { session };
+        let (heard, requested_at, is_repeated, staged) = (now, now, false, None);
+        let pace = self.config.heartbeat_interval * RETRY_HEARTBEATS;
         let again = now + pace;
         effects.observe(CausalEvent::BeginStateSync { donor });
-        effects.send(donor, question.clone());
-        self.pull = Some(Pull {
+        effects.send(donor, last_request.clone());
+        self.pull = Some(IncomingTransfer {
             donor,
             session,
             heard,
-            question,
-            asked,
+            last_request,
+            requested_at,
             again,
             is_repeated,
             pace,
             staged,
-            by_hand,
+            manual,
         });
     }
 
     /// After progress, asks the donor the next question. The time to wait is measured only on
     /// questions that were sent once; until there is such an answer, the longer time after a
     /// repetition stays (Karn, Partridge 1987).
-    fn ask_donor(&mut self, now: Time, question: Message, effects: &mut Effects) {
+    fn send_to_donor(&mut self, now: Time, last_request: Message, effects: &mut Effects) {
         let Some(pull) = &mut self.pull else { return };
         if !pull.is_repeated {
-            let least = self.config.heartbeat_interval * ASK_HEARTBEATS;
-            pull.pace = least.max(now.since(pull.asked) * 2);
+            let least = self.config.heartbeat_interval * RETRY_HEARTBEATS;
+            pull.pace = least.max(now.since(pull.requested_at) * 2);
         }
-        (pull.heard, pull.asked, pull.again) = (now, now, now + pull.pace);
+        (pull.heard, pull.requested_at, pull.again) = (now, now, now + pull.pace);
         pull.is_repeated = false;
-        effects.send(pull.donor, question.clone());
-        pull.question = question;
+        effects.send(pull.donor, last_request.clone());
+        pull.last_request = last_request;
     }
 
     /// The donor has described its state: staging begins.
@@ -187,9 +187,9 @@ impl Causal {
         }
         let pull = self.pull_of(from, session).filter(|pull| pull.staged.is_none());
         let Some(pull) = pull else { return };
-        let is_dry = pull.by_hand.as_ref().is_some_and(|by_hand| by_hand.dry_run);
+        let is_dry = pull.manual.as_ref().is_some_and(|manual| manual.dry_run);
         let own = (self.clock.clone(), self.store.clone());
-        let staged = Staged::begin(own, (theirs.clone(), lamport));
+        let staged = StagedState::begin(own, (theirs.clone(), lamport));
         self.pull.as_mut().expect("it was just seen").staged = Some(Box::new(staged));
         if !is_dry {
             let clock = theirs.clone();
@@ -205,7 +205,7 @@ impl Causal {
         if branches.is_empty() {
             self.end_sync(now, effects);
         } else {
-            self.ask_donor(now, Message::SyncBranches { session, branches }, effects);
+            self.send_to_donor(now, Message::SyncBranches { session, branches }, effects);
         }
     }
 
@@ -226,12 +226,12 @@ impl Causal {
         let differing = leaves.iter().flat_map(|(branch, of)| tree.differing_leaves(*branch, of));
         differing.collect::<Vec<_>>().into_iter().for_each(|bucket| staged.buckets.insert(bucket));
         let buckets = Some(staged.buckets.clone());
-        let question = Message::SyncFetch { session, buckets, after: None };
-        self.ask_donor(now, question, effects);
+        let last_request = Message::SyncFetch { session, buckets, after: None };
+        self.send_to_donor(now, last_request, effects);
     }
 
     /// The current transfer, if it is the one with this donor and session.
-    fn pull_of(&mut self, from: NodeId, session: u64) -> Option<&mut Pull> {
+    fn pull_of(&mut self, from: NodeId, session: u64) -> Option<&mut IncomingTransfer> {
         self.pull.as_mut().filter(|pull| pull.donor == from && pull.session == session)
     }
 
@@ -251,15 +251,15 @@ impl Causal {
         };
         let taken = staged.take(chunk);
         let after = staged.cursor.clone();
-        let Some(Taken { patch, changed, done }) = taken else {
+        let Some(MergedChunk { patch, changed, done }) = taken else {
             self.give_up(effects, "the source node sent an invalid message");
             return;
         };
         let pull = self.pull.as_mut().expect("it was just seen");
-        if let Some(by_hand) = &mut pull.by_hand {
-            by_hand.count(&changed);
+        if let Some(manual) = &mut pull.manual {
+            manual.count(&changed);
         }
-        let is_dry = pull.by_hand.as_ref().is_some_and(|by_hand| by_hand.dry_run);
+        let is_dry = pull.manual.as_ref().is_some_and(|manual| manual.dry_run);
         if !is_dry && !patch.is_empty() {
             self.trace(effects, |causal| {
                 let staged = causal.pull.as_ref().and_then(|pull| pull.staged.as_ref());
@@ -272,7 +272,7 @@ impl Causal {
             self.end_sync(now, effects);
         } else {
             let buckets = None; // The donor got them with the first request.
-            self.ask_donor(now, Message::SyncFetch { session, buckets, after }, effects);
+            self.send_to_donor(now, Message::SyncFetch { session, buckets, after }, effects);
         }
     }
 
@@ -281,12 +281,12 @@ impl Causal {
         let pull = self.pull.take().expect("a transfer ends once");
         let staged = *pull.staged.expect("the donor has answered");
         let keys = staged.changed.len() as u64;
-        let is_dry = pull.by_hand.as_ref().is_some_and(|by_hand| by_hand.dry_run);
-        if let Some(by_hand) = pull.by_hand {
+        let is_dry = pull.manual.as_ref().is_some_and(|manual| manual.dry_run);
+        if let Some(manual) = pull.manual {
             let from = self.members.get(&pull.donor).cloned().into_iter().collect();
-            let differing = is_dry.then_some(by_hand.differing);
-            let outcome = Ok(Reply::Sync(Synced { from, changed: by_hand.changed, differing }));
-            effects.answer(by_hand.request, Answer::Reply(self.header(None), outcome));
+            let differing = is_dry.then_some(manual.differing);
+            let outcome = Ok(Reply::Sync(Synced { from, changed: manual.changed, differing }));
+            effects.answer(manual.request, Answer::Reply(self.header(None), outcome));
         }
         if is_dry {
             return;
@@ -300,7 +300,7 @@ impl Causal {
         }
         effects.observe(CausalEvent::EndStateSync { donor: pull.donor, keys });
         if let Some(traced) = &mut self.traced {
-            traced.touch_all();
+            traced.mark_all_changed();
         }
         self.note_traced();
         self.taken_over.extend(staged.changed);
@@ -344,18 +344,18 @@ impl Causal {
         let Some(pull) = &mut self.pull else { return };
         if !self.peers.contains_key(&pull.donor) {
             self.give_up(effects, "the source node disconnected");
-        } else if now.since(pull.heard) > self.config.election_timeout * PATIENCE {
+        } else if now.since(pull.heard) > self.config.election_timeout * STALL_TIMEOUTS_MAX {
             self.give_up(effects, "the source node stopped responding");
         } else if now >= pull.again {
             // Wait twice as long each time: the donor may only be slow.
             pull.pace *= 2;
             (pull.is_repeated, pull.again) = (true, now + pull.pace);
-            effects.send(pull.donor, pull.question.clone());
+            effects.send(pull.donor, pull.last_request.clone());
         }
     }
 
     /// The state that is being staged, if any.
-    pub(super) fn staged(&self) -> Option<&Staged> {
+    pub(super) fn staged(&self) -> Option<&StagedState> {
         self.pull.as_ref()?.staged.as_deref()
     }
 
@@ -364,9 +364,9 @@ impl Causal {
         let Some(pull) = self.pull.take() else { return };
         effects.observe(CausalEvent::AbandonStateSync { donor: pull.donor, reason: why });
         self.note_traced();
-        if let Some(by_hand) = pull.by_hand {
+        if let Some(manual) = pull.manual {
             let failure = Failure::new(ErrorCode::NotReady, why);
-            self.fail(by_hand.request, failure, effects);
+            self.fail(manual.request, failure, effects);
         }
     }
 
@@ -392,7 +392,7 @@ impl Causal {
     }
 }
 
-impl ByHand {
+impl ManualRepair {
     fn count(&mut self, changed: &[Key]) {
         for key in changed.iter().filter(|key| key.as_str().starts_with(&self.prefix)) {
             self.changed += 1;

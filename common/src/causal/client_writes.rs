@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::access::Actor;
 use crate::causal::prefix_deletion::DELETIONS_MAX;
 use crate::causal::read::SIBLINGS_BYTES_MAX;
-use crate::causal::write_receipt::{Action, Receipt};
+use crate::causal::write_receipt::{WriteEffect, WriteReceipt};
 use crate::causal::version::Version;
 use crate::causal::write::{LAMPORT_MAX, REPLACES_MAX, Tagged, Write};
 use crate::causal::{Causal, Effects, hybrid, resolver};
@@ -37,7 +37,7 @@ const VERSIONS_MAX: usize = 1_024;
 const SET_BYTES_MAX: usize = VALUE_BYTES_MAX / 2;
 
 /// The effect of a write on its key.
-struct Change {
+struct KeyChange {
     key: Key,
     replaces: Vec<Dot>,
     value: Option<Value>,
@@ -46,7 +46,7 @@ struct Change {
     history: (Option<u64>, u64),
 }
 
-impl Change {
+impl KeyChange {
     /// A change that replaces the versions for which `is_replaced` is true.
     fn of(
         key: Key,
@@ -65,10 +65,10 @@ impl Change {
 }
 
 /// What a request has done, and its last write, if it made any.
-pub(super) type Done = (Receipt, Option<Dot>);
+pub(super) type WriteOutcome = (WriteReceipt, Option<Dot>);
 
 /// A request to write.
-pub(super) struct Job {
+pub(super) struct WriteRequest {
     pub(super) id: RequestId,
     pub(super) actor: Option<Actor>,
     pub(super) acks: Acks,
@@ -80,7 +80,7 @@ pub(super) struct Job {
 }
 
 /// The request for which a write is made.
-pub(super) struct Cause<'a> {
+pub(super) struct WriteOrigin<'a> {
     /// The tag of the request; only on its last write.
     pub(super) tag: Option<(Tag, u64)>,
     /// The number of keys that the request has deleted, this one included.
@@ -125,13 +125,13 @@ impl Causal {
         let acks = call.request.acks();
         let seen = call.request.context().cloned();
         let finds_nothing = self.finds_nothing(&call.request);
-        let job = Job { id, actor: call.actor(), acks, deadline, tag, seen };
+        let job = WriteRequest { id, actor: call.actor(), acks, deadline, tag, seen };
         let outcome = self.check_write(now, &job, &call.request).and_then(|known| {
             let name = call.request.name();
             let write = CausalWrite::of(call.request).ok_or_else(|| unknown(name))?;
             match known {
-                Some(outcome) => Ok(Some(self.told_again(outcome, &write))),
-                None => self.write_as_asked(now, &job, write, effects),
+                Some(outcome) => Ok(Some(self.repeat_outcome(outcome, &write))),
+                None => self.write_as_requested(now, &job, write, effects),
             }
         });
         match outcome {
@@ -146,13 +146,13 @@ impl Causal {
     }
 
     /// Returns the receipt and the write; `None` if the reply comes later.
-    fn write_as_asked(
+    fn write_as_requested(
         &mut self,
         now: Time,
-        job: &Job,
+        job: &WriteRequest,
         write: CausalWrite,
         effects: &mut Effects,
-    ) -> Result<Option<Done>, Failure> {
+    ) -> Result<Option<WriteOutcome>, Failure> {
         let change = match write {
             CausalWrite::Put(put) => self.put(put.key, put.value, put.context.as_ref())?,
             CausalWrite::Resolve(it) => self.put(it.key, it.value, it.context.as_ref())?,
@@ -167,7 +167,7 @@ impl Causal {
             }) => {
                 let held = self.store.get(&key);
                 let basis = basis_of(context.as_ref());
-                let change = Change::of(key.clone(), None, held, basis, is_seen(context.as_ref()));
+                let change = KeyChange::of(key.clone(), None, held, basis, is_seen(context.as_ref()));
                 return Ok(Some(self.delete_one(now, job, change, effects)));
             }
             CausalWrite::Delete(keys::Delete {
@@ -184,27 +184,27 @@ impl Causal {
             }
         };
         let (dot, revision) = self.write(now, change, &job.cause(0), effects);
-        Ok(Some((Receipt::new(Action::Put, revision), Some(dot))))
+        Ok(Some((WriteReceipt::new(WriteEffect::Put, revision), Some(dot))))
     }
 
     /// A put replaces the versions that its client has seen; without a context, all that this node
     /// has (L8).
-    fn put(&self, key: Key, value: Value, context: Option<&Context>) -> Result<Change, Failure> {
+    fn put(&self, key: Key, value: Value, context: Option<&Context>) -> Result<KeyChange, Failure> {
         let resolver = self.resolver_of(&key);
         resolver.check_put(value.as_bytes()).map_err(Failure::bad_request)?;
         let held = self.store.get(&key);
         let basis = basis_of(context);
-        let change = Change::of(key.clone(), Some(value), held, basis, is_seen(context));
+        let change = KeyChange::of(key.clone(), Some(value), held, basis, is_seen(context));
         check_space(held, &change)?;
         Ok(change)
     }
 
     /// An added element replaces equal ones. To remove an element, a client must have seen it.
-    fn add(&self, key: Key, value: Value) -> Result<Change, Failure> {
+    fn add(&self, key: Key, value: Value) -> Result<KeyChange, Failure> {
         self.check_resolver(&key, Resolver::Set, "add")?;
         let held = self.store.get(&key);
         let is_it = |version: &Version| *version.value == *value.as_bytes();
-        let change = Change::of(key.clone(), Some(value.clone()), held, Basis::Some, is_it);
+        let change = KeyChange::of(key.clone(), Some(value.clone()), held, Basis::Some, is_it);
         check_space(held, &change)?;
         let bytes: usize = held.iter().map(|version| version.value.len() + 1).sum();
         if change.replaces.is_empty() && bytes + value.as_bytes().len() > SET_BYTES_MAX {
@@ -221,11 +221,11 @@ impl Causal {
         key: Key,
         value: &Value,
         context: Option<&Context>,
-    ) -> Result<Change, Failure> {
+    ) -> Result<KeyChange, Failure> {
         self.check_resolver(&key, Resolver::Set, "remove")?;
         let is_seen = is_seen(context);
         let is_it = |version: &Version| *version.value == *value.as_bytes() && is_seen(version);
-        Ok(Change::of(key.clone(), None, self.store.get(&key), Basis::Some, is_it))
+        Ok(KeyChange::of(key.clone(), None, self.store.get(&key), Basis::Some, is_it))
     }
 
     /// Each node has its own share of a counter, which no other node writes. So nothing is counted
@@ -233,11 +233,11 @@ impl Causal {
     fn incr(
         &mut self,
         now: Time,
-        job: &Job,
+        job: &WriteRequest,
         key: Key,
         delta: i64,
         effects: &mut Effects,
-    ) -> Result<Option<Done>, Failure> {
+    ) -> Result<Option<WriteOutcome>, Failure> {
         self.check_resolver(&key, Resolver::Counter, "incr")?;
         let is_own = |version: &Version| version.dot.node == self.config.node;
         let held = self.store.get(&key);
@@ -249,10 +249,10 @@ impl Causal {
             Failure::bad_request(format!("{key} would overflow a 64-bit integer"))
         })?;
         let value = Value::try_from(share.to_string().into_bytes()).expect("a short text");
-        let change = Change::of(key.clone(), Some(value), held, Basis::Share, is_own);
+        let change = KeyChange::of(key.clone(), Some(value), held, Basis::Share, is_own);
         let (dot, revision) = self.write(now, change, &job.cause(0), effects);
         let value = self.count_of(&key);
-        Ok(Some((Receipt::new(Action::Counted(value), revision), Some(dot))))
+        Ok(Some((WriteReceipt::new(WriteEffect::Counted(value), revision), Some(dot))))
     }
 
     /// Whether the versions to remove do not exist, seen by the client or not.
@@ -268,12 +268,12 @@ impl Causal {
     }
 
     /// Removes versions, if there are any.
-    fn delete_one(&mut self, now: Time, job: &Job, change: Change, effects: &mut Effects) -> Done {
+    fn delete_one(&mut self, now: Time, job: &WriteRequest, change: KeyChange, effects: &mut Effects) -> WriteOutcome {
         if change.replaces.is_empty() {
-            return (Receipt::new(Action::Deleted(0), self.lamport), None);
+            return (WriteReceipt::new(WriteEffect::Deleted(0), self.lamport), None);
         }
         let (dot, revision) = self.write(now, change, &job.cause(1), effects);
-        (Receipt::new(Action::Deleted(1), revision), Some(dot))
+        (WriteReceipt::new(WriteEffect::Deleted(1), revision), Some(dot))
     }
 
     /// Deletes the versions of a key with these dots.
@@ -281,12 +281,12 @@ impl Causal {
         &mut self,
         now: Time,
         (key, dots): (Key, &[Dot]),
-        cause: &Cause,
+        cause: &WriteOrigin,
         effects: &mut Effects,
     ) -> (Dot, u64) {
         let held = self.store.get(&key);
         let is_it = |version: &Version| dots.contains(&version.dot);
-        let change = Change::of(key.clone(), None, held, Basis::Some, is_it);
+        let change = KeyChange::of(key.clone(), None, held, Basis::Some, is_it);
         self.write(now, change, cause, effects)
     }
 
@@ -294,19 +294,19 @@ impl Causal {
     fn write(
         &mut self,
         now: Time,
-        change: Change,
-        cause: &Cause,
+        change: KeyChange,
+        cause: &WriteOrigin,
         effects: &mut Effects,
     ) -> (Dot, u64) {
-        let Change { key, replaces, value, basis, history: (created, writes) } = change;
+        let KeyChange { key, replaces, value, basis, history: (created, writes) } = change;
         let own = self.config.node;
         let lamport = self.lamport + 1;
         let (created, writes) = (created.unwrap_or(lamport), (writes + 1).min(LAMPORT_MAX));
         assert!(lamport <= LAMPORT_MAX, "the clock is spent; what moves it is bounded");
         let counter = self.clock.get(own) + 1;
-        let news = self.clock.iter().filter(|dot| dot.node != own && !self.told.contains(*dot));
-        let past: Vec<Dot> = news.collect();
-        past.iter().for_each(|dot| self.told.advance(*dot));
+        let added = self.clock.iter().filter(|dot| dot.node != own && !self.last_write_clock.contains(*dot));
+        let past: Vec<Dot> = added.collect();
+        past.iter().for_each(|dot| self.last_write_clock.advance(*dot));
         let walls = self.peers.keys().filter_map(|peer| self.wall_ms_of(*peer, now));
         let limit = hybrid::limit_ms(self.hybrid.wall_ms(now), walls);
         let held = self.store.get(&key).iter().map(|version| version.time).max();
@@ -344,9 +344,9 @@ impl Causal {
     }
 }
 
-impl Job {
-    fn cause(&self, deleted: u64) -> Cause<'_> {
-        Cause { tag: self.tag, deleted, seen: self.seen.as_ref(), actor: self.actor.as_ref() }
+impl WriteRequest {
+    fn cause(&self, deleted: u64) -> WriteOrigin<'_> {
+        WriteOrigin { tag: self.tag, deleted, seen: self.seen.as_ref(), actor: self.actor.as_ref() }
     }
 }
 
@@ -361,7 +361,7 @@ fn is_seen(context: Option<&Context>) -> impl Fn(&Version) -> bool + '_ {
 }
 
 /// Checks the limits for the number and size of a key's versions.
-fn check_space(held: &[Version], change: &Change) -> Result<(), Failure> {
+fn check_space(held: &[Version], change: &KeyChange) -> Result<(), Failure> {
     let others = held.iter().filter(|version| !change.replaces.contains(&version.dot));
     let bytes: usize = others.clone().map(|version| version.value.len()).sum();
     let count = others.count();

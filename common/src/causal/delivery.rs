@@ -23,14 +23,14 @@ const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Writes that have arrived before those they depend on.
 #[derive(Debug, Default)]
-pub(super) struct Incoming {
+pub(super) struct DeliveryBuffer {
     waiting: BTreeMap<Dot, Arc<Write>>,
     /// In the order of arrival. Some may no longer be waiting.
     order: VecDeque<Dot>,
     bytes: usize,
 }
 
-impl Incoming {
+impl DeliveryBuffer {
     /// The waiting writes, in order.
     pub(super) fn dots(&self) -> impl Iterator<Item = Dot> + '_ {
         self.waiting.keys().copied()
@@ -202,7 +202,7 @@ impl Causal {
         self.note_request(now, &write);
         let (dot, key) = (write.dot, write.key.clone());
         if let Some(traced) = &mut self.traced {
-            traced.touch(&key);
+            traced.mark_changed(&key);
         }
         effects.observe(CausalEvent::ApplyWrite { dot, key, deleted: write.value.is_none(), way });
         self.note_traced();

@@ -13,7 +13,7 @@ use crate::protocol::held_effects::AwaitedSync;
 
 /// The state at the end of a record.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Mark {
+pub(super) struct RecordEndState {
     position: u64,
     pub(super) clock: VectorClock,
     pub(super) lamport: u64,
@@ -21,41 +21,41 @@ pub(super) struct Mark {
 
 /// The record that is being synced.
 #[derive(Debug)]
-pub(super) struct Syncing {
-    mark: Mark,
+pub(super) struct SyncingRecord {
+    mark: RecordEndState,
     /// The last heartbeat that waits for it.
     beats: u64,
-    changes: Changes,
+    changes: RecordSideEffects,
 }
 
 /// What the steps of a record do that the versions of a key do not show.
 #[derive(Debug, Default)]
-pub(super) struct Changes {
+pub(super) struct RecordSideEffects {
     /// Whether any step may remove a version without adding one.
     removes: bool,
     /// The connections whose writes are among them.
     pub(super) writers: BTreeSet<u64>,
 }
 
-impl Changes {
+impl RecordSideEffects {
     pub(super) fn note(&mut self, step: &Step) {
         self.removes |= !matches!(step, Step::Apply(write) if write.value.is_some());
     }
 }
 
 impl Causal {
-    pub(super) fn mark(&self) -> Mark {
-        Mark { position: self.position, clock: self.clock.clone(), lamport: self.lamport }
+    pub(super) fn mark(&self) -> RecordEndState {
+        RecordEndState { position: self.position, clock: self.clock.clone(), lamport: self.lamport }
     }
 
     /// The steps so far were given to the disk.
-    pub(super) fn begin_sync_of(&mut self, changes: Changes) {
-        self.syncing = Some(Syncing { mark: self.mark(), beats: self.beats, changes });
+    pub(super) fn begin_sync_of(&mut self, changes: RecordSideEffects) {
+        self.syncing = Some(SyncingRecord { mark: self.mark(), beats: self.beats, changes });
     }
 
     /// Spec: Sync.
     pub(super) fn on_durable(&mut self, effects: &mut Effects) {
-        let Some(Syncing { mark, beats, .. }) = self.syncing.take() else { return };
+        let Some(SyncingRecord { mark, beats, .. }) = self.syncing.take() else { return };
         (self.durable, self.beats_sent) = (mark, beats);
         self.trace(effects, |causal| CausalDetail::Sync { position: causal.durable.position });
     }
@@ -83,7 +83,7 @@ impl Causal {
     ) -> bool {
         let clock = &self.durable.clock;
         let running = self.syncing.as_ref().map(|syncing| &syncing.changes);
-        let is_apart = |it: &Changes| !it.removes && !it.writers.contains(&connection);
+        let is_apart = |it: &RecordSideEffects| !it.removes && !it.writers.contains(&connection);
         self.wait() != AwaitedSync::Over
             && running.is_none_or(is_apart)
             && is_apart(&self.steps.changes)

@@ -108,8 +108,8 @@ impl HybridClock {
     /// goes back. The result is always later than `held`, the versions of the key.
     pub fn tick(&mut self, now: Time, limit_ms: Option<u64>, held: Timestamp) -> Timestamp {
         let wall_ms = self.wall_ms(now);
-        let told_ms = wall_ms.max(limit_ms.unwrap_or(0)).min(WALL_MS_MAX);
-        if told_ms >= WALL_MS_MIN && self.latest.unix_ms() > told_ms + SKEW_MS_MAX {
+        let reference_ms = wall_ms.max(limit_ms.unwrap_or(0)).min(WALL_MS_MAX);
+        if reference_ms >= WALL_MS_MIN && self.latest.unix_ms() > reference_ms + SKEW_MS_MAX {
             self.latest = Timestamp::default();
         }
         let wall_ms = wall_ms.min(limit_ms.unwrap_or(u64::MAX));
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[derive(Debug, Clone)]
-    enum Step {
+    enum ClockAction {
         Wait(u64),
         SetWall(u64),
         Tick(Option<u64>),
@@ -187,15 +187,15 @@ mod tests {
         prop_oneof![TODAY_MS..TODAY_MS + 1_000, off, any::<u64>(), Just(u64::MAX), Just(0)]
     }
 
-    fn steps() -> impl Strategy<Value = Vec<Step>> {
+    fn steps() -> impl Strategy<Value = Vec<ClockAction>> {
         let stamp = (walls(), 0_u64..1 << LOGICAL_BITS);
         let stamp = stamp.prop_map(|(ms, count)| Timestamp(Timestamp::of_ms(ms).0 | count));
         let step = prop_oneof![
-            (0_u64..2_000).prop_map(Step::Wait),
-            walls().prop_map(Step::SetWall),
-            prop::option::of(walls()).prop_map(Step::Tick),
-            stamp.prop_map(Step::See),
-            Just(Step::Restart),
+            (0_u64..2_000).prop_map(ClockAction::Wait),
+            walls().prop_map(ClockAction::SetWall),
+            prop::option::of(walls()).prop_map(ClockAction::Tick),
+            stamp.prop_map(ClockAction::See),
+            Just(ClockAction::Restart),
         ];
         prop::collection::vec(step, 0..60)
     }
@@ -208,15 +208,15 @@ mod tests {
             let (mut clock, mut now, mut last) = (clock(TODAY_MS), 0, Timestamp::default());
             for step in steps {
                 match step {
-                    Step::Wait(ms) => now += ms,
-                    Step::SetWall(ms) => clock.set_wall(at(now), ms),
-                    Step::See(remote) => clock.see(at(now), remote),
-                    Step::Tick(limit_ms) => {
+                    ClockAction::Wait(ms) => now += ms,
+                    ClockAction::SetWall(ms) => clock.set_wall(at(now), ms),
+                    ClockAction::See(remote) => clock.see(at(now), remote),
+                    ClockAction::Tick(limit_ms) => {
                         let time = clock.tick(at(now), limit_ms, last);
                         prop_assert!(time > last && time.is_plausible(), "{time:?}, {last:?}");
                         last = time;
                     }
-                    Step::Restart => {
+                    ClockAction::Restart => {
                         let wall_ms = clock.wall_ms(at(now));
                         (clock, now) = (HybridClock::default(), 0);
                         clock.set_wall(at(0), wall_ms);

@@ -50,11 +50,11 @@ impl Patch {
     ) -> Self {
         let mut patch = Self::default();
         let mut theirs = theirs.into_iter().peekable();
-        let is_news = |(_, version): &(Key, Version)| !our_clock.contains(version.dot);
+        let is_unseen = |(_, version): &(Key, Version)| !our_clock.contains(version.dot);
         for (key, version) in ours {
             let here = (key, version.dot);
             let before = std::iter::from_fn(|| theirs.next_if(|(key, it)| (key, it.dot) < here));
-            patch.added.extend(before.filter(is_news));
+            patch.added.extend(before.filter(is_unseen));
             let same = theirs.next_if(|(key, it)| (key, it.dot) == here);
             let is_gone = match &same {
                 Some((_, theirs)) => theirs > version,
@@ -65,7 +65,7 @@ impl Patch {
                 patch.added.extend(same);
             }
         }
-        patch.added.extend(theirs.filter(is_news));
+        patch.added.extend(theirs.filter(is_unseen));
         patch
     }
 

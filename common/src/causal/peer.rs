@@ -29,7 +29,7 @@ const DEAF_BEATS: u64 = 5;
 
 /// A connected member.
 #[derive(Debug, Default)]
-pub(super) struct Peer {
+pub(super) struct CausalPeer {
     /// Whether it has told which writes it has; before that, it is sent none.
     pub(super) greeted: bool,
     /// The writes that it has received but not applied yet.
@@ -41,7 +41,7 @@ pub(super) struct Peer {
     /// For each writer of which it lacks writes that this node has: how far it is, and for how many
     /// heartbeats it has made no progress.
     pub(super) lags: BTreeMap<NodeId, (u64, u32)>,
-    pub(super) retry: Retry,
+    pub(super) retry: ResendBackoff,
     /// For each unacknowledged heartbeat of this node, the last writes that were sent before it.
     marks: VecDeque<(u64, BTreeMap<NodeId, u64>)>,
     /// The number of its last heartbeat.
@@ -66,7 +66,7 @@ pub(super) struct Peer {
     /// Whether it waits for an acknowledgement.
     pub(super) is_ack_urgent: bool,
     /// When it was last told that it needs a state transfer.
-    pub(super) told_behind: Option<Time>,
+    pub(super) behind_sent_at: Option<Time>,
     /// For how many heartbeats its state has differed, although it has seen the same writes.
     pub(super) differs: u32,
     /// With probes: whether both are ready, have the same state, and it has acknowledged that.
@@ -75,12 +75,12 @@ pub(super) struct Peer {
 
 /// When to send lost writes again: exponential back-off with jitter.
 #[derive(Debug, Default)]
-pub(super) struct Retry {
+pub(super) struct ResendBackoff {
     not_before: Option<Time>,
     attempts: u32,
 }
 
-impl Retry {
+impl ResendBackoff {
     /// Whether it is time for another attempt; if so, counts it.
     pub(super) fn attempt(
         &mut self,
@@ -104,7 +104,7 @@ impl Retry {
     }
 }
 
-impl Peer {
+impl CausalPeer {
     /// Heartbeat `number` is being sent, after everything sent so far.
     pub(super) fn mark(&mut self, number: u64) {
         // A heartbeat is also an acknowledgement.
@@ -153,7 +153,7 @@ impl Peer {
 
 impl Causal {
     pub(super) fn on_peer_up(&mut self, now: Time, id: NodeId, effects: &mut Effects) {
-        self.peers.insert(id, Peer::default());
+        self.peers.insert(id, CausalPeer::default());
         // It reports all that it has: its disk may have lost something.
         self.known.remove(&id);
         let interval = self.config.heartbeat_interval;
@@ -170,7 +170,7 @@ impl Causal {
         if self.peers.remove(&id).is_some_and(|peer| peer.hears_us() == Some(false)) {
             self.deaf.insert(id);
         }
-        self.gifts.remove(&id);
+        self.pinned_states.remove(&id);
         self.pinned.remove(&id);
         self.look_at_donor(now, effects);
     }
@@ -184,7 +184,7 @@ mod tests {
     /// ones.
     #[test]
     fn a_member_that_tells_of_no_later_beat_hears_nothing() {
-        let mut peer = Peer { greeted: true, ..Peer::default() };
+        let mut peer = CausalPeer { greeted: true, ..CausalPeer::default() };
         for sent in 1..20 {
             peer.note_heard(Some(sent - 1), sent);
             assert_eq!(peer.hears_us(), Some(true), "a beat is on its way");

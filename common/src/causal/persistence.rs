@@ -1,6 +1,6 @@
 //! What causal mode writes to the disk: a record for each commit, and snapshots.
 
-use crate::causal::durability::Changes;
+use crate::causal::durability::RecordSideEffects;
 use crate::causal::record::{Record, Step};
 use crate::causal::snapshot::Snapshot;
 use crate::causal::staged_state::JOIN_BYTES;
@@ -16,7 +16,7 @@ use crate::time::{Time, millis};
 
 /// The snapshots on the disk.
 #[derive(Debug, Default)]
-pub(super) struct Snapshots {
+pub(super) struct SnapshotSchedule {
     /// The last step in the newest snapshot.
     pub(super) position: u64,
     is_writing: bool,
@@ -30,12 +30,12 @@ pub(super) struct Snapshots {
 
 /// The steps for the next record.
 #[derive(Debug, Default)]
-pub(super) struct Steps {
+pub(super) struct UnsavedSteps {
     all: Vec<Step>,
     bytes: usize,
     /// The log's clock, once a step has needed it: all steps of a commit use the same.
     log_ms: Option<u64>,
-    pub(super) changes: Changes,
+    pub(super) changes: RecordSideEffects,
 }
 
 // Steps that may exceed the limit: one write each of a client, a deletion and a waiting request,
@@ -44,7 +44,7 @@ const _: () = assert!(
     CAUSAL_COMMIT_BYTES + 3 * WRITE_BYTES_MAX + 2 * FRAME_BYTES_MAX <= CAUSAL_RECORD_BYTES_MAX
 );
 
-impl Steps {
+impl UnsavedSteps {
     pub(super) fn push(&mut self, step: Step) {
         self.bytes += step.weight();
         self.changes.note(&step);
@@ -140,7 +140,7 @@ impl Causal {
 
     /// Saves all changes, in one record.
     pub(super) fn save(&mut self, effects: &mut Effects) {
-        let Steps { all: steps, bytes, log_ms, changes } = std::mem::take(&mut self.steps);
+        let UnsavedSteps { all: steps, bytes, log_ms, changes } = std::mem::take(&mut self.steps);
         if steps.is_empty() {
             return;
         }

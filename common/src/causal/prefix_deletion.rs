@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use crate::access::Actor;
-use crate::causal::write_receipt::{Action, Receipt};
-use crate::causal::client_writes::{Cause, Job};
+use crate::causal::write_receipt::{WriteEffect, WriteReceipt};
+use crate::causal::client_writes::{WriteOrigin, WriteRequest};
 use crate::causal::store::Store;
 use crate::causal::write::Write;
 use crate::causal::{Causal, Effects};
@@ -26,12 +26,12 @@ pub(super) const DELETIONS_MAX: usize = 64;
 
 /// The deletions that are under way; they are done one after another.
 #[derive(Debug, Default)]
-pub(super) struct Deletions {
-    all: VecDeque<Deletion>,
+pub(super) struct CausalDeletions {
+    all: VecDeque<CausalDeletion>,
 }
 
 #[derive(Debug)]
-struct Deletion {
+struct CausalDeletion {
     request: RequestId,
     actor: Option<Actor>,
     prefix: String,
@@ -48,7 +48,7 @@ struct Deletion {
     last: Option<(Dot, u64)>,
 }
 
-impl Deletions {
+impl CausalDeletions {
     pub(super) fn len(&self) -> usize {
         self.all.len()
     }
@@ -65,11 +65,11 @@ impl Deletions {
 }
 
 impl Causal {
-    pub(super) fn begin_deletion(&mut self, job: &Job, prefix: String, context: Option<Context>) {
+    pub(super) fn begin_deletion(&mut self, job: &WriteRequest, prefix: String, context: Option<Context>) {
         let (behind, deleted, last) = (None, 0, None);
         let store = self.store.clone();
         let all = &mut self.deletions.all;
-        all.push_back(Deletion {
+        all.push_back(CausalDeletion {
             request: job.id,
             actor: job.actor.clone(),
             prefix,
@@ -103,7 +103,7 @@ impl Causal {
         }
     }
 
-    fn end_deletion(&self, deletion: &Deletion, failure: Failure, effects: &mut Effects) {
+    fn end_deletion(&self, deletion: &CausalDeletion, failure: Failure, effects: &mut Effects) {
         let applied = if deletion.deleted > 0 { Applied::Unknown } else { Applied::No };
         let failure = Failure { applied: Some(applied), ..failure };
         self.fail(deletion.request, failure, effects);
@@ -136,12 +136,12 @@ impl Causal {
                 deletion.deleted += 1;
                 let tag = deletion.tag.filter(|_| is_done && Some(position) == last);
                 let (deleted, seen) = (deletion.deleted, deletion.context.as_ref());
-                let cause = Cause { tag, deleted, seen, actor: deletion.actor.as_ref() };
+                let cause = WriteOrigin { tag, deleted, seen, actor: deletion.actor.as_ref() };
                 deletion.last = Some(self.delete_versions(now, (key, &dots), &cause, effects));
             }
         }
         if is_done {
-            let Deletion { request, prefix, acks, deleted, context, last, .. } = deletion;
+            let CausalDeletion { request, prefix, acks, deleted, context, last, .. } = deletion;
             // If there was nothing to delete, the client has still read this node's state.
             let is_left = last.is_some() || self.keys(&prefix, "").next().is_some();
             let mut context = context.filter(|_| is_left);
@@ -149,7 +149,7 @@ impl Causal {
             context.iter_mut().for_each(|context| context.wait_for(&self.clock));
             // Others may have written the key since then.
             let revision = last.map_or(self.lamport, |(_, revision)| revision);
-            let done = (Receipt::new(Action::Deleted(deleted), revision), last.map(|(dot, _)| dot));
+            let done = (WriteReceipt::new(WriteEffect::Deleted(deleted), revision), last.map(|(dot, _)| dot));
             self.answer_when_acknowledged(request, acks, done, context, effects);
             self.parked.wake(request.connection);
         } else {
@@ -159,7 +159,7 @@ impl Causal {
     }
 }
 
-impl Deletion {
+impl CausalDeletion {
     /// The next keys and one more, each with the versions to delete.
     fn next_keys(&self, causal: &Causal) -> Vec<(Key, Vec<Dot>)> {
         let keys = self.store.range(&self.prefix, self.behind.as_ref());

@@ -17,14 +17,14 @@ use crate::time::Time;
 
 /// The state that heartbeats tell, and the first heartbeat that has told it.
 #[derive(Debug, Default)]
-pub(super) struct Probed {
+pub(super) struct ProbedHeartbeats {
     state: Option<(u64, bool)>,
     since_beat: u64,
 }
 
-impl Probed {
+impl ProbedHeartbeats {
     /// Whether a peer knows the state if this is the last heartbeat that it has received.
-    pub(super) fn is_told_by(&self, beat: Option<u64>) -> bool {
+    pub(super) fn is_announced_by(&self, beat: Option<u64>) -> bool {
         beat.is_some_and(|beat| beat >= self.since_beat)
     }
 }
@@ -33,7 +33,7 @@ impl Causal {
     /// Ends the regular heartbeats for good.
     pub(crate) fn begin_probing(&mut self) {
         self.timers.cancel(Timer::Beat);
-        self.probed = Some(Probed::default());
+        self.probed = Some(ProbedHeartbeats::default());
     }
 
     /// It changes if peers must hear: clock, keys and readiness change only by steps.
@@ -61,7 +61,7 @@ impl Causal {
     pub(crate) fn note_state(&mut self) {
         let state = Some(self.state());
         if let Some(probed) = self.probed.as_mut().filter(|probed| probed.state != state) {
-            *probed = Probed { state, since_beat: self.beats + 1 };
+            *probed = ProbedHeartbeats { state, since_beat: self.beats + 1 };
             self.peers.values_mut().for_each(|peer| peer.is_level = false);
         }
     }

@@ -86,8 +86,8 @@ impl Causal {
                 let served = session(range.read, range.context.is_some());
                 (served, Reply::List(self.list(&range)))
             }
-            CausalRead::Conflicts(asked) => {
-                let found = self.conflicts(&asked);
+            CausalRead::Conflicts(query) => {
+                let found = self.conflicts(&query);
                 (Served::Local, Reply::Conflicts(found))
             }
             CausalRead::Sync(Sync { prefix, dry_run }) => {
@@ -137,11 +137,11 @@ impl Causal {
     }
 
     /// A page of conflicts.
-    fn conflicts(&self, asked: &keys::Conflicts) -> Conflicts {
-        let (prefix, start, limit) = (asked.prefix.as_str(), asked.start.as_deref(), asked.limit);
+    fn conflicts(&self, query: &keys::Conflicts) -> Conflicts {
+        let (prefix, start, limit) = (query.prefix.as_str(), query.start.as_deref(), query.limit);
         let keys = self.conflicting(start.map_or(prefix, |start| start.max(prefix)));
         let keys = keys.take_while(|key| key.as_str().starts_with(prefix));
-        let mut keys = keys.filter(|key| asked.visible.shows(key.as_str()));
+        let mut keys = keys.filter(|key| query.visible.shows(key.as_str()));
         let with_siblings = |key: &Key| {
             let siblings = siblings(Resolver::Siblings, self.store.get(key)).len() as u64;
             ConflictingKey { key: key.clone(), siblings }

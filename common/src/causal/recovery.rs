@@ -10,7 +10,7 @@ use crate::causal::Causal;
 use crate::causal::hybrid::HybridClock;
 use crate::causal::log::Log;
 use crate::causal::record::{Record, Step};
-use crate::causal::persistence::{Snapshots, Steps};
+use crate::causal::persistence::{SnapshotSchedule, UnsavedSteps};
 use crate::causal::snapshot::Snapshot;
 use crate::causal::store::Store;
 use crate::causal::write::Write;
@@ -44,7 +44,7 @@ pub enum RecoverError {
 }
 
 /// A state transfer that may have been interrupted by a crash.
-struct Transfer {
+struct ReplayedTransfer {
     theirs: VectorClock,
     lamport: u64,
     staged: Store,
@@ -52,12 +52,12 @@ struct Transfer {
 }
 
 /// A node that gets the records of its log one at a time. See [`Causal::recover`].
-pub(crate) struct Replay {
+pub(crate) struct CausalLogReplay {
     causal: Causal,
-    transfer: Option<Transfer>,
+    transfer: Option<ReplayedTransfer>,
 }
 
-impl Replay {
+impl CausalLogReplay {
     pub(crate) fn new(config: Config, snapshot: Option<Snapshot>) -> Self {
         Self { causal: Causal::blank(config, snapshot), transfer: None }
     }
@@ -109,7 +109,7 @@ impl Causal {
         snapshot: Option<Snapshot>,
         records: Vec<Record>,
     ) -> Result<Self, RecoverError> {
-        let mut replay = Replay::new(config, snapshot);
+        let mut replay = CausalLogReplay::new(config, snapshot);
         records.into_iter().try_for_each(|record| replay.add(record))?;
         Ok(replay.finish(founds))
     }
@@ -129,29 +129,29 @@ impl Causal {
             lamport: 0,
             hybrid: HybridClock::default(),
             dice,
-            told: VectorClock::default(),
+            last_write_clock: VectorClock::default(),
             store: Store::default(),
             sessions: Sessions::default(),
             log_begun: Default::default(),
             position: 0,
             ready: false,
-            steps: Steps::default(),
+            steps: UnsavedSteps::default(),
             syncing: None,
             durable: Default::default(),
-            incoming: super::delivery::Incoming::default(),
+            incoming: super::delivery::DeliveryBuffer::default(),
             peers: BTreeMap::new(),
             known: BTreeMap::new(),
             detectors: BTreeMap::new(),
             deaf: BTreeSet::new(),
-            acks: super::acks::Awaited::default(),
-            parked: super::waiting_requests::Parked::default(),
-            deletions: super::prefix_deletion::Deletions::default(),
+            acks: super::acks::AckWaiters::default(),
+            parked: super::waiting_requests::ParkedRequests::default(),
+            deletions: super::prefix_deletion::CausalDeletions::default(),
             pull: None,
-            gifts: BTreeMap::new(),
+            pinned_states: BTreeMap::new(),
             pinned: BTreeMap::new(),
             sessions_begun,
             owed: 0,
-            snapshots: Snapshots::default(),
+            snapshots: SnapshotSchedule::default(),
             timers: Timers::default(),
             free_space: FreeSpace::Free,
             had_space: Time::default(),
@@ -178,7 +178,7 @@ impl Causal {
     }
 
     /// Repeats a step. `None` if that is not possible.
-    fn replay(&mut self, log_ms: u64, step: &Step, transfer: &mut Option<Transfer>) -> Option<()> {
+    fn replay(&mut self, log_ms: u64, step: &Step, transfer: &mut Option<ReplayedTransfer>) -> Option<()> {
         match step {
             Step::Apply(write) => {
                 let is_next = self.clock.get(write.dot.node) + 1 == write.dot.counter;
@@ -195,11 +195,11 @@ impl Causal {
             Step::BeginSync { theirs, lamport } => {
                 let (theirs, lamport) = (theirs.clone(), *lamport);
                 let (staged, meanwhile) = (self.store.clone(), Vec::new());
-                *transfer = Some(Transfer { theirs, lamport, staged, meanwhile });
+                *transfer = Some(ReplayedTransfer { theirs, lamport, staged, meanwhile });
             }
             Step::Stage(patch) => transfer.as_mut()?.staged.change(patch),
             Step::EndSync => {
-                let Transfer { theirs, lamport, staged, meanwhile } = transfer.take()?;
+                let ReplayedTransfer { theirs, lamport, staged, meanwhile } = transfer.take()?;
                 self.see_lamport(lamport);
                 self.adopt(staged, &theirs, &meanwhile);
             }

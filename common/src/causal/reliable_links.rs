@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::causal::message::{Ack, BEYOND_MAX, Beat, Message};
-use crate::causal::peer::{FLIGHT_BYTES_MAX, Peer};
+use crate::causal::peer::{FLIGHT_BYTES_MAX, CausalPeer};
 use crate::causal::write::{WRITE_BYTES_MAX, Write};
 use crate::causal::{Causal, Effects, Timer};
 use crate::clock::{Dot, VectorClock};
@@ -111,7 +111,7 @@ impl Causal {
         let own = hears.iter().find(|(id, _)| *id == self.config.node).map(|(_, number)| *number);
         // With probes, a peer gets only some of the heartbeats; the prober finds one-way links.
         peer.note_heard(own, if self.probed.is_some() { 0 } else { self.beats_sent });
-        peer.is_level = is_equal && self.probed.as_ref().is_some_and(|it| it.is_told_by(own));
+        peer.is_level = is_equal && self.probed.as_ref().is_some_and(|it| it.is_announced_by(own));
         let before = std::mem::replace(&mut peer.beats_heard, hears);
         peer.differs = if is_same { peer.differs + 1 } else { 0 };
         let differs = peer.differs % DIFFERS_PERIOD == DIFFERS_BEATS;
@@ -139,12 +139,12 @@ impl Causal {
         let known = self.known.entry(from).or_default();
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let before = peer.sent.keys().map(|node| known.get(*node)).sum::<u64>();
-        let mut is_news = false;
+        let mut has_progressed = false;
         if !known.covers(&clock) {
             // It was not sent any writes after these yet.
-            peer.told_behind = None;
+            peer.behind_sent_at = None;
             self.are_acks_due = true;
-            is_news = true;
+            has_progressed = true;
         }
         known.merge(&clock);
         let after = peer.sent.keys().map(|node| known.get(*node)).sum::<u64>();
@@ -153,7 +153,7 @@ impl Causal {
             peer.retry.reset();
         }
         self.is_pump_due = true;
-        if is_news {
+        if has_progressed {
             self.trace(effects, |_| CausalDetail::HandleAck { peer: from, clock });
         }
     }
@@ -231,7 +231,7 @@ impl Causal {
         }
         let pumped = self.pumped;
         let mut groups: BTreeMap<(NodeId, u64), Vec<NodeId>> = BTreeMap::new();
-        let takes_writes = |peer: &Peer| peer.greeted && !peer.disk_full;
+        let takes_writes = |peer: &CausalPeer| peer.greeted && !peer.disk_full;
         for (id, peer) in self.peers.iter().filter(|(_, peer)| takes_writes(peer)) {
             let Some(known) = self.known.get(id) else { continue };
             for writer in peer.relays.iter().copied().chain([self.config.node]) {
@@ -280,7 +280,7 @@ impl Causal {
         let bytes_max =
             members.iter().map(|id| self.window_bytes(*id, writer, sent)).min().unwrap_or(0);
         let Some(writes) = self.log.behind(writer, sent) else {
-            members.iter().for_each(|id| self.tell_behind(now, *id, effects));
+            members.iter().for_each(|id| self.notify_behind(now, *id, effects));
             return;
         };
         let messages = in_messages(writes, bytes_max, |dot| {
@@ -302,10 +302,10 @@ impl Causal {
         }
     }
 
-    fn tell_behind(&mut self, now: Time, member: NodeId, effects: &mut Effects) {
+    fn notify_behind(&mut self, now: Time, member: NodeId, effects: &mut Effects) {
         let Some(peer) = self.peers.get_mut(&member) else { return };
-        if peer.told_behind.is_none_or(|at| now.since(at) >= BEHIND_INTERVAL) {
-            peer.told_behind = Some(now);
+        if peer.behind_sent_at.is_none_or(|at| now.since(at) >= BEHIND_INTERVAL) {
+            peer.behind_sent_at = Some(now);
             effects.send(member, Message::Behind);
         }
     }

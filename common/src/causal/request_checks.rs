@@ -1,8 +1,8 @@
 //! Checks whether a request can be carried out, and whether it already was.
 
 use crate::causal::Causal;
-use crate::causal::write_receipt::{Action, Receipt};
-use crate::causal::client_writes::{Done, Job};
+use crate::causal::write_receipt::{WriteEffect, WriteReceipt};
+use crate::causal::client_writes::{WriteOutcome, WriteRequest};
 use crate::causal::resolver;
 use crate::key::Key;
 use crate::kv::outcome::Outcome;
@@ -33,7 +33,7 @@ impl Causal {
     pub(super) fn check_write(
         &mut self,
         now: Time,
-        job: &Job,
+        job: &WriteRequest,
         request: &Request,
     ) -> Result<Option<Outcome>, Failure> {
         let awaits_others = self.needed(job.acks) > 1 && self.acks.len() >= AWAITED_MAX;
@@ -72,7 +72,7 @@ impl Causal {
 
     /// The outcome stored for the tag of a request. It can always be returned, even if writes are
     /// not possible now.
-    fn recall(&self, job: &Job) -> Result<Option<Outcome>, Failure> {
+    fn recall(&self, job: &WriteRequest) -> Result<Option<Outcome>, Failure> {
         let Some((tag, hash)) = job.tag else { return Ok(None) };
         if self.deletions.has_tag(tag) {
             let message = "the deletion with this `request` is still in progress";
@@ -91,16 +91,16 @@ impl Causal {
 
     /// The answer to a request that was already carried out. For a counter it has the current
     /// value, not the old one.
-    pub(super) fn told_again(&self, outcome: Outcome, write: &CausalWrite) -> Done {
+    pub(super) fn repeat_outcome(&self, outcome: Outcome, write: &CausalWrite) -> WriteOutcome {
         let Outcome::Originated { dot, revision, deleted } = outcome else {
             unreachable!("what is remembered is of this mode")
         };
         let action = match write {
-            CausalWrite::Incr(it) => Action::Counted(self.count_of(&it.key)),
-            CausalWrite::Delete(_) | CausalWrite::Remove(_) => Action::Deleted(deleted),
-            CausalWrite::Put(_) | CausalWrite::Add(_) | CausalWrite::Resolve(_) => Action::Put,
+            CausalWrite::Incr(it) => WriteEffect::Counted(self.count_of(&it.key)),
+            CausalWrite::Delete(_) | CausalWrite::Remove(_) => WriteEffect::Deleted(deleted),
+            CausalWrite::Put(_) | CausalWrite::Add(_) | CausalWrite::Resolve(_) => WriteEffect::Put,
         };
-        (Receipt { action, revision, duplicate: true }, Some(dot))
+        (WriteReceipt { action, revision, duplicate: true }, Some(dot))
     }
 
     pub(super) fn count_of(&self, key: &Key) -> i64 {

@@ -39,7 +39,7 @@ pub struct Snapshot {
 
 /// The first item of a snapshot.
 #[derive(Debug, Serialize, Deserialize)]
-struct Head {
+struct CausalSnapshotHead {
     position: u64,
     clock: VectorClock,
     lamport: u64,
@@ -54,7 +54,7 @@ struct Head {
 /// because all versions of a key together may be longer than a frame. Borrowed for writing, owned
 /// after reading.
 #[derive(Serialize, Deserialize)]
-enum Item<W, K, V> {
+enum CausalSnapshotItem<W, K, V> {
     Write(W),
     Version(K, V),
     Session(session::Row),
@@ -70,8 +70,8 @@ impl Content for Snapshot {
         self.position
     }
 
-    fn frames(&self) -> impl Iterator<Item = Vec<u8>> {
-        let head = Head {
+    fn frames(&self) -> impl Iterator<CausalSnapshotItem = Vec<u8>> {
+        let head = CausalSnapshotHead {
             position: self.position,
             clock: self.clock.clone(),
             lamport: self.lamport,
@@ -83,17 +83,17 @@ impl Content for Snapshot {
         };
         let keys = self.store.iter();
         let versions = keys.flat_map(|(key, all)| all.iter().map(move |version| (key, version)));
-        let versions = versions.map(|(key, version)| Item::Version(key, version));
-        let sessions = self.sessions.rows().map(Item::Session);
-        snapshot::frames(head, self.log.iter().map(Item::Write).chain(versions).chain(sessions))
+        let versions = versions.map(|(key, version)| CausalSnapshotItem::Version(key, version));
+        let sessions = self.sessions.rows().map(CausalSnapshotItem::Session);
+        snapshot::frames(head, self.log.iter().map(CausalSnapshotItem::Write).chain(versions).chain(sessions))
     }
 
     fn read(input: &mut impl Read) -> Result<Self, SnapshotError> {
-        let mut parts = Parts { is_sound: true, ..Parts::default() };
-        let head: Head = snapshot::read(input, |item| match item {
-            Item::Write(write) => parts.log.push(write),
-            Item::Version(key, version) => parts.add(key, version),
-            Item::Session(row) => parts.is_sound &= parts.sessions.load(row),
+        let mut parts = DecodedSnapshot { is_sound: true, ..DecodedSnapshot::default() };
+        let head: CausalSnapshotHead = snapshot::read(input, |item| match item {
+            CausalSnapshotItem::Write(write) => parts.log.push(write),
+            CausalSnapshotItem::Version(key, version) => parts.add(key, version),
+            CausalSnapshotItem::Session(row) => parts.is_sound &= parts.sessions.load(row),
         })?;
         parts.assemble(head).ok_or(SnapshotError::Damaged("its parts are inconsistent"))
     }
@@ -101,7 +101,7 @@ impl Content for Snapshot {
 
 /// The items read after the head.
 #[derive(Default)]
-struct Parts {
+struct DecodedSnapshot {
     log: Vec<Arc<Write>>,
     store: Store,
     /// The last key, and its versions so far.
@@ -111,7 +111,7 @@ struct Parts {
     is_sound: bool,
 }
 
-impl Parts {
+impl DecodedSnapshot {
     fn add(&mut self, key: Key, version: Version) {
         match &mut self.open {
             Some((open, versions)) if *open == key => versions.push(version),
@@ -129,14 +129,14 @@ impl Parts {
     }
 
     /// The snapshot, if the items fit the head.
-    fn assemble(mut self, head: Head) -> Option<Snapshot> {
+    fn assemble(mut self, head: CausalSnapshotHead) -> Option<Snapshot> {
         self.close();
         let Self { log, store, open: _, sessions, is_sound } = self;
         let counts = (log.len() as u64, store.keys(), store.hash());
         if !is_sound || counts != (head.writes, head.keys, head.hash) {
             return None;
         }
-        let Head { position, clock, lamport, time, ready, .. } = head;
+        let CausalSnapshotHead { position, clock, lamport, time, ready, .. } = head;
         Some(Snapshot { position, clock, lamport, time, ready, log, sessions, store })
     }
 }

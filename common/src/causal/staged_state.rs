@@ -21,7 +21,7 @@ pub(super) const JOIN_BYTES: usize = 1024 * 1024;
 
 /// The merged state, as far as it is complete.
 #[derive(Debug)]
-pub(super) struct Staged {
+pub(super) struct StagedState {
     /// This node's clock when staging began.
     pub(super) ours: VectorClock,
     pub(super) theirs: VectorClock,
@@ -39,7 +39,7 @@ pub(super) struct Staged {
 }
 
 /// The result of merging a chunk.
-pub(super) struct Taken {
+pub(super) struct MergedChunk {
     pub(super) patch: Patch,
     /// The keys that have changed and had not changed by an earlier chunk.
     pub(super) changed: Vec<Key>,
@@ -60,8 +60,8 @@ impl Causal {
             store.apply(write);
         }
         self.store = store;
-        let news = theirs.iter().filter(|dot| !self.clock.contains(*dot));
-        for dot in news.collect::<Vec<_>>() {
+        let missing = theirs.iter().filter(|dot| !self.clock.contains(*dot));
+        for dot in missing.collect::<Vec<_>>() {
             self.clock.advance(dot);
             self.log.restart(dot);
             self.parked.see(dot);
@@ -71,7 +71,7 @@ impl Causal {
     }
 }
 
-impl Staged {
+impl StagedState {
     /// Begins with this node's clock and store, and the donor's vector clock and Lamport clock.
     pub(super) fn begin(
         (ours, store): (VectorClock, Store),
@@ -91,7 +91,7 @@ impl Staged {
     }
 
     /// Merges the requested chunk. `None` if a correct node can't have sent it.
-    pub(super) fn take(&mut self, chunk: SyncChunk) -> Option<Taken> {
+    pub(super) fn take(&mut self, chunk: SyncChunk) -> Option<MergedChunk> {
         let SyncChunk { mut entries, mut last, .. } = chunk;
         let has_moved = last.is_none() || last > self.cursor;
         let is_behind = |cursor: &Option<Cursor>, key: &Key, version: &Version| {
@@ -116,7 +116,7 @@ impl Staged {
         self.changed.extend_from_slice(&changed);
         let done = last.is_none();
         self.cursor = last;
-        Some(Taken { patch, changed, done })
+        Some(MergedChunk { patch, changed, done })
     }
 
     /// This node's versions up to `last` that were not merged yet.

@@ -1,7 +1,7 @@
 //! The status that causal mode reports to operators.
 
 use crate::causal::Causal;
-use crate::causal::peer::Peer;
+use crate::causal::peer::CausalPeer;
 use crate::causal::store::Store;
 use crate::clock::VectorClock;
 use crate::cluster::detector::Detector;
@@ -53,7 +53,7 @@ impl Causal {
     pub fn suspicion_of(&self, now: Time, member: NodeId) -> Option<Suspicion> {
         let detector = self.detectors.get(&member)?;
         let since = detector.since().map(|since| now.since(since));
-        let hears_us = self.peers.get(&member).and_then(Peer::hears_us);
+        let hears_us = self.peers.get(&member).and_then(CausalPeer::hears_us);
         Some(Suspicion {
             level: detector.level(now),
             suspected: detector.is_suspected(),

@@ -31,7 +31,7 @@ pub type Versions = Arc<[Version]>;
 /// `versions` and `tree` are computed from `keys`.
 #[derive(Debug, Clone, Default)]
 pub struct Store {
-    keys: KeyMap<Entry>,
+    keys: KeyMap<KeyVersions>,
     /// The keys whose versions do not all have the same value.
     differing: OrdSet<Key>,
     bytes: u64,
@@ -43,7 +43,7 @@ pub struct Store {
 ///
 /// Invariant: `hash` is computed from key and versions.
 #[derive(Debug, Clone, PartialEq)]
-struct Entry {
+struct KeyVersions {
     versions: Versions,
     hash: u64,
 }
@@ -57,7 +57,7 @@ pub struct Changed {
     pub after: Option<Versions>,
 }
 
-impl Summarized for Entry {}
+impl Summarized for KeyVersions {}
 
 impl Store {
     /// The versions of a key; empty if it does not exist.
@@ -99,10 +99,10 @@ impl Store {
         let (key_hash, mut after) = (hash_of_key(key), None);
         let before = self.keys.set(key, |before| {
             let versions = next(before.map_or(&[], |entry| &entry.versions));
-            after = (!versions.is_empty()).then(|| Entry::new(key_hash, versions));
+            after = (!versions.is_empty()).then(|| KeyVersions::new(key_hash, versions));
             after.clone()
         });
-        let hash = |entry: &Option<Entry>| entry.as_ref().map_or(0, |entry| entry.hash);
+        let hash = |entry: &Option<KeyVersions>| entry.as_ref().map_or(0, |entry| entry.hash);
         self.tree.add(Bucket::at_hash(key_hash), hash(&after).wrapping_sub(hash(&before)));
         if let Some(before) = &before {
             self.bytes -= weight(key, &before.versions);
@@ -113,14 +113,14 @@ impl Store {
             self.versions += after.versions.len() as u64;
         }
         match (
-            before.as_ref().is_some_and(Entry::differs),
-            after.as_ref().is_some_and(Entry::differs),
+            before.as_ref().is_some_and(KeyVersions::differs),
+            after.as_ref().is_some_and(KeyVersions::differs),
         ) {
             (false, true) => drop(self.differing.insert(key.clone())),
             (true, false) => drop(self.differing.remove(key)),
             (false, false) | (true, true) => {}
         }
-        let versions = |entry: Option<Entry>| entry.map(|entry| entry.versions);
+        let versions = |entry: Option<KeyVersions>| entry.map(|entry| entry.versions);
         Changed { before: versions(before), after: versions(after) }
     }
 
@@ -196,7 +196,7 @@ impl Store {
     }
 }
 
-impl Entry {
+impl KeyVersions {
     fn new(key_hash: u64, mut versions: Vec<Version>) -> Self {
         versions.sort_unstable_by_key(|version| version.dot);
         let hash = versions.iter().fold(key_hash, |hash, version| {
@@ -235,12 +235,12 @@ mod tests {
 
     /// The simplest possible node: its store, and its clock.
     #[derive(Clone, Default)]
-    struct Replica {
+    struct MinimalReplica {
         store: Store,
         clock: VectorClock,
     }
 
-    impl Replica {
+    impl MinimalReplica {
         fn versions(&self) -> Vec<Dot> {
             self.store.get(&key()).iter().map(|version| version.dot).collect()
         }
@@ -293,8 +293,8 @@ mod tests {
     }
 
     /// Three replicas after some writes, deletions and merges.
-    fn replicas(steps: &[(u8, u8, u8)]) -> [Replica; 3] {
-        let mut all: [Replica; 3] = Default::default();
+    fn replicas(steps: &[(u8, u8, u8)]) -> [MinimalReplica; 3] {
+        let mut all: [MinimalReplica; 3] = Default::default();
         for (kind, one, other) in steps {
             let (one, other) = (usize::from(one % 3), usize::from(other % 3));
             match kind % 4 {
@@ -306,7 +306,7 @@ mod tests {
         all
     }
 
-    fn same(one: &Replica, other: &Replica) -> bool {
+    fn same(one: &MinimalReplica, other: &MinimalReplica) -> bool {
         one.clock == other.clock
             && one.versions() == other.versions()
             && one.store.hash() == other.store.hash()
@@ -354,9 +354,9 @@ mod tests {
     /// was away, although nothing is left of the key.
     #[test]
     fn what_was_deleted_meanwhile_stays_so() {
-        let mut stays = Replica::default();
+        let mut stays = MinimalReplica::default();
         let put = stays.write(1, Some("v"));
-        let mut away = Replica::default();
+        let mut away = MinimalReplica::default();
         away.apply(&put);
         stays.write(1, None);
         assert_eq!(stays.store.keys(), 0);

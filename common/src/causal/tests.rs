@@ -41,9 +41,9 @@ const LOG_BYTES: usize = 1_000_000;
 
 /// The content of a node's disk.
 #[derive(Debug, Clone, Default)]
-struct Saved(Vec<Record>);
+struct SavedCausalRecords(Vec<Record>);
 
-impl Save<Record> for Saved {
+impl Save<Record> for SavedCausalRecords {
     fn save(&mut self, records: &[Record]) -> io::Result<()> {
         records.iter().for_each(bounds::check_record);
         self.0.extend_from_slice(records);
@@ -53,10 +53,10 @@ impl Save<Record> for Saved {
 
 /// Members, and the messages between them. Messages arrive and time passes only when a test says
 /// so: see [`Self::pass`].
-struct Cluster {
+struct CausalTestCluster {
     now: Time,
     nodes: BTreeMap<u64, Causal>,
-    disks: BTreeMap<u64, Saved>,
+    disks: BTreeMap<u64, SavedCausalRecords>,
     /// The pairs of connected nodes.
     links: BTreeSet<(u64, u64)>,
     /// Sender, receiver, message.
@@ -70,7 +70,7 @@ struct Cluster {
     skews: BTreeMap<u64, u64>,
 }
 
-impl Cluster {
+impl CausalTestCluster {
     /// Members without any writes, which know of each other.
     fn of(members: u64) -> Self {
         Self::with_logs(members, LOG_BYTES)

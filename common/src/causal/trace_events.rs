@@ -16,20 +16,20 @@ use crate::protocol::held_effects::AwaitedSync;
 
 /// The changes to report at the end of a commit.
 #[derive(Debug, Default)]
-pub(super) struct Traced {
+pub(super) struct TracedChanges {
     /// Whether there is anything to report.
     is_due: bool,
     /// Whether the members have changed.
     has_members: bool,
     /// The keys that may have changed.
-    touched: BTreeSet<Key>,
+    changed: BTreeSet<Key>,
     /// Whether any key may have changed.
-    is_all_touched: bool,
+    is_all_changed: bool,
     /// The steps of the last record that was found on the disk.
     last: Vec<Redone>,
 }
 
-impl Traced {
+impl TracedChanges {
     /// A record was read.
     pub(super) fn begin_record(&mut self) {
         self.last.clear();
@@ -44,12 +44,12 @@ impl Traced {
         self.has_members = true;
     }
 
-    pub(super) fn touch(&mut self, key: &Key) {
-        self.touched.insert(key.clone());
+    pub(super) fn mark_changed(&mut self, key: &Key) {
+        self.changed.insert(key.clone());
     }
 
-    pub(super) fn touch_all(&mut self) {
-        self.is_all_touched = true;
+    pub(super) fn mark_all_changed(&mut self) {
+        self.is_all_changed = true;
     }
 }
 
@@ -112,7 +112,7 @@ impl Causal {
 
     /// Reports the members if they have changed.
     pub(super) fn trace_members(&mut self, effects: &mut Effects) {
-        let is_due = |traced: &mut Traced| std::mem::take(&mut traced.has_members);
+        let is_due = |traced: &mut TracedChanges| std::mem::take(&mut traced.has_members);
         if self.traced.as_deref_mut().is_some_and(is_due) {
             let members = |causal: &Self| causal.members.keys().copied().collect();
             self.trace(effects, |causal| CausalDetail::CausalMembers { members: members(causal) });
@@ -152,14 +152,14 @@ impl Causal {
         let Some(traced) = self.traced.as_deref_mut().filter(|traced| traced.is_due) else {
             return;
         };
-        let Traced { touched, is_all_touched, .. } = std::mem::take(traced);
+        let TracedChanges { changed, is_all_changed, .. } = std::mem::take(traced);
         let one = |key: Key| {
             let dots = dots(self.store.get(&key));
             (key, dots)
         };
-        let held = match is_all_touched {
+        let held = match is_all_changed {
             true => held(&self.store),
-            false => touched.into_iter().map(one).collect(),
+            false => changed.into_iter().map(one).collect(),
         };
         if self.wait() != AwaitedSync::Over {
             effects.observe(CausalDetail::Unsynced);

@@ -21,20 +21,20 @@ const _: () = assert!(CHUNK_BYTES + 2 * VERSION_BYTES_MAX < FRAME_BYTES_MAX);
 const CHUNK_VERSIONS: usize = 10_000;
 
 /// A state is dropped after this many election timeouts without a request for it.
-const PATIENCE: u32 = 60;
+const IDLE_TIMEOUTS_MAX: u32 = 60;
 
 /// The most states that are kept for transfers. Each costs memory for the changes since then.
-const GIFTS_MAX: usize = 8;
+const PINNED_STATES_MAX: usize = 8;
 
 /// A state that is kept for a transfer.
 #[derive(Debug)]
-pub(super) struct Gift {
+pub(super) struct PinnedState {
     session: u64,
     clock: VectorClock,
     lamport: u64,
     store: Store,
     buckets: BucketSet,
-    asked: Time,
+    requested_at: Time,
     /// The number of this node's last heartbeat before that question.
     beat: u64,
 }
@@ -49,9 +49,9 @@ impl Causal {
     ) {
         // A repeated question must be answered from the same state, or not at all: parts of
         // different states must not be mixed.
-        if let Some(gift) = self.gifts.get_mut(&from).filter(|gift| gift.session == session) {
-            (gift.asked, gift.beat) = (now, self.beats);
-            effects.send(from, gift.tree());
+        if let Some(pinned) = self.pinned_states.get_mut(&from).filter(|pinned| pinned.session == session) {
+            (pinned.requested_at, pinned.beat) = (now, self.beats);
+            effects.send(from, pinned.tree());
             return;
         }
         let last = self.pinned.get(&from);
@@ -60,18 +60,18 @@ impl Causal {
             return;
         }
         self.pinned.insert(from, session);
-        self.gifts.remove(&from);
-        if !self.ready || self.gifts.len() >= GIFTS_MAX {
+        self.pinned_states.remove(&from);
+        if !self.ready || self.pinned_states.len() >= PINNED_STATES_MAX {
             effects.send(from, Message::SyncRefused { session });
             return;
         }
         let (clock, lamport, store) = (self.clock.clone(), self.lamport, self.store.clone());
         let buckets = BucketSet::default();
-        let gift = Gift { session, clock, lamport, store, buckets, asked: now, beat: self.beats };
+        let pinned = PinnedState { session, clock, lamport, store, buckets, requested_at: now, beat: self.beats };
         effects.observe(CausalEvent::GiveState { to: from, session });
         self.note_traced();
-        effects.send(from, gift.tree());
-        self.gifts.insert(from, gift);
+        effects.send(from, pinned.tree());
+        self.pinned_states.insert(from, pinned);
     }
 
     pub(super) fn on_sync_branches(
@@ -82,9 +82,9 @@ impl Causal {
         branches: Vec<u8>,
         effects: &mut Effects,
     ) {
-        let Some(gift) = self.gift_of(now, from, session, effects) else { return };
+        let Some(pinned) = self.pinned_state_of(now, from, session, effects) else { return };
         let leaves = |branch| {
-            let leaves = gift.store.tree().leaves(branch);
+            let leaves = pinned.store.tree().leaves(branch);
             (branch, leaves.map_or(Vec::new(), |leaves| leaves.to_vec()))
         };
         let leaves = branches.into_iter().map(leaves).collect();
@@ -92,18 +92,18 @@ impl Causal {
     }
 
     /// The state that is kept for a session. If there is none, tells the asker so.
-    fn gift_of(
+    fn pinned_state_of(
         &mut self,
         now: Time,
         from: NodeId,
         session: u64,
         effects: &mut Effects,
-    ) -> Option<&mut Gift> {
-        let gift = self.gifts.get_mut(&from).filter(|gift| gift.session == session);
-        match gift {
-            Some(gift) => {
-                (gift.asked, gift.beat) = (now, self.beats);
-                Some(gift)
+    ) -> Option<&mut PinnedState> {
+        let pinned = self.pinned_states.get_mut(&from).filter(|pinned| pinned.session == session);
+        match pinned {
+            Some(pinned) => {
+                (pinned.requested_at, pinned.beat) = (now, self.beats);
+                Some(pinned)
             }
             None => {
                 effects.send(from, Message::SyncRefused { session });
@@ -120,26 +120,26 @@ impl Causal {
         (buckets, after): (Option<BucketSet>, Option<Cursor>),
         effects: &mut Effects,
     ) {
-        let Some(gift) = self.gift_of(now, from, session, effects) else { return };
+        let Some(pinned) = self.pinned_state_of(now, from, session, effects) else { return };
         if let Some(buckets) = buckets {
-            gift.buckets = buckets;
+            pinned.buckets = buckets;
         }
-        effects.send(from, Message::SyncChunk(gift.chunk(after)));
+        effects.send(from, Message::SyncChunk(pinned.chunk(after)));
     }
 
     /// A member has received this node's heartbeats up to `beat`. If these don't include one that
     /// was sent after the last answer, that answer is still under way, and the member can't ask
     /// yet.
     pub(super) fn await_delivery_to(&mut self, now: Time, member: NodeId, beat: u64) {
-        if let Some(gift) = self.gifts.get_mut(&member).filter(|gift| beat <= gift.beat) {
-            gift.asked = now;
+        if let Some(pinned) = self.pinned_states.get_mut(&member).filter(|pinned| beat <= pinned.beat) {
+            pinned.requested_at = now;
         }
     }
 
     /// Drops the states that were not asked for in a long time.
-    pub(super) fn drop_old_gifts(&mut self, now: Time) {
-        let patience = self.config.election_timeout * PATIENCE;
-        self.gifts.retain(|_, gift| now.since(gift.asked) <= patience);
+    pub(super) fn drop_old_pinned_states(&mut self, now: Time) {
+        let idle_max = self.config.election_timeout * IDLE_TIMEOUTS_MAX;
+        self.pinned_states.retain(|_, pinned| now.since(pinned.requested_at) <= idle_max);
     }
 }
 
@@ -148,7 +148,7 @@ fn is_later(session: u64, other: u64) -> bool {
     (1..=u64::MAX / 2).contains(&session.wrapping_sub(other))
 }
 
-impl Gift {
+impl PinnedState {
     fn tree(&self) -> Message {
         let (session, clock, lamport) = (self.session, self.clock.clone(), self.lamport);
         Message::SyncTree { session, clock, lamport, tops: self.store.tree().tops() }

@@ -64,13 +64,13 @@ impl Bucket {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HashTree {
     /// By position.
-    branches: Vec<Option<Branch>>,
+    branches: Vec<Option<HashTreeBranch>>,
 }
 
 /// Invariants: `hash` is the sum of its leaves' hashes, `filled` the number of leaves that are not
 /// zero.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Branch {
+struct HashTreeBranch {
     leaves: Arc<[u64; FANOUT]>,
     hash: u64,
     filled: usize,
@@ -92,7 +92,7 @@ impl HashTree {
     }
 
     /// The branches that are not empty, with their positions.
-    fn filled(&self) -> impl Iterator<Item = (u8, &Branch)> {
+    fn filled(&self) -> impl Iterator<Item = (u8, &HashTreeBranch)> {
         (0..=u8::MAX).zip(&self.branches).filter_map(|(at, branch)| Some((at, branch.as_ref()?)))
     }
 
@@ -127,13 +127,13 @@ impl HashTree {
     }
 }
 
-impl Default for Branch {
+impl Default for HashTreeBranch {
     fn default() -> Self {
         Self { leaves: Arc::new([0; FANOUT]), hash: 0, filled: 0 }
     }
 }
 
-impl Branch {
+impl HashTreeBranch {
     fn change(&mut self, position: u8, by: u64) {
         let leaf = &mut Arc::make_mut(&mut self.leaves)[usize::from(position)];
         let before = *leaf;

@@ -24,30 +24,30 @@ const PARKED_MAX: usize = 10_000;
 /// Invariants: `by_write` has each request that lacks a write, by the first such write; `due` has
 /// only those that may be able to continue.
 #[derive(Debug, Default)]
-pub(super) struct Parked {
-    all: WaitingRequests<Wait>,
+pub(super) struct ParkedRequests {
+    all: WaitingRequests<ParkedRequest>,
     by_write: BTreeSet<(Dot, RequestId)>,
     due: BTreeSet<RequestId>,
 }
 
 #[derive(Debug)]
-struct Wait {
+struct ParkedRequest {
     call: Call,
     deadline: Time,
     /// A write that the client has seen and this node has not.
     lacks: Option<Dot>,
 }
 
-impl Parked {
+impl ParkedRequests {
     /// Lets a request wait for a write. `None` means that it waits for earlier requests of its
     /// connection.
-    fn add(&mut self, request: RequestId, wait: Wait) {
+    fn add(&mut self, request: RequestId, wait: ParkedRequest) {
         self.by_write.extend(wait.lacks.map(|dot| (dot, request)));
         let deadline = wait.deadline;
         self.all.add(request, wait, Some(deadline));
     }
 
-    fn take(&mut self, request: RequestId) -> Option<Wait> {
+    fn take(&mut self, request: RequestId) -> Option<ParkedRequest> {
         let waiting = self.all.take(request)?;
         waiting.lacks.map(|dot| self.by_write.remove(&(dot, request)));
         self.due.remove(&request);
@@ -116,8 +116,8 @@ impl Causal {
     ) {
         let lacks = self.lacks(&call);
         let is_held_up = lacks.is_some() || self.is_held_up(id, &call);
-        let was_told = call.request.read() == Some(Read::Seen);
-        if was_told && lacks.is_some() && self.is_member && self.members.len() == 1 {
+        let is_session_read = call.request.read() == Some(Read::Seen);
+        if is_session_read && lacks.is_some() && self.is_member && self.members.len() == 1 {
             let message = "the session has seen writes that the only member lacks: it was \
                            restored from an older copy, or another member was removed too early";
             let failure = Failure::bad_request(message).with_hint("start a new session");
@@ -130,7 +130,7 @@ impl Causal {
             let failure = failure.retry_after_ms(100);
             self.fail(id, failure, effects);
         } else {
-            self.parked.add(id, Wait { call, deadline, lacks });
+            self.parked.add(id, ParkedRequest { call, deadline, lacks });
             self.parked.due.extend((!is_held_up).then_some(id));
             self.timers.set_by(Timer::Deadline, deadline);
         }
@@ -171,7 +171,7 @@ impl Causal {
                 self.parked.due.insert(id);
                 break;
             }
-            let Wait { call, deadline, .. } = self.parked.take(id).expect("it was just seen");
+            let ParkedRequest { call, deadline, .. } = self.parked.take(id).expect("it was just seen");
             self.carry_out(now, id, call, deadline, effects);
             if !self.steps.have_space() {
                 break;
@@ -199,7 +199,7 @@ impl Causal {
     /// Answers the waiting requests that have reached their deadline.
     pub(super) fn end_late_parked(&mut self, now: Time, effects: &mut Effects) {
         while let Some(id) = self.parked.all.next_late(now) {
-            let Wait { call, .. } = self.parked.take(id).expect("it is in both");
+            let ParkedRequest { call, .. } = self.parked.take(id).expect("it is in both");
             let failure = self.behind(call.request.context());
             self.fail(id, failure, effects);
         }

@@ -4,15 +4,15 @@ use crate::identity::NodeName;
 use crate::ops::reply::{Count, Delete, Reply, Written};
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Receipt {
-    pub(super) action: Action,
+pub(super) struct WriteReceipt {
+    pub(super) action: WriteEffect,
     pub(super) revision: u64,
     /// Whether an earlier request with the same id has done it.
     pub(super) duplicate: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Action {
+pub(super) enum WriteEffect {
     Put,
     /// So many keys or elements.
     Deleted(u64),
@@ -20,8 +20,8 @@ pub(super) enum Action {
     Counted(i64),
 }
 
-impl Receipt {
-    pub(super) fn new(action: Action, revision: u64) -> Self {
+impl WriteReceipt {
+    pub(super) fn new(action: WriteEffect, revision: u64) -> Self {
         Self { action, revision, duplicate: false }
     }
 
@@ -31,9 +31,9 @@ impl Receipt {
         let (acks, context) = (Some(acks), Some(context));
         let written = Written { acks, context, duplicate, ..Written::at(revision) };
         match action {
-            Action::Put => Reply::Put(written),
-            Action::Deleted(deleted) => Reply::Delete(Delete { deleted, written }),
-            Action::Counted(value) => Reply::Count(Count { value, written }),
+            WriteEffect::Put => Reply::Put(written),
+            WriteEffect::Deleted(deleted) => Reply::Delete(Delete { deleted, written }),
+            WriteEffect::Counted(value) => Reply::Count(Count { value, written }),
         }
     }
 }

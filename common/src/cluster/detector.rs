@@ -91,19 +91,19 @@ pub enum Transition {
 #[derive(Debug, Clone)]
 pub struct Detector {
     interval: Duration,
-    gaps: Gaps,
+    gaps: HeartbeatGaps,
     /// The time of the last heartbeat, plus the silence since then that does not count.
     heard: Time,
     looked: Time,
     /// Since when the peer is suspected; `None` if it is not.
     since: Option<Time>,
     /// For a suspected peer: its heartbeats since its last silence.
-    row: Row,
+    streak: HeartbeatStreak,
 }
 
 /// Consecutive heartbeats in time.
 #[derive(Debug, Clone, Copy)]
-struct Row {
+struct HeartbeatStreak {
     beats: u32,
     from: Time,
 }
@@ -113,7 +113,7 @@ impl Detector {
     /// millisecond to one hour.
     pub fn new(now: Time, interval: Duration) -> Self {
         let interval = interval.clamp(INTERVAL_MIN, INTERVAL_MAX);
-        let mut gaps = Gaps::default();
+        let mut gaps = HeartbeatGaps::default();
         gaps.push(micros(interval));
         Self {
             interval,
@@ -121,7 +121,7 @@ impl Detector {
             heard: now,
             looked: now,
             since: None,
-            row: Row { beats: 0, from: now },
+            streak: HeartbeatStreak { beats: 0, from: now },
         }
     }
 
@@ -129,15 +129,15 @@ impl Detector {
     pub fn hear(&mut self, now: Time) -> Option<Transition> {
         let (level, silence) = (self.level(now), micros(self.silence(now)));
         let longest = micros(self.interval * GAP_INTERVALS_MAX);
-        self.gaps.push(silence.min(self.patience()).min(longest));
+        self.gaps.push(silence.min(self.suspect_after_us()).min(longest));
         self.heard = self.heard.max(now);
         self.since?;
         if level >= SUSPECT_LEVEL {
-            self.row = Row { beats: 0, from: now };
+            self.streak = HeartbeatStreak { beats: 0, from: now };
         } else if level < TRUST_LEVEL {
-            self.row.beats += 1;
+            self.streak.beats += 1;
         }
-        let Row { beats, from } = self.row;
+        let HeartbeatStreak { beats, from } = self.streak;
         let is_steady = beats >= TRUST_BEATS && now.since(from) >= self.interval * TRUST_BEATS;
         is_steady.then(|| {
             self.since = None;
@@ -161,10 +161,10 @@ impl Detector {
         let skipped = now.since(self.heard).saturating_sub(self.silence(now));
         self.heard = self.heard + skipped;
         self.looked = self.looked.max(now);
-        let is_news = self.since.is_none() && self.level(now) >= SUSPECT_LEVEL;
-        is_news.then(|| {
+        let is_newly_suspect = self.since.is_none() && self.level(now) >= SUSPECT_LEVEL;
+        is_newly_suspect.then(|| {
             self.since = Some(now);
-            self.row = Row { beats: 0, from: now };
+            self.streak = HeartbeatStreak { beats: 0, from: now };
             Transition::Suspect
         })
     }
@@ -206,11 +206,11 @@ impl Detector {
     }
 
     /// The silence after which the peer is suspected, in microseconds.
-    fn patience(&self) -> u64 {
-        let patience = self.acceptable() + SUSPECT_DEVIATIONS * self.deviation();
+    fn suspect_after_us(&self) -> u64 {
+        let suspect_after_us = self.acceptable() + SUSPECT_DEVIATIONS * self.deviation();
         #[expect(clippy::cast_possible_truncation, reason = "gaps are bounded")]
-        let patience = patience as u64;
-        patience
+        let suspect_after_us = suspect_after_us as u64;
+        suspect_after_us
     }
 }
 
@@ -219,13 +219,13 @@ impl Detector {
 ///
 /// Invariants: `sum` and `squares` are computed from `gaps`.
 #[derive(Debug, Clone, Default)]
-struct Gaps {
+struct HeartbeatGaps {
     gaps: VecDeque<u64>,
     sum: u64,
     squares: u128,
 }
 
-impl Gaps {
+impl HeartbeatGaps {
     fn push(&mut self, gap: u64) {
         self.gaps.push_back(gap);
         self.sum += gap;

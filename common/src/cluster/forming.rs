@@ -55,7 +55,7 @@ pub const SECRETS_VERSION: u32 = 3;
 #[derive(Debug, Default)]
 pub struct Forming {
     initial: BTreeSet<NodeName>,
-    standing: Standing,
+    standing: FormingState,
     /// Whether the last round has found another candidate.
     has_rival: bool,
     /// At most [`MEMBERS_MAX`].
@@ -70,24 +70,24 @@ pub struct NodeInfo {
     address: String,
     /// The hash of its initial members, if it is one of them.
     initial: Option<u64>,
-    standing: Standing,
+    standing: FormingState,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Standing {
+enum FormingState {
     #[default]
     Empty,
     Candidate,
     /// It is empty, but has found a cluster.
     Joining,
-    Member(ClusterId, Acceptance),
+    Member(ClusterId, SecretAcceptance),
 }
 
 /// What a member knows of the secret that it was asked with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Acceptance {
+enum SecretAcceptance {
     Accepted,
     Unknown,
     Removed,
@@ -142,9 +142,9 @@ impl Forming {
     pub fn begin(&mut self, own: &Hello, intent: Intent) -> Round {
         // It would wait twice for the same unreachable seeds.
         if intent == Intent::ForcedInit && !self.has_rival {
-            self.standing = Standing::Candidate;
+            self.standing = FormingState::Candidate;
         }
-        Round::new(self.card(own), intent, self.contacts.values())
+        Round::new(self.node_info(own), intent, self.contacts.values())
     }
 
     /// Answers a node that has proved a secret, which the cluster has stored as `secret`. `None` if
@@ -156,16 +156,16 @@ impl Forming {
         caller: &NodeInfo,
     ) -> Option<(NodeInfo, Vec<Contact>)> {
         if let Some(cluster) = own.cluster {
-            let acceptance = secret.map_or(Acceptance::Unknown, |it| match it.is_withdrawn {
-                true => Acceptance::Removed,
-                false => Acceptance::Accepted,
+            let acceptance = secret.map_or(SecretAcceptance::Unknown, |it| match it.is_withdrawn {
+                true => SecretAcceptance::Removed,
+                false => SecretAcceptance::Accepted,
             });
-            let standing = Standing::Member(cluster, acceptance);
-            return Some((NodeInfo { standing, ..self.card(own) }, Vec::new()));
+            let standing = FormingState::Member(cluster, acceptance);
+            return Some((NodeInfo { standing, ..self.node_info(own) }, Vec::new()));
         }
         let (node, known) = (caller.node, self.contacts.get(&caller.node));
         let was_candidate =
-            caller.standing == Standing::Candidate || known.is_some_and(|it| it.was_candidate);
+            caller.standing == FormingState::Candidate || known.is_some_and(|it| it.was_candidate);
         let fits = known.is_some() || self.contacts.len() < MEMBERS_MAX;
         if fits && is_address(&caller.address) && (was_candidate || caller.initial.is_some()) {
             let address = caller.address.clone();
@@ -173,37 +173,37 @@ impl Forming {
         } else if was_candidate {
             return None;
         }
-        Some((self.card(own), self.contacts.values().cloned().collect()))
+        Some((self.node_info(own), self.contacts.values().cloned().collect()))
     }
 
     /// Ends the latest round. Spec: Stand, Create, Withdraw.
     pub fn decide(&mut self, round: &Round) -> Verdict {
         let own = round.card();
-        let rivals = round.cards().filter(|(_, it)| it.standing == Standing::Candidate);
+        let rivals = round.node_infos().filter(|(_, it)| it.standing == FormingState::Candidate);
         let rival = rivals.map(|(_, it)| (&it.name, it.node)).min();
-        (self.standing, self.has_rival) = (Standing::Empty, rival.is_some());
+        (self.standing, self.has_rival) = (FormingState::Empty, rival.is_some());
         if let Some(verdict) = round.about_clusters() {
-            self.standing = Standing::Joining;
+            self.standing = FormingState::Joining;
             return verdict;
         }
-        let (was_candidate, allowed) = (own.standing == Standing::Candidate, self.check(round));
+        let (was_candidate, allowed) = (own.standing == FormingState::Candidate, self.check(round));
         if let Some(rival) = rival {
             if was_candidate && allowed.is_ok() && (&own.name, own.node) < rival {
-                self.standing = Standing::Candidate;
+                self.standing = FormingState::Candidate;
             }
             return Verdict::Repeat;
         }
-        if let Err(obstacle) = allowed {
-            return Verdict::Wait(obstacle);
+        if let Err(reason) = allowed {
+            return Verdict::Wait(reason);
         }
-        self.standing = Standing::Candidate;
+        self.standing = FormingState::Candidate;
         if was_candidate { Verdict::Create } else { Verdict::Repeat }
     }
 
     /// Checks that this node may create a cluster, after a round that has found none.
     fn check(&self, round: &Round) -> Result<(), WaitReason> {
-        if let Some((_, card)) = round.cards().find(|(_, it)| it.standing == Standing::Joining) {
-            return Err(WaitReason::Joining(card.name.clone()));
+        if let Some((_, info)) = round.node_infos().find(|(_, it)| it.standing == FormingState::Joining) {
+            return Err(WaitReason::Joining(info.name.clone()));
         }
         match round.intent() {
             Intent::ForcedInit => Ok(()),
@@ -218,13 +218,13 @@ impl Forming {
         let first = self.initial.iter().min_by_key(|name| name.as_str().to_ascii_lowercase());
         let (own, first) =
             (round.card(), first.ok_or_else(|| WaitReason::Init(round.silent_seed()))?);
-        let cards = || round.cards().map(|(_, card)| card).chain([own]);
+        let node_infos = || round.node_infos().map(|(_, info)| info).chain([own]);
         let hash = Some(self.initial_hash());
-        if let Some(card) = cards().find(|it| self.initial.contains(&it.name) && it.initial != hash)
+        if let Some(info) = node_infos().find(|it| self.initial.contains(&it.name) && it.initial != hash)
         {
-            return Err(WaitReason::OtherList(card.name.clone()));
+            return Err(WaitReason::OtherList(info.name.clone()));
         }
-        let missing = self.initial.iter().filter(|name| cards().all(|it| it.name != **name));
+        let missing = self.initial.iter().filter(|name| node_infos().all(|it| it.name != **name));
         let missing: Vec<_> = missing.map(NodeName::as_str).collect();
         if !missing.is_empty() {
             return Err(WaitReason::Missing(missing.join(", "), round.silent_seed()));
@@ -235,7 +235,7 @@ impl Forming {
         round.silent_candidate().map_or(Ok(()), |it| Err(WaitReason::Unreachable(it)))
     }
 
-    fn card(&self, own: &Hello) -> NodeInfo {
+    fn node_info(&self, own: &Hello) -> NodeInfo {
         NodeInfo {
             node: own.node,
             name: own.name.clone(),

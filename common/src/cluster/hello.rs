@@ -264,8 +264,8 @@ mod tests {
             assert_eq!(check(Purpose::Join, cluster, Relation::Stranger), Ok(()));
         }
         for purpose in [Purpose::Messages, Purpose::Snapshot, Purpose::Join] {
-            let told = check(purpose, Some(7), Relation::Removed);
-            assert_eq!(told, Err(HelloError::Removed));
+            let refusal = check(purpose, Some(7), Relation::Removed);
+            assert_eq!(refusal, Err(HelloError::Removed));
         }
         let joining = hello(1, "a", None);
         let other = Hello { purpose: Purpose::Join, ..hello(2, "b", None) };

@@ -65,25 +65,25 @@ pub struct Members {
     #[serde(skip)]
     version: Option<u32>,
     #[serde(skip)]
-    hash: Known<u64>,
+    hash: Cached<u64>,
     #[serde(skip)]
-    names: Known<BTreeMap<NodeId, NodeName>>,
+    names: Cached<BTreeMap<NodeId, NodeName>>,
 }
 
 /// What is computed from the members, until they change: each heartbeat asks for their hash, and
 /// each message for its sender.
 #[derive(Debug, Default)]
-struct Known<T>(OnceLock<T>);
+struct Cached<T>(OnceLock<T>);
 
-impl<T> Clone for Known<T> {
+impl<T> Clone for Cached<T> {
     fn clone(&self) -> Self {
         Self(OnceLock::new())
     }
 }
 
-impl<T> Eq for Known<T> {}
+impl<T> Eq for Cached<T> {}
 
-impl<T> PartialEq for Known<T> {
+impl<T> PartialEq for Cached<T> {
     fn eq(&self, _: &Self) -> bool {
         true
     }
@@ -123,9 +123,9 @@ impl Members {
 
     /// Raises that version. Returns whether it was lower.
     pub(crate) fn raise_version(&mut self, version: u32) -> bool {
-        let is_news = version > self.version();
-        self.version = is_news.then_some(version).or(self.version);
-        is_news
+        let has_changed = version > self.version();
+        self.version = has_changed.then_some(version).or(self.version);
+        has_changed
     }
 
     /// Whether its values are within bounds.
@@ -175,11 +175,11 @@ impl Members {
         }
         let removed = &self.removed;
         self.by_name.retain(|_, member| !removed.contains_key(&member.id));
-        let is_news = self.removed != before;
-        if is_news || self.by_name.len() != members {
+        let has_changed = self.removed != before;
+        if has_changed || self.by_name.len() != members {
             (self.hash, self.names) = Default::default();
         }
-        is_news
+        has_changed
     }
 
     /// Whether `node` was a member, and was removed.

@@ -4,7 +4,7 @@
 //! Where Raft runs, it alone decides on joins and removals, and this layer follows.
 //!
 //! `Membership` does no IO, and knows no mode. Its owner calls the `on_*` methods, queries it, and
-//! carries out the `Action`s that it has collected.
+//! carries out the `MembershipAction`s that it has collected.
 //!
 //! | file | what it decides |
 //! |---|---|
@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::hello::{self, Hello, Purpose};
 use crate::cluster::members::{Member, Members};
-use crate::cluster::membership::links::Links;
+use crate::cluster::membership::links::MemberLinks;
 use crate::config::Config;
 use crate::identity::{ClusterId, Incarnation, NodeId, NodeName, PublicKey};
 use crate::invitation::Invitations;
@@ -58,7 +58,7 @@ pub(crate) struct Membership {
     config: Config,
     cluster: Option<ClusterId>,
     /// Why this node has no cluster yet.
-    obstacle: Option<String>,
+    wait_reason: Option<String>,
     incarnation: Incarnation,
     members: Members,
     /// Whether there are changes that a restart would lose.
@@ -67,9 +67,9 @@ pub(crate) struct Membership {
     is_syncing: bool,
     /// When its messages last left without waiting for the disk.
     sent_at: Time,
-    /// Whether the last [`Roster`] is out of date.
+    /// Whether the last [`MembersView`] is out of date.
     is_roster_due: bool,
-    links: Links,
+    links: MemberLinks,
     /// A node that wants the name of an absent member, and why it may not have it, once that is
     /// known.
     newcomer: Option<(Hello, Option<String>)>,
@@ -78,14 +78,14 @@ pub(crate) struct Membership {
     looked_at: Time,
     /// Whether [`crate::cluster::probing`] has taken over from the heartbeats.
     is_probed: bool,
-    actions: Vec<Action>,
+    actions: Vec<MembershipAction>,
 }
 
 /// Work for the owner. What it sends must wait until the [`Record`] is durable.
 #[derive(Debug)]
-pub(crate) enum Action {
-    Send(NodeId, Gossip),
-    SendEach(Arc<[NodeId]>, Gossip),
+pub(crate) enum MembershipAction {
+    Send(NodeId, MembershipGossip),
+    SendEach(Arc<[NodeId]>, MembershipGossip),
     /// Send a sign of life that does not wait for the disk.
     KeepAlive(Arc<[NodeId]>),
     Disconnect(NodeId),
@@ -95,12 +95,12 @@ pub(crate) enum Action {
     MakeKey,
     /// This node was removed: stop it.
     Retire,
-    Tell(Time, News),
+    Notify(Time, MembershipEvent),
 }
 
 /// What members tell each other.
 #[derive(Debug)]
-pub(crate) enum Gossip {
+pub(crate) enum MembershipGossip {
     Members(Members),
     RotateKey,
     Version(u32),
@@ -108,7 +108,7 @@ pub(crate) enum Gossip {
 
 /// What a mode may have to react to.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum News {
+pub(crate) enum MembershipEvent {
     /// This node has got a cluster.
     Joined,
     /// This node has learned of members that it did not know.
@@ -120,10 +120,10 @@ pub(crate) enum News {
 
 /// A copy of what a mode needs to know of the members.
 #[derive(Debug, Default)]
-pub(crate) struct Roster {
+pub(crate) struct MembersView {
     pub(crate) has_joined: bool,
     /// Why this node has no cluster yet.
-    pub(crate) obstacle: Option<String>,
+    pub(crate) wait_reason: Option<String>,
     pub(crate) is_removed: bool,
     /// Whether heartbeats go only with probes and their answers.
     pub(crate) is_probed: bool,
@@ -143,14 +143,14 @@ impl Membership {
         Self {
             config,
             cluster,
-            obstacle: None,
+            wait_reason: None,
             incarnation: incarnation.next(),
             members,
             is_unsaved: false,
             is_syncing: false,
             sent_at: Time::default(),
             is_roster_due: false,
-            links: Links::default(),
+            links: MemberLinks::default(),
             newcomer: None,
             beat_due: None,
             looked_at: Time::default(),
@@ -175,19 +175,19 @@ impl Membership {
     }
 
     /// The work that has come up since the last call, in order.
-    pub(crate) fn take_actions(&mut self) -> Vec<Action> {
+    pub(crate) fn take_actions(&mut self) -> Vec<MembershipAction> {
         std::mem::take(&mut self.actions)
     }
 
     /// The roster, if it has changed since the last call.
-    pub(crate) fn take_roster(&mut self) -> Option<Roster> {
+    pub(crate) fn take_roster(&mut self) -> Option<MembersView> {
         std::mem::take(&mut self.is_roster_due).then(|| self.roster())
     }
 
-    pub(crate) fn roster(&self) -> Roster {
-        Roster {
+    pub(crate) fn roster(&self) -> MembersView {
+        MembersView {
             has_joined: self.cluster.is_some(),
-            obstacle: self.obstacle.clone(),
+            wait_reason: self.wait_reason.clone(),
             is_removed: self.is_removed(),
             is_probed: self.is_probed,
             others: self.other_members().map(|it| (it.id, it.name.clone())).collect(),
@@ -284,10 +284,10 @@ impl Membership {
     }
 
     fn observe(&mut self, event: Event) {
-        self.actions.push(Action::Observe(event));
+        self.actions.push(MembershipAction::Observe(event));
     }
 
-    fn send(&mut self, to: NodeId, gossip: Gossip) {
-        self.actions.push(Action::Send(to, gossip));
+    fn send(&mut self, to: NodeId, gossip: MembershipGossip) {
+        self.actions.push(MembershipAction::Send(to, gossip));
     }
 }

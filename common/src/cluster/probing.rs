@@ -56,7 +56,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::probing::link::{Link, Owed, Spread};
+use crate::cluster::probing::link::{ProbedLink, PendingSend, SuspicionSpread};
 use crate::config::Config;
 use crate::identity::NodeId;
 use crate::time::{Time, millis};
@@ -74,7 +74,7 @@ const TURN_INTERVALS: u32 = 3;
 const HELPERS_MAX: usize = 5;
 
 /// The members after a suspect that its accuser probes.
-const PROBES_PER_DOUBT: usize = 3;
+const PROBES_PER_SUSPECT: usize = 3;
 
 /// The most suspicions that ride on a probe, and for how many election timeouts each does.
 const CARRIED_MAX: usize = 8;
@@ -123,7 +123,7 @@ impl Probe {
 
 /// What has arrived from a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Traffic {
+pub(crate) enum TrafficKind {
     /// A probe, or a heartbeat that goes with one.
     Control,
     /// A message of a protocol that answers by itself.
@@ -134,14 +134,14 @@ pub(crate) enum Traffic {
 
 /// A peer's heartbeat interval, and how long it may be silent.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Pace {
+pub(crate) struct PeerTiming {
     pub(crate) interval: Duration,
-    pub(crate) patience: Duration,
+    pub(crate) silence_max: Duration,
 }
 
 /// A probe that is to be sent.
 #[derive(Debug)]
-pub(crate) struct Outgoing {
+pub(crate) struct OutgoingProbe {
     pub(crate) to: NodeId,
     pub(crate) probe: Probe,
     /// Whether the modes' heartbeats go with it.
@@ -156,7 +156,7 @@ pub(crate) struct Prober {
     timeout: Duration,
     /// With a log, Raft's heartbeats watch the voters, so the successor can wait longer.
     has_log: bool,
-    links: BTreeMap<NodeId, Link>,
+    links: BTreeMap<NodeId, ProbedLink>,
     /// The peers to which something is to be sent.
     pending: BTreeSet<NodeId>,
     /// The peers with questions that were open at the last round, and still are.
@@ -208,11 +208,11 @@ impl Prober {
     }
 
     /// The first probe tells the peer that this node sends no more heartbeats.
-    pub(crate) fn on_peer_up(&mut self, now: Time, peer: NodeId, pace: Pace) {
-        let pace = Pace { interval: pace.interval.max(self.interval), ..pace };
-        self.links.insert(peer, Link::new(now, pace));
+    pub(crate) fn on_peer_up(&mut self, now: Time, peer: NodeId, pace: PeerTiming) {
+        let pace = PeerTiming { interval: pace.interval.max(self.interval), ..pace };
+        self.links.insert(peer, ProbedLink::new(now, pace));
         self.carried.retain(|(_, suspect)| *suspect != peer);
-        self.ask(now, peer);
+        self.probe_peer(now, peer);
     }
 
     /// Forgets the links that have ended, and former members.
@@ -226,11 +226,11 @@ impl Prober {
     }
 
     /// Records a sign of life.
-    pub(crate) fn hear(&mut self, now: Time, from: NodeId, traffic: Traffic) {
+    pub(crate) fn hear(&mut self, now: Time, from: NodeId, traffic: TrafficKind) {
         let Some(link) = self.links.get_mut(&from) else { return };
         link.hear(now, traffic);
-        if traffic == Traffic::Bulk {
-            link.owe(Owed::Sign);
+        if traffic == TrafficKind::Bulk {
+            link.owe(PendingSend::Sign);
             self.hurry(now);
         }
     }
@@ -241,9 +241,9 @@ impl Prober {
             self.awaited.remove(&from);
             self.carried.retain(|(_, suspect)| *suspect != from);
             self.unhealthy = match spread {
-                Spread::Nobody => self.unhealthy.saturating_sub(1),
-                Spread::Helpers | Spread::All => UNHEALTHY_MAX.min(self.unhealthy + 1),
-                Spread::Known => self.unhealthy,
+                SuspicionSpread::Nobody => self.unhealthy.saturating_sub(1),
+                SuspicionSpread::Helpers | SuspicionSpread::All => UNHEALTHY_MAX.min(self.unhealthy + 1),
+                SuspicionSpread::Known => self.unhealthy,
             };
         }
         // If the next round asks this peer anyway, that question is the answer.
@@ -267,17 +267,17 @@ impl Prober {
                 // A small cluster trades some certainty for speed: the accuser's wait counts.
                 let is_small = self.links.len() <= HELPERS_MAX + 1;
                 let silence = Duration::from_millis(if is_small { silent_ms } else { 0 });
-                if let Some(link) = self.ask(now, node) {
+                if let Some(link) = self.probe_peer(now, node) {
                     link.second(now, silence);
-                    link.tell(Rumor::MissedBy(from));
+                    link.queue_rumor(Rumor::MissedBy(from));
                     self.pending.insert(node);
                 }
             }
             Rumor::Silent(node) => {
                 if self.links.get(&node).is_some_and(|link| !link.is_fresh(now))
-                    && let Some(link) = self.ask(now, node)
+                    && let Some(link) = self.probe_peer(now, node)
                 {
-                    link.set_spread(Spread::Known);
+                    link.set_spread(SuspicionSpread::Known);
                 }
             }
             Rumor::MissedBy(node) => self.check(now, node),
@@ -286,29 +286,29 @@ impl Prober {
 
     /// Probes a peer out of turn.
     pub(crate) fn check(&mut self, now: Time, peer: NodeId) {
-        self.ask(now, peer);
+        self.probe_peer(now, peer);
     }
 
     /// Probes a peer that owes this node an answer, unless it was just heard.
     pub(crate) fn check_if_silent(&mut self, now: Time, peer: NodeId) {
         if self.links.get(&peer).is_some_and(|link| !link.is_fresh(now)) {
-            self.ask(now, peer);
+            self.probe_peer(now, peer);
         }
     }
 
     /// Probes all peers, so that they get this node's state.
     pub(crate) fn check_all(&mut self, now: Time) {
         for peer in self.links.keys().copied().collect::<Vec<_>>() {
-            self.ask(now, peer);
+            self.probe_peer(now, peer);
         }
     }
 
     /// Opens a question, unless one is open.
-    fn ask(&mut self, now: Time, peer: NodeId) -> Option<&mut Link> {
-        if !self.links.get(&peer)?.is_asked() {
+    fn probe_peer(&mut self, now: Time, peer: NodeId) -> Option<&mut ProbedLink> {
+        if !self.links.get(&peer)?.has_open_probe() {
             self.hurry(now);
             self.pending.insert(peer);
-            self.links.get_mut(&peer)?.ask(now);
+            self.links.get_mut(&peer)?.probe_peer(now);
         }
         self.links.get_mut(&peer)
     }
@@ -325,14 +325,14 @@ impl Prober {
         let lost: Vec<NodeId> = lost.map(|(peer, _)| peer).collect();
         lost.iter().for_each(|peer| self.carry(now, *peer));
         self.carried.retain(|(until, _)| now < *until);
-        let doubts = self.spread(now);
+        let suspects = self.spread(now);
         for (peer, link) in &mut self.links {
             link.is_unsettled = is_unsettled(*peer) || self.deaf.contains(peer);
             if link.is_due(now, self.interval) {
-                link.ask(now);
+                link.probe_peer(now);
             }
         }
-        for suspect in doubts {
+        for suspect in suspects {
             self.look_behind(now, suspect);
         }
         if now >= self.next_turn {
@@ -358,25 +358,25 @@ impl Prober {
         let (mut found, mut to_helpers, mut to_all) = (Vec::new(), Vec::new(), Vec::new());
         for (node, link) in &mut self.links {
             match link.escalate(now, self.unhealthy) {
-                Some(Spread::Helpers) => {
+                Some(SuspicionSpread::Helpers) => {
                     let silent_ms = millis(link.silence(now));
                     to_helpers.push(Rumor::Overdue { node: *node, silent_ms });
                     found.push(*node);
                 }
-                Some(Spread::All) => to_all.push(*node),
-                Some(Spread::Nobody | Spread::Known) | None => {}
+                Some(SuspicionSpread::All) => to_all.push(*node),
+                Some(SuspicionSpread::Nobody | SuspicionSpread::Known) | None => {}
             }
         }
         if to_helpers.is_empty() && to_all.is_empty() {
             return found;
         }
         to_all.iter().for_each(|node| self.carry(now, *node));
-        let mut told: Vec<_> = self.links.values_mut().filter(|it| !it.is_doubted()).collect();
-        told.sort_by_key(|link| Reverse(link.heard()));
-        for (position, link) in told.into_iter().enumerate() {
+        let mut recipients: Vec<_> = self.links.values_mut().filter(|it| !it.is_overdue()).collect();
+        recipients.sort_by_key(|link| Reverse(link.heard()));
+        for (position, link) in recipients.into_iter().enumerate() {
             let requests = to_helpers.iter().copied().filter(|_| position < HELPERS_MAX);
             let alarms = to_all.iter().map(|node| Rumor::Silent(*node));
-            requests.chain(alarms).for_each(|rumor| link.tell(rumor));
+            requests.chain(alarms).for_each(|rumor| link.queue_rumor(rumor));
         }
         found
     }
@@ -390,16 +390,16 @@ impl Prober {
     }
 
     /// The peers in the order of their ids, beginning at `from`.
-    fn ring(&self, from: NodeId) -> impl Iterator<Item = (NodeId, &Link)> {
+    fn ring(&self, from: NodeId) -> impl Iterator<Item = (NodeId, &ProbedLink)> {
         let ring = self.links.range(from..).chain(self.links.range(..from));
         ring.map(|(peer, link)| (*peer, link))
     }
 
     fn look_behind(&mut self, now: Time, suspect: NodeId) {
-        let unasked = self.ring(suspect).filter(|(_, link)| !link.is_asked());
-        let next: Vec<NodeId> = unasked.map(|(peer, _)| peer).take(PROBES_PER_DOUBT).collect();
+        let unprobed = self.ring(suspect).filter(|(_, link)| !link.has_open_probe());
+        let next: Vec<NodeId> = unprobed.map(|(peer, _)| peer).take(PROBES_PER_SUSPECT).collect();
         for peer in next {
-            self.ask(now, peer);
+            self.probe_peer(now, peer);
         }
     }
 
@@ -409,17 +409,17 @@ impl Prober {
         let turn = self.interval * TURN_INTERVALS;
         self.next_turn = now.next_beat(turn);
         let wait = if self.has_log { self.timeout.saturating_sub(turn / 2) } else { self.interval };
-        let successor = self.ring(self.node).find(|(_, link)| !link.is_doubted());
-        let is_due = |link: &Link| !link.is_asked() && now.since(link.heard()) >= wait;
+        let successor = self.ring(self.node).find(|(_, link)| !link.is_overdue());
+        let is_due = |link: &ProbedLink| !link.has_open_probe() && now.since(link.heard()) >= wait;
         if let Some(peer) = successor.filter(|(_, link)| is_due(link)).map(|(peer, _)| peer) {
-            self.ask(now, peer);
+            self.probe_peer(now, peer);
             if self.has_log {
                 return;
             }
         }
         let waiting = self.ring(self.node).filter(|(_, link)| link.may_take_turn(now));
         if let Some(peer) = waiting.min_by_key(|(_, link)| link.exchanged()).map(|(peer, _)| peer) {
-            self.ask(now, peer);
+            self.probe_peer(now, peer);
         }
     }
 
@@ -431,7 +431,7 @@ impl Prober {
             if link.owes_something() {
                 self.pending.insert(*peer);
             }
-            if link.is_asked() {
+            if link.has_open_probe() {
                 self.awaited.insert(*peer);
             }
             if link.is_unsettled {
@@ -444,7 +444,7 @@ impl Prober {
     }
 
     /// What is to be sent. The caller fills in [`Probe::state`].
-    pub(crate) fn take_outgoing(&mut self, now: Time) -> Vec<Outgoing> {
+    pub(crate) fn take_outgoing(&mut self, now: Time) -> Vec<OutgoingProbe> {
         let mut all = Vec::new();
         for to in std::mem::take(&mut self.pending) {
             let Some(link) = self.links.get_mut(&to) else { continue };
@@ -452,7 +452,7 @@ impl Prober {
             let carried = self.carried.iter().map(|(_, node)| *node).filter(|node| *node != to);
             probe.rumors.extend(carried.map(Rumor::Silent));
             probe.rumors.truncate(RUMORS_MAX);
-            all.push(Outgoing { to, probe, has_state });
+            all.push(OutgoingProbe { to, probe, has_state });
         }
         all
     }

@@ -23,7 +23,7 @@ use std::str::FromStr;
 use crate::cluster::members::Member;
 #[doc(hidden)]
 pub use crate::cluster::recovery::election_forecast::History;
-use crate::cluster::recovery::election_forecast::{Elector, Prospect};
+use crate::cluster::recovery::election_forecast::{ElectionView, ElectionForecast};
 use crate::cluster::survey::{Knowledge, Response, Survey, listed};
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::term::{EntryId, Index, Term};
@@ -179,7 +179,7 @@ impl Plan {
     /// The plan as the node that knows `own` sees it. The caller has checked that the summaries are
     /// of its cluster. It assumes that any majority can elect a leader.
     pub fn new(own: &Knowledge, survey: &Survey, summaries: &[LogSummary]) -> Self {
-        Self::of(&Evidence::new(own, None, survey, summaries), !summaries.is_empty())
+        Self::of(&RecoveryEvidence::new(own, None, survey, summaries), !summaries.is_empty())
     }
 
     /// The same, but it considers what the nodes with older logs have missed.
@@ -190,11 +190,11 @@ impl Plan {
         survey: &Survey,
         summaries: &[LogSummary],
     ) -> Self {
-        Self::of(&Evidence::new(own, Some(history), survey, summaries), !summaries.is_empty())
+        Self::of(&RecoveryEvidence::new(own, Some(history), survey, summaries), !summaries.is_empty())
     }
 
-    fn of(evidence: &Evidence<'_>, has_summaries: bool) -> Self {
-        let Evidence { own, survey, newest, .. } = *evidence;
+    fn of(evidence: &RecoveryEvidence<'_>, has_summaries: bool) -> Self {
+        let RecoveryEvidence { own, survey, newest, .. } = *evidence;
         let (survivor, last) = evidence.survivor();
         let (_, gone) = evidence.voters_left_and_gone();
         let members = newest.names().map(|(_, name)| name).chain(evidence.running.values());
@@ -280,7 +280,7 @@ impl fmt::Display for Plan {
 }
 
 /// All that is known of the nodes that are left.
-struct Evidence<'a> {
+struct RecoveryEvidence<'a> {
     own: &'a Knowledge,
     history: Option<&'a History>,
     survey: &'a Survey,
@@ -290,7 +290,7 @@ struct Evidence<'a> {
     given: BTreeMap<&'a NodeName, EntryId>,
 }
 
-impl<'a> Evidence<'a> {
+impl<'a> RecoveryEvidence<'a> {
     fn new(
         own: &'a Knowledge,
         history: Option<&'a History>,
@@ -342,21 +342,21 @@ impl<'a> Evidence<'a> {
     }
 
     /// The nodes that are left, each by the best evidence that there is of it.
-    fn electors(&self, history: &History) -> BTreeMap<NodeId, Elector> {
-        let running = self.running.keys().map(|id| (*id, Elector::knowing(self.newest)));
+    fn electors(&self, history: &History) -> BTreeMap<NodeId, ElectionView> {
+        let running = self.running.keys().map(|id| (*id, ElectionView::knowing(self.newest)));
         let mut all: BTreeMap<_, _> = running.collect();
         let unacquainted = self.survey.responding(Response::Unacquainted);
-        all.extend(unacquainted.map(|member| (member.id, Elector::default())));
+        all.extend(unacquainted.map(|member| (member.id, ElectionView::default())));
         for (name, last) in self.given.iter().filter(|(name, _)| ***name != self.own.name) {
             let elector = match history.at(*last) {
-                Some(configuration) => Elector::with_log(*last, configuration),
-                None if *last == self.newest.last => Elector::knowing(self.newest),
-                None => Elector::default(),
+                Some(configuration) => ElectionView::with_log(*last, configuration),
+                None if *last == self.newest.last => ElectionView::knowing(self.newest),
+                None => ElectionView::default(),
             };
             all.extend(self.id_of_given(name).map(|id| (id, elector)));
         }
         let answered = self.survey.knowledge().chain([self.own]);
-        all.extend(answered.map(|it| (it.node, Elector::knowing(it))));
+        all.extend(answered.map(|it| (it.node, ElectionView::knowing(it))));
         all
     }
 
@@ -373,16 +373,16 @@ impl<'a> Evidence<'a> {
         if last > self.newest.last {
             return Some(Objection::MajorityLeft { left, newer: Some(survivor.clone()) });
         }
-        match self.history.map_or(Prospect::Elects, |it| Prospect::of(&self.electors(it))) {
-            Prospect::Elects => Some(Objection::MajorityLeft { left, newer: None }),
-            Prospect::Depends(ids) => {
+        match self.history.map_or(ElectionForecast::Elects, |it| ElectionForecast::of(&self.electors(it))) {
+            ElectionForecast::Elects => Some(Objection::MajorityLeft { left, newer: None }),
+            ElectionForecast::Depends(ids) => {
                 let behind = self.newest.names().filter(|(id, _)| ids.contains(id));
                 let behind: BTreeSet<_> = behind.map(|(_, name)| name.clone()).collect();
                 let (behind, survivor) = (Vec::from_iter(behind), survivor.clone());
                 // Removed members must not be introduced.
                 (!behind.is_empty()).then_some(Objection::Outdated { left, behind, survivor })
             }
-            Prospect::Deadlocked => None,
+            ElectionForecast::Deadlocked => None,
         }
     }
 

@@ -7,14 +7,14 @@ use crate::ops::failure::{ErrorCode, Failure};
 
 /// The state of an upgrade, as one member sees it.
 #[derive(Debug)]
-pub(crate) struct Upgrade {
+pub(crate) struct UpgradeReadiness {
     /// The newest version that any member knows.
     newest: u32,
     /// If that is later than the cluster's: the members that don't know it, or are down, by name.
     pub(crate) held_back_by: Vec<NodeName>,
 }
 
-impl Upgrade {
+impl UpgradeReadiness {
     /// That of a cluster at `version`. Each member comes with the newest version that it knows, if
     /// it is connected.
     pub(crate) fn of<'a>(

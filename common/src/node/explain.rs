@@ -79,7 +79,7 @@ impl Node {
     }
 
     fn advice_to_join(&self) -> &'static str {
-        match self.membership.obstacle() {
+        match self.membership.wait_reason() {
             Some(_) => "this node keeps trying; see distdbctl help cluster",
             None => {
                 "check the firewall and the members' --advertise; the daemon's log has the error"

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::causal::Causal;
 use crate::cluster::hello::Hello;
-use crate::cluster::probing::{HEARTBEAT_MEMBERS_MAX, Outgoing, Probe, Prober, Traffic, VERSION};
+use crate::cluster::probing::{HEARTBEAT_MEMBERS_MAX, OutgoingProbe, Probe, Prober, TrafficKind, VERSION};
 use crate::identity::NodeId;
 use crate::node::{Message, Node};
 use crate::protocol::{Effects, Recipients};
@@ -72,7 +72,7 @@ impl Node {
         }
     }
 
-    pub(super) fn hear_traffic(&mut self, now: Time, from: NodeId, traffic: Traffic) {
+    pub(super) fn hear_traffic(&mut self, now: Time, from: NodeId, traffic: TrafficKind) {
         if let Some(ProbeDriver { prober, .. }) = &mut self.probing {
             prober.hear(now, from, traffic);
         }
@@ -142,7 +142,7 @@ impl Node {
         }
         let Some(ProbeDriver { prober, .. }) = &mut self.probing else { return };
         let mut with_state = Vec::new();
-        for Outgoing { to, probe, has_state } in prober.take_outgoing(now) {
+        for OutgoingProbe { to, probe, has_state } in prober.take_outgoing(now) {
             // After a finalization that was not committed, an older program may connect again.
             if self.membership.knows_version(to, VERSION) && !self.membership.is_stalled(now) {
                 let probe = Probe { state: self.broadcast.state_of(to), ..probe };
@@ -172,13 +172,13 @@ impl Node {
     }
 }
 
-pub(super) fn traffic_of(message: &Message) -> Traffic {
+pub(super) fn traffic_of(message: &Message) -> TrafficKind {
     match message {
         Message::Probe(_)
         | Message::Raft(raft_mode::message::Message::Raft(raft::message::Message::Health(_)))
         | Message::Broadcast(broadcast::message::Message::Heartbeat(_))
-        | Message::Causal(causal::message::Message::Beat(_)) => Traffic::Control,
-        Message::Raft(_) => Traffic::Answered,
-        Message::Broadcast(_) | Message::Causal(_) => Traffic::Bulk,
+        | Message::Causal(causal::message::Message::Beat(_)) => TrafficKind::Control,
+        Message::Raft(_) => TrafficKind::Answered,
+        Message::Broadcast(_) | Message::Causal(_) => TrafficKind::Bulk,
     }
 }

@@ -296,7 +296,7 @@ impl Node {
 
     /// The state in one line, for `systemctl status`.
     pub fn summary(&self) -> String {
-        if let Some(reason) = self.membership.obstacle() {
+        if let Some(reason) = self.membership.wait_reason() {
             return format!("not ready yet: {reason}");
         }
         let (up, all) = self.members_up();

@@ -201,7 +201,7 @@ impl Node {
         if self.cluster().is_some() {
             return Ok(());
         }
-        let why = self.membership.obstacle().map(|why| format!(": {why}")).unwrap_or_default();
+        let why = self.membership.wait_reason().map(|why| format!(": {why}")).unwrap_or_default();
         let message = format!("{} has not joined a cluster yet{why}", self.config.name);
         Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(100))
     }

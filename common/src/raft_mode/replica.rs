@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::access::Rules;
 use crate::cluster::hello::PROTOCOL;
-use crate::cluster::upgrade::Upgrade;
+use crate::cluster::upgrade::UpgradeReadiness;
 use crate::config::Config;
 use crate::identity::{LeaseId, NodeId, NodeName};
 use crate::kv::command::Proposal;
@@ -558,9 +558,9 @@ impl Replica {
         request.check_version(version)
     }
 
-    pub(super) fn upgrade(&self) -> Upgrade {
+    pub(super) fn upgrade(&self) -> UpgradeReadiness {
         let members = self.raft.configuration().members();
-        Upgrade::of(self.raft.version(), members.map(|(id, it)| (&it.name, self.version_of(id))))
+        UpgradeReadiness::of(self.raft.version(), members.map(|(id, it)| (&it.name, self.version_of(id))))
     }
 
     /// The newest version that a member knows; `None` if it is not connected.

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::host::{Host, Pace, Setup, key_of};
+use crate::host::{Host, HeartbeatTiming, Setup, key_of};
 use common::access::{Actor, User};
 use common::cluster::hello::{Hello, PROTOCOL, Purpose};
 use common::cluster::joining::{Reception, Welcome};
@@ -69,7 +69,7 @@ impl Life {
             2 => Mode::Broadcast,
             _ => Mode::Raft,
         };
-        let pace = Pace {
+        let pace = HeartbeatTiming {
             heartbeat_interval: Duration::from_millis(50),
             election_timeout: Duration::from_millis(500),
         };

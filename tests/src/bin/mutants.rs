@@ -38,13 +38,13 @@ struct Mutant {
     name: String,
     meaning: String,
     file: String,
-    checks: Vec<Check>,
+    checks: Vec<MutantCheck>,
     before: String,
     after: String,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Check {
+enum MutantCheck {
     Simulation { lab: &'static str, seeds: u64, property: String },
     Test(String),
     Real { file: String, name: String },
@@ -53,7 +53,7 @@ enum Check {
 }
 
 /// What a check says of a tree.
-enum Verdict {
+enum MutantVerdict {
     Passed,
     /// What it has found.
     Failed(String),
@@ -94,8 +94,8 @@ fn run(arguments: &[String]) -> io::Result<bool> {
         let (mut told, mut is_caught) = (Vec::new(), true);
         for check in &mutant.checks {
             let (is_one, what) = match check.judge(&tree) {
-                Ok(Verdict::Failed(by)) => (true, by),
-                Ok(Verdict::Passed) => (false, "NOT CAUGHT".to_owned()),
+                Ok(MutantVerdict::Failed(by)) => (true, by),
+                Ok(MutantVerdict::Passed) => (false, "NOT CAUGHT".to_owned()),
                 Err(error) => (false, format!("NOT CAUGHT: {error}")),
             };
             is_caught &= is_one;
@@ -118,7 +118,7 @@ fn day() -> usize {
 
 /// Some of those that take no minutes.
 fn sample(mut mutants: Vec<Mutant>, count: usize, seed: usize) -> Vec<Mutant> {
-    let is_short = |check: &Check| matches!(check, Check::Simulation { .. } | Check::Test(_));
+    let is_short = |check: &MutantCheck| matches!(check, MutantCheck::Simulation { .. } | MutantCheck::Test(_));
     mutants.retain(|mutant| mutant.checks.iter().all(is_short));
     let first = seed.wrapping_mul(count) % mutants.len().max(1);
     mutants.rotate_left(first);
@@ -131,7 +131,7 @@ fn see_that_all_pass(tree: &Path, mutants: &[Mutant]) -> io::Result<()> {
     let mut checks = BTreeSet::new();
     for check in mutants.iter().flat_map(|mutant| &mutant.checks) {
         let mut check = check.clone();
-        if let Check::Simulation { property, .. } = &mut check {
+        if let MutantCheck::Simulation { property, .. } = &mut check {
             property.clear();
         }
         checks.insert(check);
@@ -139,7 +139,7 @@ fn see_that_all_pass(tree: &Path, mutants: &[Mutant]) -> io::Result<()> {
     checks =
         checks.iter().filter(|it| !checks.iter().any(|other| other.covers(it))).cloned().collect();
     for check in &checks {
-        if let Verdict::Failed(what) = check.judge(tree)? {
+        if let MutantVerdict::Failed(what) = check.judge(tree)? {
             return Err(io::Error::other(format!("without a bug there is: {what}")));
         }
     }
@@ -208,26 +208,26 @@ fn parse(file: &Path) -> io::Result<Mutant> {
     Ok(Mutant { name, meaning, file: target, checks, before, after })
 }
 
-fn parse_check(text: &str) -> Option<Check> {
+fn parse_check(text: &str) -> Option<MutantCheck> {
     let (kind, rest) = text.split_once(' ')?;
     let lab = match kind {
         "sim" => "raft",
         "causal" => "causal",
         "broadcast" => "broadcast",
-        "test" => return Some(Check::Test(rest.to_owned())),
-        "live" => return Some(Check::Live(rest.to_owned())),
+        "test" => return Some(MutantCheck::Test(rest.to_owned())),
+        "live" => return Some(MutantCheck::Live(rest.to_owned())),
         "real" => {
             let (file, name) = rest.split_once("::")?;
-            return Some(Check::Real { file: file.to_owned(), name: name.to_owned() });
+            return Some(MutantCheck::Real { file: file.to_owned(), name: name.to_owned() });
         }
         "trace" => {
             let (lab, seeds) = rest.split_once(' ')?;
-            return Some(Check::Trace { lab: lab.to_owned(), seeds: seeds.parse().ok()? });
+            return Some(MutantCheck::Trace { lab: lab.to_owned(), seeds: seeds.parse().ok()? });
         }
         _ => return None,
     };
     let (seeds, property) = rest.split_once(' ')?;
-    Some(Check::Simulation { lab, seeds: seeds.parse().ok()?, property: property.to_owned() })
+    Some(MutantCheck::Simulation { lab, seeds: seeds.parse().ok()?, property: property.to_owned() })
 }
 
 fn planted(mutant: &Mutant, sound: &str) -> io::Result<String> {
@@ -238,7 +238,7 @@ fn planted(mutant: &Mutant, sound: &str) -> io::Result<String> {
     Ok(sound.replace(&mutant.before, &mutant.after))
 }
 
-impl Check {
+impl MutantCheck {
     /// Whether it plays the same seeds, and more.
     fn covers(&self, other: &Self) -> bool {
         match (self, other) {
@@ -254,7 +254,7 @@ impl Check {
     }
 
     /// What it says of a tree. One that does not compile is an error: no bug was planted.
-    fn judge(&self, tree: &Path) -> io::Result<Verdict> {
+    fn judge(&self, tree: &Path) -> io::Result<MutantVerdict> {
         match self {
             Self::Simulation { lab, seeds, property } => simulate(tree, lab, *seeds, property),
             Self::Trace { lab, seeds } => hold_traces(tree, lab, *seeds),
@@ -268,40 +268,40 @@ impl Check {
             }
             Self::Live(flags) => {
                 cargo(tree, &["build", "--release", "-p", "distdbd", "-p", "distdbctl"])?;
-                let cluster = Cluster::start(tree)?;
+                let cluster = MutantCluster::start(tree)?;
                 for run in 1..=LIVE_RUNS_MAX {
                     let check = cluster.check(flags)?;
                     match check.status.code() {
                         Some(VIOLATION) => {
                             let what = format!("check {flags}; run {run} of {LIVE_RUNS_MAX}");
-                            return Ok(Verdict::Failed(what));
+                            return Ok(MutantVerdict::Failed(what));
                         }
                         Some(0) => {}
                         Some(_) | None => return Err(io::Error::other(text(&check))),
                     }
                 }
-                Ok(Verdict::Passed)
+                Ok(MutantVerdict::Passed)
             }
         }
     }
 }
 
 /// Plays seeds until one violates the property. A bug may violate others in earlier seeds.
-fn simulate(tree: &Path, lab: &str, seeds: u64, property: &str) -> io::Result<Verdict> {
+fn simulate(tree: &Path, lab: &str, seeds: u64, property: &str) -> io::Result<MutantVerdict> {
     cargo(tree, &["build", "--release", "-p", "tests", "--bin", "sim"])?;
     let (mut played, mut other) = (0, None);
     while played < seeds
         && let Some((seed, violation)) = first_violation(tree, lab, played + 1, seeds - played)?
     {
         if violation.contains(property) {
-            return Ok(Verdict::Failed(format!("{violation}; seed {seed} of {seeds}")));
+            return Ok(MutantVerdict::Failed(format!("{violation}; seed {seed} of {seeds}")));
         }
         other.get_or_insert(violation);
         played = seed;
     }
     match other {
         Some(violation) => Err(io::Error::other(format!("not {property:?}, but {violation}"))),
-        None => Ok(Verdict::Passed),
+        None => Ok(MutantVerdict::Passed),
     }
 }
 
@@ -328,22 +328,22 @@ fn first_violation(
 }
 
 /// Runs the one test with that name.
-fn test(tree: &Path, of: &[&str], name: &str) -> io::Result<Verdict> {
+fn test(tree: &Path, of: &[&str], name: &str) -> io::Result<MutantVerdict> {
     let arguments = [&["test"], of].concat();
     cargo(tree, &[arguments.as_slice(), &["--no-run"]].concat())?;
     let output = command(tree, &[arguments.as_slice(), &[name]].concat()).output()?;
     let told = text(&output);
     if told.contains("test result: ok. 1 passed; 0 failed") && !told.contains("skipped: ") {
-        return Ok(Verdict::Passed);
+        return Ok(MutantVerdict::Passed);
     }
     if told.contains("test result: FAILED. 0 passed; 1 failed") {
-        return Ok(Verdict::Failed(format!("test {name}")));
+        return Ok(MutantVerdict::Failed(format!("test {name}")));
     }
     Err(io::Error::other(format!("{name} is not the name of one test that runs here:\n{told}")))
 }
 
 /// Whether TLC finds that traces of the tree are not what is specified.
-fn hold_traces(tree: &Path, lab: &str, seeds: u64) -> io::Result<Verdict> {
+fn hold_traces(tree: &Path, lab: &str, seeds: u64) -> io::Result<MutantVerdict> {
     cargo(tree, &["build", "--release", "-p", "tests", "--bin", "traces"])?;
     let mut traces = Command::new(fs::canonicalize(tree.join("../build/release/traces"))?);
     traces.args(["--lab", lab, "--seeds", &seeds.to_string()]).current_dir(tree);
@@ -355,8 +355,8 @@ fn hold_traces(tree: &Path, lab: &str, seeds: u64) -> io::Result<Verdict> {
     let told = text(&output);
     let location = told.lines().find_map(|line| line.strip_prefix("REJECTED at "));
     match (output.status.code(), location) {
-        (Some(0), _) => Ok(Verdict::Passed),
-        (_, Some(location)) => Ok(Verdict::Failed(format!("trace of {location}, of {seeds}"))),
+        (Some(0), _) => Ok(MutantVerdict::Passed),
+        (_, Some(location)) => Ok(MutantVerdict::Failed(format!("trace of {location}, of {seeds}"))),
         (_, None) => Err(io::Error::other(told)),
     }
 }
@@ -368,12 +368,12 @@ const LIVE_RUNS_MAX: u32 = 3;
 const VIOLATION: i32 = 7;
 
 /// Real daemons of a tree. They end when it is dropped.
-struct Cluster {
+struct MutantCluster {
     tree: PathBuf,
     run: tempfile::TempDir,
 }
 
-impl Cluster {
+impl MutantCluster {
     fn start(tree: &Path) -> io::Result<Self> {
         let cluster = Self { tree: tree.to_owned(), run: tempfile::tempdir()? };
         let output = cluster.script("start").output()?;
@@ -397,7 +397,7 @@ impl Cluster {
     }
 }
 
-impl Drop for Cluster {
+impl Drop for MutantCluster {
     fn drop(&mut self) {
         let _ = self.script("stop").output();
     }

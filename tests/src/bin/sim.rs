@@ -26,7 +26,7 @@ thread_local! {
 }
 
 /// What the command line says.
-struct Arguments {
+struct SimArgs {
     labs: Vec<Lab>,
     seed: Option<u64>,
     seeds: Option<u64>,
@@ -34,12 +34,12 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    let Some(Arguments { labs, seed, seeds, members }) = arguments() else {
+    let Some(SimArgs { labs, seed, seeds, members }) = arguments() else {
         eprintln!("usage: sim [--lab broadcast|causal|raft|all] [--seed N] [--seeds COUNT]");
         eprintln!("       sim [--lab broadcast|causal|raft|all] [--seed N] --members 4..256");
         return ExitCode::from(2);
     };
-    tell_seed_on_panic();
+    print_seed_on_panic();
     let run = |lab: &Lab| match (seed, seeds, members) {
         (seed, _, Some(members)) => measure(*lab, members, seed.unwrap_or(1)),
         (Some(seed), None, None) => show(*lab, seed),
@@ -50,7 +50,7 @@ fn main() -> ExitCode {
 }
 
 /// None if the command line says anything else.
-fn arguments() -> Option<Arguments> {
+fn arguments() -> Option<SimArgs> {
     let (mut labs, mut seed, mut seeds, mut members) = (Lab::ALL.to_vec(), None, None, None);
     let mut arguments = std::env::args().skip(1);
     while let Some(name) = arguments.next() {
@@ -64,7 +64,7 @@ fn arguments() -> Option<Arguments> {
             _ => return None,
         }
     }
-    Some(Arguments { labs, seed, seeds, members })
+    Some(SimArgs { labs, seed, seeds, members })
 }
 
 /// Prints the figures of a large cluster. Returns whether all failures were detected.
@@ -79,7 +79,7 @@ fn measure(lab: Lab, members: usize, seed: u64) -> bool {
     outcome.is_ok()
 }
 
-fn tell_seed_on_panic() {
+fn print_seed_on_panic() {
     let usual = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
         usual(info);

@@ -23,7 +23,7 @@ const VIOLATED: u8 = 7;
 const MINUTES: f64 = 30.0;
 
 /// What the command line says.
-struct Arguments {
+struct SoakArgs {
     minutes: f64,
     seed: u64,
     /// What of a storm is played alone.
@@ -33,7 +33,7 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    let Some(Arguments { minutes, seed, only, dir }) = arguments() else {
+    let Some(SoakArgs { minutes, seed, only, dir }) = arguments() else {
         eprintln!("usage: soak [--minutes N] [--seed N] [--only storm|SCENE]");
         return ExitCode::from(2);
     };
@@ -51,9 +51,9 @@ fn main() -> ExitCode {
 }
 
 /// None if the command line says anything else.
-fn arguments() -> Option<Arguments> {
+fn arguments() -> Option<SoakArgs> {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let mut found = Arguments { minutes: MINUTES, seed: since.as_secs(), only: None, dir: None };
+    let mut found = SoakArgs { minutes: MINUTES, seed: since.as_secs(), only: None, dir: None };
     let mut arguments = std::env::args().skip(1);
     while let Some(name) = arguments.next() {
         let value = arguments.next()?;

@@ -51,7 +51,7 @@ use tests::trace::{self, Behaviour, Corrupted, Line};
 const FOLDER: &str = "target/traces";
 
 #[derive(Default)]
-struct Arguments {
+struct TracesArgs {
     labs: Vec<Lab>,
     seeds: Vec<u64>,
     folders: Vec<PathBuf>,
@@ -64,7 +64,7 @@ struct Arguments {
 }
 
 /// A trace, and where it is from.
-struct Trace {
+struct SourcedTrace {
     source: String,
     lines: Vec<Line>,
     behaviour: Behaviour,
@@ -91,8 +91,8 @@ fn main() -> ExitCode {
 }
 
 /// None if the command line says anything else.
-fn arguments() -> Option<Arguments> {
-    let mut found = Arguments { labs: Lab::ALL.to_vec(), ..Arguments::default() };
+fn arguments() -> Option<TracesArgs> {
+    let mut found = TracesArgs { labs: Lab::ALL.to_vec(), ..TracesArgs::default() };
     let (mut first, mut count) = (None::<u64>, None);
     let mut arguments = std::env::args().skip(1);
     while let Some(name) = arguments.next() {
@@ -117,7 +117,7 @@ fn arguments() -> Option<Arguments> {
 }
 
 /// Whether the specification of the lab allows all traces.
-fn judge(lab: Lab, arguments: &Arguments) -> io::Result<bool> {
+fn judge(lab: Lab, arguments: &TracesArgs) -> io::Result<bool> {
     if let Some(folder) = &arguments.recorded {
         return judge_recorded(lab, folder);
     }
@@ -137,7 +137,7 @@ fn judge(lab: Lab, arguments: &Arguments) -> io::Result<bool> {
         traces.push(of(lab, folder.display().to_string(), trace::read(&folder)?)?);
     }
     is_well &= traces.iter().all(Option::is_some);
-    let traces: Vec<Trace> = traces.into_iter().flatten().collect();
+    let traces: Vec<SourcedTrace> = traces.into_iter().flatten().collect();
     if arguments.is_corrupted {
         return judge_corrupted(lab, &traces);
     }
@@ -163,7 +163,7 @@ fn judge(lab: Lab, arguments: &Arguments) -> io::Result<bool> {
 }
 
 /// Those of real clusters.
-fn folders(lab: Lab, arguments: &Arguments) -> io::Result<Vec<PathBuf>> {
+fn folders(lab: Lab, arguments: &TracesArgs) -> io::Result<Vec<PathBuf>> {
     let mut folders = arguments.folders.clone();
     if let Some(real) = &arguments.real {
         let mut clusters = Vec::new();
@@ -177,7 +177,7 @@ fn folders(lab: Lab, arguments: &Arguments) -> io::Result<Vec<PathBuf>> {
 }
 
 /// None where it makes no sense at all, which is told.
-fn of(lab: Lab, source: String, lines: Vec<Line>) -> io::Result<Option<Trace>> {
+fn of(lab: Lab, source: String, lines: Vec<Line>) -> io::Result<Option<SourcedTrace>> {
     let behaviour = match trace::behaviour(lab, &lines) {
         Ok(behaviour) => behaviour,
         Err(what) => {
@@ -189,11 +189,11 @@ fn of(lab: Lab, source: String, lines: Vec<Line>) -> io::Result<Option<Trace>> {
     if behaviour.steps.is_empty() {
         return Err(io::Error::other(format!("{source}: nothing has happened")));
     }
-    Ok(Some(Trace { source, lines, behaviour }))
+    Ok(Some(SourcedTrace { source, lines, behaviour }))
 }
 
 /// Whether the specification of the lab allows none of them once a line is wrong.
-fn judge_corrupted(lab: Lab, traces: &[Trace]) -> io::Result<bool> {
+fn judge_corrupted(lab: Lab, traces: &[SourcedTrace]) -> io::Result<bool> {
     let corrupted = traces.iter().flat_map(|trace| trace::corruptions(lab, &trace.lines));
     let (mut whats, mut behaviours) = (Vec::new(), Vec::new());
     let mut counts = BTreeMap::<String, u64>::new();
@@ -251,7 +251,7 @@ fn judge_recorded(lab: Lab, folder: &Path) -> io::Result<bool> {
 }
 
 /// What is wrong with which step, and the steps before it.
-fn tell(trace: &Trace, rejection: &Rejection) -> io::Result<()> {
+fn tell(trace: &SourcedTrace, rejection: &Rejection) -> io::Result<()> {
     let Rejection { step, why, state, .. } = rejection;
     let name = trace.behaviour.steps[*step]["ev"].as_str().unwrap_or_default();
     println!("REJECTED at {}, step {}, {name}: {why}", trace.source, step + 1);

@@ -20,18 +20,18 @@ use common::protocol::{Input, Outbox};
 
 use common::check::Violation;
 
-use answers::Answers;
-use ledger::Ledger;
-use origins::Origins;
-use replicas::Replicas;
+use answers::CausalAnswersCheck;
+use ledger::WriteLedger;
+use origins::WriteOriginsCheck;
+use replicas::ReplicasCheck;
 
 /// All checkers.
 #[derive(Debug)]
 pub struct CausalChecks {
-    ledger: Ledger,
-    replicas: Replicas,
-    origins: Origins,
-    answers: Answers,
+    ledger: WriteLedger,
+    replicas: ReplicasCheck,
+    origins: WriteOriginsCheck,
+    answers: CausalAnswersCheck,
     log_bytes_max: u64,
 }
 
@@ -39,10 +39,10 @@ impl CausalChecks {
     /// Checkers that have seen nothing, of nodes whose logs are bounded so.
     pub fn new(log_bytes_max: usize) -> Self {
         Self {
-            ledger: Ledger::default(),
-            replicas: Replicas::default(),
-            origins: Origins::default(),
-            answers: Answers::default(),
+            ledger: WriteLedger::default(),
+            replicas: ReplicasCheck::default(),
+            origins: WriteOriginsCheck::default(),
+            answers: CausalAnswersCheck::default(),
             log_bytes_max: log_bytes_max as u64,
         }
     }

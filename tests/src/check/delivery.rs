@@ -17,18 +17,18 @@ use super::peers::Peers;
 use super::{Batch, Check};
 
 /// How far each node has come with each other one's writes: a pair that only grows.
-type Reached = (Incarnation, u64);
+type DeliveryPositions = (Incarnation, u64);
 
 /// What each node has taken of each other one, and what it could have.
 #[derive(Debug, Default)]
-pub(super) struct Delivery {
+pub(super) struct DeliveryCheck {
     peers: Peers,
-    taken: BTreeMap<(NodeId, NodeId), Reached>,
+    taken: BTreeMap<(NodeId, NodeId), DeliveryPositions>,
     /// Up to here writes have come, or heartbeats have told that no more will.
-    come: BTreeMap<(NodeId, NodeId), Reached>,
+    come: BTreeMap<(NodeId, NodeId), DeliveryPositions>,
 }
 
-impl Check for Delivery {
+impl Check for DeliveryCheck {
     fn on_batch(&mut self, batch: &Batch<'_>) -> Result<(), String> {
         let connected = self.peers.follow(batch);
         if batch.may_forget() {
@@ -65,8 +65,8 @@ impl Check for Delivery {
     }
 }
 
-impl Delivery {
-    fn take(&mut self, node: NodeId, from: NodeId, reached: Reached) -> Result<(), String> {
+impl DeliveryCheck {
+    fn take(&mut self, node: NodeId, from: NodeId, reached: DeliveryPositions) -> Result<(), String> {
         match self.taken.insert((node, from), reached) {
             Some(before) if before >= reached => {
                 Err(format!("it takes {reached:?} of {from} after {before:?}"))

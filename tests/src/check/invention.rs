@@ -20,12 +20,12 @@ use super::{Batch, Check};
 
 /// What clients have asked for, whether it succeeded or not.
 #[derive(Debug, Default)]
-pub(super) struct Invention {
+pub(super) struct NothingInvented {
     puts: BTreeMap<Bytes, Key>,
     deletes: Vec<Selection>,
 }
 
-impl Check for Invention {
+impl Check for NothingInvented {
     fn on_batch(&mut self, batch: &Batch<'_>) -> Result<(), String> {
         for input in batch.inputs {
             if let Input::Request { call, .. } = input {
@@ -50,7 +50,7 @@ impl Check for Invention {
     }
 }
 
-impl Invention {
+impl NothingInvented {
     fn note(&mut self, request: &Request) {
         if let Request::Put(Put { key, value, .. }) = request {
             self.puts.insert(value.clone().into(), key.clone());

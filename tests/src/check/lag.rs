@@ -13,22 +13,22 @@ use super::{Batch, Check, Network};
 
 /// How many writes each process has made, and what others say of them.
 #[derive(Debug)]
-pub(super) struct Lag {
+pub(super) struct LagCheck {
     network: Network,
     made: BTreeMap<(NodeId, Incarnation), u64>,
     incarnations: BTreeMap<NodeId, Incarnation>,
-    seen: BTreeMap<(NodeId, NodeId), Seen>,
+    seen: BTreeMap<(NodeId, NodeId), SeenPeerWrites>,
 }
 
 /// What one node has seen of a peer's writes.
 #[derive(Debug, Default)]
-struct Seen {
+struct SeenPeerWrites {
     incarnation: Incarnation,
     delivered: u64,
     missed: u64,
 }
 
-impl Lag {
+impl LagCheck {
     pub(super) fn new(network: Network) -> Self {
         Self {
             network,
@@ -39,7 +39,7 @@ impl Lag {
     }
 }
 
-impl Check for Lag {
+impl Check for LagCheck {
     fn on_batch(&mut self, batch: &Batch<'_>) -> Result<(), String> {
         for event in batch.outbox.events() {
             if batch.may_forget_at(event) {
@@ -56,7 +56,7 @@ impl Check for Lag {
     }
 }
 
-impl Lag {
+impl LagCheck {
     fn follow(&mut self, node: NodeId, event: &Event) -> Result<(), String> {
         if let Event::Start { incarnation } = event {
             self.incarnations.insert(node, *incarnation);
@@ -67,7 +67,7 @@ impl Lag {
             let seen = self.seen.entry((node, *peer)).or_default();
             if seen.incarnation != *incarnation {
                 let incarnation = *incarnation;
-                *seen = Seen { incarnation, ..Seen::default() };
+                *seen = SeenPeerWrites { incarnation, ..SeenPeerWrites::default() };
             }
         } else if let Event::Deliver { from, .. } = event {
             self.seen.entry((node, *from)).or_default().delivered += 1;

@@ -14,11 +14,11 @@ use super::{Batch, Check};
 
 /// The highest revision that each node has told.
 #[derive(Debug, Default)]
-pub(super) struct Monotone {
+pub(super) struct MonotoneCheck {
     revisions: BTreeMap<NodeId, u64>,
 }
 
-impl Check for Monotone {
+impl Check for MonotoneCheck {
     fn on_batch(&mut self, batch: &Batch<'_>) -> Result<(), String> {
         for changed in batch.changes {
             let before = changed.before.map(|entry| entry.version);

@@ -16,12 +16,12 @@ use super::{Batch, Check};
 
 /// What is asked and not yet answered, and the latest write of each key that each node confirmed.
 #[derive(Debug, Default)]
-pub(super) struct OwnWrite {
+pub(super) struct OwnWriteVisible {
     puts: BTreeMap<(NodeId, RequestId), (Key, Value)>,
     confirmed: BTreeMap<(NodeId, Key), u64>,
 }
 
-impl Check for OwnWrite {
+impl Check for OwnWriteVisible {
     fn on_batch(&mut self, batch: &Batch<'_>) -> Result<(), String> {
         for input in batch.inputs {
             if let Input::Request { id, call } = input

@@ -15,7 +15,7 @@ pub(super) struct Peers {
 
 /// The peers of a node during one commit.
 #[derive(Debug)]
-pub(super) struct Connected {
+pub(super) struct ConnectedPeers {
     /// Those that were connected all the while.
     pub(super) throughout: BTreeSet<NodeId>,
     /// Those that were at some time of it.
@@ -24,7 +24,7 @@ pub(super) struct Connected {
 
 impl Peers {
     /// Follows a commit.
-    pub(super) fn follow(&mut self, batch: &Batch<'_>) -> Connected {
+    pub(super) fn follow(&mut self, batch: &Batch<'_>) -> ConnectedPeers {
         let peers = self.connected.entry(batch.node).or_default();
         let mut throughout = peers.clone();
         let mut sometimes = peers.clone();
@@ -42,7 +42,7 @@ impl Peers {
             throughout.remove(peer);
             peers.remove(peer);
         }
-        Connected { throughout, sometimes }
+        ConnectedPeers { throughout, sometimes }
     }
 
     /// The process of `node` has ended.

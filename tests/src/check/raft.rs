@@ -29,36 +29,36 @@ use common::value::Value;
 use common::check::Violation;
 use common::raft_mode::RaftMode;
 
-use answers::Answers;
-use clients::Said;
-use elections::Elections;
-use ledger::Ledger;
-use matching::Matching;
-use persistence::Persistence;
-use streams::Streams;
-use watches::Stretch;
+use answers::RaftAnsweredOnce;
+use clients::RecordedCall;
+use elections::ElectionsCheck;
+use ledger::CommittedLedger;
+use matching::LogMatchingCheck;
+use persistence::PersistenceCheck;
+use streams::WatchStreamsCheck;
+use watches::WatchSegment;
 
 /// All checkers.
 #[derive(Debug)]
 pub struct RaftChecks {
-    ledger: Ledger,
-    elections: Elections,
-    matching: Matching,
-    persistence: Persistence,
-    answers: Answers,
-    streams: Streams,
+    ledger: CommittedLedger,
+    elections: ElectionsCheck,
+    matching: LogMatchingCheck,
+    persistence: PersistenceCheck,
+    answers: RaftAnsweredOnce,
+    streams: WatchStreamsCheck,
 }
 
 impl RaftChecks {
     /// Checkers that have seen nothing of a cluster that was founded in that mode.
     pub fn new(mode: Mode) -> Self {
         Self {
-            ledger: Ledger::new(mode),
-            elections: Elections::default(),
-            matching: Matching::default(),
-            persistence: Persistence::default(),
-            answers: Answers::default(),
-            streams: Streams::default(),
+            ledger: CommittedLedger::new(mode),
+            elections: ElectionsCheck::default(),
+            matching: LogMatchingCheck::default(),
+            persistence: PersistenceCheck::default(),
+            answers: RaftAnsweredOnce::default(),
+            streams: WatchStreamsCheck::default(),
         }
     }
 
@@ -138,7 +138,7 @@ impl RaftChecks {
     /// # Errors
     ///
     /// The cluster has ended its lease or its lock.
-    pub fn judge_belief(&self, belief: &leases::Belief) -> Result<(), Violation> {
+    pub fn judge_belief(&self, belief: &leases::LeaseBelief) -> Result<(), Violation> {
         named("leases outlast their holders' deadlines", leases::judge(self.ledger.state(), belief))
     }
 
@@ -161,13 +161,13 @@ impl RaftChecks {
     pub fn judge<'a>(
         &self,
         nodes: impl Iterator<Item = &'a RaftMode>,
-        said: &[Said],
-        followed: impl Iterator<Item = &'a Stretch>,
+        recorded: &[RecordedCall],
+        followed: impl Iterator<Item = &'a WatchSegment>,
     ) -> Result<(), Violation> {
         for raft_mode in nodes {
             named("states are equal", self.ledger.compare_whole(raft_mode))?;
         }
-        named("clients", clients::judge(&self.ledger, said))?;
+        named("clients", clients::judge(&self.ledger, recorded))?;
         named("lines of watches", self.streams.judge(&self.ledger))?;
         named("watches", watches::judge(&self.ledger, followed))
     }

@@ -12,17 +12,17 @@ use common::observe::Event;
 use common::ops::reply::Reply;
 use common::protocol::{Answer, Recipients as To};
 
-use super::peers::{Connected, Peers};
+use super::peers::{ConnectedPeers, Peers};
 use super::{Batch, Check};
 
 /// The number of the latest write that each node has sent.
 #[derive(Debug, Default)]
-pub(super) struct Recipients {
+pub(super) struct RecipientsCheck {
     peers: Peers,
     sent: BTreeMap<NodeId, u64>,
 }
 
-impl Check for Recipients {
+impl Check for RecipientsCheck {
     fn on_batch(&mut self, batch: &Batch<'_>) -> Result<(), String> {
         let connected = self.peers.follow(batch);
         let mut sent_to = BTreeMap::new();
@@ -70,7 +70,7 @@ impl Check for Recipients {
     }
 }
 
-fn judge(to: &To, connected: &Connected) -> Result<(), String> {
+fn judge(to: &To, connected: &ConnectedPeers) -> Result<(), String> {
     let to: BTreeSet<NodeId> = to.as_slice().iter().copied().collect();
     if connected.throughout.is_subset(&to) && to.is_subset(&connected.sometimes) {
         return Ok(());

@@ -13,11 +13,11 @@ use super::{Batch, Check};
 
 /// The latest deletion of each key that each node has shown.
 #[derive(Debug, Default)]
-pub(super) struct Resurrection {
+pub(super) struct NoResurrection {
     deletions: BTreeMap<(NodeId, Key), Version>,
 }
 
-impl Check for Resurrection {
+impl Check for NoResurrection {
     fn on_batch(&mut self, batch: &Batch<'_>) -> Result<(), String> {
         if batch.may_forget() {
             self.on_crash(batch.node);

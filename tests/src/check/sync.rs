@@ -15,15 +15,15 @@ use common::observe::{Event, Readiness};
 use super::{Batch, Check};
 
 /// Asker, donor, and the asker's number of the session.
-type Session = (NodeId, NodeId, u64);
+type SyncSessionKey = (NodeId, NodeId, u64);
 
 /// What each donor held when it gave a session's first chunk.
 #[derive(Debug, Default)]
 pub(super) struct SyncComplete {
-    floors: BTreeMap<Session, BTreeMap<Key, Version>>,
+    floors: BTreeMap<SyncSessionKey, BTreeMap<Key, Version>>,
     /// The sessions that running askers have begun: a request of a process that is gone may reach
     /// a donor late, and a restarted one counts its sessions from 1 again.
-    begun: BTreeSet<Session>,
+    begun: BTreeSet<SyncSessionKey>,
 }
 
 impl Check for SyncComplete {
@@ -51,8 +51,8 @@ impl Check for SyncComplete {
 
     fn on_crash(&mut self, node: NodeId) {
         // What a donor has sent comes although the donor is gone.
-        self.floors.retain(|(asker, ..), _| *asker != node);
-        self.begun.retain(|(asker, ..)| *asker != node);
+        self.floors.retain(|(requester, ..), _| *requester != node);
+        self.begun.retain(|(requester, ..)| *requester != node);
     }
 }
 
@@ -69,8 +69,8 @@ impl SyncComplete {
             if chunk.chunk > 0 {
                 continue;
             }
-            for asker in envelope.to.as_slice() {
-                let session = (*asker, batch.node, chunk.session);
+            for requester in envelope.to.as_slice() {
+                let session = (*requester, batch.node, chunk.session);
                 self.floors.entry(session).or_insert_with(|| {
                     let entries = batch.before.iter();
                     entries.map(|(key, entry)| (key.clone(), entry.version)).collect()
@@ -79,7 +79,7 @@ impl SyncComplete {
         }
     }
 
-    fn judge(&mut self, batch: &Batch<'_>, session: Session) -> Result<(), String> {
+    fn judge(&mut self, batch: &Batch<'_>, session: SyncSessionKey) -> Result<(), String> {
         let Some(floor) = self.floors.remove(&session) else {
             return Err(format!("{session:?} is done, and was never begun by the donor"));
         };

@@ -14,11 +14,11 @@ use super::{Batch, Check};
 
 /// Which write each version was given to.
 #[derive(Debug, Default)]
-pub(super) struct Versions {
+pub(super) struct UniqueVersions {
     writes: BTreeMap<Version, Write>,
 }
 
-impl Check for Versions {
+impl Check for UniqueVersions {
     fn on_batch(&mut self, batch: &Batch<'_>) -> Result<(), String> {
         for envelope in &batch.outbox.messages {
             let Message::Broadcast(message) = &envelope.message else { continue };
@@ -35,7 +35,7 @@ impl Check for Versions {
     }
 }
 
-impl Versions {
+impl UniqueVersions {
     fn meet(&mut self, write: Write) -> Result<(), String> {
         let version = write.entry.version;
         let known = self.writes.entry(version).or_insert_with(|| write.clone());

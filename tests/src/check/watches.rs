@@ -24,12 +24,12 @@ use super::{Batch, Check};
 /// The watches of all nodes, each with what its client knows.
 #[derive(Debug, Default)]
 pub(super) struct WatchWithoutGap {
-    watches: BTreeMap<(NodeId, RequestId), Follower>,
+    watches: BTreeMap<(NodeId, RequestId), WatcherState>,
 }
 
 /// A client that follows keys.
 #[derive(Debug)]
-struct Follower {
+struct WatcherState {
     selection: Selection,
     wants_previous: bool,
     /// None until the commit in which the watch began is over: from where in it, nobody can tell.
@@ -47,7 +47,7 @@ impl Check for WatchWithoutGap {
         for input in batch.inputs {
             self.note(batch.node, input);
         }
-        let (mut applied, mut told) = (Applied::of(batch), BTreeMap::<RequestId, usize>::new());
+        let (mut applied, mut told) = (AppliedWrites::of(batch), BTreeMap::<RequestId, usize>::new());
         for (id, answer) in &batch.outbox.answers {
             let watch_key = (batch.node, *id);
             let begun = matches!(answer, Answer::Reply(_, Ok(Reply::Watch(_))));
@@ -88,7 +88,7 @@ impl WatchWithoutGap {
         if let Input::Request { id, call } = input
             && let Request::Watch(Watch { selection, previous, .. }) = &call.request
         {
-            let follower = Follower {
+            let follower = WatcherState {
                 selection: selection.clone(),
                 wants_previous: *previous,
                 known: None,
@@ -101,7 +101,7 @@ impl WatchWithoutGap {
     }
 }
 
-impl Follower {
+impl WatcherState {
     fn follow(&mut self, event: &WatchEvent) -> Result<(), String> {
         let Some(known) = &mut self.known else {
             return Ok(());
@@ -156,12 +156,12 @@ fn value_of<E: ToString>(joined: Result<Option<Value>, E>) -> Result<Option<Valu
 
 /// What a commit applied, in order, and how far each watch has told it. A chunk of a sync applies
 /// keys that no event names; then nothing is said of the order.
-struct Applied<'a> {
+struct AppliedWrites<'a> {
     writes: Option<Vec<(&'a Key, u64)>>,
     told: BTreeMap<RequestId, usize>,
 }
 
-impl<'a> Applied<'a> {
+impl<'a> AppliedWrites<'a> {
     fn of(batch: &'a Batch<'_>) -> Self {
         let mut writes = Some(Vec::new());
         for event in batch.outbox.events() {

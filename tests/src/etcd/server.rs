@@ -8,16 +8,16 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::cluster::{PATIENCE, eventually};
+use crate::cluster::{TIMEOUT, eventually};
 
 /// Whoever drops it kills it.
 #[derive(Debug)]
-pub(super) struct Server {
+pub(super) struct EtcdProcess {
     process: Child,
     socket: PathBuf,
 }
 
-impl Server {
+impl EtcdProcess {
     /// The only member of a new cluster, which keeps its files in `dir`.
     pub(super) fn start(dir: &Path) -> Self {
         // As etcd has it, a socket's address has a port, and the file is named after both.
@@ -44,7 +44,7 @@ impl Server {
         body: &Value,
     ) -> io::Result<impl Iterator<Item = Value> + use<>> {
         let mut stream = UnixStream::connect(&self.socket)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         let body = body.to_string();
         let length = body.len();
         write!(stream, "POST /v3/{path} HTTP/1.0\r\nContent-Length: {length}\r\n\r\n{body}")?;
@@ -54,7 +54,7 @@ impl Server {
     }
 }
 
-impl Drop for Server {
+impl Drop for EtcdProcess {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();

@@ -14,13 +14,13 @@ const DRAW_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// The jobs of one process, which end in any order.
 #[derive(Debug)]
-pub(super) struct Jobs {
+pub(super) struct BackgroundJobs {
     running: Vec<(Time, Job)>,
     /// Decides how long the next job takes. The fuzzer builds this file without the dice.
     draw: u64,
 }
 
-impl Jobs {
+impl BackgroundJobs {
     pub(super) fn new(seed: u64) -> Self {
         Self { running: Vec::new(), draw: seed }
     }

@@ -15,10 +15,10 @@ use common::ops::put_many::PlainPut;
 use common::ops::request::Request;
 use common::ops::txn::Txn;
 
-type Done = Result<Outcome, Refused>;
+type ModelOutcome = Result<Outcome, Refused>;
 
 impl Model {
-    pub(super) fn try_run(&mut self, command: &Command) -> Done {
+    pub(super) fn try_run(&mut self, command: &Command) -> ModelOutcome {
         match command {
             // The model has no etcd users.
             Command::Asked(request) | Command::AskedBy(_, request) => self.do_asked(request),
@@ -47,7 +47,7 @@ impl Model {
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "no others go through the log")]
-    fn do_asked(&mut self, request: &Request) -> Done {
+    fn do_asked(&mut self, request: &Request) -> ModelOutcome {
         match request {
             Request::Put(put) => self.put(put),
             Request::PutMany(many) => self.put_many(&many.puts),
@@ -82,7 +82,7 @@ impl Model {
         }
     }
 
-    fn set_mode(&mut self, prefix: &str, rule: Rule) -> Done {
+    fn set_mode(&mut self, prefix: &str, rule: Rule) -> ModelOutcome {
         let mut after = self.modes.clone();
         after.set(prefix.to_owned(), rule);
         if self.keys.keys().any(|key| after.mode_of(key.as_str()) != Mode::Raft) {
@@ -100,7 +100,7 @@ impl Model {
         Ok(Outcome::ModeAwaited { change: self.index })
     }
 
-    fn put(&mut self, put: &Put) -> Done {
+    fn put(&mut self, put: &Put) -> ModelOutcome {
         let Put { key, value, conditions, lease, ttl_ms, .. } = put;
         self.check_mode(key)?;
         self.check(key, conditions)?;
@@ -116,7 +116,7 @@ impl Model {
     }
 
     /// The same as one put after another, on a copy.
-    fn put_many(&mut self, puts: &[PlainPut]) -> Done {
+    fn put_many(&mut self, puts: &[PlainPut]) -> ModelOutcome {
         for PlainPut { key, lease, .. } in puts {
             self.check_mode(key)?;
             lease.map(|lease| self.running(lease)).transpose()?;
@@ -129,7 +129,7 @@ impl Model {
         Ok(last)
     }
 
-    fn delete(&mut self, delete: &Delete) -> Done {
+    fn delete(&mut self, delete: &Delete) -> ModelOutcome {
         let Delete { selection, conditions, previous, .. } = delete;
         let (keys, previous) = match selection {
             Selection::Key(key) => {
@@ -173,7 +173,7 @@ impl Model {
         Ok(after)
     }
 
-    fn txn(&mut self, txn: &Txn) -> Done {
+    fn txn(&mut self, txn: &Txn) -> ModelOutcome {
         if txn.check().is_err() {
             return Err(Refused::Unreadable);
         }

@@ -7,7 +7,7 @@ use common::kv::outcome::{Outcome, Refused};
 use common::ops::locks::{Claimant, Lock};
 use common::ops::watching::EventKind;
 
-use super::{Done, Model, ModelLease};
+use super::{ModelOutcome, Model, ModelLease};
 
 /// From one name of a lease to the next that is tried.
 const NAME_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -38,7 +38,7 @@ impl Model {
         if self.leases.contains_key(&lease) { Ok(lease) } else { Err(Refused::NoLease) }
     }
 
-    pub(crate) fn revoke(&mut self, lease: LeaseId) -> Done {
+    pub(crate) fn revoke(&mut self, lease: LeaseId) -> ModelOutcome {
         self.leases.remove(&lease).ok_or(Refused::NoLease)?;
         let deleted = self.end_keys(lease, EventKind::Delete);
         self.end_claims(|_, _, of| of == lease);
@@ -61,7 +61,7 @@ impl Model {
         Outcome::Ticked
     }
 
-    pub(crate) fn keep_alive(&mut self, id: LeaseId, is_unlogged: bool) -> Done {
+    pub(crate) fn keep_alive(&mut self, id: LeaseId, is_unlogged: bool) -> ModelOutcome {
         let now = self.log_ms;
         let lease = self.leases.get_mut(&id).ok_or(Refused::NoLease)?;
         lease.ends_ms = if is_unlogged { NEVER_MS + self.index } else { now + lease.ttl_ms };
@@ -70,7 +70,7 @@ impl Model {
         Ok(Outcome::Leased { lease: id, ttl_ms, keys })
     }
 
-    pub(crate) fn lock(&mut self, lock: &Lock) -> Done {
+    pub(crate) fn lock(&mut self, lock: &Lock) -> ModelOutcome {
         let Lock { name, lease, sharing, value, no_wait } = lock;
         let claim = Claim { lease: *lease, sharing: *sharing, value: value.clone() };
         self.check_mode(name)?;
@@ -91,14 +91,14 @@ impl Model {
         Ok(Outcome::Claimed { token, is_granted })
     }
 
-    pub(crate) fn unlock(&mut self, name: &Key, by: Claimant) -> Done {
+    pub(crate) fn unlock(&mut self, name: &Key, by: Claimant) -> ModelOutcome {
         let released = self.end_claims(|of, token, lease| {
             of == name && (by == Claimant::Token(token) || by == Claimant::Lease(lease))
         });
         Ok(Outcome::Unlocked { released })
     }
 
-    pub(crate) fn withdraw(&mut self, name: &Key, token: u64) -> Done {
+    pub(crate) fn withdraw(&mut self, name: &Key, token: u64) -> ModelOutcome {
         if self.holders_of(name).contains(&token) {
             return Ok(Outcome::Claimed { token, is_granted: true });
         }

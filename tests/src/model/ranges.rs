@@ -10,13 +10,13 @@ use common::ops::scan::{DeleteRange, Scan, Sort};
 use common::ops::span::Span;
 use common::ops::transaction::{Assign, Comparison, Step, Transaction};
 
-use super::{Done, Keys, Model};
+use super::{ModelOutcome, Keys, Model};
 
 /// A step to do, or the outcome of a nested transaction's conditions.
-type Chosen<'a> = Result<&'a Step, StepOutcome>;
+type ChosenStep<'a> = Result<&'a Step, StepOutcome>;
 
 impl Model {
-    pub(super) fn transact(&mut self, transaction: &Transaction) -> Done {
+    pub(super) fn transact(&mut self, transaction: &Transaction) -> ModelOutcome {
         let mut path = Vec::new();
         let succeeded = self.choose(transaction, &mut path)?;
         for chosen in &path {
@@ -38,7 +38,7 @@ impl Model {
         Ok(Outcome::Transacted { succeeded, results, revision: self.revision() })
     }
 
-    pub(super) fn delete_range(&mut self, delete: &DeleteRange) -> Done {
+    pub(super) fn delete_range(&mut self, delete: &DeleteRange) -> ModelOutcome {
         let (deleted, previous) = self.remove_span(delete)?;
         if deleted > 0 {
             self.close_with_deletions();
@@ -46,7 +46,7 @@ impl Model {
         Ok(Outcome::RangeDeleted { deleted, previous, revision: self.revision() })
     }
 
-    fn choose<'a>(&self, it: &'a Transaction, path: &mut Vec<Chosen<'a>>) -> Result<bool, Refused> {
+    fn choose<'a>(&self, it: &'a Transaction, path: &mut Vec<ChosenStep<'a>>) -> Result<bool, Refused> {
         let mut succeeded = true;
         for comparison in &it.compares {
             succeeded = succeeded && self.holds_for_all(comparison)?;

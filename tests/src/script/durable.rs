@@ -32,7 +32,7 @@ use std::time::Duration;
 
 use common::modes::Mode;
 
-use harness::Stage;
+use harness::DurableHarness;
 
 /// The result of a command. An error fails the script.
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
@@ -109,13 +109,13 @@ impl Command {
 /// Runs one script.
 #[derive(Debug)]
 pub struct Runner {
-    stage: Stage,
+    harness: DurableHarness,
 }
 
 impl Runner {
     /// For a cluster that is created in `mode`.
     pub fn new(mode: Mode) -> Self {
-        Self { stage: Stage::new(mode) }
+        Self { harness: DurableHarness::new(mode) }
     }
 }
 
@@ -123,40 +123,40 @@ impl goldenscript::Runner for Runner {
     type Command = Command;
 
     fn run(&mut self, command: &Command, _context: &goldenscript::Context) -> Outcome<String> {
-        let stage = &mut self.stage;
+        let harness = &mut self.harness;
         match command {
             Command::Cluster { nodes, snapshot_every, log_bytes } => {
-                stage.form(nodes, *snapshot_every, *log_bytes)?;
+                harness.form(nodes, *snapshot_every, *log_bytes)?;
             }
-            Command::Crash(node) => stage.crash(node)?,
-            Command::Start(node) => stage.start(node)?,
-            Command::Stall(node) => stage.stall(node)?,
-            Command::Sync(node) => stage.sync(node)?,
-            Command::Resume(node) => stage.resume(node)?,
-            Command::Disconnect(one, other) => stage.disconnect(one, other)?,
-            Command::Isolate(node) => stage.isolate(node)?,
-            Command::Connect(one, other) => stage.connect(one, other)?,
-            Command::Heal => stage.heal()?,
-            Command::Deliver(from, to) => stage.deliver(from, to)?,
-            Command::Drop(from, to) => drop(stage.network.take(from, to)?),
-            Command::Copy(from, to) => stage.network.copy(from, to)?,
-            Command::Delay(from, to) => stage.network.delay(from, to)?,
-            Command::Late(from, to) => stage.deliver_late(from, to)?,
-            Command::Settle => stage.settle()?,
-            Command::Elect(node) => stage.elect(node)?,
+            Command::Crash(node) => harness.crash(node)?,
+            Command::Start(node) => harness.start(node)?,
+            Command::Stall(node) => harness.stall(node)?,
+            Command::Sync(node) => harness.sync(node)?,
+            Command::Resume(node) => harness.resume(node)?,
+            Command::Disconnect(one, other) => harness.disconnect(one, other)?,
+            Command::Isolate(node) => harness.isolate(node)?,
+            Command::Connect(one, other) => harness.connect(one, other)?,
+            Command::Heal => harness.heal()?,
+            Command::Deliver(from, to) => harness.deliver(from, to)?,
+            Command::Drop(from, to) => drop(harness.network.take(from, to)?),
+            Command::Copy(from, to) => harness.network.copy(from, to)?,
+            Command::Delay(from, to) => harness.network.delay(from, to)?,
+            Command::Late(from, to) => harness.deliver_late(from, to)?,
+            Command::Settle => harness.settle()?,
+            Command::Elect(node) => harness.elect(node)?,
             Command::Live(millis) => {
-                stage.live(Duration::from_millis(*millis))?;
-                stage.narrator.sort_by_node();
+                harness.live(Duration::from_millis(*millis))?;
+                harness.transcript.sort_by_node();
             }
-            Command::Timeout(node) => stage.time_out(node)?,
-            Command::Brief => stage.narrator.is_brief = true,
-            Command::Logs => return Ok(stage.show(transcript::Narrator::log_of)),
-            Command::Versions => return Ok(stage.show(transcript::Narrator::versions_of)),
-            Command::Request(request) => stage.request(request)?,
+            Command::Timeout(node) => harness.time_out(node)?,
+            Command::Brief => harness.transcript.is_brief = true,
+            Command::Logs => return Ok(harness.show(transcript::Transcript::log_of)),
+            Command::Versions => return Ok(harness.show(transcript::Transcript::versions_of)),
+            Command::Request(request) => harness.request(request)?,
         }
         if command.moves_much() {
-            stage.narrator.keep_outcomes();
+            harness.transcript.keep_outcomes();
         }
-        Ok(stage.narrator.take())
+        Ok(harness.transcript.take())
     }
 }

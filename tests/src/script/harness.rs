@@ -22,17 +22,17 @@ use common::value::Value;
 
 use crate::check::{Checks, Network, convergence};
 use crate::describe::Names;
-use crate::host::{Host, Pace, Setup};
+use crate::host::{Host, HeartbeatTiming, Setup};
 
 /// The pace of scripts: round numbers.
-const PACE: Pace = Pace {
+const TIMING: HeartbeatTiming = HeartbeatTiming {
     heartbeat_interval: Duration::from_millis(100),
     election_timeout: Duration::from_millis(500),
 };
 
 /// How nodes are set up: as broadcast mode needs it.
 const SETUP: Setup = Setup {
-    pace: PACE,
+    pace: TIMING,
     mode: Mode::Broadcast,
     snapshot_every: 1_000,
     log_kept_bytes: 0,
@@ -47,11 +47,11 @@ const SETUP: Setup = Setup {
 const SETTLE_MAX: usize = 100_000;
 
 /// What comes of a command: the lines for the script.
-type Told = Result<String, Box<dyn Error>>;
+type ScriptOutput = Result<String, Box<dyn Error>>;
 
 /// What is in flight.
 #[derive(Debug)]
-enum Packet {
+enum BroadcastPacket {
     Message(Message),
     /// The end of the connection, behind all else.
     Close,
@@ -59,19 +59,19 @@ enum Packet {
 
 /// Which messages a script is told; events and answers it is told always.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Telling {
+enum Verbosity {
     All,
     NoMessages,
 }
 
 /// Hosts by name.
 #[derive(Debug)]
-pub(super) struct Stage {
+pub(super) struct BroadcastHarness {
     now: Time,
     hosts: BTreeMap<String, Host>,
     names: Names,
     /// From, to; there is one while `from` believes to be connected.
-    streams: BTreeMap<(String, String), VecDeque<Packet>>,
+    streams: BTreeMap<(String, String), VecDeque<BroadcastPacket>>,
     late: BTreeMap<(String, String), Vec<Message>>,
     /// What the last node that asked to join is answered.
     reception: Option<Reception>,
@@ -82,7 +82,7 @@ pub(super) struct Stage {
     checks: Checks,
 }
 
-impl Default for Stage {
+impl Default for BroadcastHarness {
     fn default() -> Self {
         Self {
             now: Time::default(),
@@ -99,8 +99,8 @@ impl Default for Stage {
     }
 }
 
-impl Stage {
-    pub(super) fn cluster(&mut self, nodes: &[String]) -> Told {
+impl BroadcastHarness {
+    pub(super) fn cluster(&mut self, nodes: &[String]) -> ScriptOutput {
         for (index, node) in nodes.iter().enumerate() {
             if index == 0 {
                 self.bootstrap(node)?;
@@ -117,29 +117,29 @@ impl Stage {
         Ok(format!("ready: {}\n", ready.join(" ")))
     }
 
-    pub(super) fn bootstrap(&mut self, name: &str) -> Told {
+    pub(super) fn bootstrap(&mut self, name: &str) -> ScriptOutput {
         let id = id_of(name)?;
         self.host(name)?.bootstrap(id, ClusterId(0xc1));
         self.start(name)
     }
 
-    pub(super) fn start(&mut self, name: &str) -> Told {
+    pub(super) fn start(&mut self, name: &str) -> ScriptOutput {
         let fresh = NodeId(id_of(name)?.0 + 100 * self.wipes);
         let host = self.host(name)?;
         host.start(fresh, fresh.0).map_err(|error| format!("{error:?}"))?;
         let id = host.id();
         self.names.insert(id, name.to_owned());
-        self.step(name, vec![Input::Start], Telling::All)
+        self.step(name, vec![Input::Start], Verbosity::All)
     }
 
-    pub(super) fn crash(&mut self, name: &str) -> Told {
+    pub(super) fn crash(&mut self, name: &str) -> ScriptOutput {
         let host = self.host(name)?;
         let id = host.id();
         host.end();
         self.checks.on_crash(id);
         for ((from, to), packets) in &mut self.streams {
             if from == name {
-                packets.push_back(Packet::Close);
+                packets.push_back(BroadcastPacket::Close);
             } else if to == name {
                 packets.clear();
             }
@@ -147,31 +147,31 @@ impl Stage {
         Ok(String::new())
     }
 
-    pub(super) fn wipe(&mut self, name: &str) -> Told {
+    pub(super) fn wipe(&mut self, name: &str) -> ScriptOutput {
         self.host(name)?.wipe();
         self.wipes += 1;
         Ok(String::new())
     }
 
-    pub(super) fn deliver(&mut self, from: &str, to: &str, count: usize) -> Told {
+    pub(super) fn deliver(&mut self, from: &str, to: &str, count: usize) -> ScriptOutput {
         let stream = self.streams.get(&pair(from, to)).ok_or("there is no connection")?;
         let count = count.min(stream.len());
         if count == 0 {
             return Err("nothing is on its way".into());
         }
-        let mut told = String::new();
+        let mut output = String::new();
         for _ in 0..count {
-            told += &self.deliver_first(from, to, Telling::All)?;
+            output += &self.deliver_first(from, to, Verbosity::All)?;
         }
-        Ok(told)
+        Ok(output)
     }
 
-    fn deliver_first(&mut self, from: &str, to: &str, telling: Telling) -> Told {
+    fn deliver_first(&mut self, from: &str, to: &str, verbosity: Verbosity) -> ScriptOutput {
         let sender = self.hosts[from].id();
         let stream = self.streams.get_mut(&pair(from, to)).ok_or("there is no connection")?;
         let input = match stream.pop_front().ok_or("nothing is on its way")? {
-            Packet::Message(message) => Input::Message { from: sender, message },
-            Packet::Close => {
+            BroadcastPacket::Message(message) => Input::Message { from: sender, message },
+            BroadcastPacket::Close => {
                 self.streams.remove(&pair(from, to));
                 self.streams.remove(&pair(to, from));
                 Input::PeerDown(sender)
@@ -180,69 +180,69 @@ impl Stage {
         if self.hosts[to].node().is_none() {
             return Ok(String::new());
         }
-        self.step(to, vec![input], telling)
+        self.step(to, vec![input], verbosity)
     }
 
-    pub(super) fn drop_first(&mut self, from: &str, to: &str) -> Told {
+    pub(super) fn drop_first(&mut self, from: &str, to: &str) -> ScriptOutput {
         let stream = self.streams.get_mut(&pair(from, to)).ok_or("there is no connection")?;
         let packet = stream.pop_front().ok_or("nothing is on its way")?;
         Ok(format!("lost: {}\n", self.packet(&packet)))
     }
 
-    pub(super) fn copy_first(&mut self, from: &str, to: &str) -> Told {
+    pub(super) fn copy_first(&mut self, from: &str, to: &str) -> ScriptOutput {
         let stream = self.streams.get(&pair(from, to)).ok_or("there is no connection")?;
-        let Some(Packet::Message(message)) = stream.front() else {
+        let Some(BroadcastPacket::Message(message)) = stream.front() else {
             return Err("no message is on its way".into());
         };
         let message = message.clone();
-        let told = format!("copied: {}\n", self.names.message(&message));
+        let output = format!("copied: {}\n", self.names.message(&message));
         self.late.entry(pair(from, to)).or_default().push(message);
-        Ok(told)
+        Ok(output)
     }
 
-    pub(super) fn deliver_late(&mut self, from: &str, to: &str) -> Told {
+    pub(super) fn deliver_late(&mut self, from: &str, to: &str) -> ScriptOutput {
         let messages = self.late.remove(&pair(from, to)).ok_or("there are no copies")?;
-        let mut told = String::new();
+        let mut output = String::new();
         for message in messages {
             let from = self.hosts[from].id();
             let input = Input::Message { from, message };
-            told += &self.step(to, vec![input], Telling::All)?;
+            output += &self.step(to, vec![input], Verbosity::All)?;
         }
-        Ok(told)
+        Ok(output)
     }
 
-    pub(super) fn settle(&mut self) -> Told {
-        let mut told = String::new();
+    pub(super) fn settle(&mut self) -> ScriptOutput {
+        let mut output = String::new();
         for _ in 0..SETTLE_MAX {
             let next = self.streams.iter().find(|(_, packets)| !packets.is_empty());
             let Some(((from, to), _)) = next else {
-                return Ok(told);
+                return Ok(output);
             };
             let (from, to) = (from.clone(), to.clone());
-            told += &self.deliver_first(&from, &to, Telling::NoMessages)?;
+            output += &self.deliver_first(&from, &to, Verbosity::NoMessages)?;
         }
         Err("it does not settle".into())
     }
 
-    pub(super) fn advance(&mut self, by: Duration) -> Told {
+    pub(super) fn advance(&mut self, by: Duration) -> ScriptOutput {
         let until = self.now + by;
-        let mut told = String::new();
+        let mut output = String::new();
         while let Some(line) = self.tick_next(until)? {
-            told += &line;
+            output += &line;
         }
         self.now = until;
-        Ok(told)
+        Ok(output)
     }
 
-    pub(super) fn live(&mut self, by: Duration) -> Told {
+    pub(super) fn live(&mut self, by: Duration) -> ScriptOutput {
         let until = self.now + by;
-        let mut told = self.settle()?;
+        let mut output = self.settle()?;
         while let Some(line) = self.tick_next(until)? {
-            told += &line;
-            told += &self.settle()?;
+            output += &line;
+            output += &self.settle()?;
         }
         self.now = until;
-        Ok(told)
+        Ok(output)
     }
 
     /// Ticks the node that wants it first, if one does up to `until`.
@@ -255,17 +255,17 @@ impl Stage {
             return Ok(None);
         };
         self.now = self.now.max(at);
-        self.step(&name, vec![Input::Tick], Telling::NoMessages).map(Some)
+        self.step(&name, vec![Input::Tick], Verbosity::NoMessages).map(Some)
     }
 
-    pub(super) fn ask(&mut self, name: &str, request: Request) -> Told {
+    pub(super) fn ask(&mut self, name: &str, request: Request) -> ScriptOutput {
         self.requests += 1;
         let id = RequestId { connection: 1, sequence: self.requests };
         let call = Call::new(request);
-        self.step(name, vec![Input::Request { id, call }], Telling::All)
+        self.step(name, vec![Input::Request { id, call }], Verbosity::All)
     }
 
-    pub(super) fn fill(&mut self, name: &str, keys: usize, bytes: usize) -> Told {
+    pub(super) fn fill(&mut self, name: &str, keys: usize, bytes: usize) -> ScriptOutput {
         for index in 0..keys {
             let mut value = format!("{index}").into_bytes();
             value.resize(bytes, b'.');
@@ -277,7 +277,7 @@ impl Stage {
     }
 
     /// One commit of one node, judged and told.
-    fn step(&mut self, name: &str, inputs: Vec<common::node::Input>, telling: Telling) -> Told {
+    fn step(&mut self, name: &str, inputs: Vec<common::node::Input>, verbosity: Verbosity) -> ScriptOutput {
         let host = self.hosts.get_mut(name).ok_or("there is no such node")?;
         if host.node().is_none() {
             return Err(format!("{name} is down").into());
@@ -286,17 +286,17 @@ impl Stage {
         let node = host.node().expect("it has just run");
         let judged = self.checks.on_batch(host.id(), &inputs, &outbox, node);
         judged.map_err(|violation| violation.to_string())?;
-        let told = self.tell(name, &outbox, telling);
+        let output = self.tell(name, &outbox, verbosity);
         self.carry_out(name, outbox)?;
-        Ok(told)
+        Ok(output)
     }
 
-    fn tell(&self, name: &str, outbox: &Outbox<Node>, telling: Telling) -> String {
+    fn tell(&self, name: &str, outbox: &Outbox<Node>, verbosity: Verbosity) -> String {
         let mut lines = String::new();
         for event in outbox.events() {
             lines += &format!("{name}: {}\n", self.names.event(event));
         }
-        for envelope in outbox.messages.iter().filter(|_| telling == Telling::All) {
+        for envelope in outbox.messages.iter().filter(|_| verbosity == Verbosity::All) {
             let to = envelope.to.as_slice().iter().map(|peer| self.names.of(*peer));
             let to: Vec<String> = to.collect();
             let message = self.names.message(&envelope.message);
@@ -313,7 +313,7 @@ impl Stage {
             for peer in envelope.to.as_slice() {
                 let to = self.names.of(*peer);
                 if let Some(stream) = self.streams.get_mut(&pair(name, &to)) {
-                    stream.push_back(Packet::Message(envelope.message.clone()));
+                    stream.push_back(BroadcastPacket::Message(envelope.message.clone()));
                 }
             }
         }
@@ -327,7 +327,7 @@ impl Stage {
         for peer in outbox.disconnects {
             let to = self.names.of(peer);
             if let Some(stream) = self.streams.get_mut(&pair(name, &to)) {
-                stream.push_back(Packet::Close);
+                stream.push_back(BroadcastPacket::Close);
             }
         }
         Ok(())

@@ -11,13 +11,13 @@ use common::storage::snapshot::Content;
 
 use super::network::Packet;
 use super::credentials::HIDEOUT;
-use super::world::{Happening, World};
+use super::world::{ScheduledEvent, World};
 use crate::host::key_of;
 
 /// Something beside a loop that is done, or has come to its next stage. It was begun by one
 /// process, and is lost with it.
 #[derive(Debug)]
-pub(super) enum Work {
+pub(super) enum BackgroundTask {
     /// A snapshot is to be on the disk.
     Write(Snapshot),
     /// The newest snapshot begins its way to a member.
@@ -38,11 +38,11 @@ impl World {
         match task {
             Task::WriteSnapshot(snapshot) => {
                 let after = self.dice.between(Duration::ZERO, pause * 3);
-                self.later(index, after, Work::Write(snapshot));
+                self.later(index, after, BackgroundTask::Write(snapshot));
             }
             Task::SendSnapshot(to) => {
                 let after = self.dice.between(Duration::ZERO, pause);
-                self.later(index, after, Work::Send(to));
+                self.later(index, after, BackgroundTask::Send(to));
             }
             Task::MakeKey => {
                 let key = key_of(self.dice.draw());
@@ -50,7 +50,7 @@ impl World {
             }
             Task::Verify(node, _, address) => {
                 let after = self.dice.between(Duration::ZERO, pause);
-                self.later(index, after, Work::Verify(node, address));
+                self.later(index, after, BackgroundTask::Verify(node, address));
             }
             Task::Receive(node, reception) => self.receive(index, node, reception),
             Task::Release(kind, mark) => {
@@ -62,40 +62,40 @@ impl World {
         }
     }
 
-    fn later(&mut self, index: usize, after: Duration, work: Work) {
+    fn later(&mut self, index: usize, after: Duration, work: BackgroundTask) {
         let life = self.machines[index].life;
         let at = self.now + after;
-        self.agenda.put(at, Happening::Work { index, life, work });
+        self.event_queue.put(at, ScheduledEvent::Work { index, life, work });
     }
 
     pub(super) fn give_later(&mut self, index: usize, after: Duration, input: common::node::Input) {
-        self.later(index, after, Work::Tell(Box::new(input)));
+        self.later(index, after, BackgroundTask::Tell(Box::new(input)));
     }
 
     pub(super) fn stop_later(&mut self, index: usize, after: Duration) {
-        self.later(index, after, Work::Stop);
+        self.later(index, after, BackgroundTask::Stop);
     }
 
     /// Goes on with `work`, unless the process that began it is gone.
-    pub(super) fn go_on(&mut self, index: usize, life: u64, work: Work) {
+    pub(super) fn go_on(&mut self, index: usize, life: u64, work: BackgroundTask) {
         let machine = &self.machines[index];
         if machine.life != life || !machine.is_up() {
-            if let Work::Receive { sender, life, .. } = work {
+            if let BackgroundTask::Receive { sender, life, .. } = work {
                 let to = machine.host.id();
                 self.tell_of_snapshot(sender, life, Input::SnapshotSent { to, index: None });
             }
             return;
         }
         match work {
-            Work::Write(Snapshot::Raft(snapshot)) => self.write_snapshot(index, &*snapshot),
-            Work::Write(Snapshot::Causal(snapshot)) => self.write_snapshot(index, &*snapshot),
-            Work::Send(to) => self.send_snapshot(index, to),
-            Work::Receive { sender, life, clock, frames } => {
+            BackgroundTask::Write(Snapshot::Raft(snapshot)) => self.write_snapshot(index, &*snapshot),
+            BackgroundTask::Write(Snapshot::Causal(snapshot)) => self.write_snapshot(index, &*snapshot),
+            BackgroundTask::Send(to) => self.send_snapshot(index, to),
+            BackgroundTask::Receive { sender, life, clock, frames } => {
                 self.machines[index].host.hear(clock);
                 self.receive_snapshot(index, &frames, sender, life);
             }
-            Work::Tell(input) => self.give(index, *input),
-            Work::Verify(node, address) => {
+            BackgroundTask::Tell(input) => self.give(index, *input),
+            BackgroundTask::Verify(node, address) => {
                 let answers = address == HIDEOUT
                     || self.machine_at(&address).is_some_and(|at| {
                         let there = &self.machines[at];
@@ -105,7 +105,7 @@ impl World {
                 let outcome = if answers { Ok(()) } else { Err("nobody answers".to_owned()) };
                 self.give(index, Input::Verified { node, outcome });
             }
-            Work::Stop => self.end(index),
+            BackgroundTask::Stop => self.end(index),
         }
     }
 
@@ -118,7 +118,7 @@ impl World {
             Ok(()) => self.give(index, Input::written(C::KIND, Some(snapshot.mark()))),
             Err(error) if is_full(&error) => {
                 let pause = self.profile.pace.election_timeout;
-                self.later(index, pause, Work::Tell(Box::new(Input::written(C::KIND, None))));
+                self.later(index, pause, BackgroundTask::Tell(Box::new(Input::written(C::KIND, None))));
             }
             Err(_) => self.crash(index, false),
         }
@@ -141,7 +141,7 @@ impl World {
         let delay = self.dice.between(Duration::ZERO, self.profile.pace.election_timeout);
         let life = self.machines[index].life;
         let clock = self.machines[index].host.node().map_or(0, Node::clock);
-        let work = Work::Receive { sender: index, life, clock, frames };
+        let work = BackgroundTask::Receive { sender: index, life, clock, frames };
         self.later(target, delay, work);
         self.statistics.snapshots_sent += 1;
     }
@@ -169,9 +169,9 @@ impl World {
 
     /// The connection tells the sender what came of a snapshot, or breaks.
     fn tell_of_snapshot(&mut self, index: usize, life: u64, input: common::node::Input) {
-        let work = Work::Tell(Box::new(input));
+        let work = BackgroundTask::Tell(Box::new(input));
         let at = self.now + self.profile.delay_max;
-        self.agenda.put(at, Happening::Work { index, life, work });
+        self.event_queue.put(at, ScheduledEvent::Work { index, life, work });
     }
 
     /// The node was removed: its daemon ends for good, and only an empty disk can join again.
@@ -219,6 +219,6 @@ impl World {
     pub(super) fn restart_later(&mut self, index: usize) {
         let election = self.profile.pace.election_timeout;
         let away = self.dice.between(Duration::from_millis(1), election * 3);
-        self.agenda.put(self.now + away, Happening::Start(index));
+        self.event_queue.put(self.now + away, ScheduledEvent::Start(index));
     }
 }

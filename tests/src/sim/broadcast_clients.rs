@@ -13,7 +13,7 @@ use common::ops::request::{Call, Request};
 use common::protocol::{Input, RequestId};
 use common::value::Value;
 
-use super::world::{Happening, World};
+use super::world::{ScheduledEvent, World};
 
 /// Clients that are there at the same time.
 const SESSIONS: usize = 4;
@@ -23,15 +23,15 @@ const RECENT: usize = 8;
 
 /// All clients.
 #[derive(Debug, Default)]
-pub(super) struct Clients {
-    sessions: [Session; SESSIONS],
+pub(super) struct BroadcastClients {
+    sessions: [BroadcastClient; SESSIONS],
     connections: u64,
     values: u64,
 }
 
 /// A client's connection to a node.
 #[derive(Debug, Default)]
-struct Session {
+struct BroadcastClient {
     machine: usize,
     /// Of the machine; none has the first, so a new client has no connection.
     life: u64,
@@ -46,7 +46,7 @@ impl World {
             return;
         }
         let next = self.now + self.dice.about(self.profile.operations);
-        self.agenda.put(next, Happening::Operation);
+        self.event_queue.put(next, ScheduledEvent::Operation);
         let client = self.dice.below(SESSIONS);
         if !self.is_connected(client) || self.dice.chance(0.05) {
             self.connect_client(client);
@@ -78,14 +78,14 @@ impl World {
 
     fn connect_client(&mut self, client: usize) {
         if self.is_connected(client) {
-            let Session { machine, connection, sequence, .. } = self.clients.sessions[client];
+            let BroadcastClient { machine, connection, sequence, .. } = self.clients.sessions[client];
             for sequence in 1..=sequence {
                 self.give(machine, Input::Abandoned(RequestId { connection, sequence }));
             }
         }
         self.clients.connections += 1;
         let machine = self.draw_machine();
-        self.clients.sessions[client] = Session {
+        self.clients.sessions[client] = BroadcastClient {
             machine,
             life: self.machines[machine].life,
             connection: self.clients.connections,

@@ -26,7 +26,7 @@ use common::value::Value;
 use serde::de::IgnoredAny;
 
 use super::raft_clients::{CALLERS, TIMEOUT, line_of, lost};
-use super::world::{Happening, World};
+use super::world::{ScheduledEvent, World};
 use crate::check::causal::sessions::SessionCheck;
 
 /// The rules of the prefixes below which clients write.
@@ -38,24 +38,24 @@ const RULES_PERIOD: Duration = Duration::from_millis(200);
 
 /// All clients of causal mode.
 #[derive(Debug, Default)]
-pub(super) struct Sessions {
-    all: [Session; CALLERS],
+pub(super) struct CausalClients {
+    all: [CausalClient; CALLERS],
 }
 
 #[derive(Debug, Default)]
-struct Session {
+struct CausalClient {
     /// When it does something; what was planned before does not count.
     turn: common::time::Time,
     /// Made for its first write.
     ids: Option<RequestIds>,
     seen: Seen,
     check: SessionCheck,
-    open: Option<Open>,
+    open: Option<OpenCausalCall>,
 }
 
 /// Something that was asked.
 #[derive(Debug)]
-struct Open {
+struct OpenCausalCall {
     call: Call,
     /// Only for a write that the library repeats.
     attempts: Option<Attempts>,
@@ -67,7 +67,7 @@ struct Open {
     is_cut_off: bool,
 }
 
-impl Sessions {
+impl CausalClients {
     /// A process is gone: nobody will hear of what was asked of it.
     pub(super) fn on_crash(&mut self, machine: usize) {
         for open in self.all.iter_mut().filter_map(|session| session.open.as_mut()) {
@@ -82,7 +82,7 @@ impl Sessions {
     }
 }
 
-impl Session {
+impl CausalClient {
     /// Takes the last answer to a request of the session.
     fn note(&mut self, answer: &Answer, line: &[u8]) -> Result<(), Violation> {
         let Answer::Reply(_, outcome) = answer else { return Ok(()) };
@@ -120,13 +120,13 @@ impl World {
             let id = self.callers.connect();
             self.give(at, Input::Request { id, call: Call::new(request) });
         }
-        self.agenda.put(self.now + RULES_PERIOD, Happening::Rules);
+        self.event_queue.put(self.now + RULES_PERIOD, ScheduledEvent::Rules);
     }
 
     pub(super) fn plan_causal_turn(&mut self, session: usize, pause: Duration) {
         let at = self.now + pause;
         self.sessions.all[session].turn = at;
-        self.agenda.put(at, Happening::Turn(session));
+        self.event_queue.put(at, ScheduledEvent::Turn(session));
     }
 
     /// A client asks something, tries again, or gives up waiting.
@@ -152,7 +152,7 @@ impl World {
         }
     }
 
-    fn draw_causal_open(&mut self, session: usize) -> Open {
+    fn draw_causal_open(&mut self, session: usize) -> OpenCausalCall {
         let (id, machine) = (Some(Id::Unsigned(1)), self.draw_machine());
         let (attempts, is_of_session, server, is_cut_off) = (None, false, None, false);
         if self.is_storm
@@ -160,7 +160,7 @@ impl World {
             && let Some(call) = self.draw_at_bound()
         {
             let call = Call { id, ..call };
-            return Open { call, attempts, is_of_session, machine, server, is_cut_off };
+            return OpenCausalCall { call, attempts, is_of_session, machine, server, is_cut_off };
         }
         let mut request = self.draw_causal_request();
         // One client knows nothing of sessions, and others do without theirs now and then.
@@ -176,10 +176,10 @@ impl World {
             Attempts::new(self.now, call.clone(), self.now + TIMEOUT, policy, ids)
         });
         self.statistics.operations += 1;
-        Open { call, attempts, is_of_session, machine, server, is_cut_off }
+        OpenCausalCall { call, attempts, is_of_session, machine, server, is_cut_off }
     }
 
-    fn try_at(&mut self, session: usize, mut open: Open) {
+    fn try_at(&mut self, session: usize, mut open: OpenCausalCall) {
         let machine = &self.machines[open.machine];
         if !machine.is_up() || !machine.has_begun() {
             return self.on_causal_loss(session, open, Applied::No); // Nobody listens there.
@@ -199,7 +199,7 @@ impl World {
         self.plan_causal_turn(session, patience);
     }
 
-    fn count_late(&mut self, open: &Open) {
+    fn count_late(&mut self, open: &OpenCausalCall) {
         let causal = self.machines[open.machine].host.node().and_then(common::node::Node::causal);
         if let (Some(causal), Some(context)) = (causal, open.call.request.context())
             && !context.is_covered_by(causal.clock())
@@ -209,14 +209,14 @@ impl World {
     }
 
     /// No answer comes. A request without retries ends without an outcome.
-    fn on_causal_loss(&mut self, session: usize, mut open: Open, applied: Applied) {
+    fn on_causal_loss(&mut self, session: usize, mut open: OpenCausalCall, applied: Applied) {
         let ids = self.sessions.ids(session);
         let step = open.attempts.as_mut().map(|it| it.on_error(self.now, lost(applied), ids));
         self.follow_causal_step(session, open, step);
     }
 
     /// Does what the library says, unless the client is stopped.
-    fn follow_causal_step(&mut self, session: usize, open: Open, step: Option<Step<IgnoredAny>>) {
+    fn follow_causal_step(&mut self, session: usize, open: OpenCausalCall, step: Option<Step<IgnoredAny>>) {
         let mut pause = self.dice.about(self.profile.operations);
         match step {
             Some(Step::Retry(after)) if self.dice.chance(0.9) => {
@@ -236,7 +236,7 @@ impl World {
         answer: &Answer,
     ) -> Result<(), Violation> {
         let life = self.machines[index].life;
-        let is_it = |open: &Open| open.machine == index && open.server == Some((life, id));
+        let is_it = |open: &OpenCausalCall| open.machine == index && open.server == Some((life, id));
         let mut all = self.sessions.all.iter();
         let found = all.position(|session| session.open.as_ref().is_some_and(is_it));
         let (Some(session), Answer::Reply(_, outcome)) = (found, answer) else { return Ok(()) };

@@ -15,7 +15,7 @@ use common::check::Violation;
 use super::world::World;
 
 /// For how many election timeouts a cluster without faults may take until all have all writes.
-const PATIENCE: u32 = 8;
+const HEALING_TIMEOUTS_MAX: u32 = 8;
 
 /// For how many a node that is dead may be taken for alive.
 const DETECTION: u32 = 20;
@@ -89,7 +89,7 @@ impl World {
 
     /// Liveness: each write that any member has comes to all, and all show the same.
     fn converge(&mut self, durable: &VectorClock) -> Result<(), Violation> {
-        let until = self.now + self.profile.pace.election_timeout * PATIENCE;
+        let until = self.now + self.profile.pace.election_timeout * HEALING_TIMEOUTS_MAX;
         while let Some(what) = self.difference(durable) {
             let step = self.now + self.profile.pace.heartbeat_interval;
             if step > until {

@@ -14,14 +14,14 @@ use super::profile::Profile;
 
 /// The checkers of the lab.
 #[derive(Debug)]
-pub(super) enum Judge {
+pub(super) enum ModeCheckers {
     Broadcast(Box<Checks>),
     Raft(Box<RaftChecks>),
     /// Raft runs beside it, for the members and the modes.
     Causal(Box<(RaftChecks, CausalChecks)>),
 }
 
-impl Judge {
+impl ModeCheckers {
     pub(super) fn new(lab: Lab, profile: &Profile, has_model: bool) -> Self {
         match lab {
             Lab::Broadcast if profile.is_lossless() => {

@@ -14,7 +14,7 @@ use common::check::Violation;
 use super::gateways;
 use super::lab::Lab;
 use super::network::Packet;
-use super::world::{Happening, World};
+use super::world::{ScheduledEvent, World};
 
 impl World {
     /// Some of the inbox, and a tick if it is due, go into one commit.
@@ -113,7 +113,7 @@ impl World {
         } else {
             self.dice.between(Duration::ZERO, self.profile.sync_max)
         };
-        self.agenda.put(self.now + took, Happening::Synced { index, life: machine.life, group });
+        self.event_queue.put(self.now + took, ScheduledEvent::Synced { index, life: machine.life, group });
         true
     }
 
@@ -130,7 +130,7 @@ impl World {
         }
         if machine.is_disk_hung {
             let later = self.now + self.profile.pace.election_timeout;
-            self.agenda.put(later, Happening::Synced { index, life, group });
+            self.event_queue.put(later, ScheduledEvent::Synced { index, life, group });
             return Ok(());
         }
         if machine.host.disk_mut().work(usize::MAX).is_err() {

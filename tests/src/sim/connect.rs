@@ -13,7 +13,7 @@ use common::identity::NodeId;
 use common::protocol::Input;
 
 use super::network::{Arrival, ConnectionId, End, Packet, Side};
-use super::world::{Happening, World};
+use super::world::{ScheduledEvent, World};
 
 /// A machine that dials another, and says who it is.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ impl World {
         }
         let heartbeat = self.profile.pace.heartbeat_interval;
         let pause = self.dice.between(heartbeat / 8, heartbeat / 4);
-        self.agenda.put(self.now + pause, Happening::LookAround(index));
+        self.event_queue.put(self.now + pause, ScheduledEvent::LookAround(index));
     }
 
     /// Its hello is on its way; the answer comes as [`Task::Receive`].
@@ -101,7 +101,7 @@ impl World {
         if !is_cut {
             let delay = self.dice.between(self.profile.delay_max / 4, self.profile.delay_max);
             let dial = Dial { from, life, to, hello };
-            self.agenda.put(self.now + delay, Happening::Dialled(Box::new(dial)));
+            self.event_queue.put(self.now + delay, ScheduledEvent::Dialled(Box::new(dial)));
         }
     }
 
@@ -215,7 +215,7 @@ impl World {
         for at in network.send(self.now, endpoint, &packet, &self.profile, dice, statistics) {
             let packet = packet.clone();
             let arrival = Arrival { connection, to, packet };
-            self.agenda.put(at, Happening::Arrived(arrival));
+            self.event_queue.put(at, ScheduledEvent::Arrived(arrival));
         }
     }
 
@@ -230,7 +230,7 @@ impl World {
         let times = (1..).map(|count| begun + pace.heartbeat_interval / 2 * count);
         for at in times.take_while(|at| *at < begun + time) {
             let arrival = Arrival { connection, to, packet: Packet::Fragment };
-            self.agenda.put(at, Happening::Arrived(arrival));
+            self.event_queue.put(at, ScheduledEvent::Arrived(arrival));
         }
     }
 

@@ -32,7 +32,7 @@ const OPERATOR: u64 = u64::MAX - 1;
 
 /// What the operator and the intruders know.
 #[derive(Debug, Default)]
-pub(super) struct Trust {
+pub(super) struct Credentials {
     requests: u64,
     /// For which machine an invitation is being made; `None` for one that is expired at once.
     asked: BTreeMap<RequestId, Option<usize>>,
@@ -47,7 +47,7 @@ pub(super) struct Trust {
     intruders: BTreeSet<NodeId>,
 }
 
-impl Trust {
+impl Credentials {
     /// Takes an answer, if it is the operator's.
     pub(super) fn hear(&mut self, id: RequestId, answer: &Answer) -> bool {
         if let (Some(machine), Answer::Reply(_, Ok(Reply::Invited(it)))) =

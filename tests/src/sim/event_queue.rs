@@ -6,12 +6,12 @@ use common::time::Time;
 
 /// Things that will happen. Of two at the same time, the one that was put down first comes first.
 #[derive(Debug)]
-pub(super) struct Agenda<T> {
+pub(super) struct EventQueue<T> {
     entries: BTreeMap<(Time, u64), T>,
     count: u64,
 }
 
-impl<T> Agenda<T> {
+impl<T> EventQueue<T> {
     pub(super) fn new() -> Self {
         Self { entries: BTreeMap::new(), count: 0 }
     }

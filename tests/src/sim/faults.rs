@@ -7,11 +7,11 @@ use common::time::Time;
 use crate::disk::DiskFailure;
 
 use super::network::Side;
-use super::world::{Happening, World};
+use super::world::{ScheduledEvent, World};
 
 /// A kind of fault that happens by itself from time to time, and what ends one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mischief {
+pub(super) enum SimulatedFault {
     Break,
     Crash,
     FailDisk,
@@ -34,81 +34,81 @@ pub(super) enum Mischief {
 
 impl World {
     pub(super) fn plan_mischief(&mut self) {
-        for mischief in [
-            Mischief::Break,
-            Mischief::Crash,
-            Mischief::FailDisk,
-            Mischief::Partition,
-            Mischief::Pause,
-            Mischief::StepClock,
-            Mischief::FillDisk,
-            Mischief::RemoveMember,
-            Mischief::Transfer,
-            Mischief::RetireDaemon,
-            Mischief::Intrude,
-            Mischief::RotateKey,
+        for fault in [
+            SimulatedFault::Break,
+            SimulatedFault::Crash,
+            SimulatedFault::FailDisk,
+            SimulatedFault::Partition,
+            SimulatedFault::Pause,
+            SimulatedFault::StepClock,
+            SimulatedFault::FillDisk,
+            SimulatedFault::RemoveMember,
+            SimulatedFault::Transfer,
+            SimulatedFault::RetireDaemon,
+            SimulatedFault::Intrude,
+            SimulatedFault::RotateKey,
         ] {
-            self.plan(mischief);
+            self.plan(fault);
         }
     }
 
     /// Lets a kind of fault happen once more, if this seed brings it.
-    fn plan(&mut self, mischief: Mischief) {
-        let period = match mischief {
-            Mischief::Break => self.profile.breaks,
-            Mischief::Crash => self.profile.crashes,
-            Mischief::FailDisk => self.profile.disk_failures,
-            Mischief::Partition => self.profile.partitions,
-            Mischief::Pause => self.profile.pauses,
-            Mischief::StepClock => self.profile.clock_steps,
-            Mischief::FillDisk => self.profile.disk_full,
-            Mischief::RemoveMember => self.profile.removals,
-            Mischief::Transfer => self.profile.transfers,
-            Mischief::RetireDaemon => self.profile.retirements,
+    fn plan(&mut self, fault: SimulatedFault) {
+        let period = match fault {
+            SimulatedFault::Break => self.profile.breaks,
+            SimulatedFault::Crash => self.profile.crashes,
+            SimulatedFault::FailDisk => self.profile.disk_failures,
+            SimulatedFault::Partition => self.profile.partitions,
+            SimulatedFault::Pause => self.profile.pauses,
+            SimulatedFault::StepClock => self.profile.clock_steps,
+            SimulatedFault::FillDisk => self.profile.disk_full,
+            SimulatedFault::RemoveMember => self.profile.removals,
+            SimulatedFault::Transfer => self.profile.transfers,
+            SimulatedFault::RetireDaemon => self.profile.retirements,
             // The specifications that traces are held against know neither.
-            Mischief::Intrude | Mischief::RotateKey if self.recorder.is_tracing() => None,
-            Mischief::Intrude => Some(self.profile.pace.election_timeout / 2),
-            Mischief::RotateKey => Some(self.profile.pace.election_timeout * 4),
-            Mischief::Reunite | Mischief::Resume(_) | Mischief::FreeDisk(_) => None,
+            SimulatedFault::Intrude | SimulatedFault::RotateKey if self.recorder.is_tracing() => None,
+            SimulatedFault::Intrude => Some(self.profile.pace.election_timeout / 2),
+            SimulatedFault::RotateKey => Some(self.profile.pace.election_timeout * 4),
+            SimulatedFault::Reunite | SimulatedFault::Resume(_) | SimulatedFault::FreeDisk(_) => None,
         };
         if let Some(period) = period {
             let at = self.now + self.dice.about(period);
-            self.agenda.put(at, Happening::Mischief(mischief));
+            self.event_queue.put(at, ScheduledEvent::Mischief(fault));
         }
     }
 
-    pub(super) fn make_mischief(&mut self, mischief: Mischief) {
+    pub(super) fn make_mischief(&mut self, fault: SimulatedFault) {
         if !self.is_chaos {
             return;
         }
         let victim = self.dice.below(self.machines.len());
-        match mischief {
-            Mischief::Break => self.break_connection(),
-            Mischief::Crash if self.machines[victim].is_up() => self.crash_for_a_while(victim),
-            Mischief::Crash => {}
-            Mischief::FailDisk => {
+        match fault {
+            SimulatedFault::Break => self.break_connection(),
+            SimulatedFault::Crash if self.machines[victim].is_up() => self.crash_for_a_while(victim),
+            SimulatedFault::Crash => {}
+            SimulatedFault::FailDisk => {
                 let when = self.dice.pick(&[DiskFailure::Before, DiskFailure::After]);
                 let changes = u32::from(self.dice.chance(0.5));
                 self.machines[victim].host.disk_mut().set_failure_after(changes, when);
                 self.statistics.disk_failures += 1;
             }
-            Mischief::Partition => self.partition(),
-            Mischief::Reunite => self.reunite(),
-            Mischief::Pause => self.pause(victim),
-            Mischief::StepClock => {
+            SimulatedFault::Partition => self.partition(),
+            SimulatedFault::Reunite => self.reunite(),
+            SimulatedFault::Pause => self.pause(victim),
+            SimulatedFault::StepClock => {
                 let ahead = self.dice.pick(&[0, 3_600, 30 * 86_400].map(Duration::from_secs));
                 self.machines[victim].host.set_wall(ahead);
             }
-            Mischief::Resume(machine) => self.resume(machine),
-            Mischief::FillDisk => self.fill_disk(victim),
-            Mischief::FreeDisk(machine) => self.free_disk(machine),
-            Mischief::RemoveMember => self.remove_member(victim),
-            Mischief::Transfer => self.transfer(victim),
-            Mischief::RetireDaemon => self.retire_daemon(victim),
-            Mischief::Intrude => self.intrude(victim),
-            Mischief::RotateKey => self.rotate_key(victim),
+            SimulatedFault::Resume(machine) => self.resume(machine),
+            SimulatedFault::FillDisk => self.fill_disk(victim),
+            SimulatedFault::FreeDisk(machine) => self.free_disk(machine),
+            SimulatedFault::RemoveMember => self.remove_member(victim),
+            SimulatedFault::Transfer => self.transfer(victim),
+            SimulatedFault::RetireDaemon => self.retire_daemon(victim),
+            SimulatedFault::Intrude => self.intrude(victim),
+            SimulatedFault::RotateKey => self.rotate_key(victim),
         }
-        self.plan(mischief);
+        self.plan(fault);
     }
 
     /// Resets a connection: what is on its way is lost, and both ends notice.
@@ -181,7 +181,7 @@ impl World {
         self.statistics.partitions += 1;
         let election = self.profile.pace.election_timeout;
         let end = self.now + self.dice.between(Duration::ZERO, election * 4);
-        self.agenda.put(end, Happening::Mischief(Mischief::Reunite));
+        self.event_queue.put(end, ScheduledEvent::Mischief(SimulatedFault::Reunite));
     }
 
     /// Ends all partitions; what they held back goes on its way.
@@ -202,7 +202,7 @@ impl World {
         self.statistics.pauses += 1;
         let election = self.profile.pace.election_timeout;
         let end = self.now + self.dice.between(Duration::ZERO, election * 2);
-        self.agenda.put(end, Happening::Mischief(Mischief::Resume(victim)));
+        self.event_queue.put(end, ScheduledEvent::Mischief(SimulatedFault::Resume(victim)));
     }
 
     /// A machine that stood still goes on.

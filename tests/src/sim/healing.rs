@@ -13,7 +13,7 @@ use super::world::World;
 
 /// For how many election timeouts a cluster without faults may take to be whole. A node looks for
 /// others for ten of them before it serves in doubt; the rest is for those that wait for it.
-const PATIENCE: u32 = 40;
+const HEALING_TIMEOUTS_MAX: u32 = 40;
 
 /// Which connection asks after the chaos; clients count theirs up from 1.
 const INQUIRER: u64 = u64::MAX;
@@ -84,7 +84,7 @@ impl World {
 
     /// Liveness: every node is ready within a bound, and sees that all are. TLA+: `SyncCompletes`.
     fn become_whole(&mut self) -> Result<(), Violation> {
-        let until = self.now + self.profile.pace.election_timeout * PATIENCE;
+        let until = self.now + self.profile.pace.election_timeout * HEALING_TIMEOUTS_MAX;
         let count = self.ours().count();
         let is_whole = |world: &Self| world.ours().all(|m| m.sees_all_up(count));
         if self.run(until, is_whole)? {
@@ -111,7 +111,7 @@ impl World {
     /// Repair: each node merges the states of all others. One that is at it already says so, and
     /// is asked again.
     fn sync_everywhere(&mut self) -> Result<(), Violation> {
-        let until = self.now + self.profile.pace.election_timeout * PATIENCE;
+        let until = self.now + self.profile.pace.election_timeout * HEALING_TIMEOUTS_MAX;
         let mut left = self.our_indices();
         while !left.is_empty() {
             let answers = self.inquire(&left, &Request::Sync(Sync::new()), until)?;
@@ -153,7 +153,7 @@ impl World {
     /// What nodes tell of themselves is so: they hold the same, and nothing is missed any more.
     fn judge_status(&mut self) -> Result<(), Violation> {
         let all = self.our_indices();
-        let until = self.now + self.profile.pace.election_timeout * PATIENCE;
+        let until = self.now + self.profile.pace.election_timeout * HEALING_TIMEOUTS_MAX;
         let mut hashes = Vec::new();
         for (_, answer) in self.inquire(&all, &Request::Status, until)? {
             let Answer::Reply(_, Ok(Reply::Status(status))) = answer else {

@@ -15,7 +15,7 @@ use common::key::Key;
 use common::ops::request::Request;
 
 use super::lab::Lab;
-use network::{Counts, Crowd, id_of};
+use network::{TrafficCounts, LargeCluster, id_of};
 
 /// How long each of the scenes lasts that count messages or mistakes.
 const SCENE: Duration = Duration::from_secs(10);
@@ -37,7 +37,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// The results of a run. Each time is that until the last member has closed its link.
 #[derive(Debug, Clone)]
-pub struct Figures {
+pub struct DetectionResults {
     /// Messages that a member sends in a second: the median, and the most.
     pub idle: (f64, f64),
     /// The last member hangs: an observer, if there are any.
@@ -51,14 +51,14 @@ pub struct Figures {
     /// The time until a member names a link that has begun to work in one direction only.
     pub one_way: Duration,
     /// The mistakes while messages are lost, and the median of messages in a second.
-    pub lossy: (Mistakes, f64),
+    pub lossy: (FalseSuspicions, f64),
     /// The mistakes while one member after another pauses.
-    pub paused: Mistakes,
+    pub paused: FalseSuspicions,
 }
 
 /// What members have concluded of healthy ones.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Mistakes {
+pub struct FalseSuspicions {
     /// The questions, repetitions included.
     pub probes: u64,
     /// How often a member was shown as suspected. Only clusters with a log show that.
@@ -72,28 +72,28 @@ pub struct Mistakes {
 /// # Errors
 ///
 /// A failure was not detected in time, or the cluster did not heal.
-pub fn run(lab: Lab, members: usize, seed: u64) -> Result<Figures, Violation> {
-    let mut crowd = Crowd::new(seed::nodes(lab, members, seed), seed);
-    crowd.connect_all();
-    heal(&mut crowd)?;
-    crowd.take_counts();
-    crowd.pass(SCENE);
-    let counts = crowd.take_counts();
+pub fn run(lab: Lab, members: usize, seed: u64) -> Result<DetectionResults, Violation> {
+    let mut sim = LargeCluster::new(seed::nodes(lab, members, seed), seed);
+    sim.connect_all();
+    heal(&mut sim)?;
+    sim.take_counts();
+    sim.pass(SCENE);
+    let counts = sim.take_counts();
     if mistakes(&counts).suspicions + counts.closed > 0 {
         return Err(Violation { property: "an idle cluster is calm", what: format!("{counts:?}") });
     }
     let last = members - 1;
     let group: Vec<usize> = (members - (members / 4).min(10)..members).collect();
-    let (hung, leader) = (hang(&mut crowd, &[last])?, crowd.leader());
-    Ok(Figures {
+    let (hung, leader) = (hang(&mut sim, &[last])?, sim.leader());
+    Ok(DetectionResults {
         idle: rates(&counts),
         hung,
-        hung_leader: hang(&mut crowd, &[leader])?,
-        hung_group: hang(&mut crowd, &group)?,
-        partition: partition(&mut crowd, members - members.div_ceil(10))?,
-        one_way: one_way(&mut crowd, last, members / 2)?,
-        lossy: lose(&mut crowd)?,
-        paused: pause(&mut crowd),
+        hung_leader: hang(&mut sim, &[leader])?,
+        hung_group: hang(&mut sim, &group)?,
+        partition: partition(&mut sim, members - members.div_ceil(10))?,
+        one_way: one_way(&mut sim, last, members / 2)?,
+        lossy: lose(&mut sim)?,
+        paused: pause(&mut sim),
     })
 }
 
@@ -104,125 +104,125 @@ pub fn run(lab: Lab, members: usize, seed: u64) -> Result<Figures, Violation> {
 ///
 /// One kept its link for a whole rotation of probes, or the cluster did not heal.
 pub fn forward_over_dead_links(members: usize, seed: u64) -> Result<Duration, Violation> {
-    let mut crowd = Crowd::new(seed::nodes(Lab::Raft, members, seed), seed);
-    crowd.connect_all();
+    let mut sim = LargeCluster::new(seed::nodes(Lab::Raft, members, seed), seed);
+    sim.connect_all();
     let rotation = ROTATION_STEP * u32::try_from(members).expect("a few hundred");
     let mut longest = Duration::ZERO;
     for observer in members - 3..members {
-        heal(&mut crowd)?;
-        let leader = crowd.leader();
-        crowd.blocked.extend([(observer, leader), (leader, observer)]);
-        crowd.request(observer, Request::get(Key::try_from("a").expect("a key"), None));
-        let took = wait(&mut crowd, rotation, "a dead link to the leader is closed", |crowd| {
-            !crowd.is_linked(observer, leader)
+        heal(&mut sim)?;
+        let leader = sim.leader();
+        sim.blocked.extend([(observer, leader), (leader, observer)]);
+        sim.request(observer, Request::get(Key::try_from("a").expect("a key"), None));
+        let took = wait(&mut sim, rotation, "a dead link to the leader is closed", |sim| {
+            !sim.is_linked(observer, leader)
         })?;
         longest = longest.max(took);
     }
     Ok(longest)
 }
 
-fn hang(crowd: &mut Crowd, victims: &[usize]) -> Result<Duration, Violation> {
-    victims.iter().for_each(|victim| crowd.pause(*victim));
-    let took = wait(crowd, DETECTION_MAX, "a hung member is given up by all", |crowd| {
-        let mut others = (0..crowd.len()).filter(|at| !victims.contains(at));
-        others.all(|at| victims.iter().all(|victim| !crowd.is_linked(at, *victim)))
+fn hang(sim: &mut LargeCluster, victims: &[usize]) -> Result<Duration, Violation> {
+    victims.iter().for_each(|victim| sim.pause(*victim));
+    let took = wait(sim, DETECTION_MAX, "a hung member is given up by all", |sim| {
+        let mut others = (0..sim.len()).filter(|at| !victims.contains(at));
+        others.all(|at| victims.iter().all(|victim| !sim.is_linked(at, *victim)))
     })?;
-    victims.iter().for_each(|victim| crowd.resume(*victim));
-    heal(crowd).map(|()| took)
+    victims.iter().for_each(|victim| sim.resume(*victim));
+    heal(sim).map(|()| took)
 }
 
 /// Cuts off the members from `first` on.
-fn partition(crowd: &mut Crowd, first: usize) -> Result<Duration, Violation> {
-    let members = crowd.len();
+fn partition(sim: &mut LargeCluster, first: usize) -> Result<Duration, Violation> {
+    let members = sim.len();
     let across = (0..first).flat_map(|one| (first..members).map(move |other| (one, other)));
     let ends: Vec<_> = across.flat_map(|(one, other)| [(one, other), (other, one)]).collect();
-    crowd.blocked.extend(&ends);
-    let took = wait(crowd, DETECTION_MAX, "both sides see a partition", |crowd| {
-        ends.iter().all(|(at, peer)| !crowd.is_linked(*at, *peer))
+    sim.blocked.extend(&ends);
+    let took = wait(sim, DETECTION_MAX, "both sides see a partition", |sim| {
+        ends.iter().all(|(at, peer)| !sim.is_linked(*at, *peer))
     })?;
-    heal(crowd).map(|()| took)
+    heal(sim).map(|()| took)
 }
 
-fn one_way(crowd: &mut Crowd, from: usize, to: usize) -> Result<Duration, Violation> {
-    crowd.blocked.insert((from, to));
-    let rotation = ROTATION_STEP * u32::try_from(crowd.len()).expect("a few hundred");
-    let name = crowd.node(to).hello().name;
-    let took = wait(crowd, rotation, "a one-way link is named", |crowd| {
+fn one_way(sim: &mut LargeCluster, from: usize, to: usize) -> Result<Duration, Violation> {
+    sim.blocked.insert((from, to));
+    let rotation = ROTATION_STEP * u32::try_from(sim.len()).expect("a few hundred");
+    let name = sim.node(to).hello().name;
+    let took = wait(sim, rotation, "a one-way link is named", |sim| {
         // It is named before it is closed, but a status is too dear to ask for all the time.
-        !crowd.is_linked(to, from)
+        !sim.is_linked(to, from)
     })?;
-    let peers = crowd.status(from).peers;
+    let peers = sim.status(from).peers;
     let suspicion = peers.into_iter().find(|peer| peer.name == name).and_then(|it| it.suspicion);
     if suspicion.as_ref().is_none_or(|suspicion| suspicion.hears_us != Some(false)) {
         let what = format!("{} shows {suspicion:?} for {name}", id_of(from));
         return Err(Violation { property: "a one-way link is named", what });
     }
-    heal(crowd).map(|()| took)
+    heal(sim).map(|()| took)
 }
 
-fn lose(crowd: &mut Crowd) -> Result<(Mistakes, f64), Violation> {
-    crowd.take_counts();
-    crowd.loss = LOSS;
-    crowd.pass(SCENE);
-    let counts = crowd.take_counts();
-    heal(crowd).map(|()| (mistakes(&counts), rates(&counts).0))
+fn lose(sim: &mut LargeCluster) -> Result<(FalseSuspicions, f64), Violation> {
+    sim.take_counts();
+    sim.loss = LOSS;
+    sim.pass(SCENE);
+    let counts = sim.take_counts();
+    heal(sim).map(|()| (mistakes(&counts), rates(&counts).0))
 }
 
-fn pause(crowd: &mut Crowd) -> Mistakes {
-    crowd.take_counts();
+fn pause(sim: &mut LargeCluster) -> FalseSuspicions {
+    sim.take_counts();
     for _ in 0..SCENE.as_millis() / (2 * PAUSE.as_millis()) {
-        let victim = crowd.draw_member();
-        crowd.pause(victim);
-        crowd.pass(PAUSE);
-        crowd.resume(victim);
-        crowd.pass(PAUSE);
+        let victim = sim.draw_member();
+        sim.pause(victim);
+        sim.pass(PAUSE);
+        sim.resume(victim);
+        sim.pass(PAUSE);
     }
-    mistakes(&crowd.take_counts())
+    mistakes(&sim.take_counts())
 }
 
 /// Ends all faults, and lets the suspicions fade.
-fn heal(crowd: &mut Crowd) -> Result<(), Violation> {
-    crowd.blocked.clear();
-    crowd.loss = 0.0;
-    wait(crowd, HEALING_MAX, "the cluster heals", Crowd::is_whole)?;
-    crowd.pass(DETECTION_MAX / 2);
-    let phase = crowd.draw_time(PAUSE * 2);
-    crowd.pass(phase);
+fn heal(sim: &mut LargeCluster) -> Result<(), Violation> {
+    sim.blocked.clear();
+    sim.loss = 0.0;
+    wait(sim, HEALING_MAX, "the cluster heals", LargeCluster::is_whole)?;
+    sim.pass(DETECTION_MAX / 2);
+    let phase = sim.draw_time(PAUSE * 2);
+    sim.pass(phase);
     Ok(())
 }
 
 /// Returns how long it takes until `is_over`.
 fn wait(
-    crowd: &mut Crowd,
+    sim: &mut LargeCluster,
     most: Duration,
     property: &'static str,
-    is_over: impl Fn(&Crowd) -> bool,
+    is_over: impl Fn(&LargeCluster) -> bool,
 ) -> Result<Duration, Violation> {
     const STEP: Duration = Duration::from_millis(50);
     let mut waited = Duration::ZERO;
-    while !is_over(crowd) {
+    while !is_over(sim) {
         if waited >= most {
             return Err(Violation { property, what: format!("not within {most:?}") });
         }
-        crowd.pass(STEP);
+        sim.pass(STEP);
         waited += STEP;
     }
     Ok(waited)
 }
 
 /// The median and the maximum of the members' messages in a second.
-fn rates(counts: &Counts) -> (f64, f64) {
+fn rates(counts: &TrafficCounts) -> (f64, f64) {
     let mut sent = counts.sent.clone();
     sent.sort_unstable();
     let rate = |at: usize| sent[at] as f64 / SCENE.as_secs_f64();
     (rate(sent.len() / 2), rate(sent.len() - 1))
 }
 
-fn mistakes(counts: &Counts) -> Mistakes {
-    Mistakes { probes: counts.probes, suspicions: counts.suspicions, closed: counts.closed }
+fn mistakes(counts: &TrafficCounts) -> FalseSuspicions {
+    FalseSuspicions { probes: counts.probes, suspicions: counts.suspicions, closed: counts.closed }
 }
 
-impl fmt::Display for Figures {
+impl fmt::Display for DetectionResults {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { idle: (median, most), lossy: (lossy, rate), paused, .. } = self;
         writeln!(
@@ -243,7 +243,7 @@ impl fmt::Display for Figures {
     }
 }
 
-impl fmt::Display for Mistakes {
+impl fmt::Display for FalseSuspicions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { probes, suspicions, closed } = self;
         write!(f, "{probes} probes, {suspicions} false suspicions, {closed} link ends closed")

@@ -26,9 +26,9 @@ use common::time::{Time, millis};
 use super::raft_clients::{CALLERS, lost, policy};
 use super::txn_and_lease_requests::LEASES;
 use super::machine::Clock;
-use super::world::{Happening, World};
-use crate::check::raft::leases::Belief;
-use link::Link;
+use super::world::{ScheduledEvent, World};
+use crate::check::raft::leases::LeaseBelief;
+use link::HolderConnection;
 
 const HOLDERS: usize = 3;
 
@@ -49,19 +49,19 @@ const PAUSES_AT_A_DEADLINE: f64 = 0.3;
 
 /// All of them.
 #[derive(Debug, Default)]
-pub(super) struct Holders {
+pub(super) struct LeaseHolders {
     /// `None` while it acts, and after the faults have ended.
-    all: [Option<Holder>; HOLDERS],
+    all: [Option<LeaseHolder>; HOLDERS],
 }
 
 #[derive(Debug)]
-struct Holder {
+struct LeaseHolder {
     seed: u64,
     clock: Clock,
     ids: RequestIds,
-    lease_link: Link,
-    claim_link: Link,
-    phase: Phase,
+    lease_link: HolderConnection,
+    claim_link: HolderConnection,
+    phase: HolderPhase,
     /// By the world's clock, as is the next.
     paused_until: Time,
     wake_at: Time,
@@ -69,14 +69,14 @@ struct Holder {
 
 /// Times are by the holder's clock.
 #[derive(Debug)]
-enum Phase {
+enum HolderPhase {
     Idle { until: Time },
-    Granting(Box<Granting>),
-    Keeping(Box<Keeping>),
+    Granting(Box<GrantingLease>),
+    Keeping(Box<KeepingLease>),
 }
 
 #[derive(Debug)]
-struct Granting {
+struct GrantingLease {
     attempts: Attempts,
     first_sent: Time,
     /// When the next attempt is due, or the open one has timed out.
@@ -85,7 +85,7 @@ struct Granting {
 }
 
 #[derive(Debug)]
-struct Keeping {
+struct KeepingLease {
     keep_alive: KeepAlive,
     /// Until the lock is granted.
     claim: Option<Claim>,
@@ -108,22 +108,22 @@ impl World {
         let clock = Clock { offset: Duration::ZERO, permille: (fastest * 10).div_ceil(11) };
         for index in 0..HOLDERS {
             let seed = (CALLERS + 1 + index) as u64;
-            self.holders.all[index] = Some(Holder {
+            self.holders.all[index] = Some(LeaseHolder {
                 seed,
                 clock,
                 ids: RequestIds::new(seed.into()),
-                lease_link: Link::default(),
-                claim_link: Link::default(),
-                phase: Phase::Idle { until: Time(self.dice.about(TTL / 2)) },
+                lease_link: HolderConnection::default(),
+                claim_link: HolderConnection::default(),
+                phase: HolderPhase::Idle { until: Time(self.dice.about(TTL / 2)) },
                 paused_until: self.now,
                 wake_at: self.now,
             });
-            self.agenda.put(self.now, Happening::Hold(index));
+            self.event_queue.put(self.now, ScheduledEvent::Hold(index));
         }
     }
 
     pub(super) fn wake_holder(&mut self, index: usize) -> Result<(), Violation> {
-        let is_due = |holder: &mut Holder| holder.wake_at == self.now;
+        let is_due = |holder: &mut LeaseHolder| holder.wake_at == self.now;
         let Some(mut holder) = self.holders.all[index].take_if(is_due) else { return Ok(()) };
         self.judge_holder(&holder)?;
         if !self.is_chaos {
@@ -140,12 +140,12 @@ impl World {
             }
         }
         holder.wake_at = holder.next_wake(self.now);
-        self.agenda.put(holder.wake_at, Happening::Hold(index));
+        self.event_queue.put(holder.wake_at, ScheduledEvent::Hold(index));
         self.holders.all[index] = Some(holder);
         Ok(())
     }
 
-    fn judge_holder(&self, holder: &Holder) -> Result<(), Violation> {
+    fn judge_holder(&self, holder: &LeaseHolder) -> Result<(), Violation> {
         let checks = self.judge.of_raft().expect("only raft mode has leases");
         holder.belief(self.now).map_or(Ok(()), |(belief, _)| checks.judge_belief(&belief))
     }
@@ -161,7 +161,7 @@ impl World {
             link.on_answer(answer, at);
             if at < holder.wake_at {
                 holder.wake_at = at;
-                self.agenda.put(at, Happening::Hold(index));
+                self.event_queue.put(at, ScheduledEvent::Hold(index));
             }
             return true;
         }
@@ -169,23 +169,23 @@ impl World {
     }
 }
 
-impl Holder {
+impl LeaseHolder {
     /// What the library would tell its user at the world's time `now`, even during a pause; and
     /// when that ends, by the world's clock.
-    fn belief(&self, now: Time) -> Option<(Belief, Time)> {
-        let Phase::Keeping(keeping) = &self.phase else { return None };
+    fn belief(&self, now: Time) -> Option<(LeaseBelief, Time)> {
+        let HolderPhase::Keeping(keeping) = &self.phase else { return None };
         let now = self.clock.read(now);
         let remaining = keeping.validity.as_ref()?.remaining(now).ok()?;
         let lock = keeping.token.map(|token| (lock_name(), token));
-        let belief = Belief { lease: keeping.keep_alive.lease(), lock };
+        let belief = LeaseBelief { lease: keeping.keep_alive.lease(), lock };
         Some((belief, self.clock.when(now + remaining)))
     }
 
     fn next_wake(&self, now: Time) -> Time {
         let timers = match &self.phase {
-            Phase::Idle { until } => [Some(*until), None, None],
-            Phase::Granting(granting) => [Some(granting.due), None, None],
-            Phase::Keeping(it) => {
+            HolderPhase::Idle { until } => [Some(*until), None, None],
+            HolderPhase::Granting(granting) => [Some(granting.due), None, None],
+            HolderPhase::Keeping(it) => {
                 [it.keep_alive.wake_at(), it.claim.as_ref().and_then(Claim::wake_at), it.done_at]
             }
         };
@@ -199,12 +199,12 @@ impl Holder {
 
     fn act(&mut self, world: &mut World) {
         let now = self.clock.read(world.now);
-        let idle = Phase::Idle { until: now + world.dice.about(TTL / 4) };
+        let idle = HolderPhase::Idle { until: now + world.dice.about(TTL / 4) };
         let next = match std::mem::replace(&mut self.phase, idle) {
-            Phase::Idle { until } if now < until => Some(Phase::Idle { until }),
-            Phase::Idle { .. } => Some(self.begin(now, world)),
-            Phase::Granting(granting) => self.grant(granting, now, world),
-            Phase::Keeping(keeping) => self.keep(keeping, now, world),
+            HolderPhase::Idle { until } if now < until => Some(HolderPhase::Idle { until }),
+            HolderPhase::Idle { .. } => Some(self.begin(now, world)),
+            HolderPhase::Granting(granting) => self.grant(granting, now, world),
+            HolderPhase::Keeping(keeping) => self.keep(keeping, now, world),
         };
         match next {
             Some(phase) => self.phase = phase,
@@ -217,17 +217,17 @@ impl Holder {
         self.claim_link.close(world);
     }
 
-    fn begin(&mut self, now: Time, world: &mut World) -> Phase {
+    fn begin(&mut self, now: Time, world: &mut World) -> HolderPhase {
         let ttl_ms = millis(world.dice.between(TTL / 2, TTL * 2));
         let call = Call::new(world.maybe_unlogged(Request::LeaseGrant(LeaseGrant::new(ttl_ms))));
         let policy = policy(self.seed);
         let attempts = Attempts::new(now, call, now + policy.timeout, policy, &mut self.ids);
         let attempts = attempts.with_patience(Patience::Lasting);
-        Phase::Granting(Box::new(Granting { attempts, first_sent: now, due: now, is_open: false }))
+        HolderPhase::Granting(Box::new(GrantingLease { attempts, first_sent: now, due: now, is_open: false }))
     }
 
     /// Returns `None` if there is no lease to keep.
-    fn grant(&mut self, mut it: Box<Granting>, now: Time, world: &mut World) -> Option<Phase> {
+    fn grant(&mut self, mut it: Box<GrantingLease>, now: Time, world: &mut World) -> Option<HolderPhase> {
         let mut sent = Ok(());
         if !it.is_open && now >= it.due {
             let (call, due) = it.attempts.next_call(now, None);
@@ -236,7 +236,7 @@ impl Holder {
         }
         let step = match sent.and_then(|()| self.lease_link.receive(world)) {
             Ok(Some(line)) => it.attempts.on_line::<Lease>(now, &line, &mut self.ids),
-            Ok(None) if now < it.due => return Some(Phase::Granting(it)),
+            Ok(None) if now < it.due => return Some(HolderPhase::Granting(it)),
             Ok(None) => it.attempts.on_error(now, lost(Applied::Unknown), &mut self.ids),
             Err(error) => it.attempts.on_error(now, error, &mut self.ids),
         };
@@ -247,7 +247,7 @@ impl Holder {
                 let keep_alive = KeepAlive::new(it.first_sent, &granted, policy(self.seed));
                 let claim = world.dice.chance(0.7).then(|| self.claim(&granted, now, world));
                 let (reconnects, token, validity, done_at) = Default::default();
-                let keeping = Keeping { keep_alive, claim, reconnects, token, validity, done_at };
+                let keeping = KeepingLease { keep_alive, claim, reconnects, token, validity, done_at };
                 return self.keep(Box::new(keeping), now, world);
             }
             Step::Continue => it.due = now,
@@ -258,7 +258,7 @@ impl Holder {
             Step::Failed(_) => return None,
         }
         it.is_open = false;
-        Some(Phase::Granting(it))
+        Some(HolderPhase::Granting(it))
     }
 
     fn claim(&mut self, granted: &Lease, now: Time, world: &mut World) -> Claim {
@@ -270,7 +270,7 @@ impl Holder {
     }
 
     /// Returns `None` if the holder has lost its lease, or no longer wants it.
-    fn keep(&mut self, mut it: Box<Keeping>, now: Time, world: &mut World) -> Option<Phase> {
+    fn keep(&mut self, mut it: Box<KeepingLease>, now: Time, world: &mut World) -> Option<HolderPhase> {
         let deadline = self.renew(&mut it, now, world);
         let lasts = match &mut it.validity {
             Some(validity) => validity.update(now, deadline),
@@ -278,24 +278,24 @@ impl Holder {
         };
         world.statistics.leases_lost += u64::from(!lasts && it.validity.is_some());
         if lasts && it.done_at.is_none_or(|at| now < at) {
-            return Some(Phase::Keeping(it));
+            return Some(HolderPhase::Keeping(it));
         }
         // Unless the process is killed, it revokes the lease. If that fails, the lease expires.
         self.stop(world);
         if world.dice.chance(0.7) {
             let revoke = Request::LeaseRevoke(NamedLease::new(it.keep_alive.lease()));
-            let _ = Link::default().send(Call::new(revoke), world);
+            let _ = HolderConnection::default().send(Call::new(revoke), world);
         }
         None
     }
 
-    fn renew(&mut self, it: &mut Keeping, now: Time, world: &mut World) -> Result<Time, Error> {
+    fn renew(&mut self, it: &mut KeepingLease, now: Time, world: &mut World) -> Result<Time, Error> {
         while self.lease_link.turn(&mut it.keep_alive, now, world)?.is_some() {}
         Ok(it.keep_alive.deadline())
     }
 
     /// Waits for the lock, if one is wanted, and then until enough of the lease is left.
-    fn acquire(&mut self, it: &mut Keeping, now: Time, world: &mut World) -> Result<(), Error> {
+    fn acquire(&mut self, it: &mut KeepingLease, now: Time, world: &mut World) -> Result<(), Error> {
         if let Some(claim) = &mut it.claim {
             if it.reconnects != it.keep_alive.reconnects() {
                 it.reconnects = it.keep_alive.reconnects();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use common::config::Seating;
 use common::modes::Mode;
 
-use crate::host::{Pace, Setup};
+use crate::host::{HeartbeatTiming, Setup};
 
 use super::dice::Dice;
 
@@ -23,7 +23,7 @@ pub struct Profile {
     /// How many machines there are.
     pub machines: usize,
     /// Heartbeats.
-    pub pace: Pace,
+    pub pace: HeartbeatTiming,
     /// How long faults happen and clients ask.
     pub chaos: Duration,
     /// Between starts of the machines at the beginning.
@@ -127,7 +127,7 @@ impl Profile {
     fn calm(dice: &mut Dice) -> Self {
         let heartbeat_interval = dice.pick(&[100, 150, 200].map(Duration::from_millis));
         let pace =
-            Pace { heartbeat_interval, election_timeout: heartbeat_interval * dice.pick(&[4, 5]) };
+            HeartbeatTiming { heartbeat_interval, election_timeout: heartbeat_interval * dice.pick(&[4, 5]) };
         Self {
             machines: dice.pick(&[1, 2, 2, 3, 3, 3, 3, 4, 5]),
             pace,

@@ -19,8 +19,8 @@ use common::time::Time;
 use serde::de::IgnoredAny;
 
 use super::lab::Lab;
-use super::world::{Happening, World};
-use crate::check::raft::clients::{Ask, Heard, Said};
+use super::world::{ScheduledEvent, World};
+use crate::check::raft::clients::{ClientOperation, CallOutcome, RecordedCall};
 
 /// Clients that are there at the same time.
 pub(super) const CALLERS: usize = 5;
@@ -30,45 +30,45 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(6);
 
 /// All clients of raft.
 #[derive(Debug, Default)]
-pub(super) struct Callers {
-    all: [Caller; CALLERS],
+pub(super) struct RaftClients {
+    all: [RaftClient; CALLERS],
     connections: u64,
     pub(super) values: u64,
     /// What was asked, in order.
-    pub(super) said: Vec<Said>,
+    pub(super) recorded: Vec<RecordedCall>,
 }
 
 #[derive(Debug, Default)]
-struct Caller {
+struct RaftClient {
     /// When it does something; what was planned before does not count.
     turn: Time,
     /// Made for its first write.
     ids: Option<RequestIds>,
-    open: Option<Open>,
+    open: Option<OpenRaftCall>,
 }
 
 /// Something that was asked.
 #[derive(Debug)]
-struct Open {
-    /// Which of `said`; none of what is only there to be done.
-    said: Option<usize>,
+struct OpenRaftCall {
+    /// Which of `recorded`; none of what is only there to be done.
+    recorded: Option<usize>,
     call: Call,
     /// Only for a write of the library.
     attempts: Option<Attempts>,
     /// Where it was asked; none between two tries.
-    server: Option<Server>,
+    server: Option<CallTarget>,
     /// Whether the answer that is awaited will never come.
     is_cut_off: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Server {
+struct CallTarget {
     machine: usize,
     life: u64,
     id: RequestId,
 }
 
-impl Callers {
+impl RaftClients {
     /// A connection of its own for a request.
     pub(super) fn connect(&mut self) -> RequestId {
         self.connections += 1;
@@ -104,7 +104,7 @@ impl World {
     fn plan_turn(&mut self, caller: usize, pause: Duration) {
         let at = self.now + pause;
         self.callers.all[caller].turn = at;
-        self.agenda.put(at, Happening::Turn(caller));
+        self.event_queue.put(at, ScheduledEvent::Turn(caller));
     }
 
     /// A client asks something, tries again, or gives up waiting.
@@ -122,20 +122,20 @@ impl World {
         }
     }
 
-    fn draw_open(&mut self, caller: usize) -> Open {
+    fn draw_open(&mut self, caller: usize) -> OpenRaftCall {
         if self.is_storm
             && self.dice.chance(0.3)
             && let Some(call) = self.draw_at_bound()
         {
             let call = Call { id: Some(Id::Unsigned(1)), ..call };
-            return Open { said: None, call, attempts: None, server: None, is_cut_off: false };
+            return OpenRaftCall { recorded: None, call, attempts: None, server: None, is_cut_off: false };
         }
-        let (request, ask) = self.draw_question();
+        let (request, operation) = self.draw_question();
         let is_tagged = request.is_write() && self.dice.chance(self.profile.tagged);
         let has_timeout = self.dice.chance(0.7) || request.is_long();
         let timeout = has_timeout.then(|| self.dice.about(Duration::from_secs(1)));
-        let once = match &ask {
-            Some(Ask::Once { key }) => OnceId::new(key.as_str().into()),
+        let once = match &operation {
+            Some(ClientOperation::Once { key }) => OnceId::new(key.as_str().into()),
             _ => None,
         };
         let call = Call { id: Some(Id::Unsigned(1)), timeout, once, ..Call::new(request) };
@@ -143,16 +143,16 @@ impl World {
             let (policy, ids) = (policy(caller as u64), self.callers.ids(caller));
             Attempts::new(self.now, call.clone(), self.now + TIMEOUT, policy, ids)
         });
-        let said = ask.map(|ask| {
-            let (invoked, heard) = (self.now.0, Heard::Nothing);
-            self.callers.said.push(Said { caller, ask, tag: None, invoked, heard });
-            self.callers.said.len() - 1
+        let recorded = operation.map(|operation| {
+            let (invoked, outcome) = (self.now.0, CallOutcome::Nothing);
+            self.callers.recorded.push(RecordedCall { caller, operation, tag: None, invoked, outcome });
+            self.callers.recorded.len() - 1
         });
         self.statistics.operations += 1;
-        Open { said, call, attempts, server: None, is_cut_off: false }
+        OpenRaftCall { recorded, call, attempts, server: None, is_cut_off: false }
     }
 
-    fn try_at_some_node(&mut self, caller: usize, mut open: Open) {
+    fn try_at_some_node(&mut self, caller: usize, mut open: OpenRaftCall) {
         let machine = self.draw_machine();
         let begun = |m: &super::machine::Machine| m.is_up() && m.has_begun();
         if !begun(&self.machines[machine]) {
@@ -165,7 +165,7 @@ impl World {
             call = Call { timeout: call.timeout, ..next };
         }
         if let (Some(tag), Some(attempts)) = (&call.tag, &mut open.attempts) {
-            open.said.iter().for_each(|said| self.callers.said[*said].tag = Tag::of(tag));
+            open.recorded.iter().for_each(|recorded| self.callers.recorded[*recorded].tag = Tag::of(tag));
             let other = self.draw_machine();
             if self.dice.chance(0.1) && begun(&self.machines[other]) {
                 // An attempt that the client has given up arrives at the same time.
@@ -175,15 +175,15 @@ impl World {
             }
         }
         let id = self.callers.connect();
-        open.server = Some(Server { machine, life: self.machines[machine].life, id });
+        open.server = Some(CallTarget { machine, life: self.machines[machine].life, id });
         self.give(machine, Input::Request { id, call });
         self.callers.all[caller].open = Some(open);
         let patience = self.dice.about(Duration::from_millis(1_500));
         self.plan_turn(caller, patience);
     }
 
-    fn give_up_or_try_again(&mut self, caller: usize, mut open: Open) {
-        if let Some(Server { machine, life, id }) = open.server.take() {
+    fn give_up_or_try_again(&mut self, caller: usize, mut open: OpenRaftCall) {
+        if let Some(CallTarget { machine, life, id }) = open.server.take() {
             let is_there = self.machines[machine].is_up() && self.machines[machine].life == life;
             if is_there && self.dice.chance(0.75) {
                 self.give(machine, Input::Abandoned(id));
@@ -197,18 +197,18 @@ impl World {
     }
 
     /// No answer comes. A request without retries ends without an outcome.
-    fn on_lost(&mut self, caller: usize, mut open: Open, applied: Applied) {
+    fn on_lost(&mut self, caller: usize, mut open: OpenRaftCall, applied: Applied) {
         let ids = self.callers.ids(caller);
         let step = open.attempts.as_mut().map(|it| it.on_error(self.now, lost(applied), ids));
         self.follow_step(caller, open, step);
     }
 
     /// Does what the library says after a failure, unless the client is stopped.
-    fn follow_step(&mut self, caller: usize, open: Open, step: Option<Step<IgnoredAny>>) {
+    fn follow_step(&mut self, caller: usize, open: OpenRaftCall, step: Option<Step<IgnoredAny>>) {
         let mut pause = self.dice.about(self.profile.operations);
         match step {
             Some(Step::Failed(error)) if error.applied() == Applied::No => {
-                self.hear(&open, Heard::Failure);
+                self.hear(&open, CallOutcome::Failure);
             }
             Some(Step::Retry(after)) if self.is_chaos && self.dice.chance(0.9) => {
                 (self.callers.all[caller].open, pause) = (Some(open), after);
@@ -237,8 +237,8 @@ impl World {
             return Ok(());
         }
         let life = self.machines[index].life;
-        let server = Some(Server { machine: index, life, id });
-        let is_it = |open: &Open| open.server == server;
+        let server = Some(CallTarget { machine: index, life, id });
+        let is_it = |open: &OpenRaftCall| open.server == server;
         let found = self.callers.all.iter().position(|c| c.open.as_ref().is_some_and(is_it));
         let Some(caller) = found else { return Ok(()) };
         let mut open = self.callers.all[caller].open.take().expect("it was found");
@@ -250,10 +250,10 @@ impl World {
         match answer {
             Answer::Reply(header, Ok(reply)) if is_done => {
                 let (returned, revision, reply) = (self.now.0, header.revision, Box::new(reply));
-                self.hear(&open, Heard::Reply { returned, server: (index, life), revision, reply });
+                self.hear(&open, CallOutcome::Reply { returned, server: (index, life), revision, reply });
             }
             Answer::Reply(_, Err(failure)) if is_done && failure.applied == Some(Applied::No) => {
-                self.hear(&open, Heard::Failure);
+                self.hear(&open, CallOutcome::Failure);
             }
             Answer::Reply(..) | Answer::Watch(_) => {}
         }
@@ -261,9 +261,9 @@ impl World {
         Ok(())
     }
 
-    fn hear(&mut self, open: &Open, heard: Heard) {
-        if let Some(said) = open.said {
-            self.callers.said[said].heard = heard;
+    fn hear(&mut self, open: &OpenRaftCall, outcome: CallOutcome) {
+        if let Some(recorded) = open.recorded {
+            self.callers.recorded[recorded].outcome = outcome;
         }
     }
 }

@@ -14,8 +14,8 @@ use common::protocol::Input;
 use common::value::Value;
 
 use super::lab::Lab;
-use super::faults::Mischief;
-use super::world::{Happening, World};
+use super::faults::SimulatedFault;
+use super::world::{ScheduledEvent, World};
 
 /// Long names that are stored at once: more than what is left of the smallest log when its disk is
 /// found to be full.
@@ -36,7 +36,7 @@ impl World {
             self.machines[victim].host.disk_mut().leave_free(left);
             self.statistics.full_disks += 1;
             let end = self.now + self.dice.between(Duration::ZERO, election * 15);
-            self.agenda.put(end, Happening::Mischief(Mischief::FreeDisk(victim)));
+            self.event_queue.put(end, ScheduledEvent::Mischief(SimulatedFault::FreeDisk(victim)));
             if restart && self.machines[victim].is_up() {
                 self.crash(victim, false);
             }

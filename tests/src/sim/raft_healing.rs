@@ -24,7 +24,7 @@ use crate::check::raft::RaftChecks;
 
 /// For how many election timeouts a cluster without faults may take to be whole: to elect, to
 /// replace members, to catch up with a snapshot.
-const PATIENCE: u32 = 60;
+const HEALING_TIMEOUTS_MAX: u32 = 60;
 
 /// In so many election timeouts a leader that dies is replaced: the first passes in silence, and votes
 /// may be split several times.
@@ -146,7 +146,7 @@ impl World {
         what: &str,
         is_so: impl Fn(&Answer) -> bool,
     ) -> Result<(), Violation> {
-        let until = self.now + self.profile.pace.election_timeout * PATIENCE;
+        let until = self.now + self.profile.pace.election_timeout * HEALING_TIMEOUTS_MAX;
         let mut last = None;
         while self.now < until {
             if let Some(leader) = self.leader() {
@@ -192,7 +192,7 @@ impl World {
     fn compare_logs(&self) -> Result<(), Violation> {
         let checks = self.judge.of_raft().expect("there is a log");
         let raft_modes = self.ours().filter_map(|m| m.host.node()?.raft_mode());
-        checks.judge(raft_modes, &self.callers.said, self.followers.stretches())
+        checks.judge(raft_modes, &self.callers.recorded, self.followers.segments())
     }
 
     fn rafts(&self) -> impl Iterator<Item = &Raft> {
@@ -261,7 +261,7 @@ impl World {
 
     /// Liveness: a leader is elected, and all that is up belongs to one cluster.
     pub(super) fn become_one(&mut self) -> Result<(), Violation> {
-        let until = self.now + self.profile.pace.election_timeout * PATIENCE;
+        let until = self.now + self.profile.pace.election_timeout * HEALING_TIMEOUTS_MAX;
         while self.trouble().is_some() {
             let step = self.now + self.profile.pace.heartbeat_interval;
             if step > until {

@@ -14,7 +14,7 @@ use common::ops::keys::{Range, Read, Selection};
 use common::ops::request::Request;
 use common::value::Value;
 
-use crate::check::raft::clients::Ask;
+use crate::check::raft::clients::ClientOperation;
 
 use super::world::World;
 
@@ -22,23 +22,23 @@ const CAUSAL: Rule = Rule::Causal(Resolver::Siblings);
 
 impl World {
     /// A request, and how to judge what comes of it.
-    pub(super) fn draw_question(&mut self) -> (Request, Option<Ask>) {
+    pub(super) fn draw_question(&mut self) -> (Request, Option<ClientOperation>) {
         let key = self.draw_key_below("r");
         let read = self.dice.pick(&[None, Some(Read::Linearizable), Some(Read::Stale)]);
         let is_stale = read == Some(Read::Stale);
         match self.dice.below(100) {
             0..28 => {
                 let value = self.draw_value();
-                let ask = Ask::Put { key: key.clone(), value: value.clone() };
-                (Request::put(key, value), Some(ask))
+                let operation = ClientOperation::Put { key: key.clone(), value: value.clone() };
+                (Request::put(key, value), Some(operation))
             }
             28..40 => self.draw_data(),
-            40..65 => (Request::get(key.clone(), read), Some(Ask::Get { key, is_stale })),
-            65..75 => (Request::delete(Selection::Key(key.clone())), Some(Ask::Delete { key })),
+            40..65 => (Request::get(key.clone(), read), Some(ClientOperation::Get { key, is_stale })),
+            65..75 => (Request::delete(Selection::Key(key.clone())), Some(ClientOperation::Delete { key })),
             75..80 => {
                 let prefix = self.dice.pick(&["r/", "t/"]).to_owned();
-                let ask = Ask::List { prefix: prefix.clone(), is_stale };
-                (Request::List(Range { prefix, read, ..Range::new() }), Some(ask))
+                let operation = ClientOperation::List { prefix: prefix.clone(), is_stale };
+                (Request::List(Range { prefix, read, ..Range::new() }), Some(operation))
             }
             _ => (self.draw_other(), None),
         }

@@ -23,7 +23,7 @@ use common::value::Value;
 use super::world::World;
 
 /// For each property. It covers the time until a disk counts as hung, elections, and a short lease.
-const PATIENCE: Duration = Duration::from_secs(40);
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// How often the clients renew their leases, and repeat what has failed.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -35,7 +35,7 @@ const SHORT_TTL: Duration = Duration::from_secs(8);
 const FILLING: (usize, usize) = (40, 4_000);
 
 /// A client that keeps to one node, and gives up its lease as soon as it has had the lock.
-struct Waiter {
+struct LockWaiter {
     machine: usize,
     lease: LeaseId,
     claim: RequestId,
@@ -47,14 +47,14 @@ impl World {
         let (stalled, working) = self.choose_stalled();
         let Some(&victim) = stalled.first() else { return Ok(()) };
         let sound = self.dice.pick(&working);
-        let holder = self.grant(sound, PATIENCE * 10)?;
+        let holder = self.grant(sound, LIVENESS_TIMEOUT * 10)?;
         self.ask(sound, claim(holder))?;
         let leases =
-            [(victim, self.grant(sound, SHORT_TTL)?), (sound, self.grant(sound, PATIENCE * 10)?)];
+            [(victim, self.grant(sound, SHORT_TTL)?), (sound, self.grant(sound, LIVENESS_TIMEOUT * 10)?)];
         let mut waiters = Vec::new();
         for (machine, lease) in leases {
             let claim = self.request(machine, claim(lease));
-            waiters.push(Waiter { machine, lease, claim, has_held: false });
+            waiters.push(LockWaiter { machine, lease, claim, has_held: false });
             self.run(self.now + PAUSE, |_| false)?;
         }
         stalled.iter().for_each(|index| self.stall(*index));
@@ -109,7 +109,7 @@ impl World {
     }
 
     /// Writes until enough is committed to fill the full disks.
-    fn write_through(&mut self, machine: usize, waiters: &mut [Waiter]) -> Result<(), Violation> {
+    fn write_through(&mut self, machine: usize, waiters: &mut [LockWaiter]) -> Result<(), Violation> {
         let (count, bytes) = if self.profile.disk_full.is_some() { FILLING } else { (2, 0) };
         let revision = |world: &Self| {
             let raft_mode = world.machines[machine].host.node().and_then(Node::raft_mode);
@@ -143,10 +143,10 @@ impl World {
     fn until(
         &mut self,
         property: &'static str,
-        waiters: &mut [Waiter],
-        attempt: impl Fn(&mut Self, &[Waiter]) -> bool,
+        waiters: &mut [LockWaiter],
+        attempt: impl Fn(&mut Self, &[LockWaiter]) -> bool,
     ) -> Result<(), Violation> {
-        let deadline = self.now + PATIENCE;
+        let deadline = self.now + LIVENESS_TIMEOUT;
         while !attempt(self, waiters) {
             if self.now >= deadline {
                 let states = self.ours().filter_map(|it| it.host.node()).map(Node::summary);
@@ -159,7 +159,7 @@ impl World {
         Ok(())
     }
 
-    fn go_on_waiting(&mut self, waiter: &mut Waiter, answers: &[(usize, Answer)]) {
+    fn go_on_waiting(&mut self, waiter: &mut LockWaiter, answers: &[(usize, Answer)]) {
         waiter.has_held |= answers.iter().any(|(_, answer)| {
             matches!(answer, Answer::Reply(_, Ok(Reply::Claimed(it))) if it.lease == waiter.lease)
         });
@@ -174,7 +174,7 @@ impl World {
         }
     }
 
-    fn end_stalls(&mut self, stalled: &[usize], waiters: &[Waiter]) -> Result<(), Violation> {
+    fn end_stalls(&mut self, stalled: &[usize], waiters: &[LockWaiter]) -> Result<(), Violation> {
         for index in stalled {
             self.machines[*index].is_disk_hung = false;
             self.free_disk(*index);
@@ -183,7 +183,7 @@ impl World {
         for waiter in waiters {
             self.request(waiter.machine, Request::LeaseRevoke(NamedLease::new(waiter.lease)));
         }
-        self.run(self.now + PATIENCE, |world| world.inquiries.is_empty())?;
+        self.run(self.now + LIVENESS_TIMEOUT, |world| world.inquiries.is_empty())?;
         (self.inquiries, self.findings) = Default::default();
         self.become_one()
     }

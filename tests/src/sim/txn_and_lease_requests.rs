@@ -19,7 +19,7 @@ use common::ops::span::Span;
 use common::ops::transaction::{Comparison, Step, Transaction};
 use common::ops::txn::Txn;
 
-use crate::check::raft::clients::Ask;
+use crate::check::raft::clients::ClientOperation;
 
 use super::world::World;
 
@@ -31,16 +31,16 @@ const TTL: Duration = Duration::from_millis(600);
 
 impl World {
     /// A request of the data model, and how to judge what comes of it.
-    pub(super) fn draw_data(&mut self) -> (Request, Option<Ask>) {
+    pub(super) fn draw_data(&mut self) -> (Request, Option<ClientOperation>) {
         match self.dice.below(14) {
             12 => (self.draw_sweep(), None),
             0..3 => self.draw_transfer(),
             3 => self.draw_swap(),
             4 => {
                 let key = self.draw_key_below("o");
-                (Request::Incr(Incr::new(key.clone())), Some(Ask::Once { key }))
+                (Request::Incr(Incr::new(key.clone())), Some(ClientOperation::Once { key }))
             }
-            5 => (self.draw_claim(), Some(Ask::Claim)),
+            5 => (self.draw_claim(), Some(ClientOperation::Claim)),
             6 => (self.draw_unlock(), None),
             7..9 => (self.draw_lease(), None),
             9 => (self.draw_ending_put(), None),
@@ -48,19 +48,19 @@ impl World {
             _ => {
                 let look = self.draw_look();
                 let is_judged = !matches!(look, Request::LeaseList(_) | Request::Leader(_));
-                (look.clone(), is_judged.then_some(Ask::Past(look)))
+                (look.clone(), is_judged.then_some(ClientOperation::Past(look)))
             }
         }
     }
 
-    fn draw_transfer(&mut self) -> (Request, Option<Ask>) {
+    fn draw_transfer(&mut self) -> (Request, Option<ClientOperation>) {
         let from = self.dice.below(4);
         let to = (from + 1 + self.dice.below(3)) % 4;
         let [from, to] = [from, to].map(|n| key(&format!("t/{n}")));
         let amount = 1 + self.dice.below(9) as i64;
         let add = |key: &Key, delta| Request::Incr(Incr { delta, ..Incr::new(key.clone()) });
         let then = vec![add(&from, -amount), add(&to, amount)];
-        (Request::Txn(Txn { then, ..Txn::new() }), Some(Ask::Transfer { from, to }))
+        (Request::Txn(Txn { then, ..Txn::new() }), Some(ClientOperation::Transfer { from, to }))
     }
 
     /// Moves an amount within a nested transaction, and removes a range in the same revision.
@@ -87,7 +87,7 @@ impl World {
         scan
     }
 
-    fn draw_swap(&mut self) -> (Request, Option<Ask>) {
+    fn draw_swap(&mut self) -> (Request, Option<ClientOperation>) {
         let (key, value) = (self.draw_key_below("r"), self.draw_value());
         let held = self.judge.of_raft().and_then(|checks| checks.held(&key)).cloned();
         // Now and then it is gone by then, or was never there.
@@ -98,7 +98,7 @@ impl World {
             then: vec![Request::put(key.clone(), value.clone())],
             otherwise: vec![Request::get(key.clone(), None)],
         };
-        (Request::Txn(txn), Some(Ask::Swap { key, before, value }))
+        (Request::Txn(txn), Some(ClientOperation::Swap { key, before, value }))
     }
 
     fn draw_lease_name(&mut self) -> LeaseId {

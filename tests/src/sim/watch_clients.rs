@@ -16,8 +16,8 @@ use common::protocol::{Answer, Input, RequestId};
 use common::time::Time;
 
 use super::raft_clients::{line_of, policy};
-use super::world::{Happening, World};
-use crate::check::raft::watches::Stretch;
+use super::world::{ScheduledEvent, World};
+use crate::check::raft::watches::WatchSegment;
 
 /// What they follow.
 const PREFIXES: [&str; 4] = ["", "r/", "e/", "t/"];
@@ -30,15 +30,15 @@ const LOOK_PERIOD: Duration = Duration::from_millis(300);
 
 /// All of them.
 #[derive(Debug, Default)]
-pub(super) struct Followers {
-    all: [Follower; PREFIXES.len()],
+pub(super) struct WatchClients {
+    all: [WatchClient; PREFIXES.len()],
 }
 
 #[derive(Debug, Default)]
-struct Follower {
+struct WatchClient {
     prefix: &'static str,
-    stretches: Vec<Stretch>,
-    server: Option<Server>,
+    segments: Vec<WatchSegment>,
+    server: Option<WatchTarget>,
     /// `None` if it is to begin anew, at whatever revision a node is.
     watches: Option<Watches>,
     /// Whether these have a stretch.
@@ -47,13 +47,13 @@ struct Follower {
 
 /// Where it follows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Server {
+struct WatchTarget {
     machine: usize,
     life: u64,
     id: RequestId,
 }
 
-impl Followers {
+impl WatchClients {
     pub(super) fn on_crash(&mut self, now: Time, machine: usize) {
         for follower in &mut self.all {
             if follower.server.is_some_and(|server| server.machine == machine) {
@@ -63,16 +63,16 @@ impl Followers {
     }
 
     /// What they were told.
-    pub(super) fn stretches(&self) -> impl Iterator<Item = &Stretch> {
-        self.all.iter().flat_map(|follower| &follower.stretches)
+    pub(super) fn segments(&self) -> impl Iterator<Item = &WatchSegment> {
+        self.all.iter().flat_map(|follower| &follower.segments)
     }
 }
 
-impl Follower {
+impl WatchClient {
     fn leave(&mut self) {
         self.server = None;
-        if let Some(stretch) = self.stretches.last_mut() {
-            stretch.leave();
+        if let Some(segment) = self.segments.last_mut() {
+            segment.leave();
         }
     }
 
@@ -95,8 +95,8 @@ impl Follower {
         match outcome {
             Ok(()) => self.watches = Some(watches),
             Err(error) => {
-                let stretch = self.stretches.last_mut().filter(|_| self.has_begun);
-                stretch
+                let segment = self.segments.last_mut().filter(|_| self.has_begun);
+                segment
                     .zip(error.compact_revision())
                     .into_iter()
                     .for_each(|(it, at)| it.refuse(at));
@@ -111,16 +111,16 @@ impl Follower {
         if let Event::Begun(_, begun) = &event
             && !std::mem::replace(&mut self.has_begun, true)
         {
-            self.stretches.push(Stretch::new(self.prefix, begun.from));
+            self.segments.push(WatchSegment::new(self.prefix, begun.from));
         }
-        let Some(stretch) = self.stretches.last_mut() else { return };
+        let Some(segment) = self.segments.last_mut() else { return };
         match event {
-            Event::Begun(..) => stretch.is_live = true,
+            Event::Begun(..) => segment.is_live = true,
             Event::Changes(_, Changes { events, mode: None, .. }) => {
                 let revision = events.first().expect("a line has a change").revision;
-                stretch.hear(revision, &Events::new(events), false);
+                segment.hear(revision, &Events::new(events), false);
             }
-            Event::Progress(_, revision) => stretch.reach(revision + 1),
+            Event::Progress(_, revision) => segment.reach(revision + 1),
             Event::Changes(..) | Event::Behind(..) | Event::Interrupted(_) => {}
             Event::Silent | Event::Responding => {}
         }
@@ -137,7 +137,7 @@ impl World {
 
     fn plan_look(&mut self, follower: usize) {
         let at = self.now + self.dice.about(LOOK_PERIOD);
-        self.agenda.put(at, Happening::Follow(follower));
+        self.event_queue.put(at, ScheduledEvent::Follow(follower));
     }
 
     /// A follower that follows nowhere begins somewhere; another one goes elsewhere now and then.
@@ -161,13 +161,13 @@ impl World {
             return self.followers.all[follower].cut_off(now);
         }
         let (life, id) = (machine.life, self.callers.connect());
-        self.followers.all[follower].server = Some(Server { machine: index, life, id });
+        self.followers.all[follower].server = Some(WatchTarget { machine: index, life, id });
         self.give(index, Input::Request { id, call });
     }
 
     /// Tells whether an answer is for one that follows.
     pub(super) fn follow(&mut self, index: usize, id: RequestId, answer: &Answer) -> bool {
-        let server = Some(Server { machine: index, life: self.machines[index].life, id });
+        let server = Some(WatchTarget { machine: index, life: self.machines[index].life, id });
         let found = self.followers.all.iter().position(|follower| follower.server == server);
         let Some(follower) = found else { return false };
         let (now, line) = (self.now, line_of(None, answer));

@@ -11,26 +11,26 @@ use crate::describe::Names;
 use crate::host::{Host, Setup, StartError};
 use common::check::Violation;
 
-use super::event_queue::Agenda;
-use super::raft_clients::Callers;
-use super::broadcast_clients::Clients;
+use super::event_queue::EventQueue;
+use super::raft_clients::RaftClients;
+use super::broadcast_clients::BroadcastClients;
 use super::connect::Dial;
 use super::dice::Dice;
-use super::watch_clients::Followers;
+use super::watch_clients::WatchClients;
 use super::gateways::Gateways;
-use super::lease_holders::Holders;
-use super::checkers::Judge;
+use super::lease_holders::LeaseHolders;
+use super::checkers::ModeCheckers;
 use super::lab::Lab;
 use super::machine::{Clock, Machine};
-use super::faults::Mischief;
+use super::faults::SimulatedFault;
 use super::network::{Arrival, Network};
 use super::profile::Profile;
 use super::recorder::{Recorder, Recording};
-use super::causal_clients::Sessions;
+use super::causal_clients::CausalClients;
 use super::statistics::Statistics;
 use super::size_limits;
-use super::background_tasks::Work;
-use super::credentials::Trust;
+use super::background_tasks::BackgroundTask;
+use super::credentials::Credentials;
 
 /// Where peers reach a machine at first.
 const PORT: u64 = 7_101;
@@ -49,25 +49,25 @@ pub(super) struct World {
     pub(super) now: Time,
     pub(super) profile: Profile,
     pub(super) dice: Dice,
-    pub(super) agenda: Agenda<Happening>,
+    pub(super) event_queue: EventQueue<ScheduledEvent>,
     pub(super) machines: Vec<Machine>,
     pub(super) network: Network,
-    pub(super) clients: Clients,
+    pub(super) clients: BroadcastClients,
     /// Those of raft.
-    pub(super) callers: Callers,
-    pub(super) followers: Followers,
+    pub(super) callers: RaftClients,
+    pub(super) followers: WatchClients,
     pub(super) gateways: Gateways,
-    pub(super) holders: Holders,
+    pub(super) holders: LeaseHolders,
     /// Those of causal mode.
-    pub(super) sessions: Sessions,
-    pub(super) trust: Trust,
+    pub(super) sessions: CausalClients,
+    pub(super) trust: Credentials,
     /// Faults happen and clients ask.
     pub(super) is_chaos: bool,
     /// What was asked after the chaos, and has not been answered.
     pub(super) inquiries: BTreeMap<RequestId, usize>,
     /// Their answers.
     pub(super) findings: Vec<(usize, Answer)>,
-    pub(super) judge: Judge,
+    pub(super) judge: ModeCheckers,
     pub(super) names: Names,
     pub(super) recorder: Recorder,
     pub(super) statistics: Statistics,
@@ -75,7 +75,7 @@ pub(super) struct World {
 
 /// What the agenda holds.
 #[derive(Debug)]
-pub(super) enum Happening {
+pub(super) enum ScheduledEvent {
     /// A process starts on this machine, unless one is up.
     Start(usize),
     /// The node of this machine looks at its inbox and its deadline.
@@ -96,7 +96,7 @@ pub(super) enum Happening {
         index: usize,
         /// Of which process.
         life: u64,
-        work: Work,
+        work: BackgroundTask,
     },
     /// A client asks something.
     Operation,
@@ -108,7 +108,7 @@ pub(super) enum Happening {
     Hold(usize),
     /// Somebody sets the rules of prefixes that have none.
     Rules,
-    Mischief(Mischief),
+    Mischief(SimulatedFault),
 }
 
 impl World {
@@ -143,20 +143,20 @@ impl World {
             has_jobs: lab == Lab::Raft && seed % 3 == 1 && recording != Recording::Trace,
             now: Time::default(),
             dice,
-            agenda: Agenda::new(),
+            event_queue: EventQueue::new(),
             machines: Vec::new(),
             network: Network::default(),
-            clients: Clients::default(),
-            callers: Callers::default(),
-            followers: Followers::default(),
+            clients: BroadcastClients::default(),
+            callers: RaftClients::default(),
+            followers: WatchClients::default(),
             gateways: Gateways::new(seed),
-            holders: Holders::default(),
-            sessions: Sessions::default(),
-            trust: Trust::default(),
+            holders: LeaseHolders::default(),
+            sessions: CausalClients::default(),
+            trust: Credentials::default(),
             is_chaos: true,
             inquiries: BTreeMap::new(),
             findings: Vec::new(),
-            judge: Judge::new(lab, &profile, !is_storm && seed.is_multiple_of(MODELLED_EVERY)),
+            judge: ModeCheckers::new(lab, &profile, !is_storm && seed.is_multiple_of(MODELLED_EVERY)),
             names: Names::default(),
             recorder: Recorder::new(recording),
             statistics: Statistics::default(),
@@ -172,16 +172,16 @@ impl World {
         for index in 0..self.profile.machines {
             self.add_machine();
             let at = Time(self.dice.between(Duration::ZERO, self.profile.start_spread));
-            self.agenda.put(at, Happening::Start(index));
+            self.event_queue.put(at, ScheduledEvent::Start(index));
         }
         if self.profile.moves > 0.0 && !self.recorder.is_tracing() {
             self.add_stranger();
         }
         match self.lab {
-            Lab::Broadcast => self.agenda.put(self.now, Happening::Operation),
+            Lab::Broadcast => self.event_queue.put(self.now, ScheduledEvent::Operation),
             Lab::Causal => {
                 self.plan_turns();
-                self.agenda.put(self.now, Happening::Rules);
+                self.event_queue.put(self.now, ScheduledEvent::Rules);
             }
             Lab::Raft => {
                 self.plan_turns();
@@ -216,7 +216,7 @@ impl World {
         let stranger = self.machines.last_mut().expect("it was just added");
         stranger.host.bootstrap(node, cluster);
         stranger.is_stranger = true;
-        self.agenda.put(self.now, Happening::Start(self.machines.len() - 1));
+        self.event_queue.put(self.now, ScheduledEvent::Start(self.machines.len() - 1));
     }
 
     /// The machines of the cluster that is judged.
@@ -248,33 +248,33 @@ impl World {
         is_over: impl Fn(&Self) -> bool,
     ) -> Result<bool, Violation> {
         while !is_over(self) {
-            let Some((at, happening)) = self.agenda.take(until) else {
+            let Some((at, scheduled)) = self.event_queue.take(until) else {
                 self.now = until;
                 return Ok(false);
             };
             self.now = at;
             self.statistics.events += 1;
-            self.happen(happening)?;
+            self.happen(scheduled)?;
         }
         Ok(true)
     }
 
-    fn happen(&mut self, happening: Happening) -> Result<(), Violation> {
-        match happening {
-            Happening::Start(index) => self.start(index)?,
-            Happening::Wake(index) => self.wake(index)?,
-            Happening::Synced { index, life, group } => self.finish(index, life, group)?,
-            Happening::LookAround(index) => self.look_around(index),
-            Happening::Dialled(dial) => self.on_dialled(*dial),
-            Happening::Arrived(arrival) => self.on_arrived(arrival),
-            Happening::Work { index, life, work } => self.go_on(index, life, work),
-            Happening::Operation => self.operate(),
-            Happening::Turn(caller) if self.lab == Lab::Causal => self.take_causal_turn(caller),
-            Happening::Turn(caller) => self.take_turn(caller),
-            Happening::Follow(follower) => self.look_after_watch(follower),
-            Happening::Hold(holder) => self.wake_holder(holder)?,
-            Happening::Rules => self.set_rules(),
-            Happening::Mischief(mischief) => self.make_mischief(mischief),
+    fn happen(&mut self, scheduled: ScheduledEvent) -> Result<(), Violation> {
+        match scheduled {
+            ScheduledEvent::Start(index) => self.start(index)?,
+            ScheduledEvent::Wake(index) => self.wake(index)?,
+            ScheduledEvent::Synced { index, life, group } => self.finish(index, life, group)?,
+            ScheduledEvent::LookAround(index) => self.look_around(index),
+            ScheduledEvent::Dialled(dial) => self.on_dialled(*dial),
+            ScheduledEvent::Arrived(arrival) => self.on_arrived(arrival),
+            ScheduledEvent::Work { index, life, work } => self.go_on(index, life, work),
+            ScheduledEvent::Operation => self.operate(),
+            ScheduledEvent::Turn(caller) if self.lab == Lab::Causal => self.take_causal_turn(caller),
+            ScheduledEvent::Turn(caller) => self.take_turn(caller),
+            ScheduledEvent::Follow(follower) => self.look_after_watch(follower),
+            ScheduledEvent::Hold(holder) => self.wake_holder(holder)?,
+            ScheduledEvent::Rules => self.set_rules(),
+            ScheduledEvent::Mischief(fault) => self.make_mischief(fault),
         }
         Ok(())
     }
@@ -313,7 +313,7 @@ impl World {
         self.recorder.note(self.now, format_args!("{name} starts as {id}"));
         self.names.insert(id, name);
         self.give(index, Input::Start);
-        self.agenda.put(self.now, Happening::LookAround(index));
+        self.event_queue.put(self.now, ScheduledEvent::LookAround(index));
         Ok(())
     }
 
@@ -346,7 +346,7 @@ impl World {
         let machine = &mut self.machines[index];
         if machine.wake_at.is_none_or(|planned| at < planned) {
             machine.wake_at = Some(at);
-            self.agenda.put(at, Happening::Wake(index));
+            self.event_queue.put(at, ScheduledEvent::Wake(index));
         }
     }
 }

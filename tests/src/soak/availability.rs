@@ -24,21 +24,21 @@ const GAP_MAX: Duration = Duration::from_secs(15);
 
 /// What is known of the service.
 #[derive(Debug)]
-pub struct Pulse(Mutex<Beats>);
+pub struct AvailabilityProbe(Mutex<WriteGaps>);
 
 #[derive(Debug)]
-struct Beats {
+struct WriteGaps {
     last: Instant,
     longest: Duration,
     /// There is no majority.
     is_excused: bool,
 }
 
-impl Pulse {
+impl AvailabilityProbe {
     /// All is well.
     pub fn new() -> Self {
         let (last, longest, is_excused) = (Instant::now(), Duration::ZERO, false);
-        Self(Mutex::new(Beats { last, longest, is_excused }))
+        Self(Mutex::new(WriteGaps { last, longest, is_excused }))
     }
 
     /// Writes through one node until `is_over`.
@@ -56,7 +56,7 @@ impl Pulse {
                 .as_mut()
                 .map(|client: &mut Client| client.try_ask::<reply::Written>(&call));
             match put {
-                Some(Ok(Ok(_))) => self.beats().note(),
+                Some(Ok(Ok(_))) => self.gaps().note(),
                 Some(Ok(Err(_))) | None => {}
                 Some(Err(_)) => connection = None,
             }
@@ -66,15 +66,15 @@ impl Pulse {
 
     /// A majority goes.
     pub fn excuse(&self) {
-        let mut beats = self.beats();
-        beats.note();
-        beats.is_excused = true;
+        let mut gaps = self.gaps();
+        gaps.note();
+        gaps.is_excused = true;
     }
 
     /// It is back: the next gap begins here.
     pub fn expect(&self) {
-        let mut beats = self.beats();
-        (beats.last, beats.is_excused) = (Instant::now(), false);
+        let mut gaps = self.gaps();
+        (gaps.last, gaps.is_excused) = (Instant::now(), false);
     }
 
     /// The longest gap.
@@ -83,25 +83,25 @@ impl Pulse {
     ///
     /// If it was too long.
     pub fn longest(&self) -> Duration {
-        let mut beats = self.beats();
-        beats.note();
-        let longest = beats.longest;
+        let mut gaps = self.gaps();
+        gaps.note();
+        let longest = gaps.longest;
         assert!(longest < GAP_MAX, "a majority was there, and served nobody for {longest:?}");
         longest
     }
 
-    fn beats(&self) -> MutexGuard<'_, Beats> {
+    fn gaps(&self) -> MutexGuard<'_, WriteGaps> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Default for Pulse {
+impl Default for AvailabilityProbe {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl Beats {
+impl WriteGaps {
     fn note(&mut self) {
         if !self.is_excused {
             self.longest = self.longest.max(self.last.elapsed());

@@ -14,9 +14,9 @@ use crate::cluster::causal;
 use crate::cluster::client::{key, text};
 use crate::sim::dice::Dice;
 use crate::soak::machines::{Machines, POWERED, SMALL};
-use crate::soak::availability::Pulse;
+use crate::soak::availability::AvailabilityProbe;
 use crate::soak::report::Report;
-use crate::soak::resource_usage::Vitals;
+use crate::soak::resource_usage::ResourceUsage;
 use crate::soak::{log_corruption, malformed_input, wait_until};
 
 /// A kind of harm.
@@ -116,10 +116,10 @@ impl Kind {
 
 /// The harm of a round.
 #[derive(Debug)]
-pub struct Mischief<'a> {
+pub struct FaultInjector<'a> {
     dice: &'a mut Dice,
     report: &'a mut Report,
-    vitals: &'a mut Vitals,
+    usage: &'a mut ResourceUsage,
     time: Duration,
     count: u64,
     /// When harm was undone, or is about to be.
@@ -127,21 +127,21 @@ pub struct Mischief<'a> {
 }
 
 /// Those who are concerned.
-struct Scene<'a> {
+struct FaultTargets<'a> {
     machines: &'a mut Machines,
     doors: &'a causal::Progress,
-    pulse: &'a Pulse,
+    availability: &'a AvailabilityProbe,
 }
 
-impl<'a> Mischief<'a> {
+impl<'a> FaultInjector<'a> {
     /// Harm that goes on for so long.
     pub fn new(
         dice: &'a mut Dice,
         report: &'a mut Report,
-        vitals: &'a mut Vitals,
+        usage: &'a mut ResourceUsage,
         time: Duration,
     ) -> Self {
-        Self { dice, report, vitals, time, count: 0, undone: Instant::now() }
+        Self { dice, report, usage, time, count: 0, undone: Instant::now() }
     }
 
     /// How long it goes on.
@@ -160,24 +160,24 @@ impl<'a> Mischief<'a> {
     }
 
     /// Does harm until the time is over, and leaves all well.
-    pub fn go_on(&mut self, machines: &mut Machines, doors: &causal::Progress, pulse: &Pulse) {
+    pub fn go_on(&mut self, machines: &mut Machines, doors: &causal::Progress, availability: &AvailabilityProbe) {
         let began = Instant::now();
-        let mut scene = Scene { machines, doors, pulse };
+        let mut targets = FaultTargets { machines, doors, availability };
         while began.elapsed() < self.time {
             // Clients begin, or go on, while all is well.
             self.last(300, 1_000);
             let kind = self.draw();
-            let victim = self.choose(scene.machines, kind);
-            self.report.tell_fault(kind, victim);
+            let victim = self.choose(targets.machines, kind);
+            self.report.print_fault(kind, victim);
             self.undone = Instant::now();
-            if !self.harm(&mut scene, kind, victim) {
+            if !self.inject(&mut targets, kind, victim) {
                 self.report.skip(kind);
                 continue;
             }
             self.count += 1;
-            scene.machines.settle();
+            targets.machines.settle();
             self.report.recovered(kind, self.undone.elapsed());
-            self.vitals.look(&mut scene.machines.cluster, false);
+            self.usage.look(&mut targets.machines.cluster, false);
         }
     }
 
@@ -212,10 +212,10 @@ impl<'a> Mischief<'a> {
     }
 
     /// Does harm, waits, and undoes it. Not where this machine can't.
-    fn harm(&mut self, scene: &mut Scene<'_>, kind: Kind, victim: usize) -> bool {
+    fn inject(&mut self, targets: &mut FaultTargets<'_>, kind: Kind, victim: usize) -> bool {
         match kind {
-            Kind::Kill | Kind::KillAll | Kind::Terminate => self.end(scene, kind, victim),
-            Kind::PauseShort | Kind::PauseLong => self.pause(scene, kind, victim),
+            Kind::Kill | Kind::KillAll | Kind::Terminate => self.end(targets, kind, victim),
+            Kind::PauseShort | Kind::PauseLong => self.pause(targets, kind, victim),
             Kind::Isolate
             | Kind::OneWay
             | Kind::Split
@@ -224,33 +224,33 @@ impl<'a> Mischief<'a> {
             | Kind::Delay
             | Kind::Drop
             | Kind::Duplicate
-            | Kind::Clock => self.disturb(scene, kind, victim),
+            | Kind::Clock => self.disturb(targets, kind, victim),
             Kind::ThinLink | Kind::ThinLinks | Kind::SlowDisk | Kind::SlowDisks => {
-                self.slow_down(scene.machines, kind, victim);
+                self.slow_down(targets.machines, kind, victim);
             }
             Kind::Hostile => {
-                let address = scene.machines.cluster.address(victim);
+                let address = targets.machines.cluster.address(victim);
                 malformed_input::write(&address, self.dice);
-                scene.machines.cluster.intrude(victim);
+                targets.machines.cluster.intrude(victim);
             }
-            Kind::FullDisk => return self.fill(scene),
-            Kind::PowerCut => return self.cut_power(scene),
+            Kind::FullDisk => return self.fill(targets),
+            Kind::PowerCut => return self.cut_power(targets),
             Kind::Rot | Kind::TornTail | Kind::Wipe | Kind::Replace => {
-                self.replace(scene, kind, victim);
+                self.replace(targets, kind, victim);
             }
-            Kind::Transfer => transfer(scene.machines, victim),
+            Kind::Transfer => transfer(targets.machines, victim),
         }
         true
     }
 
-    fn end(&mut self, scene: &mut Scene<'_>, kind: Kind, victim: usize) {
-        let cluster = &mut scene.machines.cluster;
+    fn end(&mut self, targets: &mut FaultTargets<'_>, kind: Kind, victim: usize) {
+        let cluster = &mut targets.machines.cluster;
         if kind == Kind::KillAll {
-            scene.pulse.excuse();
+            targets.availability.excuse();
             cluster.kill_all();
             self.last(0, 1_000);
-            scene.machines.restart_members();
-            scene.pulse.expect();
+            targets.machines.restart_members();
+            targets.availability.expect();
             return;
         }
         if kind == Kind::Kill {
@@ -260,22 +260,22 @@ impl<'a> Mischief<'a> {
             assert!(status.success(), "node{} ended with {status} on SIGTERM", victim + 1);
         }
         self.last(0, 3_000);
-        scene.machines.cluster.restart(victim);
+        targets.machines.cluster.restart(victim);
     }
 
-    fn pause(&mut self, scene: &mut Scene<'_>, kind: Kind, victim: usize) {
-        scene.machines.cluster.pause(victim);
+    fn pause(&mut self, targets: &mut FaultTargets<'_>, kind: Kind, victim: usize) {
+        targets.machines.cluster.pause(victim);
         match kind == Kind::PauseShort {
             true => self.last(50, 700),
             false => self.last(2_000, 5_000),
         }
-        scene.machines.cluster.resume(victim);
+        targets.machines.cluster.resume(victim);
     }
 
     /// What daemons do to themselves on request.
-    fn disturb(&mut self, scene: &mut Scene<'_>, kind: Kind, victim: usize) {
-        let members = scene.machines.members;
-        let cluster = &scene.machines.cluster;
+    fn disturb(&mut self, targets: &mut FaultTargets<'_>, kind: Kind, victim: usize) {
+        let members = targets.machines.members;
+        let cluster = &targets.machines.cluster;
         let others: Vec<_> = (0..members).filter(|node| *node != victim).collect();
         // Five nodes are cut into two and two, or two and three; three into one and one, or two.
         let (some, rest) = others.split_at(members / 2);
@@ -297,7 +297,7 @@ impl<'a> Mischief<'a> {
                 }
             }
             Kind::NoMajority => {
-                scene.pulse.excuse();
+                targets.availability.excuse();
                 for node in others.iter().take(members.div_ceil(2)) {
                     cluster.fault(*node, FaultKind::Isolate, &[]);
                 }
@@ -330,10 +330,10 @@ impl<'a> Mischief<'a> {
         }
         self.last(1_000, 5_000);
         for node in 0..members {
-            scene.machines.cluster.fault(node, FaultKind::Heal, &[]);
+            targets.machines.cluster.fault(node, FaultKind::Heal, &[]);
         }
         if kind == Kind::NoMajority {
-            scene.pulse.expect();
+            targets.availability.expect();
         }
     }
 
@@ -361,34 +361,34 @@ impl<'a> Mischief<'a> {
         }
     }
 
-    fn fill(&mut self, scene: &mut Scene<'_>) -> bool {
-        let Some(disk) = &scene.machines.small else { return false };
+    fn fill(&mut self, targets: &mut FaultTargets<'_>) -> bool {
+        let Some(disk) = &targets.machines.small else { return false };
         disk.fill();
         self.last(1_000, 4_000);
         disk.free_up();
-        let cluster = &scene.machines.cluster;
+        let cluster = &targets.machines.cluster;
         wait_until("it has space", Duration::from_secs(60), || {
             !cluster.client(SMALL).status().disk_full
         });
         true
     }
 
-    fn cut_power(&mut self, scene: &mut Scene<'_>) -> bool {
-        let Some(disk) = &scene.machines.powered else { return false };
+    fn cut_power(&mut self, targets: &mut FaultTargets<'_>) -> bool {
+        let Some(disk) = &targets.machines.powered else { return false };
         disk.cut_power();
-        scene.machines.cluster.kill(POWERED);
+        targets.machines.cluster.kill(POWERED);
         disk.power_on();
         self.last(0, 1_000);
-        scene.machines.cluster.restart(POWERED);
+        targets.machines.cluster.restart(POWERED);
         true
     }
 
     /// What a node keeps goes, and it comes back as somebody else. In causal mode it has promised
     /// that what it acknowledged is on its own disk, so the others must have all of it before.
-    fn replace(&mut self, scene: &mut Scene<'_>, kind: Kind, victim: usize) {
-        scene.doors.shut(victim);
-        scene.machines.drain(victim);
-        let machines = &mut *scene.machines;
+    fn replace(&mut self, targets: &mut FaultTargets<'_>, kind: Kind, victim: usize) {
+        targets.doors.shut(victim);
+        targets.machines.drain(victim);
+        let machines = &mut *targets.machines;
         if kind == Kind::Replace {
             machines.remove(victim);
             machines.cluster.come_back(victim);
@@ -403,15 +403,15 @@ impl<'a> Mischief<'a> {
         }
         .map(|damage| log_corruption::start(&mut machines.cluster, victim, &damage));
         if kind == Kind::Rot || kind == Kind::TornTail {
-            self.report.tell_start(start);
+            self.report.print_start(start);
         }
-        if start != Some(log_corruption::Start::Serves) {
+        if start != Some(log_corruption::StartAfterDamage::Serves) {
             self.last(0, 1_000);
             machines.cluster.wipe(victim);
             machines.cluster.restart(victim);
         }
-        scene.machines.settle();
-        scene.doors.open(victim);
+        targets.machines.settle();
+        targets.doors.open(victim);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::soak::machines::Machines;
 use crate::soak::report::Report;
-use crate::soak::{Seen, broadcast_keys};
+use crate::soak::{RoundResults, broadcast_keys};
 
 /// Elections for each fault, at most: a fault can cost one when it begins and one when it ends,
 /// each of them may be split a few times, and a busy machine may hold one in between.
@@ -10,11 +10,11 @@ const TERMS_PER_FAULT: u64 = 8;
 
 /// Judges rounds.
 #[derive(Debug)]
-pub struct Judge {
+pub struct FinalChecks {
     term: u64,
 }
 
-impl Judge {
+impl FinalChecks {
     /// Of a cluster in that term.
     pub fn new(term: u64) -> Self {
         Self { term }
@@ -25,7 +25,7 @@ impl Judge {
     /// # Panics
     ///
     /// If a promise was broken.
-    pub fn judge(&mut self, machines: &Machines, mut seen: Seen, faults: u64, report: &mut Report) {
+    pub fn judge(&mut self, machines: &Machines, mut seen: RoundResults, faults: u64, report: &mut Report) {
         machines.settle();
         let checked = seen.checks.judge();
         let through_gateways = seen.gateways.judge();

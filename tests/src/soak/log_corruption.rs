@@ -23,7 +23,7 @@ const FRAME_HEAD_BYTES: usize = 32;
 
 /// What was done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Damage {
+pub enum LogDamage {
     /// To bytes that were promised to be there.
     Promised,
     /// Behind what was promised.
@@ -32,7 +32,7 @@ pub enum Damage {
 
 /// How a node with such a file starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Start {
+pub enum StartAfterDamage {
     /// It says which file is damaged where, and ends.
     Refused,
     /// It has cut what nobody was promised.
@@ -40,17 +40,17 @@ pub enum Start {
 }
 
 /// Flips a bit of what was synced, if there is enough.
-pub fn damage(data_dir: &Path, dice: &mut Dice) -> Option<Damage> {
+pub fn damage(data_dir: &Path, dice: &mut Dice) -> Option<LogDamage> {
     let (file, mut bytes, written) = last_segment(data_dir)?;
     let end = written.checked_sub(LAST_FRAME_BYTES).filter(|end| *end > HEAD_BYTES)?;
     bytes[HEAD_BYTES + dice.below(end - HEAD_BYTES)] ^= 1 << dice.below(8);
     fs::write(file, bytes).expect("it is ours");
-    Some(Damage::Promised)
+    Some(LogDamage::Promised)
 }
 
 /// Leaves something behind what was synced, as a write does of which a crash has let later sectors
 /// reach the disk and not the first.
-pub fn tear(data_dir: &Path, dice: &mut Dice) -> Option<Damage> {
+pub fn tear(data_dir: &Path, dice: &mut Dice) -> Option<LogDamage> {
     let (file, mut bytes, written) = last_segment(data_dir)?;
     // The last frame may end with a few zeros, and the head of the next is to be blank.
     let from = (written + FRAME_HEAD_BYTES * 2).next_multiple_of(SECTOR_BYTES);
@@ -58,7 +58,7 @@ pub fn tear(data_dir: &Path, dice: &mut Dice) -> Option<Damage> {
         *byte = u8::try_from(dice.below(256)).expect("a byte");
     }
     fs::write(file, bytes).expect("it is ours");
-    Some(Damage::Unpromised)
+    Some(LogDamage::Unpromised)
 }
 
 /// Starts a node whose log was damaged.
@@ -66,7 +66,7 @@ pub fn tear(data_dir: &Path, dice: &mut Dice) -> Option<Damage> {
 /// # Panics
 ///
 /// If it speaks although it has lost what it had promised, or ends without a word of the place.
-pub fn start(cluster: &mut LocalCluster, node: usize, damage: &Damage) -> Start {
+pub fn start(cluster: &mut LocalCluster, node: usize, damage: &LogDamage) -> StartAfterDamage {
     let before = cluster.logged(node).len();
     cluster.launch(node);
     let socket = cluster.socket(node);
@@ -82,11 +82,11 @@ pub fn start(cluster: &mut LocalCluster, node: usize, damage: &Damage) -> Start 
         assert_eq!(status.code(), Some(70), "a damaged log: {said}");
         let is_named = said.contains("wal-") && said.contains("damaged at byte");
         assert!(is_named, "it does not say where the damage is: {said}");
-        return Start::Refused;
+        return StartAfterDamage::Refused;
     }
-    assert_eq!(*damage, Damage::Unpromised, "it serves with a damaged log: {said}");
+    assert_eq!(*damage, LogDamage::Unpromised, "it serves with a damaged log: {said}");
     assert!(said.contains("truncated at byte"), "it does not say that it has cut its log: {said}");
-    Start::Serves
+    StartAfterDamage::Serves
 }
 
 /// The last file that something is written in, what is in it, and where that ends.

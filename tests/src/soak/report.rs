@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use crate::soak::faults::{Kind, Recoveries};
-use crate::soak::log_corruption::Start;
-use crate::soak::resource_usage::Vitals;
-use crate::soak::{Options, Seen};
+use crate::soak::log_corruption::StartAfterDamage;
+use crate::soak::resource_usage::ResourceUsage;
+use crate::soak::{Options, RoundResults};
 
 /// What clients do.
 const COUNTED: [&str; 12] = [
@@ -47,7 +47,7 @@ pub struct Report {
 }
 
 /// A soak is about to begin.
-pub fn tell_begin(options: &Options) {
+pub fn print_begin(options: &Options) {
     println!("soak of {:?} with SEED={}", options.time, options.seed);
 }
 
@@ -68,7 +68,7 @@ impl Report {
     }
 
     /// Harm is about to be done.
-    pub fn tell_fault(&self, kind: Kind, victim: usize) {
+    pub fn print_fault(&self, kind: Kind, victim: usize) {
         let at = self.began.elapsed().as_secs_f64();
         println!("{at:8.1} s  node{}  {}", victim + 1, kind.name());
     }
@@ -86,17 +86,17 @@ impl Report {
     }
 
     /// A node with a damaged log was started, unless there was too little to damage.
-    pub fn tell_start(&mut self, start: Option<Start>) {
+    pub fn print_start(&mut self, start: Option<StartAfterDamage>) {
         let position = match start {
-            Some(Start::Refused) => 0,
-            Some(Start::Serves) => 1,
+            Some(StartAfterDamage::Refused) => 0,
+            Some(StartAfterDamage::Serves) => 1,
             None => 2,
         };
         self.starts[position] += 1;
     }
 
     /// Counts what a round's clients did, and the checked operations with those of unknown outcome.
-    pub fn take(&mut self, seen: &Seen, checked: (u64, u64), through_gateways: (u64, u64)) {
+    pub fn take(&mut self, seen: &RoundResults, checked: (u64, u64), through_gateways: (u64, u64)) {
         let (_, told) = &seen.transfers;
         let counts = [
             checked.0,
@@ -119,18 +119,18 @@ impl Report {
     }
 
     /// A round was judged.
-    pub fn tell_round(&self, number: u64, vitals: &Vitals) {
+    pub fn print_round(&self, number: u64, usage: &ResourceUsage) {
         let (at, gap) = (self.began.elapsed().as_secs_f64(), self.gap);
         println!(
             "{at:8.1} s  round {number} is in order; terms {}, longest gap {gap:.1?}, \
              largest daemon {} MiB",
             self.terms,
-            vitals.at_rest() / 1024
+            usage.at_rest() / 1024
         );
     }
 
     /// The table.
-    pub fn close(&self, vitals: &Vitals) {
+    pub fn close(&self, usage: &ResourceUsage) {
         println!("\nwhat was done                          count");
         for (what, count) in COUNTED.iter().zip(self.counts) {
             println!("{what:36} {count:7}");
@@ -154,9 +154,9 @@ impl Report {
         );
         println!("longest gap of service        {:.1?}", self.gap);
         println!("terms                         {}", self.terms);
-        println!("largest daemon                {} MiB", vitals.rss_kib_max / 1024);
-        println!("descriptors, threads          {}, {}", vitals.fds_max, vitals.threads_max);
-        println!("logs                          {} KiB", vitals.log_bytes / 1024);
+        println!("largest daemon                {} MiB", usage.rss_kib_max / 1024);
+        println!("descriptors, threads          {}, {}", usage.fds_max, usage.threads_max);
+        println!("logs                          {} KiB", usage.log_bytes / 1024);
         println!("violations                    0");
     }
 }

@@ -23,7 +23,7 @@ const LOG_BYTES_MAX: u64 = 4 << 20;
 
 /// The highest of each, and how memory went.
 #[derive(Debug, Default)]
-pub struct Vitals {
+pub struct ResourceUsage {
     /// In KiB.
     pub rss_kib_max: u64,
     /// Descriptors.
@@ -39,7 +39,7 @@ pub struct Vitals {
     began: Option<Instant>,
 }
 
-impl Vitals {
+impl ResourceUsage {
     /// Looks at all that run.
     ///
     /// # Panics

@@ -2,7 +2,7 @@
 //! cluster.
 //!
 //! A scene only generates load or faults. The requirements are the same for nearly all scenes, and
-//! `Stage` checks them.
+//! `StormHarness` checks them.
 
 #![expect(clippy::print_stdout, reason = "a program for a terminal")]
 
@@ -21,57 +21,57 @@ use std::time::Instant;
 
 use crate::sim::dice::Dice;
 use crate::soak::Options;
-use harness::Stage;
+use harness::StormHarness;
 
 /// What happens.
 #[derive(Debug, Clone, Copy)]
-pub struct Scene {
+pub struct StormScenario {
     /// What it is called on a command line.
     name: &'static str,
-    act: Act,
+    act: ScenarioBody,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Act {
+enum ScenarioBody {
     /// On a cluster that is judged as all are.
-    OnStage { has_small_disks: bool, act: fn(&mut Stage, &mut Dice) },
+    OnStage { has_small_disks: bool, act: fn(&mut StormHarness, &mut Dice) },
     /// On clusters of its own, which it judges itself.
     Alone(fn(&Path, &mut Dice)),
 }
 
 /// All there are.
-const SCENES: &[Scene] = &[
+const SCENES: &[StormScenario] = &[
     scene("everything", mixed_faults::ask_for_everything),
-    scene("long-entries", |stage, _| raft::write_long_entries(stage)),
-    scene("large-outcomes", |stage, _| raft::remember_outcomes(stage)),
-    scene("large-claims", |stage, _| raft::claim(stage)),
-    scene("parked", |stage, _| causal::wait_for_the_future(stage)),
-    scene("deletions", |stage, _| raft::delete_large_values(stage)),
-    scene("long-names", |stage, _| raft::delete_long_names(stage)),
-    scene("unfinished", |stage, _| watchers::leave_lines_unfinished(stage)),
-    scene("unread", |stage, _| watchers::read_nothing(stage)),
-    scene("cut-off", |stage, _| raft::propose_while_cut_off(stage)),
-    scene("lease-names", |stage, _| raft::take_all_names(stage)),
-    scene("watchers", |stage, _| watchers::watch(stage)),
-    scene("waiters", |stage, _| watchers::wait_for_acks(stage)),
-    on_small_disks("full-follower", |stage, _| disks::fill_a_follower(stage)),
-    on_small_disks("full-catch-up", |stage, _| disks::catch_up_without_space(stage)),
-    on_small_disks("full-restart", |stage, _| disks::restart_without_space(stage)),
-    on_small_disks("all-full", |stage, _| disks::fill_all(stage)),
-    Scene { name: "meetings", act: Act::Alone(two_clusters::meet) },
+    scene("long-entries", |harness, _| raft::write_long_entries(harness)),
+    scene("large-outcomes", |harness, _| raft::remember_outcomes(harness)),
+    scene("large-claims", |harness, _| raft::claim(harness)),
+    scene("parked", |harness, _| causal::wait_for_the_future(harness)),
+    scene("deletions", |harness, _| raft::delete_large_values(harness)),
+    scene("long-names", |harness, _| raft::delete_long_names(harness)),
+    scene("unfinished", |harness, _| watchers::leave_lines_unfinished(harness)),
+    scene("unread", |harness, _| watchers::read_nothing(harness)),
+    scene("cut-off", |harness, _| raft::propose_while_cut_off(harness)),
+    scene("lease-names", |harness, _| raft::take_all_names(harness)),
+    scene("watchers", |harness, _| watchers::watch(harness)),
+    scene("waiters", |harness, _| watchers::wait_for_acks(harness)),
+    on_small_disks("full-follower", |harness, _| disks::fill_a_follower(harness)),
+    on_small_disks("full-catch-up", |harness, _| disks::catch_up_without_space(harness)),
+    on_small_disks("full-restart", |harness, _| disks::restart_without_space(harness)),
+    on_small_disks("all-full", |harness, _| disks::fill_all(harness)),
+    StormScenario { name: "meetings", act: ScenarioBody::Alone(two_clusters::meet) },
 ];
 
-const fn scene(name: &'static str, act: fn(&mut Stage, &mut Dice)) -> Scene {
-    Scene { name, act: Act::OnStage { has_small_disks: false, act } }
+const fn scene(name: &'static str, act: fn(&mut StormHarness, &mut Dice)) -> StormScenario {
+    StormScenario { name, act: ScenarioBody::OnStage { has_small_disks: false, act } }
 }
 
-const fn on_small_disks(name: &'static str, act: fn(&mut Stage, &mut Dice)) -> Scene {
-    Scene { name, act: Act::OnStage { has_small_disks: true, act } }
+const fn on_small_disks(name: &'static str, act: fn(&mut StormHarness, &mut Dice)) -> StormScenario {
+    StormScenario { name, act: ScenarioBody::OnStage { has_small_disks: true, act } }
 }
 
 /// The scenes of a `storm`, or the one with that name.
-pub fn scenes(name: &str) -> Vec<Scene> {
-    let is_meant = |scene: &&Scene| name == "storm" || scene.name == name;
+pub fn scenes(name: &str) -> Vec<StormScenario> {
+    let is_meant = |scene: &&StormScenario| name == "storm" || scene.name == name;
     SCENES.iter().filter(is_meant).copied().collect()
 }
 
@@ -80,7 +80,7 @@ pub fn scenes(name: &str) -> Vec<Scene> {
 /// # Panics
 ///
 /// If a promise is broken.
-pub fn run(options: &Options, scenes: &[Scene]) {
+pub fn run(options: &Options, scenes: &[StormScenario]) {
     let (began, mut dice) = (Instant::now(), Dice::new(options.seed));
     let mut deck = Vec::new();
     for number in 1_u64.. {
@@ -95,18 +95,18 @@ pub fn run(options: &Options, scenes: &[Scene]) {
     }
 }
 
-impl Scene {
+impl StormScenario {
     /// Plays it, and judges what is left.
     fn play(self, dir: &Path, dice: &mut Dice) {
         println!("storm: {}", self.name);
         fs::create_dir_all(dir).expect("the run has a directory");
         match self.act {
-            Act::OnStage { has_small_disks, act } => {
-                let Some(mut stage) = Stage::set(dir, has_small_disks) else { return };
-                act(&mut stage, dice);
-                stage.judge();
+            ScenarioBody::OnStage { has_small_disks, act } => {
+                let Some(mut harness) = StormHarness::set(dir, has_small_disks) else { return };
+                act(&mut harness, dice);
+                harness.judge();
             }
-            Act::Alone(act) => act(dir, dice),
+            ScenarioBody::Alone(act) => act(dir, dice),
         }
         let _ = fs::remove_dir_all(dir);
     }

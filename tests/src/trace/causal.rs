@@ -30,8 +30,8 @@ pub(super) use corrupt::corruptions;
 const LAB: u64 = 2;
 
 pub(super) fn behaviour(lines: &[Line]) -> Result<Behaviour, String> {
-    let entries = lines.iter().filter(|line| line.lab == LAB).map(events::Entry::of);
+    let entries = lines.iter().filter(|line| line.lab == LAB).map(events::CausalTraceLine::of);
     let mut entries = entries.collect::<Result<Vec<_>, _>>()?;
-    entries.retain(|entry| !matches!(entry.told, events::Told::Other));
+    entries.retain(|entry| !matches!(entry.event, events::CausalTraceEvent::Other));
     replay::replay(&entries)
 }

@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value, json};
 
 use super::{Behaviour, Corrupted, Line};
-use fields::Held;
+use fields::LogEntryDigest;
 use messages::Messages;
 use names::Names;
 
@@ -57,7 +57,7 @@ struct Steps<'a> {
     /// Who has led each term.
     leaders: BTreeMap<u64, &'a str>,
     /// What was first told of each place and term: later lines must tell the same.
-    entries: BTreeMap<(u64, u64), Held>,
+    entries: BTreeMap<(u64, u64), LogEntryDigest>,
     /// The index and term of each proposal. A leader may propose an entry without a command, to
     /// see who stores it.
     proposed: BTreeSet<(u64, u64)>,
@@ -282,14 +282,14 @@ impl<'a> Steps<'a> {
     }
 
     /// The entries behind `prev`, as the specification has them.
-    fn told(&mut self, prev: u64, entries: &[Held]) -> Vec<Value> {
+    fn told(&mut self, prev: u64, entries: &[LogEntryDigest]) -> Vec<Value> {
         let indexes = prev + 1..;
         indexes.zip(entries).map(|(index, held)| self.entry(index, *held)).collect()
     }
 
     /// An entry of a client is known by where it was proposed. One that is told to be another than
     /// was told before is known by something that nobody has proposed.
-    fn entry(&mut self, index: u64, held: Held) -> Value {
+    fn entry(&mut self, index: u64, held: LogEntryDigest) -> Value {
         let first = *self.entries.entry((index, held.term)).or_insert(held);
         let mut request = match first.command || self.proposed.contains(&(index, held.term)) {
             true => format!("{}.{index}", held.term),

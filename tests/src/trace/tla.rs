@@ -10,7 +10,7 @@ use super::Behaviour;
 /// The module that `TraceX.tla` extends.
 pub(super) fn module(behaviours: &[Behaviour]) -> Result<String, String> {
     let mut text = String::from("---- MODULE TraceData ----\n\\* Made by `make trace-check`.\n");
-    let (mut headers, mut traces, mut shared) = (Vec::new(), Vec::new(), Shared::default());
+    let (mut headers, mut traces, mut shared) = (Vec::new(), Vec::new(), SharedSteps::default());
     for behaviour in behaviours {
         headers.push(value(&Value::Object(behaviour.header.clone()))?);
         let steps: Vec<String> = behaviour.steps.iter().map(value).collect::<Result<_, _>>()?;
@@ -34,13 +34,13 @@ pub(super) fn module(behaviours: &[Behaviour]) -> Result<String, String> {
 /// The steps of several traces, each only once: TLC parses slowly, and corrupted traces have nearly
 /// all steps in common.
 #[derive(Default)]
-struct Shared {
+struct SharedSteps {
     steps: Vec<String>,
     /// The position of each, from 1 on.
     positions: BTreeMap<String, usize>,
 }
 
-impl Shared {
+impl SharedSteps {
     /// An expression for the sequence of these steps.
     fn trace(&mut self, steps: Vec<String>) -> String {
         let position = |step| {

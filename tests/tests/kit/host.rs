@@ -12,7 +12,7 @@ use common::ops::reply::Reply;
 use common::ops::request::Call;
 use common::protocol::{Answer, Input, Protocol, RequestId};
 use common::time::Time;
-use tests::host::{Host, Pace, Setup};
+use tests::host::{Host, HeartbeatTiming, Setup};
 
 /// A node alone, whose clients are answered in time.
 struct Alone {
@@ -24,7 +24,7 @@ struct Alone {
 
 impl Alone {
     fn start(segment_bytes: u64) -> Self {
-        let pace = Pace {
+        let pace = HeartbeatTiming {
             heartbeat_interval: Duration::from_millis(100),
             election_timeout: Duration::from_secs(1),
         };

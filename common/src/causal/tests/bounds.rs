@@ -32,7 +32,7 @@ pub(super) fn check_message(message: &Message) {
 /// During a partition both sides wrote the same keys, one of them with long values.
 #[test]
 fn short_versions_join_long_ones_in_records_within_bounds() {
-    let mut cluster = Cluster::with_logs(2, 1_000);
+    let mut cluster = CausalTestCluster::with_logs(2, 1_000);
     cluster.isolate(2);
     let long = "x".repeat(1_000_000);
     for n in 0..60 {
@@ -50,13 +50,13 @@ fn short_versions_join_long_ones_in_records_within_bounds() {
 /// A thousand writes that wait for a later one do not all go into one record.
 #[test]
 fn what_has_waited_for_a_write_is_written_piece_by_piece() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = CausalTestCluster::of(2);
     cluster.isolate(2);
     let id = cluster.put(1, "first", "v");
     let seen = Some(cluster.context_of(id));
     let long = "x".repeat(1_000_000);
     let waiting: Vec<RequestId> = (0..60)
-        .map(|n| cluster.ask(2, put(&format!("k{n}"), &long, Acks::default(), seen.clone())))
+        .map(|n| cluster.request(2, put(&format!("k{n}"), &long, Acks::default(), seen.clone())))
         .collect();
     cluster.connect(1, 2);
     cluster.live(10);
@@ -69,31 +69,31 @@ fn what_has_waited_for_a_write_is_written_piece_by_piece() {
 /// additions on each side, further ones are only named, so that the line stays readable.
 #[test]
 fn an_answer_has_a_bound_whatever_stands_side_by_side() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = CausalTestCluster::of(2);
     cluster.isolate(2);
     let beside = || Some(Context::default());
     let long = |byte| Value::try_from(vec![byte; VALUE_BYTES_MAX]).expect("just allowed");
     for (key, node, value) in [("k", 1, long(255)), ("k", 1, long(254)), ("k", 2, long(253))] {
         let (key, acks) = (of(key), Acks::default());
-        cluster.ask(node, Request::Put(Put { acks, context: beside(), ..Put::new(key, value) }));
+        cluster.request(node, Request::Put(Put { acks, context: beside(), ..Put::new(key, value) }));
     }
-    let told = |cluster: &mut Cluster| {
-        let id = cluster.ask(1, Request::get(of("k"), None));
+    let reply = |cluster: &mut CausalTestCluster| {
+        let id = cluster.request(1, Request::get(of("k"), None));
         let Some(Ok(Reply::Get(get))) = cluster.reply(id) else { panic!("it is no get") };
         let line = serde_json::to_string(get).expect("it serializes");
         assert!(line.len() < ANSWER_BYTES_MAX, "{} bytes", line.len());
         let whole = get.siblings.iter().filter(|it| it.value.is_some() || it.value_b64.is_some());
         (get.siblings.len(), whole.count())
     };
-    assert_eq!(told(&mut cluster), (2, 2));
+    assert_eq!(reply(&mut cluster), (2, 2));
     cluster.connect(1, 2);
     cluster.live(10);
-    assert_eq!(told(&mut cluster), (3, 2));
+    assert_eq!(reply(&mut cluster), (3, 2));
 }
 
 /// A client's action, with a value of one of these lengths.
 #[derive(Debug, Clone)]
-enum Act {
+enum ClientAction {
     Put { key: usize, beside: bool, bytes: usize },
     DeleteAll,
     Cut,
@@ -101,15 +101,15 @@ enum Act {
     Restart,
 }
 
-fn acts() -> impl Strategy<Value = Vec<(u64, Act)>> {
+fn acts() -> impl Strategy<Value = Vec<(u64, ClientAction)>> {
     let bytes = prop_oneof![Just(0), Just(1), Just(VALUE_BYTES_MAX - 1), Just(VALUE_BYTES_MAX)];
     let put = (0..3_usize, any::<bool>(), bytes);
     let act = prop_oneof![
-        8 => put.prop_map(|(key, beside, bytes)| Act::Put { key, beside, bytes }),
-        1 => Just(Act::DeleteAll),
-        1 => Just(Act::Cut),
-        1 => Just(Act::Connect),
-        1 => Just(Act::Restart),
+        8 => put.prop_map(|(key, beside, bytes)| ClientAction::Put { key, beside, bytes }),
+        1 => Just(ClientAction::DeleteAll),
+        1 => Just(ClientAction::Cut),
+        1 => Just(ClientAction::Connect),
+        1 => Just(ClientAction::Restart),
     ];
     prop::collection::vec((1..3_u64, act), 1..40)
 }
@@ -121,20 +121,20 @@ proptest! {
     #[test]
     fn whatever_clients_write_is_recorded_and_sent_within_bounds(acts in acts()) {
         let keys = ["k".to_owned(), "l".repeat(KEY_BYTES_MAX), "m".to_owned()];
-        let mut cluster = Cluster::with_logs(2, 2 * VALUE_BYTES_MAX);
+        let mut cluster = CausalTestCluster::with_logs(2, 2 * VALUE_BYTES_MAX);
         for (node, act) in acts {
             match act {
-                Act::Put { key, beside, bytes } => {
+                ClientAction::Put { key, beside, bytes } => {
                     let seen = beside.then(Context::default);
-                    cluster.ask(node, put(&keys[key], &"x".repeat(bytes), Acks::default(), seen));
+                    cluster.request(node, put(&keys[key], &"x".repeat(bytes), Acks::default(), seen));
                 }
-                Act::DeleteAll => {
+                ClientAction::DeleteAll => {
                     let selection = Selection::Prefix(String::new());
-                    cluster.ask(node, Request::delete(selection));
+                    cluster.request(node, Request::delete(selection));
                 }
-                Act::Cut => cluster.cut(1, 2),
-                Act::Connect => cluster.connect(1, 2),
-                Act::Restart => cluster.restart(node),
+                ClientAction::Cut => cluster.cut(1, 2),
+                ClientAction::Connect => cluster.connect(1, 2),
+                ClientAction::Restart => cluster.restart(node),
             }
             cluster.live(1);
         }

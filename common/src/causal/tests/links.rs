@@ -7,10 +7,10 @@ use super::*;
 /// comes twice.
 #[test]
 fn counters_are_exact_though_acknowledgements_are_lost_and_messages_come_twice() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = CausalTestCluster::of(2);
     for _ in 0..10 {
-        cluster.ask(1, incr(Acks::default()));
-        cluster.ask(2, incr(Acks::default()));
+        cluster.request(1, incr(Acks::default()));
+        cluster.request(2, incr(Acks::default()));
         for (from, to) in [(1, 2), (2, 1)] {
             for message in cluster.take(from, to) {
                 cluster.receive(from, to, message.clone());
@@ -30,24 +30,24 @@ fn counters_are_exact_though_acknowledgements_are_lost_and_messages_come_twice()
 /// A retry is recognised by its tag, even if the first answer was lost with the process.
 #[test]
 fn a_request_that_comes_twice_is_executed_once() {
-    let mut cluster = Cluster::of(1);
-    let first = cluster.ask_tagged(1, incr(Acks::default()), 1);
+    let mut cluster = CausalTestCluster::of(1);
+    let first = cluster.request_tagged(1, incr(Acks::default()), 1);
     cluster.restart(1);
-    let second = cluster.ask_tagged(1, incr(Acks::default()), 1);
+    let second = cluster.request_tagged(1, incr(Acks::default()), 1);
     // Repeating the answer needs no free space.
     cluster.step(1, Input::Disk(FreeSpace::Reserve(0)));
-    let third = cluster.ask_tagged(1, incr(Acks::default()), 1);
-    let told = [first, second, third].map(|id| match cluster.reply(id) {
+    let third = cluster.request_tagged(1, incr(Acks::default()), 1);
+    let reply = [first, second, third].map(|id| match cluster.reply(id) {
         Some(Ok(Reply::Count(count))) => (count.value, count.written.duplicate),
         other => panic!("it is no count: {other:?}"),
     });
-    assert_eq!(told, [(1, false), (1, true), (1, true)]);
+    assert_eq!(reply, [(1, false), (1, true), (1, true)]);
 }
 
 #[test]
 fn what_was_lost_is_sent_again_until_it_is_acknowledged() {
-    let mut cluster = Cluster::of(2);
-    let id = cluster.ask(1, put("k", "v", Acks::All, None));
+    let mut cluster = CausalTestCluster::of(2);
+    let id = cluster.request(1, put("k", "v", Acks::All, None));
     for _ in 0..20 {
         cluster.lose(1, 2);
         cluster.pass(HEARTBEAT);
@@ -63,10 +63,10 @@ fn what_was_lost_is_sent_again_until_it_is_acknowledged() {
 /// On a thin link, the writer's heartbeats wait behind its write, whose bytes keep arriving.
 #[test]
 fn a_write_that_is_under_way_is_neither_sent_again_nor_relayed() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = CausalTestCluster::of(3);
     cluster.live(2);
     let value = "v".repeat(100_000);
-    cluster.ask(1, put("k", &value, Acks::default(), None));
+    cluster.request(1, put("k", &value, Acks::default(), None));
     let mut under_way = Vec::new();
     for _ in 0..20 {
         under_way.extend(cluster.take(1, 3));
@@ -85,10 +85,10 @@ fn a_write_that_is_under_way_is_neither_sent_again_nor_relayed() {
 /// free space.
 #[test]
 fn a_member_without_space_is_sent_no_writes() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = CausalTestCluster::of(2);
     cluster.step(2, Input::Disk(FreeSpace::Reserve(0)));
     cluster.live(2);
-    cluster.ask(1, put("k", "v", Acks::default(), None));
+    cluster.request(1, put("k", "v", Acks::default(), None));
     for _ in 0..20 {
         cluster.pass(HEARTBEAT);
         let sent = cluster.take(1, 2);
@@ -104,10 +104,10 @@ fn a_member_without_space_is_sent_no_writes() {
 /// A trace names all that the log drops, or the specification has no step for the next state.
 #[test]
 fn a_trace_says_what_a_disk_without_space_drops_from_the_log() {
-    let mut cluster = Cluster::with_logs(2, 1_000);
+    let mut cluster = CausalTestCluster::with_logs(2, 1_000);
     cluster.isolate(2);
     cluster.put(1, "k", &"x".repeat(500));
-    let trims = |cluster: &Cluster| {
+    let trims = |cluster: &CausalTestCluster| {
         cluster.count(1, |event| {
             matches!(event, CausalEvent::Detail(CausalDetail::Trim { behind }) if behind.len() == 1)
         })
@@ -121,7 +121,7 @@ fn a_trace_says_what_a_disk_without_space_drops_from_the_log() {
 /// trigger a repetition.
 #[test]
 fn the_lost_end_of_a_row_is_sent_again_by_itself() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = CausalTestCluster::of(2);
     cluster.put(1, "a", "v");
     cluster.live(1);
     cluster.put(1, "b", "v");
@@ -133,8 +133,8 @@ fn the_lost_end_of_a_row_is_sent_again_by_itself() {
 /// L1: "'ack' sent before fsync". Acknowledgements are sent after the commit, not before.
 #[test]
 fn a_crash_between_append_and_acknowledgement_tells_nobody_of_the_write() {
-    let mut cluster = Cluster::of(2);
-    let id = cluster.ask(1, put("k", "v", Acks::All, None));
+    let mut cluster = CausalTestCluster::of(2);
+    let id = cluster.request(1, put("k", "v", Acks::All, None));
     let writes = cluster.take(1, 2);
     for message in writes {
         // It is applied in memory, but the process ends before the disk has it.
@@ -150,9 +150,9 @@ fn a_crash_between_append_and_acknowledgement_tells_nobody_of_the_write() {
 /// L16: "`acks` counts the same node twice or a removed node".
 #[test]
 fn acknowledgements_are_a_set_of_members() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = CausalTestCluster::of(3);
     cluster.isolate(3);
-    let id = cluster.ask(1, put("k", "v", Acks::Nodes(3), None));
+    let id = cluster.request(1, put("k", "v", Acks::Nodes(3), None));
     cluster.deliver(1, 2);
     let acks = cluster.take(2, 1);
     for message in acks.iter().chain(&acks) {
@@ -163,7 +163,7 @@ fn acknowledgements_are_a_set_of_members() {
     let members = [(NodeId(1), name(1)), (NodeId(3), name(3))];
     let node = cluster.nodes.get_mut(&1).expect("it is there");
     node.set_members(members.iter().map(|(id, name)| (*id, name)));
-    let id = cluster.ask(1, put("k", "w", Acks::Nodes(2), None));
+    let id = cluster.request(1, put("k", "w", Acks::Nodes(2), None));
     cluster.settle();
     assert_eq!(cluster.reply(id), None);
     cluster.connect(1, 3);
@@ -174,9 +174,9 @@ fn acknowledgements_are_a_set_of_members() {
 /// Acknowledgements of former members are not waited for. Found by the simulator.
 #[test]
 fn who_has_left_is_not_waited_for() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = CausalTestCluster::of(2);
     cluster.isolate(2);
-    let id = cluster.ask(1, put("k", "v", Acks::All, None));
+    let id = cluster.request(1, put("k", "v", Acks::All, None));
     assert_eq!(cluster.reply(id), None);
     let node = cluster.nodes.get_mut(&1).expect("it is there");
     node.set_members([(NodeId(1), &name(1))].into_iter());
@@ -188,7 +188,7 @@ fn who_has_left_is_not_waited_for() {
 /// simulator.
 #[test]
 fn an_acknowledgement_at_the_deadline_is_in_time() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = CausalTestCluster::of(2);
     let timeout = Some(Duration::from_millis(10));
     let call = Call { timeout, ..Call::new(put("k", "v", Acks::All, None)) };
     let id = cluster.call(1, call);
@@ -202,7 +202,7 @@ fn an_acknowledgement_at_the_deadline_is_in_time() {
     }
     node.step(cluster.now, Input::Tick, &mut effects);
     node.flush(cluster.now, &mut effects);
-    let outbox = effects.commit(&mut Saved::default()).expect("in memory");
+    let outbox = effects.commit(&mut SavedCausalRecords::default()).expect("in memory");
     cluster.answers.extend(outbox.answers);
     assert_eq!(cluster.acks_of(id), ["n1", "n2"]);
 }
@@ -210,9 +210,9 @@ fn an_acknowledgement_at_the_deadline_is_in_time() {
 /// A connected member that accepts nothing does not delay others.
 #[test]
 fn who_does_not_answer_holds_up_nobody_else() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = CausalTestCluster::of(3);
     for round in 0..40 {
-        let id = cluster.ask(1, put("k", &format!("v{round}"), Acks::Nodes(2), None));
+        let id = cluster.request(1, put("k", &format!("v{round}"), Acks::Nodes(2), None));
         cluster.settle_without(3);
         for _ in 0..4 {
             cluster.pass(HEARTBEAT / 4);
@@ -225,7 +225,7 @@ fn who_does_not_answer_holds_up_nobody_else() {
 /// L3: "retry queue in memory only". Unacknowledged writes survive a restart of their writer.
 #[test]
 fn what_is_owed_is_sent_after_a_restart() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = CausalTestCluster::of(2);
     cluster.isolate(2);
     cluster.put(1, "k", "v");
     cluster.restart(1);
@@ -237,7 +237,7 @@ fn what_is_owed_is_sent_after_a_restart() {
 /// Completeness, for a node that was not heard since the start. Found by the simulator.
 #[test]
 fn who_was_never_heard_is_suspected() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = CausalTestCluster::of(2);
     cluster.restart(1);
     cluster.live(20);
     assert!(cluster.node(1).is_suspected(NodeId(2)));
@@ -249,13 +249,13 @@ fn who_was_never_heard_is_suspected() {
 /// On a full disk, all keys of a prefix could not be deleted, though each alone could.
 #[test]
 fn a_full_disk_has_space_to_delete_a_prefix() {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = CausalTestCluster::of(1);
     for n in 0..20 {
-        cluster.ask(1, put(&format!("k{n}"), "v", Acks::default(), None));
+        cluster.request(1, put(&format!("k{n}"), "v", Acks::default(), None));
     }
     cluster.step(1, Input::Disk(FreeSpace::Reserve(MAINTENANCE_BYTES + 2_000)));
     let all = Request::delete(Selection::Prefix("k".to_owned()));
-    let deletion = cluster.ask(1, all);
+    let deletion = cluster.request(1, all);
     cluster.live(1);
     assert!(cluster.node(1).store().keys() < 20, "as many as the reserve takes");
     cluster.step(1, Input::Disk(FreeSpace::Reserve(MAINTENANCE_BYTES + 10_000)));

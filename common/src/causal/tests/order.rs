@@ -8,7 +8,7 @@ use crate::protocol::allowance::LogAllowance;
 /// have a slow link.
 #[test]
 fn no_effect_is_seen_before_its_cause() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = CausalTestCluster::of(3);
     cluster.put(1, "a", "cause");
     let slow = cluster.take(1, 3);
     cluster.deliver(1, 2);
@@ -28,7 +28,7 @@ fn no_effect_is_seen_before_its_cause() {
 /// L4: "reordering between retry and newer write resurrects the old value".
 #[test]
 fn a_retry_that_comes_late_does_not_bring_back_what_was_deleted() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = CausalTestCluster::of(2);
     cluster.put(1, "k", "old");
     let retry = cluster.take(1, 2);
     retry.iter().for_each(|message| cluster.receive(1, 2, message.clone()));
@@ -44,7 +44,7 @@ fn a_retry_that_comes_late_does_not_bring_back_what_was_deleted() {
 /// The newer of two writes arrives first. It waits for the older one, and wins.
 #[test]
 fn what_overtakes_waits() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = CausalTestCluster::of(2);
     cluster.put(1, "k", "old");
     let old = cluster.take(1, 2);
     // The link has no capacity for the next one before the loss of the first is reported.
@@ -63,7 +63,7 @@ fn what_overtakes_waits() {
 /// trace check: its first copy waited for ever.
 #[test]
 fn a_write_that_arrives_again_no_longer_waits() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = CausalTestCluster::of(2);
     cluster.put(1, "k", "old");
     cluster.put(1, "k", "new");
     let writes: Vec<_> = cluster.node(1).log.iter().cloned().collect();
@@ -80,7 +80,7 @@ fn a_write_that_arrives_again_no_longer_waits() {
 
 #[test]
 fn what_was_put_beside_a_deletion_stays() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = CausalTestCluster::of(2);
     cluster.put(1, "k", "seen by both");
     cluster.live(1);
     cluster.delete(1, "k");
@@ -93,7 +93,7 @@ fn what_was_put_beside_a_deletion_stays() {
 /// L17: "conflict resolved on two nodes concurrently → resolves again, does not multiply".
 #[test]
 fn a_conflict_that_is_resolved_twice_is_one_conflict_of_two() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = CausalTestCluster::of(3);
     for node in 1..=3 {
         cluster.put(node, "k", &format!("by {node}"));
     }
@@ -101,7 +101,7 @@ fn a_conflict_that_is_resolved_twice_is_one_conflict_of_two() {
     assert_eq!(cluster.values(1, "k").len(), 3);
     for node in [1, 2] {
         let resolve = Resolve::new(of("k"), value(&format!("resolved by {node}")));
-        cluster.ask(node, Request::Resolve(resolve));
+        cluster.request(node, Request::Resolve(resolve));
     }
     cluster.live(4);
     assert_eq!(cluster.values(3, "k"), ["resolved by 1", "resolved by 2"]);
@@ -114,7 +114,7 @@ fn a_conflict_that_is_resolved_twice_is_one_conflict_of_two() {
 /// L9: the winner is the same on all nodes, in whatever order writes arrive.
 #[test]
 fn the_winner_does_not_depend_on_the_order_of_arrival() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = CausalTestCluster::of(3);
     for node in 1..=3 {
         cluster.put(node, "l/k", &format!("by {node}"));
     }
@@ -127,7 +127,7 @@ fn the_winner_does_not_depend_on_the_order_of_arrival() {
 /// L10: "`fault clock +1h` on one node then off: later write wins".
 #[test]
 fn a_clock_from_the_future_hides_nothing_that_is_written_later() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = CausalTestCluster::of(3);
     cluster.live(2);
     cluster.skews.insert(1, 3_600_000);
     cluster.live(2);
@@ -137,7 +137,7 @@ fn a_clock_from_the_future_hides_nothing_that_is_written_later() {
     cluster.pass(Duration::from_secs(2));
     // A client that does not know the first value writes a sibling.
     let beside = Some(Context::default());
-    cluster.ask(2, put("l/k", "later", Acks::default(), beside));
+    cluster.request(2, put("l/k", "later", Acks::default(), beside));
     cluster.live(2);
     assert_eq!(cluster.values(2, "l/k").len(), 2);
     for node in 1..=3 {
@@ -148,7 +148,7 @@ fn a_clock_from_the_future_hides_nothing_that_is_written_later() {
 /// The same of a write that the later one has not seen.
 #[test]
 fn a_clock_from_the_future_hides_no_concurrent_write() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = CausalTestCluster::of(3);
     cluster.skews.insert(1, 3_600_000);
     cluster.live(2);
     cluster.put(1, "l/k", "an hour ahead");
@@ -165,7 +165,7 @@ fn a_clock_from_the_future_hides_no_concurrent_write() {
 /// If the writer can't reach a node, others relay its writes.
 #[test]
 fn the_writes_of_one_who_is_cut_off_are_relayed() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = CausalTestCluster::of(3);
     cluster.cut(1, 3);
     cluster.put(1, "k", "v");
     cluster.live(4);
@@ -175,7 +175,7 @@ fn the_writes_of_one_who_is_cut_off_are_relayed() {
 /// The same if no node notices: one link loses everything in one direction, as with `fault drop`.
 #[test]
 fn what_gets_lost_on_one_link_comes_over_another() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = CausalTestCluster::of(3);
     cluster.put(1, "k", "v");
     for _ in 0..12 {
         cluster.pass(HEARTBEAT / 2);
@@ -193,7 +193,7 @@ fn what_gets_lost_on_one_link_comes_over_another() {
 /// L5: "restart gives clock > any clock seen", and dots continue where they were.
 #[test]
 fn a_restart_gives_out_no_dot_twice() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = CausalTestCluster::of(2);
     cluster.put(1, "k", "one");
     cluster.live(1);
     cluster.put(2, "k", "two");

@@ -3,13 +3,13 @@
 use super::*;
 use crate::ops::bytes::join;
 
-impl Cluster {
-    pub(super) fn ask(&mut self, node: u64, request: Request) -> RequestId {
+impl CausalTestCluster {
+    pub(super) fn request(&mut self, node: u64, request: Request) -> RequestId {
         self.call(node, Call { timeout: Some(Duration::from_secs(60)), ..Call::new(request) })
     }
 
     /// Sends a request with a tag.
-    pub(super) fn ask_tagged(&mut self, node: u64, request: Request, seq: u64) -> RequestId {
+    pub(super) fn request_tagged(&mut self, node: u64, request: Request, seq: u64) -> RequestId {
         let tag = Some(RequestTag { client: "7".to_owned(), seq });
         self.call(node, Call { tag, ..Call::new(request) })
     }
@@ -22,11 +22,11 @@ impl Cluster {
     }
 
     pub(super) fn put(&mut self, node: u64, key: &str, text: &str) -> RequestId {
-        self.ask(node, put(key, text, Acks::default(), None))
+        self.request(node, put(key, text, Acks::default(), None))
     }
 
     pub(super) fn delete(&mut self, node: u64, key: &str) -> RequestId {
-        self.ask(node, Request::delete(Selection::Key(of(key))))
+        self.request(node, Request::delete(Selection::Key(of(key))))
     }
 
     /// The reply; `None` if there was no answer.
@@ -69,7 +69,7 @@ impl Cluster {
 
     /// The value that a reader gets from a node.
     pub(super) fn shown(&mut self, node: u64, key: &str) -> Option<String> {
-        let id = self.ask(node, Request::get(of(key), None));
+        let id = self.request(node, Request::get(of(key), None));
         let Some(Ok(Reply::Get(get))) = self.reply(id) else { panic!("it is no get") };
         let item = get.item.as_ref()?;
         let value = join(item.value.clone(), item.value_b64.clone()).expect("one of both")?;

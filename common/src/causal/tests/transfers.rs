@@ -6,7 +6,7 @@ use super::*;
 /// Space for a few writes.
 const SMALL: usize = 1_000;
 
-fn fill(cluster: &mut Cluster, node: u64, writes: usize) {
+fn fill(cluster: &mut CausalTestCluster, node: u64, writes: usize) {
     for n in 0..writes {
         cluster.put(node, &format!("fill/{n:04}"), "some text that takes space in the log");
     }
@@ -15,7 +15,7 @@ fn fill(cluster: &mut Cluster, node: u64, writes: usize) {
 /// L3: "bounded disk, overflow switches to full repair".
 #[test]
 fn who_was_away_for_longer_than_the_log_takes_the_state_over() {
-    let mut cluster = Cluster::with_logs(2, SMALL);
+    let mut cluster = CausalTestCluster::with_logs(2, SMALL);
     cluster.isolate(2);
     cluster.put(2, "k", "of its own");
     fill(&mut cluster, 1, 50);
@@ -31,7 +31,7 @@ fn who_was_away_for_longer_than_the_log_takes_the_state_over() {
 /// L3: a node that was away briefly gets only what it lacks.
 #[test]
 fn who_was_away_for_a_moment_gets_what_it_lacks() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = CausalTestCluster::of(3);
     cluster.isolate(3);
     fill(&mut cluster, 1, 10);
     cluster.live(10);
@@ -46,7 +46,7 @@ fn who_was_away_for_a_moment_gets_what_it_lacks() {
 /// deletion.
 #[test]
 fn what_was_deleted_long_ago_does_not_come_back_with_who_was_away() {
-    let mut cluster = Cluster::with_logs(3, SMALL);
+    let mut cluster = CausalTestCluster::with_logs(3, SMALL);
     cluster.put(1, "k", "v");
     cluster.live(4);
     cluster.isolate(3);
@@ -63,7 +63,7 @@ fn what_was_deleted_long_ago_does_not_come_back_with_who_was_away() {
 /// L6: "node wiped and rejoins with the same id reuses dots → silent data loss → new incarnation".
 #[test]
 fn a_node_whose_disk_is_lost_comes_back_as_another() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = CausalTestCluster::of(3);
     cluster.put(3, "k", "acknowledged by all");
     cluster.live(4);
     cluster.isolate(3);
@@ -71,8 +71,8 @@ fn a_node_whose_disk_is_lost_comes_back_as_another() {
     cluster.nodes.remove(&3);
     cluster.start(4, false);
     let id = cluster.put(4, "k", "too early");
-    let told = cluster.reply(id).and_then(|reply| reply.as_ref().err());
-    assert_eq!(told.map(|failure| failure.code), Some(crate::ops::failure::ErrorCode::NotReady));
+    let reply = cluster.reply(id).and_then(|reply| reply.as_ref().err());
+    assert_eq!(reply.map(|failure| failure.code), Some(crate::ops::failure::ErrorCode::NotReady));
     cluster.connect_all();
     cluster.live(10);
     cluster.put(4, "new", "v");
@@ -86,9 +86,9 @@ fn a_node_whose_disk_is_lost_comes_back_as_another() {
 /// original.
 #[test]
 fn a_node_that_goes_on_from_an_older_copy_of_its_disk_ends_up_equal() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = CausalTestCluster::of(3);
     let copy = cluster.disks[&3].clone();
-    let write = |cluster: &mut Cluster, value| {
+    let write = |cluster: &mut CausalTestCluster, value| {
         for key in ["k", value] {
             cluster.put(3, key, value);
         }
@@ -107,12 +107,12 @@ fn a_node_that_goes_on_from_an_older_copy_of_its_disk_ends_up_equal() {
 /// A key with more versions than fit into a chunk arrives in parts, but complete.
 #[test]
 fn a_key_comes_whole_though_its_versions_fill_several_chunks() {
-    let mut cluster = Cluster::with_logs(2, SMALL);
+    let mut cluster = CausalTestCluster::with_logs(2, SMALL);
     cluster.isolate(2);
     let large = "x".repeat(200_000);
     for n in 0..9 {
         let beside = Some(Context::default());
-        cluster.ask(1, put("k", &format!("{n}{large}"), Acks::default(), beside));
+        cluster.request(1, put("k", &format!("{n}{large}"), Acks::default(), beside));
     }
     cluster.put(1, "l", "behind it");
     cluster.connect(1, 2);
@@ -124,7 +124,7 @@ fn a_key_comes_whole_though_its_versions_fill_several_chunks() {
 /// Writes during a transfer are in neither of the two states, but must be in the result.
 #[test]
 fn what_is_written_meanwhile_stays() {
-    let mut cluster = Cluster::with_logs(2, SMALL);
+    let mut cluster = CausalTestCluster::with_logs(2, SMALL);
     cluster.isolate(2);
     fill(&mut cluster, 1, 50);
     cluster.connect(1, 2);
@@ -153,7 +153,7 @@ fn what_is_written_meanwhile_stays() {
 }
 
 /// Delivers the messages of a transfer one after another, and all others at once.
-fn transfer(cluster: &mut Cluster, mut upon: impl FnMut(&mut Cluster, &Message) -> bool) {
+fn transfer(cluster: &mut CausalTestCluster, mut upon: impl FnMut(&mut CausalTestCluster, &Message) -> bool) {
     for _ in 0..200 {
         while !cluster.pool.is_empty() {
             let (from, to, message) = cluster.pool.remove(0);
@@ -167,8 +167,8 @@ fn transfer(cluster: &mut Cluster, mut upon: impl FnMut(&mut Cluster, &Message) 
 }
 
 /// Two nodes that have just met, each with its own writes. Those of the first take several chunks.
-fn with_a_large_state_to_take_over() -> Cluster {
-    let mut cluster = Cluster::with_logs(2, SMALL);
+fn with_a_large_state_to_take_over() -> CausalTestCluster {
+    let mut cluster = CausalTestCluster::with_logs(2, SMALL);
     cluster.isolate(2);
     cluster.put(2, "k", "of its own");
     let large = "x".repeat(200_000);
@@ -255,7 +255,7 @@ fn converge_with_losses(mut dice: u32) -> Duration {
 /// the pinned state must stay the same, or be dropped.
 #[test]
 fn no_late_question_pins_another_state_for_a_transfer_that_is_under_way() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = CausalTestCluster::of(2);
     let mut questions = Vec::new();
     for text in ["first", "second"] {
         cluster.put(1, "k", text);
@@ -298,7 +298,7 @@ fn is_of_transfer(message: &Message) -> bool {
 /// L15: nodes do not compare states because of writes that are still under way.
 #[test]
 fn nobody_takes_a_state_over_while_messages_do() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = CausalTestCluster::of(3);
     for round in 0..30 {
         for node in 1..=3 {
             cluster.put(node, "k", &format!("{node}, {round}"));

@@ -7,14 +7,14 @@ use super::*;
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// A node that checks one peer once per interval.
-struct Run {
+struct DetectorFixture {
     detector: Detector,
     now: Time,
     next_look: Time,
     changes: Vec<Transition>,
 }
 
-impl Run {
+impl DetectorFixture {
     fn new() -> Self {
         let now = Time(Duration::from_secs(9));
         let detector = Detector::new(now, INTERVAL);
@@ -66,7 +66,7 @@ proptest! {
     /// 5.23 * 1.5 intervals, plus one until the next check.
     #[test]
     fn who_lives_is_trusted_and_who_dies_is_suspected(gaps in gaps()) {
-        let mut run = Run::after(&gaps);
+        let mut run = DetectorFixture::after(&gaps);
         prop_assert_eq!(&run.changes, &[]);
         run.wait(1_500);
         prop_assert_eq!(&run.changes, &[Transition::Suspect]);
@@ -82,7 +82,7 @@ proptest! {
     fn who_comes_irregularly_is_trusted_in_the_end(
         gaps in prop::collection::vec(0_u64..=800, 500)
     ) {
-        let mut run = Run::after(&gaps[..100]);
+        let mut run = DetectorFixture::after(&gaps[..100]);
         run.changes.clear();
         gaps[100..].iter().for_each(|gap| run.beat(*gap));
         prop_assert!(!run.changes.contains(&Transition::Suspect), "{:?}", run.changes);
@@ -94,7 +94,7 @@ proptest! {
     fn a_pause_of_a_peer_is_one_suspicion_at_most(
         before in gaps(), pause in 0_u64..10_000, after in prop::collection::vec(0_u64..=300, 100)
     ) {
-        let mut run = Run::after(&before);
+        let mut run = DetectorFixture::after(&before);
         run.beat(pause);
         let is_long = run.detector.is_suspected();
         prop_assert!(is_long || pause < 1_500);
@@ -108,7 +108,7 @@ proptest! {
     fn the_level_only_grows_while_nothing_is_heard(
         gaps in gaps(), waits in prop::collection::vec((0_u64..5_000, any::<bool>()), 1..30)
     ) {
-        let mut run = Run::after(&gaps);
+        let mut run = DetectorFixture::after(&gaps);
         let mut level = run.level();
         for (ms, looks) in waits {
             if looks { run.wait(ms) } else { run.stop(Duration::from_millis(ms)) }
@@ -125,7 +125,7 @@ proptest! {
     fn a_node_that_was_stopped_suspects_nobody(
         gaps in gaps(), stops in prop::collection::vec((1_u64..100_000, 0_u64..3), 1..20)
     ) {
-        let mut run = Run::after(&gaps);
+        let mut run = DetectorFixture::after(&gaps);
         for (seconds, late) in stops {
             run.beat(100);
             run.stop(Duration::from_secs(seconds));
@@ -142,7 +142,7 @@ proptest! {
 /// If heartbeats are very regular, a dead peer is found in less than an election timeout.
 #[test]
 fn a_regular_peer_is_missed_soon_and_not_at_once() {
-    let mut run = Run::after(&[100; 200]);
+    let mut run = DetectorFixture::after(&[100; 200]);
     run.wait(600);
     assert_eq!(run.changes, []);
     run.wait(200);
@@ -154,7 +154,7 @@ fn a_regular_peer_is_missed_soon_and_not_at_once() {
 #[test]
 fn trust_comes_back_after_some_heartbeats_in_time() {
     for (burst, gap) in [(50, 100), (1, 300)] {
-        let mut run = Run::after(&[100; 50]);
+        let mut run = DetectorFixture::after(&[100; 50]);
         run.wait(5_000);
         (0..burst).for_each(|_| run.beat(0));
         (0..4).for_each(|_| run.beat(gap));
@@ -167,7 +167,7 @@ fn trust_comes_back_after_some_heartbeats_in_time() {
 
 #[test]
 fn heartbeats_that_come_late_bring_no_trust() {
-    let mut run = Run::after(&[100; 100]);
+    let mut run = DetectorFixture::after(&[100; 100]);
     run.beat(5_000);
     (0..5).for_each(|_| run.beat(500));
     assert!(run.detector.is_suspected());
@@ -177,12 +177,12 @@ fn heartbeats_that_come_late_bring_no_trust() {
 
 #[test]
 fn one_pause_does_not_blunt_the_detector() {
-    let mut run = Run::after(&[100; 100]);
-    let before = run.detector.patience();
+    let mut run = DetectorFixture::after(&[100; 100]);
+    let before = run.detector.suspect_after_us();
     run.beat(3_600_000);
-    assert!(run.detector.patience() < before * 11 / 10);
-    let mut rare = Run::after(&[10_000; 300]);
-    assert!(rare.detector.patience() <= micros(INTERVAL * (GAP_INTERVALS_MAX + 6)));
+    assert!(run.detector.suspect_after_us() < before * 11 / 10);
+    let mut rare = DetectorFixture::after(&[10_000; 300]);
+    assert!(rare.detector.suspect_after_us() <= micros(INTERVAL * (GAP_INTERVALS_MAX + 6)));
     rare.wait(4_000);
     assert!(rare.detector.is_suspected());
 }
@@ -196,7 +196,7 @@ fn a_link_that_comes_and_goes_does_not_flap() {
     let slow: &[u64] = &[1_000];
     for pattern in [short, bursts, slow] {
         for regular in [0, 100] {
-            let mut run = Run::after(&vec![100; regular]);
+            let mut run = DetectorFixture::after(&vec![100; regular]);
             (0..500).flat_map(|_| pattern).for_each(|gap| run.beat(*gap));
             assert!(run.changes.len() <= 2, "{pattern:?}: {:?}", run.changes);
             assert!(!run.detector.is_suspected(), "{pattern:?}");
@@ -206,9 +206,9 @@ fn a_link_that_comes_and_goes_does_not_flap() {
 
 #[test]
 fn patience_ends_at_the_level_of_suspicion() {
-    let mut run = Run::after(&[100, 250, 10, 300, 70]);
-    let patience = run.detector.patience();
-    run.wait(patience / 1_000);
+    let mut run = DetectorFixture::after(&[100, 250, 10, 300, 70]);
+    let suspect_after_us = run.detector.suspect_after_us();
+    run.wait(suspect_after_us / 1_000);
     assert!((run.level() - SUSPECT_LEVEL).abs() < 0.1, "{}", run.level());
     assert_eq!(run.changes, []);
     run.wait(100);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::cluster::capacity::MEMBERS_MAX;
 use crate::cluster::forming::{
-    Acceptance, Contact, Intent, NodeInfo, Standing, Verdict, WaitReason,
+    SecretAcceptance, Contact, Intent, NodeInfo, FormingState, Verdict, WaitReason,
 };
 
 /// The most addresses of a round. A machine may have several.
@@ -17,13 +17,13 @@ const ADDRESSES_MAX: usize = 4 * MEMBERS_MAX;
 pub struct Round {
     own: NodeInfo,
     intent: Intent,
-    sightings: BTreeMap<String, (Source, ProbeResult)>,
+    results: BTreeMap<String, (AddressSource, ProbeResult)>,
     unasked: Vec<String>,
 }
 
 /// Why an address is asked. The later, the more its silence matters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Source {
+enum AddressSource {
     InitialMember,
     Seed,
     Candidate,
@@ -49,7 +49,7 @@ impl Round {
         intent: Intent,
         contacts: impl Iterator<Item = &'a Contact>,
     ) -> Self {
-        let mut round = Self { own, intent, sightings: BTreeMap::new(), unasked: Vec::new() };
+        let mut round = Self { own, intent, results: BTreeMap::new(), unasked: Vec::new() };
         contacts.for_each(|contact| round.add_contact(contact.clone()));
         round
     }
@@ -61,17 +61,17 @@ impl Round {
 
     /// The number of its addresses.
     pub fn size(&self) -> usize {
-        self.sightings.len()
+        self.results.len()
     }
 
     /// Adds an address of `--join`.
     pub fn add_seed(&mut self, address: String) {
-        self.add(address, Source::Seed);
+        self.add(address, AddressSource::Seed);
     }
 
     /// Adds a name of `--join` that has no addresses.
     pub fn add_unresolved(&mut self, name: String, reason: String) {
-        self.sightings.entry(name).or_insert((Source::Seed, ProbeResult::Unreachable(reason)));
+        self.results.entry(name).or_insert((AddressSource::Seed, ProbeResult::Unreachable(reason)));
     }
 
     /// The next address to ask. Answers may add more.
@@ -80,12 +80,12 @@ impl Round {
     }
 
     /// An address has answered, or failed to.
-    pub fn record(&mut self, address: &str, mut sighting: ProbeResult) {
-        if let ProbeResult::Node(_, contacts) = &mut sighting {
+    pub fn record(&mut self, address: &str, mut result: ProbeResult) {
+        if let ProbeResult::Node(_, contacts) = &mut result {
             std::mem::take(contacts).into_iter().for_each(|contact| self.add_contact(contact));
         }
-        if let Some((_, known)) = self.sightings.get_mut(address) {
-            *known = sighting;
+        if let Some((_, known)) = self.results.get_mut(address) {
+            *known = result;
         }
     }
 
@@ -94,24 +94,24 @@ impl Round {
     }
 
     /// The other nodes, with the addresses at which they were asked.
-    pub(super) fn cards(&self) -> impl Iterator<Item = (&String, &NodeInfo)> {
-        self.sightings.iter().filter_map(|(address, (_, sighting))| {
-            if let ProbeResult::Node(card, _) = sighting { Some((address, card)) } else { None }
+    pub(super) fn node_infos(&self) -> impl Iterator<Item = (&String, &NodeInfo)> {
+        self.results.iter().filter_map(|(address, (_, result))| {
+            if let ProbeResult::Node(info, _) = result { Some((address, info)) } else { None }
         })
     }
 
     /// `None` if no node has a cluster. A stranger's word prevents a creation, but not a join.
     pub(super) fn about_clusters(&self) -> Option<Verdict> {
         let (mut clusters, mut accepting, mut is_removed) = (BTreeMap::new(), Vec::new(), false);
-        for (address, card) in self.cards() {
-            let Standing::Member(cluster, acceptance) = card.standing else { continue };
+        for (address, info) in self.node_infos() {
+            let FormingState::Member(cluster, acceptance) = info.standing else { continue };
             clusters.entry(cluster).or_insert_with(|| format!("{cluster} at {address}"));
-            accepting.extend((acceptance == Acceptance::Accepted).then(|| address.clone()));
-            is_removed |= acceptance == Acceptance::Removed;
+            accepting.extend((acceptance == SecretAcceptance::Accepted).then(|| address.clone()));
+            is_removed |= acceptance == SecretAcceptance::Removed;
         }
         let Some(&cluster) = clusters.keys().next() else {
             let foreign = ProbeResult::Stranger { has_cluster: true };
-            let (address, _) = self.sightings.iter().find(|(_, (_, it))| *it == foreign)?;
+            let (address, _) = self.results.iter().find(|(_, (_, it))| *it == foreign)?;
             return Some(Verdict::Wait(WaitReason::WrongSecret(address.clone())));
         };
         Some(Verdict::Wait(if clusters.len() > 1 {
@@ -127,18 +127,18 @@ impl Round {
 
     /// Describes a seed or a candidate that has shown no card, if there is one.
     pub(super) fn silent_seed(&self) -> Option<String> {
-        self.silent(Source::Seed)
+        self.silent(AddressSource::Seed)
     }
 
     /// The same only for candidates, which may have created a cluster.
     pub(super) fn silent_candidate(&self) -> Option<String> {
-        self.silent(Source::Candidate)
+        self.silent(AddressSource::Candidate)
     }
 
     /// A wrong secret comes first, because waiting does not fix it.
-    fn silent(&self, least: Source) -> Option<String> {
-        let needed = self.sightings.iter().filter(|(_, (source, _))| *source >= least);
-        let described = needed.filter_map(|(address, (_, sighting))| match sighting {
+    fn silent(&self, least: AddressSource) -> Option<String> {
+        let needed = self.results.iter().filter(|(_, (source, _))| *source >= least);
+        let described = needed.filter_map(|(address, (_, result))| match result {
             ProbeResult::Node(..) | ProbeResult::Itself => None,
             ProbeResult::Stranger { .. } => Some((0, format!("{address} has a different secret"))),
             ProbeResult::Unreachable(why) => Some((1, format!("{address} is unreachable: {why}"))),
@@ -150,21 +150,21 @@ impl Round {
         if node != self.own.node {
             self.add(
                 address,
-                if was_candidate { Source::Candidate } else { Source::InitialMember },
+                if was_candidate { AddressSource::Candidate } else { AddressSource::InitialMember },
             );
         }
     }
 
-    fn add(&mut self, address: String, source: Source) {
-        if let Some((known, _)) = self.sightings.get_mut(&address) {
+    fn add(&mut self, address: String, source: AddressSource) {
+        if let Some((known, _)) = self.results.get_mut(&address) {
             *known = source.max(*known);
-        } else if self.sightings.len() < ADDRESSES_MAX {
+        } else if self.results.len() < ADDRESSES_MAX {
             let unanswered = ProbeResult::Unreachable("it has not answered".to_owned());
-            self.sightings.insert(address.clone(), (source, unanswered));
+            self.results.insert(address.clone(), (source, unanswered));
             self.unasked.push(address);
         } else {
             let skipped = ProbeResult::Unreachable(format!("only {ADDRESSES_MAX} are asked"));
-            self.sightings.insert("a further address".to_owned(), (Source::Candidate, skipped));
+            self.results.insert("a further address".to_owned(), (AddressSource::Candidate, skipped));
         }
     }
 }

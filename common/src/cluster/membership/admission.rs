@@ -3,7 +3,7 @@
 use crate::cluster::hello::{Hello, PROTOCOL};
 use crate::cluster::joining::Welcome;
 use crate::cluster::members::{Member, Members};
-use crate::cluster::membership::{Action, Gossip, Membership, News};
+use crate::cluster::membership::{MembershipAction, MembershipGossip, Membership, MembershipEvent};
 use crate::identity::{ClusterId, Keys};
 use crate::invitation::Invitation;
 use crate::observe::Event;
@@ -13,7 +13,7 @@ impl Membership {
     /// Tells all members of an invitation, or of its withdrawal.
     pub(crate) fn spread(&mut self, invitation: Invitation) {
         if self.members.invitations.merge(invitation) {
-            self.tell_members();
+            self.broadcast_members();
         }
     }
 
@@ -54,30 +54,30 @@ impl Membership {
             self.members.raise_version(PROTOCOL);
         }
         self.enter(now, cluster);
-        self.actions.push(Action::Tell(now, News::Learned));
+        self.actions.push(MembershipAction::Notify(now, MembershipEvent::Learned));
     }
 
     fn enter(&mut self, now: Time, cluster: ClusterId) {
-        (self.cluster, self.obstacle) = (Some(cluster), None);
+        (self.cluster, self.wait_reason) = (Some(cluster), None);
         self.announce_self();
-        self.actions.push(Action::Tell(now, News::Joined));
+        self.actions.push(MembershipAction::Notify(now, MembershipEvent::Joined));
     }
 
     /// Why this node has no cluster yet, if that is known.
-    pub(crate) fn obstacle(&self) -> Option<&str> {
-        self.obstacle.as_deref()
+    pub(crate) fn wait_reason(&self) -> Option<&str> {
+        self.wait_reason.as_deref()
     }
 
-    pub(crate) fn wait_for(&mut self, obstacle: String) {
-        (self.obstacle, self.is_roster_due) = (Some(obstacle), true);
+    pub(crate) fn wait_for(&mut self, wait_reason: String) {
+        (self.wait_reason, self.is_roster_due) = (Some(wait_reason), true);
     }
 
     /// Sets the reason why this node was refused. Returns whether it is new.
     pub(crate) fn set_refusal(&mut self, reason: &str) -> bool {
-        let obstacle = format!("its request to join was refused: {reason}");
-        let is_news = self.obstacle() != Some(&obstacle);
-        self.wait_for(obstacle);
-        is_news
+        let wait_reason = format!("its request to join was refused: {reason}");
+        let has_changed = self.wait_reason() != Some(&wait_reason);
+        self.wait_for(wait_reason);
+        has_changed
     }
 
     /// Whether a different, connected member has this name.
@@ -114,38 +114,38 @@ impl Membership {
     pub(crate) fn on_members(&mut self, now: Time, members: &Members) {
         if self.learn(members) {
             self.note_absent(now);
-            self.actions.push(Action::Tell(now, News::Learned));
+            self.actions.push(MembershipAction::Notify(now, MembershipEvent::Learned));
         }
     }
 
     /// Merges members, and passes on any changes. Returns whether there were any.
     fn learn(&mut self, members: &Members) -> bool {
-        let mut is_news = self.members.remove_all_of(members);
+        let mut has_changed = self.members.remove_all_of(members);
         for invitation in members.invitations.iter() {
-            is_news |= self.members.invitations.merge(invitation.clone());
+            has_changed |= self.members.invitations.merge(invitation.clone());
         }
         for member in members.iter() {
-            is_news |= self.merge_member(member);
+            has_changed |= self.merge_member(member);
         }
-        if is_news {
+        if has_changed {
             self.pass_on_members();
         }
-        is_news
+        has_changed
     }
 
     pub(super) fn learn_of(&mut self, member: Member) {
         if self.merge_member(&member) {
-            self.tell_members();
+            self.broadcast_members();
         }
     }
 
     fn merge_member(&mut self, member: &Member) -> bool {
-        let is_news = self.members.merge(member.clone());
-        if is_news {
+        let has_changed = self.members.merge(member.clone());
+        if has_changed {
             let Member { id, name, address, .. } = member.clone();
             self.observe(Event::Member { id, name, address });
         }
-        is_news
+        has_changed
     }
 
     /// Saves a change that another node has made. With probes, that node sees to it that all get
@@ -155,18 +155,18 @@ impl Membership {
             self.note_members();
             self.end_if_removed();
         } else {
-            self.tell_members();
+            self.broadcast_members();
         }
     }
 
     /// Saves a change of the members, and sends it to all connected peers.
-    pub(super) fn tell_members(&mut self) {
+    pub(super) fn broadcast_members(&mut self) {
         self.note_members();
         if self.is_probed {
-            self.links.doubt_members();
+            self.links.mark_members_stale();
         }
-        let members = Gossip::Members(self.members.clone());
-        self.actions.push(Action::SendEach(self.links.all().clone(), members));
+        let members = MembershipGossip::Members(self.members.clone());
+        self.actions.push(MembershipAction::SendEach(self.links.all().clone(), members));
         self.end_if_removed();
     }
 

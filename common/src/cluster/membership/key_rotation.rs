@@ -6,7 +6,7 @@
 //!
 //! So every member always knows the key in use, however long it was away. Links are not touched.
 
-use crate::cluster::membership::{Action, Gossip, Membership};
+use crate::cluster::membership::{MembershipAction, MembershipGossip, Membership};
 use crate::identity::{Keys, PublicKey};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::Reply;
@@ -24,7 +24,7 @@ impl Membership {
         if member.id == self.config.node {
             self.on_rotate_key();
         } else if self.is_connected(member.id) {
-            self.send(member.id, Gossip::RotateKey);
+            self.send(member.id, MembershipGossip::RotateKey);
         } else {
             let message =
                 format!("{} is not connected, and a node can only rotate its own key", member.name);
@@ -37,7 +37,7 @@ impl Membership {
 
     pub(crate) fn on_rotate_key(&mut self) {
         if self.keys().next.is_none() {
-            self.actions.push(Action::MakeKey);
+            self.actions.push(MembershipAction::MakeKey);
         }
     }
 
@@ -58,7 +58,7 @@ impl Membership {
     }
 
     fn announce_keys(&mut self, keys: Keys) {
-        self.links.doubt_members();
+        self.links.mark_members_stale();
         self.learn_of(self.next_record(keys));
     }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::hello::Hello;
-use crate::cluster::membership::{Action, Gossip, Membership, News};
-use crate::cluster::probing::Pace;
+use crate::cluster::membership::{MembershipAction, MembershipGossip, Membership, MembershipEvent};
+use crate::cluster::probing::PeerTiming;
 use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::time::Time;
@@ -16,12 +16,12 @@ const SAVING_TIMEOUTS_MAX: u32 = 10;
 
 /// A connected peer.
 #[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct MemberLink {
     /// Where the peer can be dialled.
     address: String,
     /// The newest version that the peer knows.
     pub(super) version: u32,
-    pace: Pace,
+    pace: PeerTiming,
     /// Whether its last heartbeat showed that it has saved the members that this node knows.
     pub(super) same_members: bool,
 }
@@ -30,8 +30,8 @@ pub(super) struct Link {
 ///
 /// Invariant: `all` has the keys of `links`.
 #[derive(Debug, Default)]
-pub(super) struct Links {
-    links: BTreeMap<NodeId, Link>,
+pub(super) struct MemberLinks {
+    links: BTreeMap<NodeId, MemberLink>,
     all: Arc<[NodeId]>,
     contact: BTreeMap<NodeId, Time>,
     /// When the last link to each member ended, or else when this node heard of it.
@@ -40,8 +40,8 @@ pub(super) struct Links {
     ended: u64,
 }
 
-impl Links {
-    fn connect(&mut self, now: Time, peer: NodeId, link: Link) {
+impl MemberLinks {
+    fn connect(&mut self, now: Time, peer: NodeId, link: MemberLink) {
         self.links.insert(peer, link);
         self.contact.insert(peer, now);
         self.all = self.links.keys().copied().collect();
@@ -57,7 +57,7 @@ impl Links {
         was_connected
     }
 
-    pub(super) fn get(&self, peer: NodeId) -> Option<&Link> {
+    pub(super) fn get(&self, peer: NodeId) -> Option<&MemberLink> {
         self.links.get(&peer)
     }
 
@@ -65,12 +65,12 @@ impl Links {
         &self.all
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (NodeId, &Link)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (NodeId, &MemberLink)> {
         self.links.iter().map(|(peer, link)| (*peer, link))
     }
 
     /// The members have changed, and no peer is known to have the change.
-    pub(super) fn doubt_members(&mut self) {
+    pub(super) fn mark_members_stale(&mut self) {
         self.links.values_mut().for_each(|link| link.same_members = false);
     }
 
@@ -129,20 +129,20 @@ impl Membership {
         let (peer, name) = (hello.node, hello.name.clone());
         if self.is_name_in_use(hello) {
             self.observe(Event::NameTaken { id: peer, name });
-            self.actions.push(Action::Disconnect(peer));
+            self.actions.push(MembershipAction::Disconnect(peer));
             return false;
         }
         self.observe(Event::Link { peer, name, incarnation: hello.incarnation });
-        let link = Link {
+        let link = MemberLink {
             address: hello.address.clone(),
             version: hello.protocol_max,
             pace: self.pace_of(hello),
             same_members: false,
         };
         self.links.connect(now, peer, link);
-        self.tell_version(hello);
+        self.send_version(hello);
         self.greet(hello.clone());
-        self.send(peer, Gossip::Members(self.members.clone()));
+        self.send(peer, MembershipGossip::Members(self.members.clone()));
         true
     }
 
@@ -151,13 +151,13 @@ impl Membership {
         if self.links.disconnect(peer) {
             self.links.unlinked.insert(peer, now);
             self.observe(Event::Unlink { peer, reason });
-            self.actions.push(Action::Tell(now, News::Unlinked(peer)));
+            self.actions.push(MembershipAction::Notify(now, MembershipEvent::Unlinked(peer)));
         }
     }
 
     /// Ends a link.
     pub(crate) fn close(&mut self, now: Time, peer: NodeId, reason: &'static str) {
-        self.actions.push(Action::Disconnect(peer));
+        self.actions.push(MembershipAction::Disconnect(peer));
         self.on_peer_down(now, peer, reason);
     }
 
@@ -166,7 +166,7 @@ impl Membership {
         let Some(link) = self.links.links.get_mut(&from) else { return };
         link.same_members = members == self.members.hash();
         if !link.same_members {
-            self.send(from, Gossip::Members(self.members.clone()));
+            self.send(from, MembershipGossip::Members(self.members.clone()));
         }
     }
 
@@ -182,14 +182,14 @@ impl Membership {
             && waited >= self.config.heartbeat_interval
             && !self.is_stalled(now)
         {
-            self.actions.push(Action::KeepAlive(self.links.all().clone()));
+            self.actions.push(MembershipAction::KeepAlive(self.links.all().clone()));
         }
     }
 
     /// The periodic work, at each heartbeat or at each round of the prober.
     pub(crate) fn on_round(&mut self, now: Time) {
         self.consider_rotation();
-        self.actions.push(Action::Tell(now, News::Beat));
+        self.actions.push(MembershipAction::Notify(now, MembershipEvent::Beat));
     }
 
     /// Whether its messages have waited for the disk for so long that peers should give it up.
@@ -199,14 +199,14 @@ impl Membership {
     }
 
     /// Ends the heartbeats for good. Returns the connected peers.
-    pub(crate) fn begin_probing(&mut self) -> Vec<(NodeId, Pace)> {
+    pub(crate) fn begin_probing(&mut self) -> Vec<(NodeId, PeerTiming)> {
         (self.is_probed, self.is_roster_due, self.beat_due) = (true, true, None);
         self.links.iter().map(|(peer, link)| (peer, link.pace)).collect()
     }
 
-    pub(crate) fn pace_of(&self, hello: &Hello) -> Pace {
+    pub(crate) fn pace_of(&self, hello: &Hello) -> PeerTiming {
         let patience = hello.patience(self.config.election_timeout);
-        Pace { interval: hello.heartbeat.min(patience), patience }
+        PeerTiming { interval: hello.heartbeat.min(patience), patience }
     }
 
     /// Whether a connected peer is known to have the members that this node has.
@@ -223,7 +223,7 @@ impl Membership {
         // If this node was paused, messages that peers sent meanwhile are still unread.
         let was_stopped = now.since(self.looked_at) > self.config.election_timeout / 2;
         self.looked_at = now;
-        let is_silent = |(peer, link): &(NodeId, &Link)| {
+        let is_silent = |(peer, link): &(NodeId, &MemberLink)| {
             !was_stopped
                 && self.silence(now, *peer).is_some_and(|silence| silence > link.pace.patience)
         };

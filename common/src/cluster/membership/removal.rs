@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use crate::cluster::hello::Hello;
 use crate::cluster::members::Member;
-use crate::cluster::membership::{Action, Membership};
+use crate::cluster::membership::{MembershipAction, Membership};
 use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::ops::cluster::MemberChanged;
@@ -29,11 +29,11 @@ impl Membership {
 
     /// Raft has removed these members.
     pub(crate) fn retire(&mut self, removed: &BTreeSet<NodeId>) {
-        let mut is_news = false;
+        let mut has_changed = false;
         for node in removed {
-            is_news |= self.members.remove(*node);
+            has_changed |= self.members.remove(*node);
         }
-        if is_news {
+        if has_changed {
             self.note_members();
         }
     }
@@ -41,7 +41,7 @@ impl Membership {
     /// A member says that this node was removed.
     pub(crate) fn on_removed(&mut self) {
         if self.members.remove(self.config.node) {
-            self.tell_members();
+            self.broadcast_members();
         }
     }
 
@@ -61,7 +61,7 @@ impl Membership {
             Some((_, None)) => {}
             None => {
                 let (key, address) = (hello.keys.current, hello.address.clone());
-                self.actions.push(Action::Verify(hello.node, key, address));
+                self.actions.push(MembershipAction::Verify(hello.node, key, address));
             }
         }
         self.newcomer = Some((hello.clone(), None));
@@ -101,7 +101,7 @@ impl Membership {
         let before = self.members.len();
         if !dry_run {
             self.members.remove(id);
-            self.tell_members();
+            self.broadcast_members();
         }
         let after = before - 1;
         let summary = format!("{name}: members {before} -> {after}; this mode needs no quorum");
@@ -121,7 +121,7 @@ impl Membership {
     pub(super) fn end_if_removed(&mut self) {
         if self.is_removed() {
             self.observe(Event::Removed);
-            self.actions.push(Action::Retire);
+            self.actions.push(MembershipAction::Retire);
         }
     }
 

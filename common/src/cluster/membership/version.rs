@@ -9,7 +9,7 @@
 //! The version only grows, so no agreement is needed. Where Raft runs, its log has the version.
 
 use crate::cluster::hello::{Hello, PROTOCOL};
-use crate::cluster::membership::{Gossip, Membership};
+use crate::cluster::membership::{MembershipGossip, Membership};
 use crate::cluster::upgrade::Upgrade;
 use crate::identity::NodeId;
 use crate::ops::cluster::Settings;
@@ -62,11 +62,11 @@ impl Membership {
     }
 
     /// Tells a peer that has just connected the version, unless its hello shows that it has it.
-    pub(super) fn tell_version(&mut self, hello: &Hello) {
-        let is_news =
+    pub(super) fn send_version(&mut self, hello: &Hello) {
+        let has_changed =
             |version: &u32| hello.protocol_min < *version && *version <= hello.protocol_max;
-        if let Some(version) = self.version().filter(is_news) {
-            self.send(hello.node, Gossip::Version(version));
+        if let Some(version) = self.version().filter(has_changed) {
+            self.send(hello.node, MembershipGossip::Version(version));
         }
     }
 
@@ -74,7 +74,7 @@ impl Membership {
         let version = self.members.version();
         let knowing = self.links.iter().filter(|(_, link)| link.version >= version);
         for peer in knowing.map(|(peer, _)| peer).collect::<Vec<NodeId>>() {
-            self.send(peer, Gossip::Version(version));
+            self.send(peer, MembershipGossip::Version(version));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cluster::probing::{Pace, Probe, Rumor, Traffic};
+use crate::cluster::probing::{PeerTiming, Probe, Rumor, TrafficKind};
 use crate::time::Time;
 
 /// A peer that is silent for so many intervals has missed a heartbeat, or an answer is overdue.
@@ -13,7 +13,7 @@ const STEADY_INTERVALS: u32 = 3;
 
 /// What a peer is to be sent. Each includes the ones before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Owed {
+pub(super) enum PendingSend {
     Nothing,
     Sign,
     Answer,
@@ -22,7 +22,7 @@ pub(super) enum Owed {
 
 /// Who has been told that an answer is overdue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Spread {
+pub(super) enum SuspicionSpread {
     Nobody,
     Helpers,
     All,
@@ -32,50 +32,50 @@ pub(super) enum Spread {
 
 /// A probe that is not answered yet.
 #[derive(Debug)]
-struct Question {
+struct OpenProbe {
     /// That of its first probe; the answer to any repetition will do.
     number: u64,
-    asked: Time,
+    sent_at: Time,
     /// From when the silence counts, unless the peer is heard later.
     since: Time,
     /// Whether another member misses the same peer.
     is_seconded: bool,
-    spread: Spread,
+    spread: SuspicionSpread,
 }
 
 #[derive(Debug)]
-pub(super) struct Link {
-    pace: Pace,
+pub(super) struct ProbedLink {
+    pace: PeerTiming,
     heard: Time,
     /// The first and the last message of the latest traffic without a gap.
     run: Option<(Time, Time)>,
     /// The last probe or answer from the peer that came with its state.
     exchanged: Time,
-    question: Option<Question>,
+    open_probe: Option<OpenProbe>,
     /// The number of this node's last probe, and when it was sent.
     sent: (u64, Time),
     /// The highest number of the peer's probes.
     received: u64,
     /// The last two: a single late answer is more likely a pause than a long way.
     round_trips: [Option<Duration>; 2],
-    owed: Owed,
+    owed: PendingSend,
     rumors: Vec<Rumor>,
     /// Whether it is probed at each round.
     pub(super) is_unsettled: bool,
 }
 
-impl Link {
-    pub(super) fn new(now: Time, pace: Pace) -> Self {
+impl ProbedLink {
+    pub(super) fn new(now: Time, pace: PeerTiming) -> Self {
         Self {
             pace,
             heard: now,
             run: None,
             exchanged: now,
-            question: None,
+            open_probe: None,
             sent: (0, now),
             received: 0,
             round_trips: [None; 2],
-            owed: Owed::Nothing,
+            owed: PendingSend::Nothing,
             rumors: Vec::new(),
             is_unsettled: false,
         }
@@ -89,35 +89,35 @@ impl Link {
         self.exchanged
     }
 
-    pub(super) fn hear(&mut self, now: Time, traffic: Traffic) {
+    pub(super) fn hear(&mut self, now: Time, traffic: TrafficKind) {
         self.heard = now;
-        if traffic != Traffic::Control {
+        if traffic != TrafficKind::Control {
             let run = self.run.filter(|(_, last)| now.since(*last) <= self.gap());
             self.run = Some((run.map_or(now, |(first, _)| first), now));
         }
     }
 
     /// If the probe answers the open question, returns who was told of that.
-    pub(super) fn on_probe(&mut self, now: Time, probe: &Probe) -> Option<Spread> {
+    pub(super) fn on_probe(&mut self, now: Time, probe: &Probe) -> Option<SuspicionSpread> {
         self.received = self.received.max(probe.number);
         if probe.number > 0 {
             self.exchanged = now;
-            self.owe(Owed::Answer);
+            self.owe(PendingSend::Answer);
         }
-        let question = self.question.take_if(|question| question.number <= probe.answers)?;
+        let open_probe = self.open_probe.take_if(|open_probe| open_probe.number <= probe.answers)?;
         self.exchanged = now;
-        let took = now.since(question.asked).min(self.pace.patience * 2);
+        let took = now.since(open_probe.sent_at).min(self.pace.silence_max * 2);
         self.round_trips = [self.round_trips[1], Some(took)];
-        Some(question.spread)
+        Some(open_probe.spread)
     }
 
-    pub(super) fn is_asked(&self) -> bool {
-        self.question.is_some()
+    pub(super) fn has_open_probe(&self) -> bool {
+        self.open_probe.is_some()
     }
 
     /// Whether its answer has been found overdue.
-    pub(super) fn is_doubted(&self) -> bool {
-        self.question.as_ref().is_some_and(|question| question.spread != Spread::Nobody)
+    pub(super) fn is_overdue(&self) -> bool {
+        self.open_probe.as_ref().is_some_and(|open_probe| open_probe.spread != SuspicionSpread::Nobody)
     }
 
     /// Whether it was heard too recently for anybody to have missed it.
@@ -132,11 +132,11 @@ impl Link {
 
     /// When a steady peer has missed a heartbeat.
     pub(super) fn expected_by(&self) -> Option<Time> {
-        (self.is_steady() && !self.is_asked()).then(|| self.heard + self.gap())
+        (self.is_steady() && !self.has_open_probe()).then(|| self.heard + self.gap())
     }
 
     pub(super) fn may_take_turn(&self, now: Time) -> bool {
-        !self.is_asked() && now.since(self.exchanged) >= self.gap()
+        !self.has_open_probe() && now.since(self.exchanged) >= self.gap()
     }
 
     /// Whether a round, which comes once in `interval`, has to probe it out of turn.
@@ -144,13 +144,13 @@ impl Link {
         let waited = now.since(self.sent.1);
         self.expected_by().is_some_and(|due| due <= now)
             || self.is_unsettled && waited >= interval / 2
-            || self.is_asked() && waited >= interval / 2 + self.round_trip()
+            || self.has_open_probe() && waited >= interval / 2 + self.round_trip()
     }
 
     /// Opens a question, or repeats the open one.
-    pub(super) fn ask(&mut self, now: Time) {
-        self.owe(Owed::Question);
-        if self.is_asked() {
+    pub(super) fn probe_peer(&mut self, now: Time) {
+        self.owe(PendingSend::Question);
+        if self.has_open_probe() {
             return;
         }
         // A heartbeat would have come at most an interval before the answer is due.
@@ -159,89 +159,89 @@ impl Link {
             since = earlier(now, self.pace.interval * STEADY_INTERVALS);
             self.run = None;
         }
-        let (number, is_seconded, spread) = (self.sent.0 + 1, false, Spread::Nobody);
-        self.question = Some(Question { number, asked: now, since, is_seconded, spread });
+        let (number, is_seconded, spread) = (self.sent.0 + 1, false, SuspicionSpread::Nobody);
+        self.open_probe = Some(OpenProbe { number, sent_at: now, since, is_seconded, spread });
     }
 
     /// Another member has not heard the peer for `silence`.
     pub(super) fn second(&mut self, now: Time, silence: Duration) {
-        if let Some(question) = &mut self.question {
-            question.is_seconded = true;
-            question.since = question.since.min(earlier(now, silence.min(self.pace.patience / 2)));
+        if let Some(open_probe) = &mut self.open_probe {
+            open_probe.is_seconded = true;
+            open_probe.since = open_probe.since.min(earlier(now, silence.min(self.pace.silence_max / 2)));
         }
     }
 
-    pub(super) fn set_spread(&mut self, spread: Spread) {
-        if let Some(question) = &mut self.question {
-            question.spread = spread;
+    pub(super) fn set_spread(&mut self, spread: SuspicionSpread) {
+        if let Some(open_probe) = &mut self.open_probe {
+            open_probe.spread = spread;
         }
     }
 
     /// Returns who has to be told now that the answer is overdue.
-    pub(super) fn escalate(&mut self, now: Time, unhealthy: u32) -> Option<Spread> {
+    pub(super) fn escalate(&mut self, now: Time, unhealthy: u32) -> Option<SuspicionSpread> {
         // Rounds come at whole intervals, so half of one less is two rounds later.
-        let wait = (self.gap() * (1 + unhealthy)).min(self.pace.patience / 2);
+        let wait = (self.gap() * (1 + unhealthy)).min(self.pace.silence_max / 2);
         let is_overdue = self.has_waited(now, wait.saturating_sub(self.pace.interval / 2));
-        let question = self.question.as_mut().filter(|_| is_overdue)?;
-        question.spread = match (question.spread, question.is_seconded) {
-            (Spread::Nobody | Spread::Helpers, true) => Spread::All,
-            (Spread::Nobody, false) => Spread::Helpers,
-            (Spread::Helpers, false) | (Spread::All | Spread::Known, _) => return None,
+        let open_probe = self.open_probe.as_mut().filter(|_| is_overdue)?;
+        open_probe.spread = match (open_probe.spread, open_probe.is_seconded) {
+            (SuspicionSpread::Nobody | SuspicionSpread::Helpers, true) => SuspicionSpread::All,
+            (SuspicionSpread::Nobody, false) => SuspicionSpread::Helpers,
+            (SuspicionSpread::Helpers, false) | (SuspicionSpread::All | SuspicionSpread::Known, _) => return None,
         };
-        Some(question.spread)
+        Some(open_probe.spread)
     }
 
     /// This node has not looked since `from`. Only `grace` of that time counts.
     pub(super) fn excuse(&mut self, now: Time, from: Time, grace: Duration) {
-        if let Some(question) = &mut self.question {
-            let unseen = now.since(from.max(question.asked)).saturating_sub(grace);
-            question.since = now.min(question.since.max(self.heard) + unseen).max(question.since);
-            question.asked = question.asked + unseen;
+        if let Some(open_probe) = &mut self.open_probe {
+            let unseen = now.since(from.max(open_probe.sent_at)).saturating_sub(grace);
+            open_probe.since = now.min(open_probe.since.max(self.heard) + unseen).max(open_probe.since);
+            open_probe.sent_at = open_probe.sent_at + unseen;
         }
     }
 
     /// The silence that counts.
     pub(super) fn silence(&self, now: Time) -> Duration {
-        self.question.as_ref().map_or(Duration::ZERO, |it| now.since(it.since.max(self.heard)))
+        self.open_probe.as_ref().map_or(Duration::ZERO, |it| now.since(it.since.max(self.heard)))
     }
 
     pub(super) fn is_lost(&self, now: Time) -> bool {
-        self.silence(now) > self.pace.patience && self.has_waited(now, self.pace.patience / 2)
+        self.silence(now) > self.pace.silence_max && self.has_waited(now, self.pace.silence_max / 2)
     }
 
     /// Whether nothing has come for `wait` since the answer was due.
     fn has_waited(&self, now: Time, wait: Duration) -> bool {
-        let due = self.question.as_ref().map(|question| question.asked + self.round_trip());
+        let due = self.open_probe.as_ref().map(|open_probe| open_probe.sent_at + self.round_trip());
         due.is_some_and(|due| now.since(due.max(self.heard)) >= wait)
     }
 
-    pub(super) fn owe(&mut self, owed: Owed) {
+    pub(super) fn owe(&mut self, owed: PendingSend) {
         self.owed = self.owed.max(owed);
     }
 
-    pub(super) fn tell(&mut self, rumor: Rumor) {
-        self.owe(Owed::Sign);
+    pub(super) fn queue_rumor(&mut self, rumor: Rumor) {
+        self.owe(PendingSend::Sign);
         self.rumors.push(rumor);
     }
 
     pub(super) fn owes_something(&self) -> bool {
-        self.owed != Owed::Nothing
+        self.owed != PendingSend::Nothing
     }
 
     /// What is owed, and whether this node's state goes with it.
     pub(super) fn take_probe(&mut self, now: Time) -> (Probe, bool) {
-        let owed = std::mem::replace(&mut self.owed, Owed::Nothing);
-        if owed == Owed::Question {
+        let owed = std::mem::replace(&mut self.owed, PendingSend::Nothing);
+        if owed == PendingSend::Question {
             self.sent = (self.sent.0 + 1, now);
         }
         let probe = Probe {
-            number: if owed == Owed::Question { self.sent.0 } else { 0 },
+            number: if owed == PendingSend::Question { self.sent.0 } else { 0 },
             answers: self.received,
             state: 0,
-            is_deaf: self.silence(now) >= self.pace.patience / 2,
+            is_deaf: self.silence(now) >= self.pace.silence_max / 2,
             rumors: std::mem::take(&mut self.rumors),
         };
-        (probe, owed >= Owed::Answer)
+        (probe, owed >= PendingSend::Answer)
     }
 
     fn gap(&self) -> Duration {

@@ -9,20 +9,20 @@ const INTERVAL: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Node 0, and peers that answer after `round_trip`, unless they are `hung`.
-struct Rig {
+struct ProberFixture {
     prober: Prober,
     now: Time,
     hung: BTreeSet<u64>,
     round_trip: Duration,
     answers: VecDeque<(Time, NodeId, u64)>,
-    sent: Vec<(Time, Outgoing)>,
+    sent: Vec<(Time, OutgoingProbe)>,
     lost: Vec<(Time, NodeId)>,
 }
 
 #[test]
 fn the_number_of_probes_does_not_depend_on_the_peers_and_each_gets_its_turn() {
     for peers in [4, 50] {
-        let mut rig = Rig::of(peers, Duration::ZERO);
+        let mut rig = ProberFixture::of(peers, Duration::ZERO);
         rig.pass(TIMEOUT * 30);
         let probed: BTreeSet<_> = rig.sent.iter().map(|(_, it)| it.to).collect();
         assert_eq!((rig.sent.len(), probed.len() as u64, rig.lost.len()), (100, peers, 0));
@@ -31,7 +31,7 @@ fn the_number_of_probes_does_not_depend_on_the_peers_and_each_gets_its_turn() {
 
 #[test]
 fn an_idle_node_sleeps_from_one_turn_to_the_next() {
-    let mut rig = Rig::of(4, Duration::ZERO);
+    let mut rig = ProberFixture::of(4, Duration::ZERO);
     rig.pass(INTERVAL / 10);
     assert_eq!(rig.prober.deadline(), rig.now.next_beat(INTERVAL * TURN_INTERVALS));
 }
@@ -39,10 +39,10 @@ fn an_idle_node_sleeps_from_one_turn_to_the_next() {
 /// This is how a follower notices a hung leader, so it decides the time of a failover.
 #[test]
 fn a_steady_peer_is_given_up_one_timeout_after_its_last_message() {
-    let mut rig = Rig::of(50, Duration::ZERO);
+    let mut rig = ProberFixture::of(50, Duration::ZERO);
     for _ in 0..10 {
         rig.pass(INTERVAL);
-        rig.prober.hear(rig.now, NodeId(30), Traffic::Answered);
+        rig.prober.hear(rig.now, NodeId(30), TrafficKind::Answered);
     }
     let last = rig.now;
     rig.hung.insert(30);
@@ -52,7 +52,7 @@ fn a_steady_peer_is_given_up_one_timeout_after_its_last_message() {
 
 #[test]
 fn a_hung_successor_is_found_long_before_its_turn() {
-    let mut rig = Rig::of(200, Duration::ZERO);
+    let mut rig = ProberFixture::of(200, Duration::ZERO);
     rig.hung.insert(1);
     rig.pass(TIMEOUT * 5 / 2);
     assert_eq!(rig.lost.iter().map(|(_, peer)| peer.0).collect::<Vec<_>>(), [1]);
@@ -60,7 +60,7 @@ fn a_hung_successor_is_found_long_before_its_turn() {
 
 #[test]
 fn a_hung_group_is_found_almost_as_soon_as_its_first_member() {
-    let mut rig = Rig::of(200, Duration::ZERO);
+    let mut rig = ProberFixture::of(200, Duration::ZERO);
     rig.hung.extend(1..=30);
     rig.pass(TIMEOUT * 3);
     assert_eq!(rig.lost.len(), 30);
@@ -68,21 +68,21 @@ fn a_hung_group_is_found_almost_as_soon_as_its_first_member() {
 
 #[test]
 fn one_accuser_asks_only_helpers_and_a_second_one_tells_all() {
-    let mut rig = Rig::of(50, Duration::ZERO);
+    let mut rig = ProberFixture::of(50, Duration::ZERO);
     rig.hung.insert(30);
     rig.prober.check(rig.now, NodeId(30));
     rig.pass(INTERVAL * 3);
-    assert_eq!(rig.told(|it| matches!(it, Rumor::Overdue { .. })), HELPERS_MAX);
-    assert_eq!(rig.told(|it| matches!(it, Rumor::Silent(_))), 0);
+    assert_eq!(rig.rumors_sent(|it| matches!(it, Rumor::Overdue { .. })), HELPERS_MAX);
+    assert_eq!(rig.rumors_sent(|it| matches!(it, Rumor::Silent(_))), 0);
     rig.rumor(Rumor::Overdue { node: NodeId(30), silent_ms: 300 });
     rig.pass(INTERVAL);
-    assert_eq!(rig.told(|it| *it == Rumor::MissedBy(NodeId(2))), 1);
-    assert_eq!(rig.told(|it| *it == Rumor::Silent(NodeId(30))), 49);
+    assert_eq!(rig.rumors_sent(|it| *it == Rumor::MissedBy(NodeId(2))), 1);
+    assert_eq!(rig.rumors_sent(|it| *it == Rumor::Silent(NodeId(30))), 49);
 }
 
 #[test]
 fn a_rumor_closes_only_the_link_of_a_peer_that_does_not_answer() {
-    let mut rig = Rig::of(200, Duration::ZERO);
+    let mut rig = ProberFixture::of(200, Duration::ZERO);
     rig.hung.insert(150);
     rig.rumor(Rumor::Silent(NodeId(150)));
     rig.rumor(Rumor::Silent(NodeId(151)));
@@ -94,7 +94,7 @@ fn a_rumor_closes_only_the_link_of_a_peer_that_does_not_answer() {
 /// That probe tells the peer that its link works in one direction only.
 #[test]
 fn a_peer_that_misses_this_node_is_probed_out_of_turn() {
-    let mut rig = Rig::of(200, Duration::ZERO);
+    let mut rig = ProberFixture::of(200, Duration::ZERO);
     rig.rumor(Rumor::MissedBy(NodeId(150)));
     rig.pass(INTERVAL);
     assert_eq!(rig.sent.iter().filter(|(_, it)| it.to == NodeId(150)).count(), 1);
@@ -103,25 +103,25 @@ fn a_peer_that_misses_this_node_is_probed_out_of_turn() {
 /// L13.
 #[test]
 fn a_node_that_was_paused_gives_nobody_up() {
-    let mut rig = Rig::of(4, INTERVAL);
+    let mut rig = ProberFixture::of(4, INTERVAL);
     rig.prober.check_all(rig.now);
     rig.send();
     rig.now = rig.now + TIMEOUT * 10;
     assert_eq!(rig.prober.on_round(rig.now, |_| false), []);
     rig.pass(TIMEOUT * 2);
-    assert_eq!((rig.lost.len(), rig.told(|_| true)), (0, 0));
+    assert_eq!((rig.lost.len(), rig.rumors_sent(|_| true)), (0, 0));
 }
 
 #[test]
 fn a_long_round_trip_is_no_reason_for_suspicion() {
-    let mut rig = Rig::of(4, INTERVAL * 7);
+    let mut rig = ProberFixture::of(4, INTERVAL * 7);
     rig.pass(TIMEOUT * 10);
-    assert_eq!((rig.lost.len(), rig.told(|_| true)), (0, 0));
+    assert_eq!((rig.lost.len(), rig.rumors_sent(|_| true)), (0, 0));
 }
 
 #[test]
 fn a_node_that_is_cut_off_soon_gives_up_all() {
-    let mut rig = Rig::of(255, Duration::ZERO);
+    let mut rig = ProberFixture::of(255, Duration::ZERO);
     rig.hung.extend(1..=255);
     rig.pass(TIMEOUT * 4);
     assert_eq!(rig.lost.len(), 255);
@@ -129,15 +129,15 @@ fn a_node_that_is_cut_off_soon_gives_up_all() {
 
 #[test]
 fn a_peer_whose_probes_may_wait_behind_its_data_gets_signs_of_life() {
-    let mut rig = Rig::of(200, Duration::ZERO);
+    let mut rig = ProberFixture::of(200, Duration::ZERO);
     for _ in 0..10 {
-        rig.prober.hear(rig.now, NodeId(150), Traffic::Bulk);
+        rig.prober.hear(rig.now, NodeId(150), TrafficKind::Bulk);
         rig.pass(INTERVAL);
     }
     assert_eq!(rig.sent.iter().filter(|(_, it)| it.to == NodeId(150)).count(), 10);
 }
 
-impl Rig {
+impl ProberFixture {
     /// After the probes of the start.
     fn of(peers: u64, round_trip: Duration) -> Self {
         let config = Config {
@@ -163,7 +163,7 @@ impl Rig {
             rig.prober.on_peer_up(
                 now,
                 NodeId(peer),
-                Pace { interval: INTERVAL, patience: TIMEOUT },
+                PeerTiming { interval: INTERVAL, silence_max: TIMEOUT },
             );
         }
         rig.pass(INTERVAL * 18);
@@ -201,7 +201,7 @@ impl Rig {
     }
 
     fn receive(&mut self, from: NodeId, probe: &Probe) {
-        self.prober.hear(self.now, from, Traffic::Control);
+        self.prober.hear(self.now, from, TrafficKind::Control);
         self.prober.on_probe(self.now, from, probe);
     }
 
@@ -210,8 +210,8 @@ impl Rig {
     }
 
     /// The number of peers that were told such a rumor.
-    fn told(&self, is_it: impl Fn(&Rumor) -> bool) -> usize {
-        let told = self.sent.iter().filter(|(_, it)| it.probe.rumors.iter().any(&is_it));
-        told.map(|(_, it)| it.to).collect::<BTreeSet<_>>().len()
+    fn rumors_sent(&self, is_it: impl Fn(&Rumor) -> bool) -> usize {
+        let rumors_sent = self.sent.iter().filter(|(_, it)| it.probe.rumors.iter().any(&is_it));
+        rumors_sent.map(|(_, it)| it.to).collect::<BTreeSet<_>>().len()
     }
 }

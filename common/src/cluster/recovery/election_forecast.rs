@@ -14,18 +14,18 @@ use crate::term::EntryId;
 #[derive(Debug, Clone, Default)]
 pub struct History {
     /// Each with the first entry at which it is known to apply, in the order of the log.
-    pub(crate) configurations: Vec<(EntryId, Roster)>,
+    pub(crate) configurations: Vec<(EntryId, ConfigurationMembers)>,
     pub(crate) last: EntryId,
 }
 
 /// The members of one configuration.
 #[derive(Debug, Clone)]
-pub(crate) struct Roster {
+pub(crate) struct ConfigurationMembers {
     pub(crate) members: BTreeMap<NodeName, NodeId>,
     pub(crate) voters: BTreeSet<NodeId>,
 }
 
-impl Roster {
+impl ConfigurationMembers {
     pub(super) fn named(&self, name: &NodeName) -> Option<NodeId> {
         self.members.get(name).copied()
     }
@@ -34,7 +34,7 @@ impl Roster {
 impl History {
     /// That of a log which ends with `last`; `None` if it is newer, or ends within the snapshot.
     /// Uncommitted entries that only the other log has are taken to change no member.
-    pub(super) fn at(&self, last: EntryId) -> Option<&Roster> {
+    pub(super) fn at(&self, last: EntryId) -> Option<&ConfigurationMembers> {
         let found = self.configurations.iter().rev().find(|(since, _)| *since <= last);
         found.filter(|_| last <= self.last).map(|(_, configuration)| configuration)
     }
@@ -42,13 +42,13 @@ impl History {
 
 /// What one of the nodes goes by. Both sets are empty if that is unknown.
 #[derive(Debug, Default)]
-pub(crate) struct Elector {
+pub(crate) struct ElectionView {
     last: EntryId,
     voters: BTreeSet<NodeId>,
     members: BTreeSet<NodeId>,
 }
 
-impl Elector {
+impl ElectionView {
     pub(crate) fn knowing(knowledge: &Knowledge) -> Self {
         Self {
             last: knowledge.last,
@@ -57,7 +57,7 @@ impl Elector {
         }
     }
 
-    pub(super) fn with_log(last: EntryId, roster: &Roster) -> Self {
+    pub(super) fn with_log(last: EntryId, roster: &ConfigurationMembers) -> Self {
         Self {
             last,
             voters: roster.voters.clone(),
@@ -68,7 +68,7 @@ impl Elector {
 
 /// What happens if the nodes are started.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Prospect {
+pub(crate) enum ElectionForecast {
     Elects,
     /// It depends on these nodes: they need an introduction, or their knowledge is unknown.
     Depends(BTreeSet<NodeId>),
@@ -76,29 +76,29 @@ pub(crate) enum Prospect {
     Deadlocked,
 }
 
-impl Prospect {
-    pub(crate) fn of(nodes: &BTreeMap<NodeId, Elector>) -> Self {
+impl ElectionForecast {
+    pub(crate) fn of(nodes: &BTreeMap<NodeId, ElectionView>) -> Self {
         let all: BTreeSet<_> = nodes.keys().copied().collect();
         let wins = |id: NodeId, among: &BTreeSet<NodeId>| {
-            let Elector { last, voters, .. } = &nodes[&id];
+            let ElectionView { last, voters, .. } = &nodes[&id];
             let votes = voters.intersection(among).filter(|voter| nodes[voter].last <= *last);
             voters.contains(&id) && votes.count() > voters.len() / 2
         };
-        let mut doubtful = all.clone();
-        doubtful.retain(|id| nodes[id].members.is_empty());
+        let mut uncertain = all.clone();
+        uncertain.retain(|id| nodes[id].members.is_empty());
         for candidate in all.iter().filter(|id| wins(**id, &all)) {
             let connected = connected_to(*candidate, nodes);
             if wins(*candidate, &connected) {
                 return Self::Elects;
             }
-            doubtful.extend(all.difference(&connected));
+            uncertain.extend(all.difference(&connected));
         }
-        if doubtful.is_empty() { Self::Deadlocked } else { Self::Depends(doubtful) }
+        if uncertain.is_empty() { Self::Deadlocked } else { Self::Depends(uncertain) }
     }
 }
 
 /// Two nodes connect if each knows the other, and then tell each other of all that they know.
-fn connected_to(first: NodeId, nodes: &BTreeMap<NodeId, Elector>) -> BTreeSet<NodeId> {
+fn connected_to(first: NodeId, nodes: &BTreeMap<NodeId, ElectionView>) -> BTreeSet<NodeId> {
     let (mut connected, mut known) = (BTreeSet::from([first]), nodes[&first].members.clone());
     while let Some((id, next)) = nodes.iter().find(|(id, node)| {
         !connected.contains(id) && known.contains(id) && !node.members.is_disjoint(&connected)

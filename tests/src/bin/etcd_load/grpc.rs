@@ -23,7 +23,7 @@ const FRAME_BYTES_MAX: usize = 16_384;
 const WINDOW: u32 = 1 << 30;
 
 /// A call's id, with its next message; `None` at its end.
-pub(crate) type Arrival = (u32, Option<Vec<u8>>);
+pub(crate) type GrpcMessage = (u32, Option<Vec<u8>>);
 
 pub(crate) struct Grpc {
     stream: BufReader<TcpStream>,
@@ -35,12 +35,12 @@ pub(crate) struct Grpc {
     /// What the connection may still send, and what each call may at first.
     window: usize,
     call_window: usize,
-    calls: BTreeMap<u32, Call>,
-    arrivals: VecDeque<Arrival>,
+    calls: BTreeMap<u32, GrpcCall>,
+    arrivals: VecDeque<GrpcMessage>,
 }
 
 #[derive(Default)]
-struct Call {
+struct GrpcCall {
     sent: usize,
     granted: usize,
     /// The beginning of a message.
@@ -93,7 +93,7 @@ impl Grpc {
             self.token = vec![0x80 | 62];
         }
         self.frame(HEADERS, END_HEADERS, id, &headers);
-        self.calls.insert(id, Call::default());
+        self.calls.insert(id, GrpcCall::default());
         id
     }
 
@@ -160,7 +160,7 @@ impl Grpc {
     }
 
     /// What arrives next, of any call.
-    pub(crate) fn receive(&mut self) -> io::Result<Arrival> {
+    pub(crate) fn receive(&mut self) -> io::Result<GrpcMessage> {
         loop {
             match self.arrivals.pop_front() {
                 Some(arrival) => return Ok(arrival),
@@ -235,7 +235,7 @@ impl Grpc {
             let more = std::mem::take(&mut self.received);
             self.frame(WINDOW_UPDATE, 0, 0, &more.to_be_bytes());
         }
-        let Some(Call { received, .. }) = self.calls.get_mut(&id) else { return };
+        let Some(GrpcCall { received, .. }) = self.calls.get_mut(&id) else { return };
         received.extend_from_slice(data);
         let mut rest = received.as_slice();
         // A flag and a length stand before each message.

@@ -61,7 +61,7 @@ fn main() -> io::Result<()> {
         };
         let threads: Vec<_> = members.iter().enumerate().take(count).map(start).collect();
         let mut tallies = threads.into_iter().map(|it| it.join().expect("no panic"));
-        tallies.try_fold(Tally::default(), |all, one| one.map(|one| all.with(one)))
+        tallies.try_fold(LoadResult::default(), |all, one| one.map(|one| all.with(one)))
     })?;
     match shows_times {
         true => println!("{}", tally.times()),
@@ -71,14 +71,14 @@ fn main() -> io::Result<()> {
 }
 
 #[derive(Default)]
-struct Tally {
+struct LoadResult {
     per_second: f64,
     /// Of the requests that succeeded.
     latencies: Vec<Duration>,
     failures: usize,
 }
 
-impl Tally {
+impl LoadResult {
     fn with(mut self, other: Self) -> Self {
         self.per_second += other.per_second;
         self.latencies.extend(other.latencies);
@@ -130,9 +130,9 @@ fn ask(
     clients: usize,
     time: Duration,
     mut keys: impl Iterator<Item = usize>,
-) -> io::Result<Tally> {
+) -> io::Result<LoadResult> {
     // For each call: when it began, and whether data has come.
-    let (begun, mut calls, mut tally) = (Instant::now(), BTreeMap::new(), Tally::default());
+    let (begun, mut calls, mut tally) = (Instant::now(), BTreeMap::new(), LoadResult::default());
     loop {
         while calls.len() < clients
             && begun.elapsed() < time
@@ -155,12 +155,12 @@ fn ask(
     }
 }
 
-fn watch(mut grpc: Grpc, watchers: usize, time: Duration) -> io::Result<Tally> {
+fn watch(mut grpc: Grpc, watchers: usize, time: Duration) -> io::Result<LoadResult> {
     let stream = grpc.begin("Watch/Watch");
     (0..watchers).try_for_each(|_| grpc.send(stream, &field(1, &field(1, WATCHED)), false))?;
     let (begun, mut events) = (Instant::now(), 0);
     while begun.elapsed() < time {
         events += fields(&grpc.next_message()?, workloads::EVENTS).count();
     }
-    Ok(Tally { per_second: events as f64 / begun.elapsed().as_secs_f64(), ..Tally::default() })
+    Ok(LoadResult { per_second: events as f64 / begun.elapsed().as_secs_f64(), ..LoadResult::default() })
 }

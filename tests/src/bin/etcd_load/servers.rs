@@ -8,18 +8,18 @@ const TICK: Duration = Duration::from_millis(10);
 
 /// Process ids, with commas between them.
 #[derive(Clone, Copy)]
-pub(crate) struct Servers<'a>(pub(crate) &'a str);
+pub(crate) struct ServerProcesses<'a>(pub(crate) &'a str);
 
 /// Sums over all processes.
-pub(crate) struct Usage {
+pub(crate) struct ServerUsage {
     pub(crate) seconds: f64,
     pub(crate) cpu_seconds: f64,
     pub(crate) written_bytes: f64,
 }
 
-impl Servers<'_> {
+impl ServerProcesses<'_> {
     /// Waits for the end of earlier work in the background, and measures `work`.
-    pub(crate) fn measure(self, work: impl FnOnce() -> io::Result<()>) -> io::Result<Usage> {
+    pub(crate) fn measure(self, work: impl FnOnce() -> io::Result<()>) -> io::Result<ServerUsage> {
         for _ in 0..50 {
             let before = self.ticks()?;
             pause_until(Instant::now() + 20 * TICK);
@@ -29,7 +29,7 @@ impl Servers<'_> {
         }
         let (ticks, written, begun) = (self.ticks()?, self.written()?, Instant::now());
         work()?;
-        Ok(Usage {
+        Ok(ServerUsage {
             seconds: begun.elapsed().as_secs_f64(),
             cpu_seconds: (self.ticks()? - ticks) * TICK.as_secs_f64(),
             written_bytes: self.written()? - written,

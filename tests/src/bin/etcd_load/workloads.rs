@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::grpc::Grpc;
 use crate::protobuf::{below, field, fields, number, number_in, revision_and_term, then_put};
-use crate::servers::{Servers, pause_until};
+use crate::servers::{ServerProcesses, pause_until};
 
 /// How long a rate is measured at a time.
 const RUN: Duration = Duration::from_millis(1_500);
@@ -35,11 +35,11 @@ const CREATED: usize = 3;
 const CANCELED: usize = 4;
 pub(crate) const EVENTS: usize = 11;
 
-struct Scene<'a> {
+struct EtcdWorkload<'a> {
     count: usize,
     value_bytes: usize,
     noise: Vec<u8>,
-    servers: Servers<'a>,
+    servers: ServerProcesses<'a>,
     members: &'a [String],
 }
 
@@ -51,7 +51,7 @@ pub(crate) fn run(words: &[String]) -> Result<Vec<f64>> {
     let hasher = BuildHasherDefault::<DefaultHasher>::new();
     let noise = (0_u64..).flat_map(|at| hasher.hash_one(at).to_le_bytes());
     let noise = noise.take(NOISE_BYTES + value_bytes).collect();
-    let scene = Scene { count, value_bytes, noise, servers: Servers(pids), members };
+    let scene = EtcdWorkload { count, value_bytes, noise, servers: ServerProcesses(pids), members };
     let grpc = &mut Grpc::open(members.first().ok_or_else(usage)?)?;
     match name.as_str() {
         "writes" => scene.writes(grpc),
@@ -69,7 +69,7 @@ pub(crate) fn run(words: &[String]) -> Result<Vec<f64>> {
     }
 }
 
-impl Scene<'_> {
+impl EtcdWorkload<'_> {
     /// The updates per second of `count` clients.
     fn writes(&self, grpc: &mut Grpc) -> Result<Vec<f64>> {
         let mut folder = "pods".to_owned();

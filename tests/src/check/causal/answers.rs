@@ -26,13 +26,13 @@ use common::ops::reply::{Count, Delete, Get, List, Reply};
 use common::ops::request::{Call, Request};
 use common::protocol::{Answer, RequestId};
 
-use super::ledger::Ledger;
-use super::replicas::Replicas;
-use super::views::View;
+use super::ledger::WriteLedger;
+use super::replicas::ReplicasCheck;
+use super::views::ExpectedRead;
 
 /// What was asked, of running processes.
 #[derive(Debug, Default)]
-pub(super) struct Answers {
+pub(super) struct CausalAnswersCheck {
     open: BTreeMap<(NodeId, RequestId), Call>,
     /// How each node knew the members and the modes after its last commit.
     known: BTreeMap<NodeId, (Vec<NodeId>, u64)>,
@@ -49,7 +49,7 @@ struct AnswerSource<'a> {
     is_settled: bool,
 }
 
-impl Answers {
+impl CausalAnswersCheck {
     pub(super) fn note(&mut self, node: NodeId, id: RequestId, call: &Call) {
         self.open.insert((node, id), call.clone());
     }
@@ -68,7 +68,7 @@ impl Answers {
         node: NodeId,
         answers: &[(RequestId, Answer)],
         state: &Node,
-        (ledger, replicas): (&Ledger, &Replicas),
+        (ledger, replicas): (&WriteLedger, &ReplicasCheck),
     ) -> Result<(), String> {
         let raft_mode = state.raft_mode().ok_or("a node of causal mode has a log")?;
         let members = raft_mode.raft().configuration().members().map(|(id, _)| id).collect();
@@ -104,8 +104,8 @@ impl AnswerSource<'_> {
         &self,
         call: &Call,
         reply: &Reply,
-        ledger: &Ledger,
-        replicas: &Replicas,
+        ledger: &WriteLedger,
+        replicas: &ReplicasCheck,
     ) -> Result<(), String> {
         let (context, revision) = match reply {
             Reply::Delete(Delete { deleted: 0, written }) => (&written.context, None),
@@ -157,7 +157,7 @@ impl AnswerSource<'_> {
         &self,
         call: &Call,
         revision: Option<u64>,
-        ledger: &'a Ledger,
+        ledger: &'a WriteLedger,
     ) -> Result<Option<&'a Write>, String> {
         let Some(revision) = revision else { return Ok(None) };
         let tag = call.tag.as_ref().and_then(Tag::of);
@@ -185,7 +185,7 @@ impl AnswerSource<'_> {
         &self,
         names: &[NodeName],
         dot: Dot,
-        replicas: &Replicas,
+        replicas: &ReplicasCheck,
     ) -> Result<(), String> {
         let distinct: BTreeSet<&str> = names.iter().map(NodeName::as_str).collect();
         if distinct.len() < names.len() {
@@ -233,7 +233,7 @@ impl AnswerSource<'_> {
     }
 
     /// The clock that a read tells; none where the node has come to know other modes just now.
-    fn clock_of(&self, context: &Context, ledger: &Ledger) -> Result<Option<VectorClock>, String> {
+    fn clock_of(&self, context: &Context, ledger: &WriteLedger) -> Result<Option<VectorClock>, String> {
         let clock: VectorClock = context.iter().collect();
         ledger.check_closed(&clock)?;
         Ok(self.is_settled.then_some(clock))
@@ -252,14 +252,14 @@ impl AnswerSource<'_> {
         call: &Call,
         get: &Get,
         context: &Context,
-        ledger: &Ledger,
+        ledger: &WriteLedger,
     ) -> Result<(), String> {
         let Request::Get(keys::Get { key, .. }) = &call.request else {
             return Err("nobody has asked for that".to_owned());
         };
         let Some(clock) = self.clock_of(context, ledger)? else { return Ok(()) };
-        let expected = View::of(self.resolver_of(key.as_str()), &ledger.versions(key, &clock));
-        let shown = View::shown(get)?;
+        let expected = ExpectedRead::of(self.resolver_of(key.as_str()), &ledger.versions(key, &clock));
+        let shown = ExpectedRead::shown(get)?;
         if shown == expected {
             return Ok(());
         }
@@ -271,7 +271,7 @@ impl AnswerSource<'_> {
         call: &Call,
         list: &List,
         context: &Context,
-        ledger: &Ledger,
+        ledger: &WriteLedger,
     ) -> Result<(), String> {
         let Request::List(range) = &call.request else {
             return Err("nobody has asked for that".to_owned());
@@ -279,13 +279,13 @@ impl AnswerSource<'_> {
         let Some(clock) = self.clock_of(context, ledger)? else { return Ok(()) };
         let keys = ledger.keys().filter(|key| key.as_str().starts_with(&range.prefix));
         let mut expected = keys.filter_map(|key| {
-            let view = View::of(self.resolver_of(key.as_str()), &ledger.versions(key, &clock));
+            let view = ExpectedRead::of(self.resolver_of(key.as_str()), &ledger.versions(key, &clock));
             view.value.map(|value| (key, value))
         });
         // A prefix may span modes, and the ledger has only the causal writes.
         let modes = self.modes();
         for item in list.items.iter().filter(|it| modes.mode_of(it.key.as_str()) == Mode::Causal) {
-            let shown = View::value(item)?;
+            let shown = ExpectedRead::value(item)?;
             let shown = shown.as_ref().map(|value| (&item.key, value.as_bytes()));
             let next = expected.next();
             if shown != next.as_ref().map(|(key, value)| (*key, value.as_slice())) {
@@ -305,13 +305,13 @@ impl AnswerSource<'_> {
 }
 
 /// A counter shows the sum of what its writer had seen, and of the increment itself.
-fn judge_count(count: &Count, write: &Write, ledger: &Ledger) -> Result<(), String> {
+fn judge_count(count: &Count, write: &Write, ledger: &WriteLedger) -> Result<(), String> {
     if count.written.duplicate {
         return Ok(()); // It shows what there is by now.
     }
     let mut clock = ledger.past(write.dot).expect("it is there").clone();
     clock.advance(write.dot);
-    let view = View::of(Resolver::Counter, &ledger.versions(&write.key, &clock));
+    let view = ExpectedRead::of(Resolver::Counter, &ledger.versions(&write.key, &clock));
     let sum = view.value.map(|value| super::origins::integer(&value));
     if sum == Some(count.value) {
         return Ok(());
@@ -328,7 +328,7 @@ fn keeps(context: &Context, asked: &Context, dot: Dot) -> bool {
 }
 
 /// No node that may serve the session has a version that the session has deleted.
-fn judge_delete(call: &Call, context: &Context, ledger: &Ledger) -> Result<(), String> {
+fn judge_delete(call: &Call, context: &Context, ledger: &WriteLedger) -> Result<(), String> {
     let Request::Delete(keys::Delete { selection, context: Some(asked), .. }) = &call.request
     else {
         return Ok(());

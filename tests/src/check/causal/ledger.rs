@@ -12,8 +12,8 @@ use common::kv::command::Tag;
 
 /// All writes, each once.
 #[derive(Debug, Default)]
-pub(super) struct Ledger {
-    writes: BTreeMap<Dot, Entry>,
+pub(super) struct WriteLedger {
+    writes: BTreeMap<Dot, LedgerWrite>,
     by_key: BTreeMap<Key, Vec<Dot>>,
     /// A writer gives out each number of its Lamport clock once.
     by_lamport: BTreeMap<(NodeId, u64), Dot>,
@@ -21,7 +21,7 @@ pub(super) struct Ledger {
 }
 
 #[derive(Debug)]
-struct Entry {
+struct LedgerWrite {
     write: Arc<Write>,
     /// All that its writer had seen, others' writes and its own; not the write itself.
     past: VectorClock,
@@ -29,7 +29,7 @@ struct Entry {
     successors: Vec<Dot>,
 }
 
-impl Ledger {
+impl WriteLedger {
     /// A write is durable at its writer, who had seen `past`.
     pub(super) fn add(&mut self, write: &Arc<Write>, past: &VectorClock) -> Result<(), String> {
         let dot = write.dot;
@@ -54,7 +54,7 @@ impl Ledger {
             self.by_tag.entry(request.tag).or_default().push(dot);
         }
         let (write, past, successors) = (Arc::clone(write), past.clone(), Vec::new());
-        self.writes.insert(dot, Entry { write, past, successors });
+        self.writes.insert(dot, LedgerWrite { write, past, successors });
         Ok(())
     }
 

@@ -19,11 +19,11 @@ use common::ops::keys::{Delete, Element, Incr, Put, Resolve, Selection};
 use common::ops::request::{Call, Request};
 use common::value::Value;
 
-use super::ledger::Ledger;
+use super::ledger::WriteLedger;
 
 /// What clients have asked.
 #[derive(Debug, Default)]
-pub(super) struct Origins {
+pub(super) struct WriteOriginsCheck {
     /// Every value is put once, on one key, with one context.
     puts: BTreeMap<Vec<u8>, (Key, Option<Context>)>,
     elements: BTreeSet<(Key, Vec<u8>)>,
@@ -33,7 +33,7 @@ pub(super) struct Origins {
     tagged: BTreeSet<(Tag, NodeId)>,
 }
 
-impl Origins {
+impl WriteOriginsCheck {
     #[expect(clippy::wildcard_enum_match_arm, reason = "no other writes")]
     pub(super) fn note(&mut self, node: NodeId, call: &Call) {
         let tag = call.tag.as_ref().and_then(Tag::of);
@@ -65,7 +65,7 @@ impl Origins {
         &mut self,
         write: &Write,
         before: &[Version],
-        ledger: &Ledger,
+        ledger: &WriteLedger,
     ) -> Result<(), String> {
         let node = write.dot.node;
         if let Some(request) = &write.request {

@@ -24,17 +24,17 @@ use common::key::Key;
 use common::node::Record;
 use common::protocol::Envelope;
 
-use super::ledger::Ledger;
+use super::ledger::WriteLedger;
 
 /// What each node's disk has.
 #[derive(Debug, Default)]
-pub(super) struct Replicas {
-    all: BTreeMap<NodeId, Replica>,
+pub(super) struct ReplicasCheck {
+    all: BTreeMap<NodeId, ReplicaOnDisk>,
 }
 
 /// What one node's disk has.
 #[derive(Debug, Default)]
-pub(super) struct Replica {
+pub(super) struct ReplicaOnDisk {
     clock: VectorClock,
     keys: BTreeMap<Key, Vec<Version>>,
     /// The clock of the donor whose state is on its way here.
@@ -47,14 +47,14 @@ pub(super) struct Replica {
 
 /// What a commit has changed.
 #[derive(Debug, Default)]
-pub(super) struct Progress {
+pub(super) struct CommitChanges {
     /// The node's own writes, each with the versions of its key before.
     pub(super) made: Vec<(Arc<Write>, Vec<Version>)>,
     touched: BTreeSet<Key>,
     has_jumped: bool,
 }
 
-impl Replicas {
+impl ReplicasCheck {
     /// What a node has on its disk; nothing, as long as nothing was heard of it.
     pub(super) fn clock(&self, node: NodeId) -> VectorClock {
         self.all.get(&node).map(|replica| replica.clock.clone()).unwrap_or_default()
@@ -109,8 +109,8 @@ impl Replicas {
     pub(super) fn on_synced(
         &mut self,
         node: NodeId,
-        ledger: &mut Ledger,
-    ) -> Result<Progress, String> {
+        ledger: &mut WriteLedger,
+    ) -> Result<CommitChanges, String> {
         let replica = self.all.entry(node).or_default();
         let progress = replica.follow(node, ledger)?;
         let Some((clock, store)) = replica.shown.take() else { return Ok(progress) };
@@ -127,7 +127,7 @@ impl Replicas {
     pub(super) fn on_start(
         &mut self,
         node: NodeId,
-        ledger: &mut Ledger,
+        ledger: &mut WriteLedger,
         state: &Causal,
     ) -> Result<(), String> {
         let replica = self.all.entry(node).or_default();
@@ -154,9 +154,9 @@ impl Replicas {
     }
 }
 
-impl Replica {
-    fn follow(&mut self, node: NodeId, ledger: &mut Ledger) -> Result<Progress, String> {
-        let mut progress = Progress::default();
+impl ReplicaOnDisk {
+    fn follow(&mut self, node: NodeId, ledger: &mut WriteLedger) -> Result<CommitChanges, String> {
+        let mut progress = CommitChanges::default();
         for step in std::mem::take(&mut self.pending) {
             match step {
                 Step::Apply(write) => self.apply(node, &write, ledger, &mut progress)?,
@@ -178,8 +178,8 @@ impl Replica {
         &mut self,
         node: NodeId,
         write: &Arc<Write>,
-        ledger: &mut Ledger,
-        progress: &mut Progress,
+        ledger: &mut WriteLedger,
+        progress: &mut CommitChanges,
     ) -> Result<(), String> {
         let dot = write.dot;
         let next = self.clock.get(dot.node) + 1;
@@ -215,7 +215,7 @@ impl Replica {
         Ok(())
     }
 
-    fn rebuild(&mut self, ledger: &Ledger) {
+    fn rebuild(&mut self, ledger: &WriteLedger) {
         let versions = |key: &Key| (key.clone(), ledger.versions(key, &self.clock));
         self.keys = ledger.keys().map(versions).filter(|(_, all)| !all.is_empty()).collect();
     }

@@ -14,14 +14,14 @@ use super::origins::integer;
 
 /// What a read shows of a key.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct View {
+pub(super) struct ExpectedRead {
     pub(super) value: Option<Vec<u8>>,
     is_conflict: bool,
     /// Those that are told beside it, in order of their dots.
     siblings: BTreeSet<Dot>,
 }
 
-impl View {
+impl ExpectedRead {
     /// What is to be shown.
     pub(super) fn of(resolver: Resolver, versions: &[Version]) -> Self {
         let winner = versions.iter().max_by_key(|version| (version.time, version.dot));

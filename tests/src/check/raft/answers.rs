@@ -12,7 +12,7 @@ type RequestKey = (NodeId, RequestId);
 
 /// The requests of running processes.
 #[derive(Debug, Default)]
-pub(super) struct Answers {
+pub(super) struct RaftAnsweredOnce {
     open: BTreeSet<RequestKey>,
     /// They last until somebody ends them.
     watches: BTreeSet<RequestKey>,
@@ -20,7 +20,7 @@ pub(super) struct Answers {
     abandoned: BTreeSet<RequestKey>,
 }
 
-impl Answers {
+impl RaftAnsweredOnce {
     pub(super) fn note(&mut self, node: NodeId, inputs: &[common::node::Input]) {
         for input in inputs {
             if let Input::Request { id, call } = input {

@@ -20,27 +20,27 @@ use common::ops::reply::{Get, Item, List, OpDone, Reply, TxnDone};
 use common::ops::request::Request;
 use common::value::Value;
 
-use super::ledger::Ledger;
+use super::ledger::CommittedLedger;
 use super::historical_reads;
 
 /// What a client said, and what it heard.
 #[derive(Debug)]
-pub struct Said {
+pub struct RecordedCall {
     /// Which client.
     pub caller: usize,
     /// What.
-    pub ask: Ask,
+    pub operation: ClientOperation,
     /// Under which tag, if it has one.
     pub tag: Option<Tag>,
     /// When, for the first time.
     pub invoked: Duration,
     /// What came of it.
-    pub heard: Heard,
+    pub outcome: CallOutcome,
 }
 
 /// What is asked.
 #[derive(Debug)]
-pub enum Ask {
+pub enum ClientOperation {
     /// A value is to be stored.
     Put {
         /// Where.
@@ -96,7 +96,7 @@ pub enum Ask {
 
 /// What came of it.
 #[derive(Debug)]
-pub enum Heard {
+pub enum CallOutcome {
     /// Nothing: it may take effect at any time, or never.
     Nothing,
     /// It was done.
@@ -116,7 +116,7 @@ pub enum Heard {
 
 /// An answer that has its place in the order of revisions.
 #[derive(Debug, Clone, Copy)]
-struct AtRevision {
+struct TimedRevision {
     invoked: Duration,
     returned: Duration,
     revision: u64,
@@ -124,34 +124,34 @@ struct AtRevision {
     is_write: bool,
 }
 
-pub(super) fn judge(ledger: &Ledger, said: &[Said]) -> Result<(), String> {
+pub(super) fn judge(ledger: &CommittedLedger, recorded: &[RecordedCall]) -> Result<(), String> {
     let mut stamped = Vec::new();
     let mut stale: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for one in said {
-        match &one.heard {
-            Heard::Nothing => {}
-            Heard::Failure => {
-                let has_put = matches!(&one.ask, Ask::Put { value, .. } if ledger.has_put(value));
+    for one in recorded {
+        match &one.outcome {
+            CallOutcome::Nothing => {}
+            CallOutcome::Failure => {
+                let has_put = matches!(&one.operation, ClientOperation::Put { value, .. } if ledger.has_put(value));
                 // A claim whose time is up is given back.
-                let tag = one.tag.filter(|_| !matches!(one.ask, Ask::Claim));
+                let tag = one.tag.filter(|_| !matches!(one.operation, ClientOperation::Claim));
                 if has_put || tag.is_some_and(|tag| ledger.has_executed(tag)) {
                     return Err(format!("it failed surely, and took effect: {one:?}"));
                 }
             }
-            Heard::Reply { returned, server, revision, reply } => {
-                let told = position_of(ledger, &one.ask, *revision, reply);
+            CallOutcome::Reply { returned, server, revision, reply } => {
+                let told = position_of(ledger, &one.operation, *revision, reply);
                 let (revision, is_write) = told.map_err(|what| format!("{what}: {one:?}"))?;
                 let (invoked, returned) = (one.invoked, *returned);
-                if matches!(one.ask, Ask::Claim | Ask::Once { .. }) {
+                if matches!(one.operation, ClientOperation::Claim | ClientOperation::Once { .. }) {
                     continue; // It may tell what was done long before.
                 }
-                if is_stale(&one.ask) {
+                if is_stale(&one.operation) {
                     // A long list is read as a job, so later reads may be answered before it.
-                    let invoked = if let Ask::List { .. } = one.ask { invoked } else { returned };
-                    let read = AtRevision { invoked, returned, revision, is_write };
+                    let invoked = if let ClientOperation::List { .. } = one.operation { invoked } else { returned };
+                    let read = TimedRevision { invoked, returned, revision, is_write };
                     stale.entry(*server).or_default().push(read);
                 } else {
-                    stamped.push(AtRevision { invoked, returned, revision, is_write });
+                    stamped.push(TimedRevision { invoked, returned, revision, is_write });
                 }
             }
         }
@@ -160,14 +160,14 @@ pub(super) fn judge(ledger: &Ledger, said: &[Said]) -> Result<(), String> {
     stale.into_values().try_for_each(judge_order)
 }
 
-fn is_stale(ask: &Ask) -> bool {
-    matches!(ask, Ask::Get { is_stale: true, .. } | Ask::List { is_stale: true, .. })
+fn is_stale(operation: &ClientOperation) -> bool {
+    matches!(operation, ClientOperation::Get { is_stale: true, .. } | ClientOperation::List { is_stale: true, .. })
 }
 
 /// The revision of an answer, and whether it is that of a write of its own.
 fn position_of(
-    ledger: &Ledger,
-    ask: &Ask,
+    ledger: &CommittedLedger,
+    operation: &ClientOperation,
     revision: Option<u64>,
     reply: &Reply,
 ) -> Result<(u64, bool), String> {
@@ -175,8 +175,8 @@ fn position_of(
     if state > ledger.revision() {
         return Err(format!("revision {state} of {} is told", ledger.revision()));
     }
-    match (ask, reply) {
-        (Ask::Put { key, value }, Reply::Put(put)) => {
+    match (operation, reply) {
+        (ClientOperation::Put { key, value }, Reply::Put(put)) => {
             if ledger.value_at(key, put.revision) != Some(value)
                 || !ledger.is_written_at(key, put.revision)
             {
@@ -184,29 +184,29 @@ fn position_of(
             }
             Ok((put.revision, true))
         }
-        (Ask::Transfer { from, to }, Reply::Txn(done)) => {
+        (ClientOperation::Transfer { from, to }, Reply::Txn(done)) => {
             if ![from, to].iter().all(|key| ledger.is_written_at(key, done.revision)) {
                 return Err(format!("revision {} is no such transfer", done.revision));
             }
             Ok((done.revision, true))
         }
-        (Ask::Swap { key, before, value }, Reply::Txn(done)) => {
+        (ClientOperation::Swap { key, before, value }, Reply::Txn(done)) => {
             judge_swap(ledger, (key, before.as_ref(), value), done)
         }
-        (Ask::Past(asked), _) => historical_reads::judge(ledger, asked, reply, state).map(|()| (state, false)),
-        (Ask::Once { key }, Reply::Count(count)) => {
+        (ClientOperation::Past(asked), _) => historical_reads::judge(ledger, asked, reply, state).map(|()| (state, false)),
+        (ClientOperation::Once { key }, Reply::Count(count)) => {
             if count.value != 1 || !ledger.is_written_at(key, count.written.revision) {
                 return Err(format!("revision {} did not count it to 1", count.written.revision));
             }
             Ok((count.written.revision, true))
         }
-        (Ask::Claim, Reply::Claimed(claimed)) => {
+        (ClientOperation::Claim, Reply::Claimed(claimed)) => {
             if !ledger.was_granted(claimed.token) {
                 return Err("nobody ever held it under that token".to_owned());
             }
             Ok((state, false))
         }
-        (Ask::Delete { key }, Reply::Delete(delete)) => {
+        (ClientOperation::Delete { key }, Reply::Delete(delete)) => {
             let is_there = ledger.value_at(key, delete.written.revision).is_some();
             let is_write = delete.deleted > 0;
             if is_there || is_write && !ledger.is_written_at(key, delete.written.revision) {
@@ -214,13 +214,13 @@ fn position_of(
             }
             Ok((delete.written.revision, is_write))
         }
-        (Ask::Get { key, .. }, Reply::Get(get)) => {
+        (ClientOperation::Get { key, .. }, Reply::Get(get)) => {
             if value_of(get.as_ref())?.as_ref() != ledger.value_at(key, state) {
                 return Err(format!("revision {state} has {:?}", ledger.value_at(key, state)));
             }
             Ok((state, false))
         }
-        (Ask::List { prefix, .. }, Reply::List(List { items, .. })) => {
+        (ClientOperation::List { prefix, .. }, Reply::List(List { items, .. })) => {
             let shown: Result<Vec<_>, String> =
                 items.iter().map(|item| Ok((item.key.clone(), value(item)?))).collect();
             let held = ledger.range_at(prefix, state);
@@ -240,7 +240,7 @@ pub(super) fn value_of(get: &Get) -> Result<Option<Value>, String> {
 
 /// It was done where the value was there that was expected, and else told which was.
 fn judge_swap(
-    ledger: &Ledger,
+    ledger: &CommittedLedger,
     (key, before, value): (&Key, Option<&Value>, &Value),
     done: &TxnDone,
 ) -> Result<(u64, bool), String> {
@@ -260,13 +260,13 @@ fn value(item: &Item) -> Result<Option<Value>, String> {
     join(item.value.clone(), item.value_b64.clone()).map_err(|failure| failure.to_string())
 }
 
-fn judge_order(stamped: Vec<AtRevision>) -> Result<(), String> {
+fn judge_order(stamped: Vec<TimedRevision>) -> Result<(), String> {
     let mut returns = stamped.clone();
     returns.sort_by_key(|one| one.returned);
     let mut invocations = stamped;
     invocations.sort_by_key(|one| one.invoked);
     let mut returned = returns.into_iter().peekable();
-    let mut floor: Option<AtRevision> = None;
+    let mut floor: Option<TimedRevision> = None;
     for one in invocations {
         while let Some(earlier) = returned.next_if(|earlier| earlier.returned < one.invoked) {
             if floor.is_none_or(|floor| earlier.revision > floor.revision) {

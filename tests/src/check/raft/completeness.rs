@@ -6,10 +6,10 @@
 use common::raft::Raft;
 use common::term::Index;
 
-use super::ledger::Ledger;
+use super::ledger::CommittedLedger;
 
 /// Judges a new leader.
-pub(super) fn judge(ledger: &Ledger, raft: &Raft) -> Result<(), String> {
+pub(super) fn judge(ledger: &CommittedLedger, raft: &Raft) -> Result<(), String> {
     for index in raft.log().base().index.0 + 1..=ledger.last_before(raft.term()) {
         let (here, committed) = (raft.log().term_at(Index(index)), ledger.term_at(index));
         if here != Some(committed) {

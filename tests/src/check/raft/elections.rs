@@ -13,13 +13,13 @@ use common::term::Ballot;
 
 /// Who led, and who voted for whom.
 #[derive(Debug, Default)]
-pub(super) struct Elections {
+pub(super) struct ElectionsCheck {
     leaders: BTreeMap<u64, NodeId>,
     /// By voter and term.
     votes: BTreeMap<(NodeId, u64), NodeId>,
 }
 
-impl Elections {
+impl ElectionsCheck {
     /// A node leads in a durable term. Returns whether that is new.
     pub(super) fn on_leader(&mut self, node: NodeId, raft: &Raft) -> Result<bool, String> {
         let term = raft.term();

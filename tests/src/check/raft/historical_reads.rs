@@ -10,11 +10,11 @@ use common::ops::reply::{Item, Reply, Version};
 use common::ops::request::Request;
 
 use super::clients::value_of;
-use super::ledger::Ledger;
+use super::ledger::CommittedLedger;
 
 /// Looks at an answer that was given at the revision `state`.
 pub(super) fn judge(
-    ledger: &Ledger,
+    ledger: &CommittedLedger,
     asked: &Request,
     reply: &Reply,
     state: u64,

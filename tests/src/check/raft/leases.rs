@@ -12,14 +12,14 @@ use common::kv::state::State;
 
 /// What the client library tells its user at some moment.
 #[derive(Debug, Clone)]
-pub struct Belief {
+pub struct LeaseBelief {
     pub lease: LeaseId,
     /// The lock that is held under the lease, with its token.
     pub lock: Option<(Key, u64)>,
 }
 
 /// `state` has all that is committed at that moment.
-pub(super) fn judge(state: &State, Belief { lease, lock }: &Belief) -> Result<(), String> {
+pub(super) fn judge(state: &State, LeaseBelief { lease, lock }: &LeaseBelief) -> Result<(), String> {
     if state.leases.get(*lease).is_none() {
         return Err(format!("a client relies on the lease {lease}, which has ended"));
     }

@@ -37,7 +37,7 @@ use crate::model::Model;
 
 /// All that was ever committed, and what came of it.
 #[derive(Debug)]
-pub(super) struct Ledger {
+pub(super) struct CommittedLedger {
     /// In which the cluster was founded.
     mode: Mode,
     entries: Vec<Committed>,
@@ -70,7 +70,7 @@ struct Committed {
     state_hash: u64,
 }
 
-impl Ledger {
+impl CommittedLedger {
     /// Of a cluster that was founded in that mode.
     pub(super) fn new(mode: Mode) -> Self {
         Self {
@@ -100,7 +100,7 @@ pub(super) fn hash(payload: &Payload) -> u64 {
     }
 }
 
-impl Ledger {
+impl CommittedLedger {
     /// Holds the state against the plain model from now on.
     pub(super) fn follow_model(&mut self) {
         self.model = Some(Model::default());

@@ -14,20 +14,20 @@ use super::ledger::hash;
 
 /// What each entry is, wherever it was seen.
 #[derive(Debug, Default)]
-pub(super) struct Matching {
-    entries: BTreeMap<EntryId, Seen>,
+pub(super) struct LogMatchingCheck {
+    entries: BTreeMap<EntryId, SeenEntry>,
     /// Up to where each node's log was committed when it was last looked at: no entry before is
     /// another one since.
     looked_at: BTreeMap<NodeId, u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Seen {
+struct SeenEntry {
     before: Option<Term>,
     hash: u64,
 }
 
-impl Matching {
+impl LogMatchingCheck {
     pub(super) fn on_commit(&mut self, node: NodeId, raft: &Raft) -> Result<(), String> {
         let log = raft.log();
         let known = self.looked_at.insert(node, raft.commit_index()).unwrap_or(0);
@@ -35,7 +35,7 @@ impl Matching {
             let index = Index(index);
             let entry = log.get(index).expect("it is between base and end");
             let id = EntryId { term: entry.term, index };
-            let seen = Seen { before: log.term_at(index.previous()), hash: hash(&entry.payload) };
+            let seen = SeenEntry { before: log.term_at(index.previous()), hash: hash(&entry.payload) };
             let first = *self.entries.entry(id).or_insert(seen);
             if first != seen {
                 return Err(format!("{id:?} is {first:?}, and {seen:?} at {node}"));

@@ -21,13 +21,13 @@ use super::elections::{of_raft, vote_in};
 
 /// What each node's disk has, by the records that were synced.
 #[derive(Debug, Default)]
-pub(super) struct Persistence {
-    disks: BTreeMap<NodeId, Disk>,
+pub(super) struct PersistenceCheck {
+    disks: BTreeMap<NodeId, PersistedRaftState>,
     running: BTreeMap<NodeId, LogPosition>,
 }
 
 #[derive(Debug, Default)]
-struct Disk {
+struct PersistedRaftState {
     term: u64,
     voted_for: Option<NodeId>,
     log: Log,
@@ -44,7 +44,7 @@ struct LogPosition {
     applied: u64,
 }
 
-impl Disk {
+impl PersistedRaftState {
     fn has(&self, entry: EntryId) -> bool {
         entry.index <= self.snapshot.index.max(self.log.base().index)
             || self.log.id_at(entry.index) == Some(entry)
@@ -73,16 +73,16 @@ impl Disk {
     }
 }
 
-impl Persistence {
+impl PersistenceCheck {
     pub(super) fn on_start(&mut self, node: NodeId, raft: &Raft) -> Result<(), String> {
         let (term, voted_for, log) = (raft.term(), raft.voted_for(), raft.log());
-        let found = Disk { term, voted_for, log: log.clone(), ..Disk::default() };
+        let found = PersistedRaftState { term, voted_for, log: log.clone(), ..PersistedRaftState::default() };
         let Some(before) = self.disks.insert(node, found) else { return Ok(()) };
         let is_under_way = !before.pending.is_empty();
         let is_vote_kept =
             voted_for == before.voted_for || before.voted_for.is_none() && is_under_way;
         if term < before.term || term == before.term && !is_vote_kept {
-            let Disk { term: had, voted_for: vote, .. } = before;
+            let PersistedRaftState { term: had, voted_for: vote, .. } = before;
             return Err(format!(
                 "term {had}, vote {vote:?} became term {term}, vote {voted_for:?}"
             ));
@@ -137,7 +137,7 @@ impl Persistence {
         let mut messages = of_raft(&outbox.messages);
         if let Some((_, early)) = messages.find(|(to, it)| !disk.judge((node, *to), it, raft.log()))
         {
-            let Disk { term, voted_for, log, .. } = disk;
+            let PersistedRaftState { term, voted_for, log, .. } = disk;
             let last = log.last();
             return Err(format!("{early:?} leaves term {term}, vote {voted_for:?}, log {last:?}"));
         }

@@ -20,31 +20,31 @@ use common::ops::reply::Reply;
 use common::ops::request::Request;
 use common::protocol::{Answer, Input, RequestId};
 
-use super::ledger::Ledger;
-use stream::{Asked, Kept, Stream};
+use super::ledger::CommittedLedger;
+use stream::{WatchParameters, RetainedRevisions, CheckedWatch};
 
 /// The watches of all running processes.
 #[derive(Debug, Default)]
-pub(super) struct Streams {
-    nodes: BTreeMap<NodeId, Process>,
+pub(super) struct WatchStreamsCheck {
+    nodes: BTreeMap<NodeId, ProcessWatches>,
 }
 
 #[derive(Debug, Default)]
-struct Process {
+struct ProcessWatches {
     /// After its last round.
-    kept: Kept,
+    kept: RetainedRevisions,
     /// Watches without a reply, each with what the node had before the request.
-    asked: BTreeMap<RequestId, (Asked, Kept)>,
+    asked: BTreeMap<RequestId, (WatchParameters, RetainedRevisions)>,
     /// The same for `progress`, with the watches that it names.
-    questions: BTreeMap<RequestId, (Option<Vec<Id>>, Kept)>,
-    begun: BTreeMap<RequestId, Stream>,
+    questions: BTreeMap<RequestId, (Option<Vec<Id>>, RetainedRevisions)>,
+    begun: BTreeMap<RequestId, CheckedWatch>,
 }
 
-impl Streams {
+impl WatchStreamsCheck {
     /// The ledger must have all that `state` has applied.
     pub(super) fn on_round(
         &mut self,
-        ledger: &Ledger,
+        ledger: &CommittedLedger,
         node: NodeId,
         inputs: &[common::node::Input],
         answers: &[(RequestId, Answer)],
@@ -52,14 +52,14 @@ impl Streams {
     ) -> Result<(), String> {
         let process = self.nodes.entry(node).or_default();
         inputs.iter().for_each(|input| process.on_input(input));
-        process.kept = Kept { floor: state.history.floor(), revision: state.revision };
+        process.kept = RetainedRevisions { floor: state.history.floor(), revision: state.revision };
         answers.iter().try_for_each(|(id, answer)| {
             process.on_answer(ledger, *id, answer).map_err(|what| format!("{node}, {id:?}: {what}"))
         })
     }
 
     /// In a cluster at rest, every watch has all its changes.
-    pub(super) fn judge(&self, ledger: &Ledger) -> Result<(), String> {
+    pub(super) fn judge(&self, ledger: &CommittedLedger) -> Result<(), String> {
         let mut all = self.nodes.values().flat_map(|process| process.begun.values());
         all.try_for_each(|stream| stream.check_sent(ledger, ledger.revision()))
     }
@@ -69,12 +69,12 @@ impl Streams {
     }
 }
 
-impl Process {
+impl ProcessWatches {
     fn on_input(&mut self, input: &common::node::Input) {
         if let Input::Request { id, call } = input {
             if let Request::Progress(progress) = &call.request {
                 self.questions.insert(*id, (progress.watches.clone(), self.kept));
-            } else if let Some(asked) = Asked::of(call) {
+            } else if let Some(asked) = WatchParameters::of(call) {
                 self.asked.insert(*id, (asked, self.kept));
             }
         } else if let Input::Abandoned(id) = input {
@@ -85,7 +85,7 @@ impl Process {
         }
     }
 
-    fn on_answer(&mut self, ledger: &Ledger, id: RequestId, answer: &Answer) -> Result<(), String> {
+    fn on_answer(&mut self, ledger: &CommittedLedger, id: RequestId, answer: &Answer) -> Result<(), String> {
         match answer {
             Answer::Reply(_, outcome) => {
                 if let Some((asked, before)) = self.asked.remove(&id) {
@@ -115,7 +115,7 @@ impl Process {
     /// The revision is not ahead of any watch that was meant, and no other watch holds it back.
     fn on_progressed(
         &mut self,
-        ledger: &Ledger,
+        ledger: &CommittedLedger,
         connection: u64,
         names: Option<&[Id]>,
         progressed: &Progressed,

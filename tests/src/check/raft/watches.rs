@@ -10,11 +10,11 @@ use common::kv::store::Item;
 use common::ops::bytes::join;
 use common::ops::watching::{Events, Joined, WatchEvent};
 
-use super::ledger::Ledger;
+use super::ledger::CommittedLedger;
 
 /// What a client was told without a gap of which it was warned.
 #[derive(Debug)]
-pub struct Stretch {
+pub struct WatchSegment {
     prefix: String,
     from: u64,
     /// The first revision of which it may be told next.
@@ -30,7 +30,7 @@ pub struct Stretch {
     denied: Option<u64>,
 }
 
-impl Stretch {
+impl WatchSegment {
     /// One that begins.
     pub fn new(prefix: &str, from: u64) -> Self {
         let (lines, joined, late, denied) = Default::default();
@@ -66,21 +66,21 @@ impl Stretch {
 }
 
 pub(super) fn judge<'a>(
-    ledger: &Ledger,
-    all: impl Iterator<Item = &'a Stretch>,
+    ledger: &CommittedLedger,
+    all: impl Iterator<Item = &'a WatchSegment>,
 ) -> Result<(), String> {
-    for stretch in all {
-        if let Some(floor) = stretch.denied {
-            return Err(format!("{} is refused, and history begins at {floor}", stretch.next));
+    for segment in all {
+        if let Some(floor) = segment.denied {
+            return Err(format!("{} is refused, and history begins at {floor}", segment.next));
         }
-        if let Some(revision) = stretch.late {
-            return Err(format!("{revision} is told when all before is: {stretch:?}"));
+        if let Some(revision) = segment.late {
+            return Err(format!("{revision} is told when all before is: {segment:?}"));
         }
-        let upto = if stretch.is_live { ledger.revision() } else { stretch.next - 1 };
-        let changes = ledger.changes(stretch.from, upto);
+        let upto = if segment.is_live { ledger.revision() } else { segment.next - 1 };
+        let changes = ledger.changes(segment.from, upto);
         let changes: Vec<&Event> =
-            changes.filter(|change| change.key.as_str().starts_with(&stretch.prefix)).collect();
-        let mut lines = stretch.lines.iter();
+            changes.filter(|change| change.key.as_str().starts_with(&segment.prefix)).collect();
+        let mut lines = segment.lines.iter();
         for changes in changes.chunk_by(|one, next| one.revision == next.revision) {
             let is_it = |(revision, events): &(u64, Vec<WatchEvent>)| {
                 *revision == changes[0].revision
@@ -92,7 +92,7 @@ pub(super) fn judge<'a>(
             };
             let line = lines.next();
             if !line.is_some_and(is_it) {
-                return Err(format!("{changes:?} was told as {line:?} from {}", stretch.from));
+                return Err(format!("{changes:?} was told as {line:?} from {}", segment.from));
             }
         }
         if let Some(line) = lines.next() {
@@ -102,7 +102,7 @@ pub(super) fn judge<'a>(
     Ok(())
 }
 
-fn is_told(ledger: &Ledger, event: &WatchEvent, change: &Event) -> bool {
+fn is_told(ledger: &CommittedLedger, event: &WatchEvent, change: &Event) -> bool {
     let value = join(event.value.clone(), event.value_b64.clone());
     let before = join(event.previous.clone(), event.previous_b64.clone());
     (event.kind, &event.key, event.revision) == (change.kind, &change.key, change.revision)

@@ -19,20 +19,20 @@ const TIMEOUT_MS: u64 = 600_000;
 const NUMBERS: [&str; 5] = ["acks", "delta", "fence", "timeout_ms", "ttl_ms"];
 
 #[derive(Debug, Default)]
-pub(super) struct Clients {
+pub(super) struct ScriptClients {
     connections: u64,
-    open: BTreeMap<RequestId, Open>,
+    open: BTreeMap<RequestId, OpenScriptRequest>,
     sessions: BTreeMap<String, Seen>,
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenScriptRequest {
     /// The request in the words of the script.
     label: String,
     session: Option<String>,
 }
 
-impl Clients {
+impl ScriptClients {
     /// Each request has a connection of its own, so none waits for another.
     pub(super) fn connect(&mut self) -> RequestId {
         self.connections += 1;
@@ -68,13 +68,13 @@ impl Clients {
             self.sessions.entry(name.clone()).or_default().tell(&mut call.request);
         }
         let id = self.connect();
-        self.open.insert(id, Open { label, session });
+        self.open.insert(id, OpenScriptRequest { label, session });
         Ok((node, id, call))
     }
 
     /// Returns the request and its answer in words, unless the script has not made the request.
     pub(super) fn on_answer(&mut self, id: RequestId, answer: Answer) -> Outcome<Option<String>> {
-        let (Some(Open { label, session }), Answer::Reply(header, outcome)) =
+        let (Some(OpenScriptRequest { label, session }), Answer::Reply(header, outcome)) =
             (self.open.remove(&id), answer)
         else {
             return Ok(None);

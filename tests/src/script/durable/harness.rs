@@ -15,15 +15,15 @@ use common::storage::snapshot::Content;
 use common::time::Time;
 
 use super::Outcome;
-use super::clients::Clients;
-use super::transcript::Narrator;
-use super::network::{Network, Packet};
+use super::clients::ScriptClients;
+use super::transcript::Transcript;
+use super::network::{ScriptNetwork, DurablePacket};
 use crate::check::causal::CausalChecks;
 use crate::check::raft::RaftChecks;
-use crate::host::{Host, Pace, Setup};
-use bootstrap::Joining;
+use crate::host::{Host, HeartbeatTiming, Setup};
+use bootstrap::JoinProgress;
 
-const PACE: Pace = Pace {
+const TIMING: HeartbeatTiming = HeartbeatTiming {
     heartbeat_interval: Duration::from_millis(100),
     election_timeout: Duration::from_millis(500),
 };
@@ -39,14 +39,14 @@ const ROUNDS_MAX: usize = 1_000;
 const ELECTIONS_MAX: usize = 2;
 
 #[derive(Debug)]
-pub(super) struct Stage {
-    pub(super) network: Network,
-    pub(super) narrator: Narrator,
+pub(super) struct DurableHarness {
+    pub(super) network: ScriptNetwork,
+    pub(super) transcript: Transcript,
     setup: Setup,
     now: Time,
-    machines: BTreeMap<String, Machine>,
-    clients: Clients,
-    joining: Joining,
+    machines: BTreeMap<String, ScriptMachine>,
+    clients: ScriptClients,
+    joining: JoinProgress,
     starts: u64,
     raft_checks: RaftChecks,
     /// Only in causal mode.
@@ -54,7 +54,7 @@ pub(super) struct Stage {
 }
 
 #[derive(Debug)]
-struct Machine {
+struct ScriptMachine {
     host: Host,
     /// How far `timeout` has put its clock ahead.
     ahead: Duration,
@@ -62,10 +62,10 @@ struct Machine {
     syncing: Option<Group>,
 }
 
-impl Stage {
+impl DurableHarness {
     pub(super) fn new(mode: Mode) -> Self {
         let setup = Setup {
-            pace: PACE,
+            pace: TIMING,
             mode,
             seating: Seating::ALL,
             snapshot_every: 1_000,
@@ -76,13 +76,13 @@ impl Stage {
             reads_every: 1,
         };
         Self {
-            network: Network::default(),
-            narrator: Narrator::default(),
+            network: ScriptNetwork::default(),
+            transcript: Transcript::default(),
             setup,
             now: Time::default(),
             machines: BTreeMap::new(),
-            clients: Clients::default(),
-            joining: Joining::default(),
+            clients: ScriptClients::default(),
+            joining: JoinProgress::default(),
             starts: 0,
             raft_checks: RaftChecks::new(mode),
             causal_checks: None,
@@ -94,7 +94,7 @@ impl Stage {
         let (id, seed) = (id_of(name)?, self.starts);
         self.machine(name)?.host.start(id, seed).map_err(|error| format!("{error:?}"))?;
         let node = self.machines[name].host.node().expect("it has just started");
-        self.narrator.on_start(id, node);
+        self.transcript.on_start(id, node);
         self.raft_checks.on_start(id, node).map_err(|it| it.to_string())?;
         if let Some(checks) = &mut self.causal_checks {
             checks.on_start(id, node).map_err(|it| it.to_string())?;
@@ -189,21 +189,21 @@ impl Stage {
         self.receive(from, to, packets)
     }
 
-    fn receive(&mut self, from: &str, to: &str, packets: Vec<Packet>) -> Outcome {
+    fn receive(&mut self, from: &str, to: &str, packets: Vec<DurablePacket>) -> Outcome {
         for packet in packets {
             match packet {
-                Packet::Message(message) => {
+                DurablePacket::Message(message) => {
                     self.step(to, Input::Message { from: id_of(from)?, message: *message })?;
                 }
-                Packet::Snapshot(frames) => {
+                DurablePacket::Snapshot(frames) => {
                     let snapshot = Box::new(self.machine(to)?.host.receive_snapshot(&frames)?);
-                    self.network.send(to, from, Packet::SnapshotTaken(snapshot.last.index.0));
+                    self.network.send(to, from, DurablePacket::SnapshotTaken(snapshot.last.index.0));
                     self.step(to, Input::SnapshotReceived(Snapshot::Raft(snapshot)))?;
                 }
-                Packet::SnapshotTaken(index) => {
+                DurablePacket::SnapshotTaken(index) => {
                     self.step(to, Input::SnapshotSent { to: id_of(from)?, index: Some(index) })?;
                 }
-                Packet::Close => return self.close(from, to),
+                DurablePacket::Close => return self.close(from, to),
             }
         }
         Ok(())
@@ -252,7 +252,7 @@ impl Stage {
 
     pub(super) fn time_out(&mut self, name: &str) -> Outcome {
         // Longer than any timeout that a node draws.
-        self.machine(name)?.ahead += PACE.election_timeout * 2;
+        self.machine(name)?.ahead += TIMING.election_timeout * 2;
         self.step(name, Input::Tick)?;
         // Its peers were not silent: no time has passed for them.
         for other in self.others(name) {
@@ -287,9 +287,9 @@ impl Stage {
     }
 
     /// One line for each running node.
-    pub(super) fn show(&self, line: fn(&Narrator, NodeId, &Node) -> Option<String>) -> String {
+    pub(super) fn show(&self, line: fn(&Transcript, NodeId, &Node) -> Option<String>) -> String {
         let hosts = self.machines.values().map(|machine| &machine.host);
-        let lines = hosts.filter_map(|host| line(&self.narrator, host.id(), host.node()?));
+        let lines = hosts.filter_map(|host| line(&self.transcript, host.id(), host.node()?));
         lines.map(|line| line + "\n").collect()
     }
 
@@ -321,7 +321,7 @@ impl Stage {
             verdict = verdict.and_then(|()| checks.on_round(id, &inputs, &records, &outbox, node));
         }
         verdict.map_err(|violation| violation.to_string())?;
-        self.narrator.on_step(id, node, outbox.events());
+        self.transcript.on_step(id, node, outbox.events());
         Ok(outbox)
     }
 
@@ -346,20 +346,20 @@ impl Stage {
         let id = id_of(name)?;
         for envelope in outbox.messages {
             for peer in envelope.to.as_slice() {
-                let packet = Packet::Message(Box::new(envelope.message.clone()));
-                if self.network.send(name, &self.narrator.names.of(*peer), packet) {
-                    self.narrator.on_message(id, *peer, &envelope.message);
+                let packet = DurablePacket::Message(Box::new(envelope.message.clone()));
+                if self.network.send(name, &self.transcript.names.of(*peer), packet) {
+                    self.transcript.on_message(id, *peer, &envelope.message);
                 }
             }
         }
         for peer in outbox.disconnects {
-            self.network.send(name, &self.narrator.names.of(peer), Packet::Close);
+            self.network.send(name, &self.transcript.names.of(peer), DurablePacket::Close);
         }
         for (request, answer) in outbox.answers {
             if let Answer::Reply(_, Ok(reply)) = &answer {
                 self.joining.on_reply(reply);
             }
-            self.narrator.on_answer(id, self.clients.on_answer(request, answer)?);
+            self.transcript.on_answer(id, self.clients.on_answer(request, answer)?);
         }
         for task in outbox.tasks {
             if self.node(name).is_ok() {
@@ -379,8 +379,8 @@ impl Stage {
             }
             Task::SendSnapshot(to) => {
                 let (_, frames) = host.newest_snapshot().ok_or("there is no snapshot")?;
-                let packet = Packet::Snapshot(frames);
-                if !self.network.send(name, &self.narrator.names.of(to), packet) {
+                let packet = DurablePacket::Snapshot(frames);
+                if !self.network.send(name, &self.transcript.names.of(to), packet) {
                     return Ok(Some(Input::SnapshotSent { to, index: None }));
                 }
             }
@@ -392,14 +392,14 @@ impl Stage {
                 host.end();
                 self.forget_process(name)?;
                 for other in self.others(name) {
-                    self.network.send(name, &other, Packet::Close);
+                    self.network.send(name, &other, DurablePacket::Close);
                 }
             }
         }
         Ok(None)
     }
 
-    fn machine(&mut self, name: &str) -> Outcome<&mut Machine> {
+    fn machine(&mut self, name: &str) -> Outcome<&mut ScriptMachine> {
         self.machines.get_mut(name).ok_or_else(|| format!("there is no node {name}").into())
     }
 

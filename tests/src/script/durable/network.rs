@@ -10,7 +10,7 @@ use super::Outcome;
 type Route = (String, String);
 
 #[derive(Debug, Clone)]
-pub(super) enum Packet {
+pub(super) enum DurablePacket {
     Message(Box<Message>),
     /// The frames of a snapshot of Raft.
     Snapshot(Vec<u8>),
@@ -22,15 +22,15 @@ pub(super) enum Packet {
 
 /// Invariant: `flight` and `cut` have both directions of a pair, or neither.
 #[derive(Debug, Default)]
-pub(super) struct Network {
+pub(super) struct ScriptNetwork {
     /// Has an entry for each direction of each connection.
-    flight: BTreeMap<Route, Vec<Packet>>,
-    late: BTreeMap<Route, Vec<Packet>>,
+    flight: BTreeMap<Route, Vec<DurablePacket>>,
+    late: BTreeMap<Route, Vec<DurablePacket>>,
     /// Where the script allows no connection.
     cut: BTreeSet<Route>,
 }
 
-impl Network {
+impl ScriptNetwork {
     pub(super) fn is_open(&self, one: &str, other: &str) -> bool {
         self.flight.contains_key(&route(one, other))
     }
@@ -63,7 +63,7 @@ impl Network {
     }
 
     /// Returns whether there is a connection to send it on.
-    pub(super) fn send(&mut self, from: &str, to: &str, packet: Packet) -> bool {
+    pub(super) fn send(&mut self, from: &str, to: &str, packet: DurablePacket) -> bool {
         self.flight.get_mut(&route(from, to)).map(|packets| packets.push(packet)).is_some()
     }
 
@@ -74,7 +74,7 @@ impl Network {
     }
 
     /// Removes what is in flight. It fails if there is nothing: the script would test nothing.
-    pub(super) fn take(&mut self, from: &str, to: &str) -> Outcome<Vec<Packet>> {
+    pub(super) fn take(&mut self, from: &str, to: &str) -> Outcome<Vec<DurablePacket>> {
         let packets = self.flight.get_mut(&route(from, to)).filter(|it| !it.is_empty());
         Ok(std::mem::take(packets.ok_or(format!("nothing is in flight from {from} to {to}"))?))
     }
@@ -92,7 +92,7 @@ impl Network {
         Ok(())
     }
 
-    pub(super) fn take_late(&mut self, from: &str, to: &str) -> Outcome<Vec<Packet>> {
+    pub(super) fn take_late(&mut self, from: &str, to: &str) -> Outcome<Vec<DurablePacket>> {
         let packets = self.late.remove(&route(from, to)).filter(|_| self.is_open(from, to));
         Ok(packets.ok_or(format!("nothing can arrive late from {from} at {to}"))?)
     }

@@ -18,7 +18,7 @@ use common::term::{Ballot, EntryId, Index, Match};
 use crate::describe::{self, Names};
 
 #[derive(Debug, Default)]
-pub(super) struct Narrator {
+pub(super) struct Transcript {
     pub(super) names: Names,
     /// Whether all commands show only outcomes.
     pub(super) is_brief: bool,
@@ -30,17 +30,17 @@ pub(super) struct Narrator {
     logs: BTreeMap<NodeId, Vec<EntryId>>,
     /// The highest term and index that each node has acknowledged; to repeat it is a heartbeat.
     acknowledged: BTreeMap<NodeId, (u64, u64)>,
-    lines: Vec<Line>,
+    lines: Vec<TranscriptLine>,
 }
 
 #[derive(Debug)]
-struct Line {
+struct TranscriptLine {
     node: NodeId,
     text: String,
     is_outcome: bool,
 }
 
-impl Narrator {
+impl Transcript {
     /// The cluster is formed, and its log ends at `origin`.
     pub(super) fn begin(&mut self, origin: EntryId, mode: Mode) {
         (self.origin, self.shows_raft) = (origin, mode == Mode::Raft);
@@ -107,7 +107,7 @@ impl Narrator {
 
     fn say(&mut self, node: NodeId, sign: &str, words: Option<String>, is_outcome: bool) {
         let text = words.map(|words| format!("{}{sign} {words}", self.names.of(node)));
-        self.lines.extend(text.map(|text| Line { node, text, is_outcome }));
+        self.lines.extend(text.map(|text| TranscriptLine { node, text, is_outcome }));
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others are not shown")]

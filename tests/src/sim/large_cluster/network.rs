@@ -14,7 +14,7 @@ use common::raft::Raft;
 use common::storage::Save;
 use common::time::Time;
 
-use crate::sim::event_queue::Agenda;
+use crate::sim::event_queue::EventQueue;
 use crate::sim::dice::Dice;
 
 /// How long a packet takes.
@@ -35,11 +35,11 @@ fn index_of(id: NodeId) -> usize {
 }
 
 #[derive(Debug)]
-pub(super) struct Crowd {
+pub(super) struct LargeCluster {
     now: Time,
     dice: Dice,
-    agenda: Agenda<Happening>,
-    machines: Vec<Machine>,
+    event_queue: EventQueue<LargeClusterEvent>,
+    machines: Vec<LargeClusterNode>,
     connections: u64,
     /// The pairs whose connection is closed at one end or both, the smaller index first.
     broken: BTreeSet<(usize, usize)>,
@@ -47,11 +47,11 @@ pub(super) struct Crowd {
     pub(super) blocked: BTreeSet<(usize, usize)>,
     /// How likely a message is lost.
     pub(super) loss: f64,
-    counts: Counts,
+    counts: TrafficCounts,
 }
 
 #[derive(Debug)]
-struct Machine {
+struct LargeClusterNode {
     node: Node,
     /// How far its clock is ahead, so that the members' timers are not in step.
     offset: Duration,
@@ -63,7 +63,7 @@ struct Machine {
 }
 
 #[derive(Debug)]
-enum Happening {
+enum LargeClusterEvent {
     Wake(usize),
     Dial,
     /// Messages on a connection; `None` is its end.
@@ -77,7 +77,7 @@ enum Happening {
 
 /// What has happened since the last look.
 #[derive(Debug, Default)]
-pub(super) struct Counts {
+pub(super) struct TrafficCounts {
     /// The messages of each member.
     pub(super) sent: Vec<u64>,
     pub(super) probes: u64,
@@ -93,11 +93,11 @@ impl Save<Record> for NoDisk {
     }
 }
 
-impl Crowd {
+impl LargeCluster {
     /// Starts the nodes, without any links.
     pub(super) fn new(nodes: Vec<Node>, seed: u64) -> Self {
         let (mut dice, members) = (Dice::new(seed), nodes.len());
-        let machine = |node| Machine {
+        let machine = |node| LargeClusterNode {
             node,
             offset: dice.between(Duration::from_secs(60), Duration::from_secs(120)),
             ends: vec![None; members],
@@ -107,13 +107,13 @@ impl Crowd {
         };
         let machines = nodes.into_iter().map(machine).collect();
         let (now, connections, broken, blocked, loss, counts) = Default::default();
-        let agenda = Agenda::new();
-        let mut crowd =
-            Self { now, dice, agenda, machines, connections, broken, blocked, loss, counts };
-        crowd.take_counts();
-        crowd.agenda.put(now, Happening::Dial);
-        (0..members).for_each(|at| crowd.step(at));
-        crowd
+        let event_queue = EventQueue::new();
+        let mut sim =
+            Self { now, dice, event_queue, machines, connections, broken, blocked, loss, counts };
+        sim.take_counts();
+        sim.event_queue.put(now, LargeClusterEvent::Dial);
+        (0..members).for_each(|at| sim.step(at));
+        sim
     }
 
     pub(super) fn connect_all(&mut self) {
@@ -157,8 +157,8 @@ impl Crowd {
         self.dice.between(Duration::ZERO, most)
     }
 
-    pub(super) fn take_counts(&mut self) -> Counts {
-        let fresh = Counts { sent: vec![0; self.len()], ..Counts::default() };
+    pub(super) fn take_counts(&mut self) -> TrafficCounts {
+        let fresh = TrafficCounts { sent: vec![0; self.len()], ..TrafficCounts::default() };
         std::mem::replace(&mut self.counts, fresh)
     }
 
@@ -182,16 +182,16 @@ impl Crowd {
 
     pub(super) fn pass(&mut self, time: Duration) {
         let until = self.now + time;
-        while let Some((at, happening)) = self.agenda.take(until) {
+        while let Some((at, scheduled)) = self.event_queue.take(until) {
             self.now = at;
-            match happening {
-                Happening::Wake(at) if self.machines[at].wake_at == Some(self.now) => {
+            match scheduled {
+                LargeClusterEvent::Wake(at) if self.machines[at].wake_at == Some(self.now) => {
                     self.machines[at].wake_at = None;
                     self.step(at);
                 }
-                Happening::Wake(_) => {}
-                Happening::Dial => self.dial(),
-                Happening::Packet { from, to, connection, messages } => {
+                LargeClusterEvent::Wake(_) => {}
+                LargeClusterEvent::Dial => self.dial(),
+                LargeClusterEvent::Packet { from, to, connection, messages } => {
                     self.on_packet((from, to), connection, messages);
                 }
             }
@@ -206,7 +206,7 @@ impl Crowd {
         let pairs = self.broken.iter().filter(|(a, b)| can_talk(*a, *b) && can_talk(*b, *a));
         let pairs: Vec<_> = pairs.copied().take(DIALS_MAX).collect();
         let pause = if pairs.len() == DIALS_MAX { DELAY * 2 } else { DIAL_INTERVAL };
-        self.agenda.put(self.now + pause, Happening::Dial);
+        self.event_queue.put(self.now + pause, LargeClusterEvent::Dial);
         for (one, other) in pairs {
             let mut ends = [(one, other), (other, one)].into_iter();
             match ends.find(|(at, peer)| self.machines[*at].ends[*peer].is_some()) {
@@ -260,7 +260,7 @@ impl Crowd {
         messages: Option<Vec<Message>>,
     ) {
         if !self.blocked.contains(&(from, to)) {
-            self.agenda.put(self.now + DELAY, Happening::Packet { from, to, connection, messages });
+            self.event_queue.put(self.now + DELAY, LargeClusterEvent::Packet { from, to, connection, messages });
         }
     }
 
@@ -271,7 +271,7 @@ impl Crowd {
 
     /// One round of a daemon's loop.
     fn step(&mut self, at: usize) {
-        let Machine { node, offset, is_paused: false, inbox, wake_at, .. } = &mut self.machines[at]
+        let LargeClusterNode { node, offset, is_paused: false, inbox, wake_at, .. } = &mut self.machines[at]
         else {
             return;
         };
@@ -284,7 +284,7 @@ impl Crowd {
         let due = node.deadline().map(|deadline| self.now + deadline.since(now));
         if let Some(due) = due.filter(|due| wake_at.is_none_or(|planned| *due < planned)) {
             *wake_at = Some(due);
-            self.agenda.put(due, Happening::Wake(at));
+            self.event_queue.put(due, LargeClusterEvent::Wake(at));
         }
         self.deliver(at, &outbox);
     }

@@ -12,7 +12,7 @@ use crate::sim::world::World;
 
 /// It has at most one open request.
 #[derive(Debug, Default)]
-pub(super) struct Link {
+pub(super) struct HolderConnection {
     /// The machine, and the life of its process.
     node: Option<(usize, u64)>,
     /// The request that the node has not answered, and its id in the line.
@@ -21,7 +21,7 @@ pub(super) struct Link {
     answer: Option<(Time, Vec<u8>)>,
 }
 
-impl Link {
+impl HolderConnection {
     /// Leaves its node for that of `other`.
     pub(super) fn follow(&mut self, other: &Self, world: &mut World) {
         self.close(world);

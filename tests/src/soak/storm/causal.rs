@@ -10,15 +10,15 @@ use common::ops::request::{Call, Request};
 use common::sizes::VALUE_BYTES_MAX;
 
 use super::clients::{ask_all, value};
-use super::harness::Stage;
+use super::harness::StormHarness;
 use crate::cluster::client::key;
 
 /// Puts that wait: more than fits into a record.
 const WAITING: usize = 280;
 
 /// Large puts name a write that comes only when the partition is over: all are done at once then.
-pub(super) fn wait_for_the_future(stage: &Stage) {
-    let cluster = &stage.cluster;
+pub(super) fn wait_for_the_future(harness: &StormHarness) {
+    let cluster = &harness.cluster;
     cluster.fault(0, FaultKind::Isolate, &[]);
     let seen = cluster.client(1).put("c/seen", "v").expect("it serves").context;
     let seen: Context = seen.expect("it is causal").parse().expect("a context");

@@ -29,7 +29,7 @@ use crate::sim::dice::Dice;
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(40);
 
 /// How many requests came to what: `None` for those that were done.
-pub(super) type Tally = BTreeMap<Option<ErrorCode>, u64>;
+pub(super) type ErrorCounts = BTreeMap<Option<ErrorCode>, u64>;
 
 /// Sends all on one connection without waiting for answers, and counts these. Where the daemon
 /// hangs up there are fewer.
@@ -37,8 +37,8 @@ pub(super) type Tally = BTreeMap<Option<ErrorCode>, u64>;
 /// # Panics
 ///
 /// If a line is too long, or if who was refused as overloaded can't rely on it.
-pub(super) fn ask_all(socket: &Path, calls: impl Iterator<Item = Call> + Send) -> Tally {
-    let mut tally = Tally::new();
+pub(super) fn ask_all(socket: &Path, calls: impl Iterator<Item = Call> + Send) -> ErrorCounts {
+    let mut tally = ErrorCounts::new();
     let Ok(stream) = UnixStream::connect(socket) else { return tally };
     stream.set_read_timeout(Some(ANSWER_TIME_MAX)).expect("it is not zero");
     thread::scope(|scope| {
@@ -76,15 +76,15 @@ pub(super) fn ask_all(socket: &Path, calls: impl Iterator<Item = Call> + Send) -
 
 /// What all lines of a daemon may have: a reply, or the last line of a watch.
 #[derive(Debug, Deserialize)]
-struct Told {
+struct ErrorField {
     #[serde(default)]
     error: Option<Failure>,
 }
 
 fn judge(line: &[u8]) -> Option<ErrorCode> {
     assert!(line.len() <= ANSWER_BYTES_MAX, "an answer of {} bytes", line.len());
-    let told: Told = serde_json::from_slice(line).expect("an answer");
-    let failure = told.error?;
+    let answer: ErrorField = serde_json::from_slice(line).expect("an answer");
+    let failure = answer.error?;
     let is_refused =
         matches!(failure.code, ErrorCode::TooLarge | ErrorCode::Quota | ErrorCode::Overloaded);
     assert!(!is_refused || failure.applied == Some(Applied::No), "{failure:?}");

@@ -10,7 +10,7 @@ use common::ops::status::Check;
 use std::time::Duration;
 
 use super::clients::{ask_all, value};
-use super::harness::{NODES, Stage};
+use super::harness::{NODES, StormHarness};
 use crate::cluster::client::{Outcome, key};
 use crate::soak::wait_until;
 
@@ -20,23 +20,23 @@ const MEGABYTES: usize = 24;
 /// Of a value.
 const BYTES: usize = 256 * 1024;
 
-fn write(stage: &Stage, node: usize, folder: &str, megabytes: usize) {
+fn write(harness: &StormHarness, node: usize, folder: &str, megabytes: usize) {
     let count = (megabytes << 20) / BYTES;
     let puts =
         (0..count).map(|it| Request::put(key(&format!("{folder}/{}", it % 16)), value(BYTES)));
     let timeout = Some(Duration::from_secs(10));
-    ask_all(&stage.cluster.socket(node), puts.map(|put| Call { timeout, ..Call::new(put) }));
+    ask_all(&harness.cluster.socket(node), puts.map(|put| Call { timeout, ..Call::new(put) }));
 }
 
 /// A follower has no space: the others go on, rest when they may, and say what is wrong.
-pub(super) fn fill_a_follower(stage: &mut Stage) {
-    let cluster = &stage.cluster;
+pub(super) fn fill_a_follower(harness: &mut StormHarness) {
+    let cluster = &harness.cluster;
     let (leader, victim) = (cluster.leader(), cluster.followers()[0]);
-    stage.disks[victim].fill();
-    write(stage, leader, "full", MEGABYTES);
-    stage.look();
-    stage.rest();
-    let cluster = &stage.cluster;
+    harness.disks[victim].fill();
+    write(harness, leader, "full", MEGABYTES);
+    harness.look();
+    harness.rest();
+    let cluster = &harness.cluster;
     if cluster.client(victim).status().disk_full {
         let name = cluster.name(victim);
         for node in [leader, victim] {
@@ -50,58 +50,58 @@ pub(super) fn fill_a_follower(stage: &mut Stage) {
         let names_it = told.facts.iter().any(|fact| !fact.ok && fact.is.contains("disk"));
         assert!(names_it, "{name} is full: {told:?}");
     }
-    stage.disks[victim].free_up();
+    harness.disks[victim].free_up();
 }
 
 /// A node comes back to a disk that has hardly any space for what it has missed. In the end there
 /// is space for it three times: in the log, and in two snapshots.
-pub(super) fn catch_up_without_space(stage: &mut Stage) {
-    let victim = stage.cluster.followers()[0];
-    stage.look();
-    stage.cluster.kill(victim);
-    write(stage, stage.cluster.leader(), "missed", MEGABYTES / 3);
+pub(super) fn catch_up_without_space(harness: &mut StormHarness) {
+    let victim = harness.cluster.followers()[0];
+    harness.look();
+    harness.cluster.kill(victim);
+    write(harness, harness.cluster.leader(), "missed", MEGABYTES / 3);
     for kib in [0, 100, 1_500, 5_000] {
-        stage.disks[victim].fill_but(kib);
-        stage.cluster.restart(victim);
-        stage.look();
-        write(stage, stage.cluster.leader(), "more", 2);
-        stage.look();
-        stage.cluster.kill(victim);
-        stage.disks[victim].free_up();
+        harness.disks[victim].fill_but(kib);
+        harness.cluster.restart(victim);
+        harness.look();
+        write(harness, harness.cluster.leader(), "more", 2);
+        harness.look();
+        harness.cluster.kill(victim);
+        harness.disks[victim].free_up();
     }
-    stage.cluster.restart(victim);
+    harness.cluster.restart(victim);
 }
 
 /// A node starts without a free byte.
-pub(super) fn restart_without_space(stage: &mut Stage) {
-    let victim = stage.cluster.followers()[0];
-    stage.disks[victim].fill();
-    stage.cluster.kill(victim);
-    stage.disks[victim].fill();
-    stage.cluster.restart(victim);
-    stage.look();
-    stage.disks[victim].free_up();
+pub(super) fn restart_without_space(harness: &mut StormHarness) {
+    let victim = harness.cluster.followers()[0];
+    harness.disks[victim].fill();
+    harness.cluster.kill(victim);
+    harness.disks[victim].fill();
+    harness.cluster.restart(victim);
+    harness.look();
+    harness.disks[victim].free_up();
 }
 
 /// Nobody has space, and the leader starts anew: what there is can be read.
-pub(super) fn fill_all(stage: &mut Stage) {
-    let leader = stage.cluster.leader();
-    write(stage, leader, "before", 1);
-    for disk in &stage.disks {
+pub(super) fn fill_all(harness: &mut StormHarness) {
+    let leader = harness.cluster.leader();
+    write(harness, leader, "before", 1);
+    for disk in &harness.disks {
         disk.fill();
     }
-    write(stage, leader, "before", MEGABYTES);
-    stage.look();
-    let leader = stage.cluster.leader();
-    stage.cluster.kill(leader);
-    stage.disks[leader].fill();
-    stage.cluster.restart(leader);
+    write(harness, leader, "before", MEGABYTES);
+    harness.look();
+    let leader = harness.cluster.leader();
+    harness.cluster.kill(leader);
+    harness.disks[leader].fill();
+    harness.cluster.restart(leader);
     let mut behind = 0;
     for node in 0..NODES {
         wait_until("what there is can be read", Duration::from_secs(20), || {
-            stage.look();
+            harness.look();
             let get = Request::get(key("before/0"), Some(Read::Linearizable));
-            let read: Outcome<Get> = stage.cluster.client(node).ask(get);
+            let read: Outcome<Get> = harness.cluster.client(node).ask(get);
             // The last writes may have found space with a majority only.
             let is_behind = read.as_ref().is_err_and(|failure| failure.code == ErrorCode::Behind);
             behind += usize::from(is_behind);
@@ -109,7 +109,7 @@ pub(super) fn fill_all(stage: &mut Stage) {
         });
     }
     assert!(behind <= NODES / 2, "a majority has what was committed");
-    for disk in &stage.disks {
+    for disk in &harness.disks {
         disk.free_up();
     }
 }

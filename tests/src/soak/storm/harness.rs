@@ -57,15 +57,15 @@ const TICK: Duration = Duration::from_millis(10);
 
 /// A cluster with keys of all modes: those below `c/` are causal, those below `b/` broadcast.
 #[derive(Debug)]
-pub(super) struct Stage {
+pub(super) struct StormHarness {
     pub(super) cluster: LocalCluster,
     /// Of each node, where the scene is about disks.
     pub(super) disks: Vec<Mount>,
     stored_max: u64,
-    guest: Guest,
+    latency_probe: LatencyProbe,
 }
 
-impl Stage {
+impl StormHarness {
     /// Three nodes; none where small disks are asked for, and this machine has none.
     pub(super) fn set(dir: &Path, has_small_disks: bool) -> Option<Self> {
         let disks = match has_small_disks {
@@ -73,19 +73,19 @@ impl Stage {
             false => Vec::new(),
         };
         let cluster = LocalCluster::empty_in(dir.to_owned(), Mode::Raft, FLAGS);
-        let mut stage = Self { cluster, disks, stored_max: 0, guest: Guest::default() };
+        let mut harness = Self { cluster, disks, stored_max: 0, latency_probe: LatencyProbe::default() };
         for node in 0..NODES {
-            match stage.disks.get(node) {
-                Some(disk) => stage.cluster.add_at(disk.path().join("data"), &[]),
-                None => stage.cluster.add(),
+            match harness.disks.get(node) {
+                Some(disk) => harness.cluster.add_at(disk.path().join("data"), &[]),
+                None => harness.cluster.add(),
             };
         }
-        stage.cluster.wait_formed();
-        stage.cluster.wait_voters(NODES);
-        stage.cluster.set_mode("c/", Rule::Causal(Resolver::default()));
-        stage.cluster.set_mode("b/", Rule::Broadcast);
-        stage.guest.visit(stage.cluster.sockets());
-        Some(stage)
+        harness.cluster.wait_formed();
+        harness.cluster.wait_voters(NODES);
+        harness.cluster.set_mode("c/", Rule::Causal(Resolver::default()));
+        harness.cluster.set_mode("b/", Rule::Broadcast);
+        harness.latency_probe.visit(harness.cluster.sockets());
+        Some(harness)
     }
 
     /// Nobody has ended, and nobody took more memory than is stated.
@@ -129,7 +129,7 @@ impl Stage {
         self.settle("after a restart");
         self.cluster.add();
         self.settle("with a newcomer");
-        let longest = Duration::from_millis(self.guest.longest_ms.load(Ordering::Relaxed));
+        let longest = Duration::from_millis(self.latency_probe.longest_ms.load(Ordering::Relaxed));
         assert!(longest < ANSWER_TIME_MAX, "a client waited {longest:?} for an old value");
     }
 
@@ -189,12 +189,12 @@ impl Stage {
 
 /// A client that wants little, of whichever node runs, and must not wait for it.
 #[derive(Debug, Default)]
-struct Guest {
+struct LatencyProbe {
     longest_ms: Arc<AtomicU64>,
     is_over: Arc<AtomicBool>,
 }
 
-impl Guest {
+impl LatencyProbe {
     fn visit(&self, sockets: Vec<PathBuf>) {
         for socket in sockets {
             let (longest_ms, is_over) = (self.longest_ms.clone(), self.is_over.clone());
@@ -214,7 +214,7 @@ impl Guest {
     }
 }
 
-impl Drop for Guest {
+impl Drop for LatencyProbe {
     fn drop(&mut self) {
         self.is_over.store(true, Ordering::Relaxed);
     }

@@ -11,7 +11,7 @@ use common::ops::fault::FaultKind;
 use common::ops::request::Request;
 
 use super::clients::ask_at_random;
-use super::harness::{NODES, Stage};
+use super::harness::{NODES, StormHarness};
 use crate::cluster::client::Outcome;
 use crate::sim::dice::Dice;
 
@@ -22,12 +22,12 @@ const CLIENTS: u64 = 2;
 const TURNS: usize = 8;
 
 /// Asks for everything.
-pub(super) fn ask_for_everything(stage: &mut Stage, dice: &mut Dice) {
-    let sockets = stage.cluster.sockets();
-    let ids: Vec<_> = (0..NODES).map(|node| stage.cluster.client(node).status().id).collect();
+pub(super) fn ask_for_everything(harness: &mut StormHarness, dice: &mut Dice) {
+    let sockets = harness.cluster.sockets();
+    let ids: Vec<_> = (0..NODES).map(|node| harness.cluster.client(node).status().id).collect();
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
-        let _end = End(&is_over);
+        let _end = ClientsStopGuard(&is_over);
         for socket in &sockets {
             for _ in 0..CLIENTS {
                 let (seed, ids, is_over) = (dice.draw(), &ids, &is_over);
@@ -35,16 +35,16 @@ pub(super) fn ask_for_everything(stage: &mut Stage, dice: &mut Dice) {
             }
         }
         for _ in 0..TURNS {
-            trouble(stage, dice);
-            stage.look();
+            trouble(harness, dice);
+            harness.look();
         }
     });
 }
 
-fn trouble(stage: &mut Stage, dice: &mut Dice) {
+fn trouble(harness: &mut StormHarness, dice: &mut Dice) {
     let victim = dice.below(NODES);
     let time = dice.between(Duration::from_millis(200), Duration::from_secs(3));
-    let cluster = &mut stage.cluster;
+    let cluster = &mut harness.cluster;
     match dice.below(5) {
         0 => {
             let moved: Outcome<Transferred> =
@@ -63,13 +63,13 @@ fn trouble(stage: &mut Stage, dice: &mut Dice) {
         _ => {}
     }
     thread::sleep(time);
-    stage.cluster.fault(victim, FaultKind::Heal, &[]);
+    harness.cluster.fault(victim, FaultKind::Heal, &[]);
 }
 
 /// Ends the clients when it is dropped, also by a panic.
-struct End<'a>(&'a AtomicBool);
+struct ClientsStopGuard<'a>(&'a AtomicBool);
 
-impl Drop for End<'_> {
+impl Drop for ClientsStopGuard<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }

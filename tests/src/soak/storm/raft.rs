@@ -18,7 +18,7 @@ use common::ops::txn::Txn;
 use common::sizes::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::clients::{ask_all, follow, value};
-use super::harness::Stage;
+use super::harness::StormHarness;
 use crate::cluster::client::{Outcome, key, text};
 use crate::soak::wait_until;
 
@@ -42,21 +42,21 @@ const NAMES: u64 = 1 << 16;
 const SOON: u64 = 3_000;
 
 /// Each node is asked for an entry of three large values, and one of two.
-pub(super) fn write_long_entries(stage: &Stage) {
+pub(super) fn write_long_entries(harness: &StormHarness) {
     let puts = ["a", "b", "c"].map(|name| Request::put(key(name), value(900_000)));
     let txn = Request::Txn(Txn { then: puts.to_vec(), ..Txn::new() });
     let if_value = Some(value(VALUE_BYTES_MAX));
     let conditions = Conditions { if_value, ..Conditions::default() };
     let put = Put { conditions, ..Put::new(key("a"), value(VALUE_BYTES_MAX)) };
     let both = [txn, Request::Put(put)];
-    for socket in stage.cluster.sockets() {
+    for socket in harness.cluster.sockets() {
         ask_all(&socket, both.iter().cloned().map(Call::new));
     }
 }
 
 /// The answers of writes that happen once have a large value each.
-pub(super) fn remember_outcomes(stage: &Stage) {
-    let socket = stage.cluster.socket(stage.cluster.leader());
+pub(super) fn remember_outcomes(harness: &StormHarness) {
+    let socket = harness.cluster.socket(harness.cluster.leader());
     ask_all(&socket, [Call::new(Request::put(key("blob"), value(READ_BYTES)))].into_iter());
     let jobs = (0..LARGE).map(|job| {
         let read = Txn { then: vec![Request::get(key("blob"), None)], ..Txn::new() };
@@ -66,9 +66,9 @@ pub(super) fn remember_outcomes(stage: &Stage) {
 }
 
 /// Locks tell a large value of who holds them.
-pub(super) fn claim(stage: &Stage) {
-    let socket = stage.cluster.socket(stage.cluster.leader());
-    let lease = grant(stage, 600_000);
+pub(super) fn claim(harness: &StormHarness) {
+    let socket = harness.cluster.socket(harness.cluster.leader());
+    let lease = grant(harness, 600_000);
     let locks = (0..LARGE).map(|lock| {
         let lock = Lock::new(key(&format!("lock{lock}")), lease);
         let lock = Lock { value: value(VALUE_BYTES_MAX), no_wait: true, ..lock };
@@ -77,35 +77,35 @@ pub(super) fn claim(stage: &Stage) {
     ask_all(&socket, locks);
 }
 
-fn grant(stage: &Stage, ttl_ms: u64) -> LeaseId {
+fn grant(harness: &StormHarness, ttl_ms: u64) -> LeaseId {
     let grant = Request::LeaseGrant(LeaseGrant::new(ttl_ms));
-    let leader = stage.cluster.leader();
-    let lease: Outcome<Lease> = stage.cluster.client(leader).ask(grant);
+    let leader = harness.cluster.leader();
+    let lease: Outcome<Lease> = harness.cluster.client(leader).ask(grant);
     lease.expect("the quota allows one").lease
 }
 
 /// One revision removes what makes a line of any length, with what was there before.
-pub(super) fn delete_large_values(stage: &Stage) {
+pub(super) fn delete_large_values(harness: &StormHarness) {
     let names = (0..17).map(|name| key(&format!("w/{name}")));
-    delete_all(stage, names, VALUE_BYTES_MAX);
+    delete_all(harness, names, VALUE_BYTES_MAX);
 }
 
 /// The same of names, which a lease has as well.
-pub(super) fn delete_long_names(stage: &Stage) {
-    let lease = grant(stage, 600_000);
+pub(super) fn delete_long_names(harness: &StormHarness) {
+    let lease = grant(harness, 600_000);
     let names = || (0..LONG_NAMED).map(|name| long_name("w/", name));
     let put = |key| Put { lease: Some(lease), ..Put::new(key, text("v")) };
     let puts = names().map(|key| Call::new(Request::Put(put(key))));
-    let socket = stage.cluster.socket(stage.cluster.leader());
+    let socket = harness.cluster.socket(harness.cluster.leader());
     ask_all(&socket, puts);
     ask_all(&socket, [Call::new(Request::LeaseShow(LeaseShow::new(lease)))].into_iter());
-    delete_all(stage, names(), 1);
+    delete_all(harness, names(), 1);
 }
 
-fn delete_all(stage: &Stage, names: impl Iterator<Item = Key> + Send, bytes: usize) {
-    let leader = stage.cluster.leader();
-    let socket = stage.cluster.socket(leader);
-    let from = stage.cluster.client(leader).status().revision + 1;
+fn delete_all(harness: &StormHarness, names: impl Iterator<Item = Key> + Send, bytes: usize) {
+    let leader = harness.cluster.leader();
+    let socket = harness.cluster.socket(leader);
+    let from = harness.cluster.client(leader).status().revision + 1;
     ask_all(&socket, names.map(|name| Call::new(Request::put(name, value(bytes)))));
     let delete = Request::delete(Selection::Prefix("w/".to_owned()));
     let last = Request::put(key("w/last"), text("v"));
@@ -114,8 +114,8 @@ fn delete_all(stage: &Stage, names: impl Iterator<Item = Key> + Send, bytes: usi
 }
 
 /// A leader that nobody hears is asked for more than it takes, and leads again later.
-pub(super) fn propose_while_cut_off(stage: &Stage) {
-    let cluster = &stage.cluster;
+pub(super) fn propose_while_cut_off(harness: &StormHarness) {
+    let cluster = &harness.cluster;
     let leader = cluster.leader();
     let member = cluster.name(leader).to_owned();
     // The first are short: other entries in their places must not free the budget for the next.
@@ -140,11 +140,11 @@ pub(super) fn propose_while_cut_off(stage: &Stage) {
 }
 
 /// All names that a lease could get at some entry are taken by then.
-pub(super) fn take_all_names(stage: &Stage) {
-    let leader = stage.cluster.leader();
-    let socket = stage.cluster.socket(leader);
+pub(super) fn take_all_names(harness: &StormHarness) {
+    let leader = harness.cluster.leader();
+    let socket = harness.cluster.socket(leader);
     let ttl_ms = 600_000;
-    let entry = stage.cluster.client(leader).status().last_index + NAMES + SOON;
+    let entry = harness.cluster.client(leader).status().last_index + NAMES + SOON;
     let grants = (0..NAMES)
         .map(|name| Some(LeaseId(entry.wrapping_add(name << 48))))
         .map(|lease| Call::new(Request::LeaseGrant(LeaseGrant { ttl_ms, lease })));

@@ -44,13 +44,13 @@ const RULES: [(&str, Rule); 3] = [
 
 /// One of the two clusters.
 #[derive(Debug, PartialEq, Eq)]
-struct Home {
+struct ClusterMembers {
     nodes: Vec<usize>,
     /// Not if it was founded in broadcast mode: all its keys are in memory only, and of that mode.
     has_log: bool,
 }
 
-impl fmt::Display for Home {
+impl fmt::Display for ClusterMembers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let with = if self.has_log { "with" } else { "without" };
         write!(f, "{} nodes {with} a log", self.nodes.len())
@@ -154,7 +154,7 @@ fn stop(cluster: &mut LocalCluster, dice: &mut Dice) {
 }
 
 /// Waits until each node is in one of two clusters, and serves there with all others.
-fn wait_whole(cluster: &mut LocalCluster) -> [Home; 2] {
+fn wait_whole(cluster: &mut LocalCluster) -> [ClusterMembers; 2] {
     let began = Instant::now();
     loop {
         for node in 0..NODES {
@@ -170,7 +170,7 @@ fn wait_whole(cluster: &mut LocalCluster) -> [Home; 2] {
 }
 
 /// The two clusters, or what is missing.
-fn homes(cluster: &LocalCluster) -> Result<[Home; 2], String> {
+fn homes(cluster: &LocalCluster) -> Result<[ClusterMembers; 2], String> {
     let mut by_id: BTreeMap<_, Vec<(usize, Status)>> = BTreeMap::new();
     for node in 0..NODES {
         let client = Client::connect(&cluster.socket(node));
@@ -192,7 +192,7 @@ fn homes(cluster: &LocalCluster) -> Result<[Home; 2], String> {
             }
         }
         let has_log = first.role != "none";
-        homes.push(Home { nodes: members.into_iter().map(|(node, _)| node).collect(), has_log });
+        homes.push(ClusterMembers { nodes: members.into_iter().map(|(node, _)| node).collect(), has_log });
     }
     // By who has founded them.
     homes.sort_by_key(|home| home.nodes[0]);
@@ -202,8 +202,8 @@ fn homes(cluster: &LocalCluster) -> Result<[Home; 2], String> {
 /// Any node of each cluster takes a key of its own of each of these modes.
 fn write(
     cluster: &LocalCluster,
-    homes: &[Home; 2],
-    is_meant: impl Fn(&Home, Rule) -> bool,
+    homes: &[ClusterMembers; 2],
+    is_meant: impl Fn(&ClusterMembers, Rule) -> bool,
     dice: &mut Dice,
 ) {
     for (number, home) in homes.iter().enumerate() {
@@ -215,7 +215,7 @@ fn write(
 }
 
 /// Each node has the keys of its own cluster, and none of the other's.
-fn judge(cluster: &LocalCluster, homes: &[Home; 2]) {
+fn judge(cluster: &LocalCluster, homes: &[ClusterMembers; 2]) {
     for (number, home) in homes.iter().enumerate() {
         for node in &home.nodes {
             let mut client = cluster.client(*node);

@@ -15,7 +15,7 @@ use common::ops::request::{Call, Request};
 use common::sizes::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::clients::{ask_all, value};
-use super::harness::Stage;
+use super::harness::StormHarness;
 use crate::cluster::client::{Client, key};
 
 /// Connections that are badly behaved.
@@ -31,8 +31,8 @@ const WATCHERS: usize = 20_000;
 const MEASURED: Duration = Duration::from_secs(2);
 
 /// Lines that are as long as can be but for their end.
-pub(super) fn leave_lines_unfinished(stage: &Stage) {
-    let socket = stage.cluster.socket(0);
+pub(super) fn leave_lines_unfinished(harness: &StormHarness) {
+    let socket = harness.cluster.socket(0);
     let line =
         [b"{\"op\":\"put\",\"value\":\"".as_slice(), &vec![b'v'; LINE_BYTES_MAX - 100]].concat();
     let _connections = rude(&socket, &line);
@@ -40,8 +40,8 @@ pub(super) fn leave_lines_unfinished(stage: &Stage) {
 }
 
 /// Clients that ask for much and read nothing of it.
-pub(super) fn read_nothing(stage: &Stage) {
-    let socket = stage.cluster.socket(0);
+pub(super) fn read_nothing(harness: &StormHarness) {
+    let socket = harness.cluster.socket(0);
     ask_all(&socket, [Call::new(Request::put(key("blob"), value(VALUE_BYTES_MAX)))].into_iter());
     let get = Request::get(key("blob"), Some(Read::Stale));
     let gets = (0..PIPELINED as u64)
@@ -62,8 +62,8 @@ fn rude(socket: &Path, bytes: &[u8]) -> Vec<UnixStream> {
 }
 
 /// Idle watches cost others nothing.
-pub(super) fn watch(stage: &Stage) {
-    let socket = stage.cluster.socket(0);
+pub(super) fn watch(harness: &StormHarness) {
+    let socket = harness.cluster.socket(0);
     let before = gets(&socket);
     let watch = Request::Watch(Watch::new(Selection::Prefix("nothing/".to_owned())));
     let _connections = ask_many(&socket, &watch, WATCHERS);
@@ -71,15 +71,15 @@ pub(super) fn watch(stage: &Stage) {
 }
 
 /// Nor do those who wait for the acknowledgement of a node that is away.
-pub(super) fn wait_for_acks(stage: &Stage) {
-    let socket = stage.cluster.socket(0);
+pub(super) fn wait_for_acks(harness: &StormHarness) {
+    let socket = harness.cluster.socket(0);
     let before = gets(&socket);
-    stage.cluster.fault(0, FaultKind::Partition, &[2]);
-    stage.cluster.fault(1, FaultKind::Partition, &[2]);
+    harness.cluster.fault(0, FaultKind::Partition, &[2]);
+    harness.cluster.fault(1, FaultKind::Partition, &[2]);
     let put = Request::Put(Put { acks: Acks::All, ..Put::new(key("c/all"), value(1)) });
     let _connections = ask_many(&socket, &put, WATCHERS);
     let during = gets(&socket);
-    stage.cluster.heal();
+    harness.cluster.heal();
     assert_cheap(before, during, "clients that wait for acknowledgements");
 }
 

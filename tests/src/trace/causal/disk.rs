@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::replay::{Clock, Replay, has};
+use super::replay::{Clock, CausalTraceReplay, has};
 use super::events::Dot;
 
 /// A node's disk.
@@ -18,7 +18,7 @@ pub(super) struct Disk {
     pub(super) is_behind: bool,
 }
 
-impl Replay {
+impl CausalTraceReplay {
     pub(super) fn save(&mut self, id: &str, position: u64) {
         let replica = self.of(id);
         replica.disk.running = Some((position, replica.clock.clone()));

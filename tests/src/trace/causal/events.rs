@@ -13,19 +13,19 @@ pub(super) struct Dot {
 }
 
 /// Keys with the dots of versions.
-pub(super) type Held = Vec<(String, Vec<Dot>)>;
+pub(super) type VersionsByKey = Vec<(String, Vec<Dot>)>;
 
 /// Where a write came from.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Way {
+pub(super) enum WriteSource {
     Own,
     From(String),
     Waited,
 }
 
 #[derive(Debug, Clone, Deserialize)]
-pub(super) struct Made {
+pub(super) struct WriteDetails {
     pub(super) past: Vec<Dot>,
     pub(super) lamport: u64,
     pub(super) deleted: bool,
@@ -35,7 +35,7 @@ pub(super) struct Made {
 }
 
 #[derive(Debug, Clone, Deserialize)]
-pub(super) struct Shown {
+pub(super) struct TracedState {
     pub(super) position: u64,
     pub(super) clock: Vec<Dot>,
     pub(super) lamport: u64,
@@ -45,14 +45,14 @@ pub(super) struct Shown {
     pub(super) waiting: Vec<Dot>,
     #[serde(default)]
     pub(super) keys: u64,
-    pub(super) held: Held,
+    pub(super) held: VersionsByKey,
 }
 
 /// An event of `common::observe::CausalEvent` that is a step, or more than one.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(tag = "ev")]
-pub(super) enum Told {
-    Recover(Box<Shown>),
+pub(super) enum CausalTraceEvent {
+    Recover(Box<TracedState>),
     CausalMembers {
         members: Vec<String>,
     },
@@ -60,13 +60,13 @@ pub(super) enum Told {
         dot: Dot,
         key: String,
         replaces: Vec<Dot>,
-        made: Made,
+        made: WriteDetails,
     },
     ApplyWrite {
         dot: Dot,
         key: String,
         deleted: bool,
-        way: Way,
+        way: WriteSource,
     },
     Hold {
         dot: Dot,
@@ -103,7 +103,7 @@ pub(super) enum Told {
         lamport: u64,
     },
     MergeStateChunk {
-        changed: Held,
+        changed: VersionsByKey,
     },
     EndStateSync {},
     AbandonStateSync {},
@@ -121,29 +121,29 @@ pub(super) enum Told {
     Sync {
         position: u64,
     },
-    CausalState(Box<Shown>),
+    CausalState(Box<TracedState>),
     #[serde(other)]
     Other,
 }
 
 /// An event, and whose it is.
 #[derive(Debug, Clone)]
-pub(super) struct Entry {
+pub(super) struct CausalTraceLine {
     pub(super) lc: u64,
     pub(super) machine: String,
     pub(super) id: String,
-    pub(super) told: Told,
+    pub(super) event: CausalTraceEvent,
 }
 
-impl Entry {
+impl CausalTraceLine {
     pub(super) fn of(line: &Line) -> Result<Self, String> {
         let Value::String(id) = &line.id else {
             return Err(format!("{} is no id of a node", line.id));
         };
         let mut members = line.fields.clone();
         members.insert("ev".to_owned(), Value::String(line.ev.clone()));
-        let told = serde_json::from_value(Value::Object(members));
-        let told = told.map_err(|error| format!("{error}: {line:?}"))?;
-        Ok(Self { lc: line.lc, machine: line.node.clone(), id: id.clone(), told })
+        let event = serde_json::from_value(Value::Object(members));
+        let event = event.map_err(|error| format!("{error}: {line:?}"))?;
+        Ok(Self { lc: line.lc, machine: line.node.clone(), id: id.clone(), event })
     }
 }

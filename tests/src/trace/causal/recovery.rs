@@ -3,11 +3,11 @@
 use serde_json::json;
 
 use super::disk::Disk;
-use super::replay::{Replay, clock_of};
-use super::events::Shown;
+use super::replay::{CausalTraceReplay, clock_of};
+use super::events::TracedState;
 
-impl Replay {
-    pub(super) fn recover(&mut self, machine: &str, id: &str, shown: &Shown) {
+impl CausalTraceReplay {
+    pub(super) fn recover(&mut self, machine: &str, id: &str, shown: &TracedState) {
         if !self.replicas.contains_key(id) {
             return self.begin(machine, id);
         }

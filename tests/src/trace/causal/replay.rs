@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use super::super::Behaviour;
 use super::disk::Disk;
 use super::names::Names;
-use super::events::{Dot, Entry, Held, Made, Shown, Told, Way};
+use super::events::{Dot, CausalTraceLine, VersionsByKey, WriteDetails, TracedState, CausalTraceEvent, WriteSource};
 
 /// A clock, by the ids of nodes.
 pub(super) type Clock = BTreeMap<String, u64>;
@@ -27,7 +27,7 @@ pub(super) struct Replica {
 
 /// A state that a donor has pinned.
 #[derive(Debug)]
-struct Pin {
+struct DonorPin {
     donor: String,
     to: String,
     session: u64,
@@ -35,7 +35,7 @@ struct Pin {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Replay {
+pub(super) struct CausalTraceReplay {
     pub(super) names: Names,
     pub(super) replicas: BTreeMap<String, Replica>,
     /// The node that each machine had last.
@@ -44,7 +44,7 @@ pub(super) struct Replay {
     tags: Vec<usize>,
     /// The index of each, from 1 on.
     pub(super) indexes: BTreeMap<Dot, usize>,
-    pins: Vec<Pin>,
+    pins: Vec<DonorPin>,
     /// The least that any client has waited for.
     copies: BTreeMap<Dot, u64>,
     pub(super) steps: Vec<Value>,
@@ -54,8 +54,8 @@ pub(super) struct Replay {
 }
 
 /// The steps of these events.
-pub(super) fn replay(entries: &[Entry]) -> Result<Behaviour, String> {
-    let mut replay = Replay::default();
+pub(super) fn replay(entries: &[CausalTraceLine]) -> Result<Behaviour, String> {
+    let mut replay = CausalTraceReplay::default();
     replay.look_ahead(entries)?;
     for entry in entries {
         replay.lc = entry.lc;
@@ -80,16 +80,16 @@ fn advance(clock: &mut Clock, dot: &Dot) {
     *entry = (*entry).max(dot.counter);
 }
 
-impl Replay {
+impl CausalTraceReplay {
     /// Who has founded the cluster, and for how many copies clients wait.
-    fn look_ahead(&mut self, entries: &[Entry]) -> Result<(), String> {
-        self.is_blocking = !entries.iter().any(|it| matches!(it.told, Told::SaveRecord { .. }));
+    fn look_ahead(&mut self, entries: &[CausalTraceLine]) -> Result<(), String> {
+        self.is_blocking = !entries.iter().any(|it| matches!(it.event, CausalTraceEvent::SaveRecord { .. }));
         let is_founder =
-            |entry: &&Entry| matches!(&entry.told, Told::Recover(shown) if shown.ready);
+            |entry: &&CausalTraceLine| matches!(&entry.event, CausalTraceEvent::Recover(shown) if shown.ready);
         let founder = entries.iter().find(is_founder).ok_or("nobody has founded a cluster")?;
         self.names.node(&founder.id);
         for entry in entries {
-            if let Told::Answer { dot, needed, .. } = &entry.told {
+            if let CausalTraceEvent::Answer { dot, needed, .. } = &entry.event {
                 let least = self.copies.entry(dot.clone()).or_insert(*needed);
                 *least = (*needed).min(*least);
             }
@@ -99,81 +99,81 @@ impl Replay {
 
     /// A donor that has restarted may have pinned several states for a session.
     fn pin(&self, donor: &str, to: &str, session: u64, clock: &Clock) -> usize {
-        let is_it = |pin: &Pin| {
+        let is_it = |pin: &DonorPin| {
             (&*pin.donor, &*pin.to, pin.session, &pin.clock) == (donor, to, session, clock)
         };
         self.pins.iter().rposition(is_it).map_or(0, |index| index + 1)
     }
 
-    fn take(&mut self, entry: &Entry) -> Result<(), String> {
+    fn take(&mut self, entry: &CausalTraceLine) -> Result<(), String> {
         let id = entry.id.as_str();
-        if let Told::Recover(shown) = &entry.told {
+        if let CausalTraceEvent::Recover(shown) = &entry.event {
             self.recover(&entry.machine, id, shown);
             return Ok(());
         }
         if !self.replicas.contains_key(id) {
             return Err(format!("{id} has not begun: {entry:?}"));
         }
-        match &entry.told {
-            Told::Originate { dot, key, replaces, made } => {
+        match &entry.event {
+            CausalTraceEvent::Originate { dot, key, replaces, made } => {
                 self.write(id, dot, key, replaces, made);
             }
-            Told::ApplyWrite { dot, key, deleted, way } => {
+            CausalTraceEvent::ApplyWrite { dot, key, deleted, way } => {
                 self.apply(id, dot, (key, *deleted), way);
             }
-            Told::Hold { dot, from } => {
+            CausalTraceEvent::Hold { dot, from } => {
                 let (from, i) = (self.names.node(from), self.index(dot));
                 self.step(id, "Hold", json!({"from": from, "i": i}));
             }
-            Told::HandleAck { peer, clock } => {
+            CausalTraceEvent::HandleAck { peer, clock } => {
                 let (peer, clock) = (self.names.node(peer), self.names.clock(clock));
                 self.step(id, "HandleAck", json!({"peer": peer, "clock": clock}));
             }
-            Told::Collect { behind } => self.forget(id, "Collect", behind),
-            Told::Trim { behind } => self.forget(id, "Trim", behind),
-            Told::SaveRecord { position } => self.save(id, *position),
-            Told::Sync { position } => return self.end_save(id, *position),
-            Told::Unsynced => self.of(id).disk.is_behind = true,
-            Told::CausalState(shown) => self.show(id, shown),
-            Told::ServeWithoutDonor => self.step(id, "Found", json!({})),
-            Told::GiveState { .. }
-            | Told::StageState { .. }
-            | Told::MergeStateChunk { .. }
-            | Told::EndStateSync {}
-            | Told::AbandonStateSync {} => self.take_transfer(id, &entry.told),
-            Told::SessionRead { .. }
-            | Told::ReadDurable { .. }
-            | Told::Answer { .. }
-            | Told::AnswerDurable { .. }
-            | Told::CausalMembers { .. } => {
-                return self.take_of_clients(id, &entry.told);
+            CausalTraceEvent::Collect { behind } => self.forget(id, "Collect", behind),
+            CausalTraceEvent::Trim { behind } => self.forget(id, "Trim", behind),
+            CausalTraceEvent::SaveRecord { position } => self.save(id, *position),
+            CausalTraceEvent::Sync { position } => return self.end_save(id, *position),
+            CausalTraceEvent::Unsynced => self.of(id).disk.is_behind = true,
+            CausalTraceEvent::CausalState(shown) => self.show(id, shown),
+            CausalTraceEvent::ServeWithoutDonor => self.step(id, "Found", json!({})),
+            CausalTraceEvent::GiveState { .. }
+            | CausalTraceEvent::StageState { .. }
+            | CausalTraceEvent::MergeStateChunk { .. }
+            | CausalTraceEvent::EndStateSync {}
+            | CausalTraceEvent::AbandonStateSync {} => self.take_transfer(id, &entry.event),
+            CausalTraceEvent::SessionRead { .. }
+            | CausalTraceEvent::ReadDurable { .. }
+            | CausalTraceEvent::Answer { .. }
+            | CausalTraceEvent::AnswerDurable { .. }
+            | CausalTraceEvent::CausalMembers { .. } => {
+                return self.take_of_clients(id, &entry.event);
             }
-            Told::Recover(_) | Told::Other => {}
+            CausalTraceEvent::Recover(_) | CausalTraceEvent::Other => {}
         }
         Ok(())
     }
 
     /// What clients are told, and who counts for that.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others are no clients' matter")]
-    fn take_of_clients(&mut self, id: &str, told: &Told) -> Result<(), String> {
-        match told {
-            Told::SessionRead { key, context, dots } => {
+    fn take_of_clients(&mut self, id: &str, event: &CausalTraceEvent) -> Result<(), String> {
+        match event {
+            CausalTraceEvent::SessionRead { key, context, dots } => {
                 let (k, versions) = (self.names.key(key), self.indexes_of(dots));
                 let context = self.names.context(context.as_deref())?;
                 let read = json!({"k": k, "context": context, "versions": versions});
                 self.of(id).shown = read.clone();
                 self.step(id, "SessionRead", read);
             }
-            Told::ReadDurable { clock } => self.show_durable(id, "ReadDurable", clock),
-            Told::AnswerDurable { clock } => self.show_durable(id, "AnswerDurable", clock),
-            Told::Answer { dot, needed, holders } => {
+            CausalTraceEvent::ReadDurable { clock } => self.show_durable(id, "ReadDurable", clock),
+            CausalTraceEvent::AnswerDurable { clock } => self.show_durable(id, "AnswerDurable", clock),
+            CausalTraceEvent::Answer { dot, needed, holders } => {
                 let holders: Vec<_> = holders.iter().map(|id| self.names.node(id)).collect();
                 let i = self.index(dot);
                 let answer = json!({"i": i, "needed": needed, "holders": holders});
                 self.of(id).shown = answer.clone();
                 self.answer(id, dot, answer);
             }
-            Told::CausalMembers { members } => {
+            CausalTraceEvent::CausalMembers { members } => {
                 let members: Vec<_> = members.iter().map(|id| self.names.node(id)).collect();
                 self.step(id, "Members", json!({"members": members}));
             }
@@ -190,22 +190,22 @@ impl Replay {
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others are of no transfer")]
-    fn take_transfer(&mut self, id: &str, told: &Told) {
-        match told {
-            Told::GiveState { to, session } => {
+    fn take_transfer(&mut self, id: &str, event: &CausalTraceEvent) {
+        match event {
+            CausalTraceEvent::GiveState { to, session } => {
                 let clock = self.of(id).clock.clone();
                 let (donor, to) = (id.to_owned(), to.clone());
                 let name = self.names.node(&to);
-                self.pins.push(Pin { donor, to, session: *session, clock });
+                self.pins.push(DonorPin { donor, to, session: *session, clock });
                 self.step(id, "Pin", json!({"to": name}));
             }
-            Told::StageState { donor, session, clock, lamport } => {
+            CausalTraceEvent::StageState { donor, session, clock, lamport } => {
                 let pin = self.pin(donor, id, *session, &clock_of(clock));
                 self.begin_sync(id, donor, pin, (clock, *lamport));
             }
-            Told::MergeStateChunk { changed } => self.merge(id, changed),
-            Told::EndStateSync {} => self.end_sync(id),
-            Told::AbandonStateSync {} if self.of(id).pull.take().is_some() => {
+            CausalTraceEvent::MergeStateChunk { changed } => self.merge(id, changed),
+            CausalTraceEvent::EndStateSync {} => self.end_sync(id),
+            CausalTraceEvent::AbandonStateSync {} if self.of(id).pull.take().is_some() => {
                 self.step(id, "Abandon", json!({}));
             }
             _ => {}
@@ -237,8 +237,8 @@ impl Replay {
         dots.iter().map(|dot| self.index(dot)).collect()
     }
 
-    fn write(&mut self, id: &str, dot: &Dot, key: &str, replaces: &[Dot], made: &Made) {
-        let Made { past, lamport, deleted, basis, context, tag } = made;
+    fn write(&mut self, id: &str, dot: &Dot, key: &str, replaces: &[Dot], made: &WriteDetails) {
+        let WriteDetails { past, lamport, deleted, basis, context, tag } = made;
         let replaces = self.indexes_of(replaces);
         let (key, tag) = (self.names.key(key), self.names.tag(tag.as_deref()));
         self.tags.push(tag);
@@ -255,11 +255,11 @@ impl Replay {
         self.step(id, "Write", step);
     }
 
-    fn apply(&mut self, id: &str, dot: &Dot, (key, deleted): (&str, bool), way: &Way) {
+    fn apply(&mut self, id: &str, dot: &Dot, (key, deleted): (&str, bool), way: &WriteSource) {
         let (ev, from) = match way {
-            Way::Own => return, // That is part of the Write.
-            Way::From(from) => ("Deliver", Some(self.names.node(from))),
-            Way::Waited => ("DeliverWaiting", None),
+            WriteSource::Own => return, // That is part of the Write.
+            WriteSource::From(from) => ("Deliver", Some(self.names.node(from))),
+            WriteSource::Waited => ("DeliverWaiting", None),
         };
         let (k, i) = (self.names.key(key), self.index(dot));
         let tag = i.checked_sub(1).map_or(0, |index| self.tags[index]);
@@ -289,7 +289,7 @@ impl Replay {
         self.indexes.iter().filter(|(dot, _)| is_kept(dot)).map(index).collect()
     }
 
-    fn show(&mut self, id: &str, shown: &Shown) {
+    fn show(&mut self, id: &str, shown: &TracedState) {
         let clock = self.names.clock(&shown.clock);
         let held: Vec<Value> = shown
             .held
@@ -312,7 +312,7 @@ impl Replay {
         self.step(id, "BeginSync", step);
     }
 
-    fn merge(&mut self, id: &str, changed: &Held) {
+    fn merge(&mut self, id: &str, changed: &VersionsByKey) {
         for (key, dots) in changed {
             let (k, versions) = (self.names.key(key), self.indexes_of(dots));
             self.step(id, "MergeChunk", json!({"k": k, "versions": versions}));

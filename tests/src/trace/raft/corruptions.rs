@@ -6,7 +6,7 @@ use super::super::{Corrupted, Line};
 use super::LAB;
 
 /// A way in which a line can be wrong.
-struct Way {
+struct Corruption {
     what: &'static str,
     /// Of which events.
     ev: &'static str,
@@ -16,11 +16,11 @@ struct Way {
     corrupt: fn(&mut Vec<Line>, usize),
 }
 
-const WAYS: &[Way] = &[
-    way("a vote is refused without a reason", "HandleRequestVote", is_vote, |lines, at| {
+const WAYS: &[Corruption] = &[
+    corruption("a vote is refused without a reason", "HandleRequestVote", is_vote, |lines, at| {
         lines[at].fields["granted"] = json!(false);
     }),
-    way(
+    corruption(
         "a vote is given to one who may not have it",
         "HandleRequestVote",
         is_refusal,
@@ -28,122 +28,122 @@ const WAYS: &[Way] = &[
             lines[at].fields["granted"] = json!(true);
         },
     ),
-    way("a vote is not told", "HandleRequestVote", is_vote, remove),
-    way("a vote is of another term", "HandleVote", always, |lines, at| add(lines, at, "term")),
-    way("a candidate takes a term too far", "BecomeCandidate", always, |lines, at| {
+    corruption("a vote is not told", "HandleRequestVote", is_vote, remove),
+    corruption("a vote is of another term", "HandleVote", always, |lines, at| add(lines, at, "term")),
+    corruption("a candidate takes a term too far", "BecomeCandidate", always, |lines, at| {
         add(lines, at, "term");
     }),
-    way("a candidate's log is longer", "BecomeCandidate", always, |lines, at| {
+    corruption("a candidate's log is longer", "BecomeCandidate", always, |lines, at| {
         add_in(lines, at, "last");
     }),
-    way("a leader is of another term", "BecomeLeader", always, |lines, at| {
+    corruption("a leader is of another term", "BecomeLeader", always, |lines, at| {
         add(lines, at, "term");
     }),
-    way("a leader was no candidate", "BecomeCandidate", always, remove),
-    way("a later term is too late", "UpdateTerm", is_alone, |lines, at| add(lines, at, "term")),
-    way("an office does not end", "StepDown", is_alone, remove),
-    way("a proposal is elsewhere", "Propose", always, |lines, at| add_in(lines, at, "entry")),
-    way("a proposal is not told", "Propose", always, remove),
-    way("other entries are sent", "SendAppend", is_sent, |lines, at| {
+    corruption("a leader was no candidate", "BecomeCandidate", always, remove),
+    corruption("a later term is too late", "UpdateTerm", is_alone, |lines, at| add(lines, at, "term")),
+    corruption("an office does not end", "StepDown", is_alone, remove),
+    corruption("a proposal is elsewhere", "Propose", always, |lines, at| add_in(lines, at, "entry")),
+    corruption("a proposal is not told", "Propose", always, remove),
+    corruption("other entries are sent", "SendAppend", is_sent, |lines, at| {
         lines[at].fields["entries"][0]["digest"] = json!(1);
     }),
-    way("more is sent to be committed", "SendAppend", is_sent, |lines, at| {
+    corruption("more is sent to be committed", "SendAppend", is_sent, |lines, at| {
         add(lines, at, "commit");
     }),
-    way("entries come that were never sent", "HandleAppend", has_entries, |lines, at| {
+    corruption("entries come that were never sent", "HandleAppend", has_entries, |lines, at| {
         add_in(lines, at, "prev");
     }),
-    way("entries do not come", "HandleAppend", has_entries, remove),
-    way("entries that fit are refused", "HandleAppend", has_entries, |lines, at| {
+    corruption("entries do not come", "HandleAppend", has_entries, remove),
+    corruption("entries that fit are refused", "HandleAppend", has_entries, |lines, at| {
         lines[at].fields["outcome"] = json!({"Conflict": {"prev": 0}});
     }),
-    way("an observer is fed other entries", "HandleFed", always, |lines, at| {
+    corruption("an observer is fed other entries", "HandleFed", always, |lines, at| {
         lines[at].fields["entries"][0]["term"] = json!(1_000_000);
     }),
-    way("an observer takes more than it is fed", "HandleFed", always, |lines, at| {
+    corruption("an observer takes more than it is fed", "HandleFed", always, |lines, at| {
         lines[at].fields["last"] = json!(1_000_000);
     }),
-    way("more is acknowledged than is there", "SendAppended", is_ok, |lines, at| {
+    corruption("more is acknowledged than is there", "SendAppended", is_ok, |lines, at| {
         add(lines, at, "index");
     }),
-    way("an answer is before its sync", "Sync", is_acknowledged, |lines, at| {
+    corruption("an answer is before its sync", "Sync", is_acknowledged, |lines, at| {
         end_after_answer(lines, at);
     }),
-    way("a vote arrives before its sync", "HandleVote", is_just_saved, |lines, at| {
+    corruption("a vote arrives before its sync", "HandleVote", is_just_saved, |lines, at| {
         end_after_vote(lines, at);
     }),
-    way("a leader counts itself before its sync", "Sync", commits, |lines, at| {
+    corruption("a leader counts itself before its sync", "Sync", commits, |lines, at| {
         end_after_commit(lines, at);
     }),
-    way("a sync has no beginning", "BeginSync", is_ended, remove),
-    way("a sync does not end", "Sync", is_acknowledged, remove),
-    way("a sync covers what came after its beginning", "Sync", is_overtaken, |lines, at| {
+    corruption("a sync has no beginning", "BeginSync", is_ended, remove),
+    corruption("a sync does not end", "Sync", is_acknowledged, remove),
+    corruption("a sync covers what came after its beginning", "Sync", is_overtaken, |lines, at| {
         cover_all(lines, at);
     }),
     // Nobody has ever sent that: one entry more may have been acknowledged by another message.
-    way("more is acknowledged than was", "HandleAppended", is_ok, |lines, at| {
+    corruption("more is acknowledged than was", "HandleAppended", is_ok, |lines, at| {
         lines[at].fields["index"] = json!(1_000_000);
     }),
-    way("it is committed without an answer", "HandleAppended", commits, remove),
-    way("too much is committed", "AdvanceCommit", is_leaders, |lines, at| {
+    corruption("it is committed without an answer", "HandleAppended", commits, remove),
+    corruption("too much is committed", "AdvanceCommit", is_leaders, |lines, at| {
         add(lines, at, "index");
     }),
-    way("too much is applied", "Apply", always, |lines, at| add(lines, at, "index")),
-    way("a state is another", "Apply", is_compared, |lines, at| {
+    corruption("too much is applied", "Apply", always, |lines, at| add(lines, at, "index")),
+    corruption("a state is another", "Apply", is_compared, |lines, at| {
         lines[at].fields["hash"] = json!(1);
     }),
-    way("a read is ahead", "BeginRead", always, |lines, at| add(lines, at, "index")),
-    way("a read is of no round", "ServeRead", always, |lines, at| add(lines, at, "round")),
-    way("a read waits for nobody", "BeginRead", waits, serve_at_once),
-    way("a snapshot is of what is not applied", "TakeSnapshot", always, |lines, at| {
+    corruption("a read is ahead", "BeginRead", always, |lines, at| add(lines, at, "index")),
+    corruption("a read is of no round", "ServeRead", always, |lines, at| add(lines, at, "round")),
+    corruption("a read waits for nobody", "BeginRead", waits, serve_at_once),
+    corruption("a snapshot is of what is not applied", "TakeSnapshot", always, |lines, at| {
         take_more(lines, at);
     }),
-    way("a snapshot goes further", "InstallSnapshot", always, |lines, at| {
+    corruption("a snapshot goes further", "InstallSnapshot", always, |lines, at| {
         add_in(lines, at, "last");
     }),
-    way("a configuration has no voters", "ProposeConfiguration", always, |lines, at| {
+    corruption("a configuration has no voters", "ProposeConfiguration", always, |lines, at| {
         lines[at].fields["voters"] = json!([]);
     }),
-    way("a configuration is not told", "ProposeConfiguration", always, remove),
-    way("the disk has more", "Sync", always, |lines, at| add_in(lines, at, "last")),
-    way("the disk has another term", "Sync", always, |lines, at| add(lines, at, "term")),
-    way("a term is forgotten", "Restart", is_second, |lines, at| {
+    corruption("a configuration is not told", "ProposeConfiguration", always, remove),
+    corruption("the disk has more", "Sync", always, |lines, at| add_in(lines, at, "last")),
+    corruption("the disk has another term", "Sync", always, |lines, at| add(lines, at, "term")),
+    corruption("a term is forgotten", "Restart", is_second, |lines, at| {
         lines[at].fields["term"] = json!(0);
     }),
-    way("a vote is forgotten", "Restart", has_voted, |lines, at| {
+    corruption("a vote is forgotten", "Restart", has_voted, |lines, at| {
         lines[at].fields["voted_for"] = Value::Null;
     }),
-    way("an entry is forgotten", "Restart", is_second, |lines, at| {
+    corruption("an entry is forgotten", "Restart", is_second, |lines, at| {
         if let Some(entries) = lines[at].fields["entries"].as_array_mut() {
             entries.pop();
         }
     }),
-    way("an entry is another after a restart", "Restart", is_second, |lines, at| {
+    corruption("an entry is another after a restart", "Restart", is_second, |lines, at| {
         lines[at].fields["entries"][0]["digest"] = json!(1);
     }),
-    way("a node is in another term", "RaftState", always, |lines, at| add(lines, at, "term")),
-    way("a node leads that does not", "RaftState", is_follower, |lines, at| {
+    corruption("a node is in another term", "RaftState", always, |lines, at| add(lines, at, "term")),
+    corruption("a node leads that does not", "RaftState", is_follower, |lines, at| {
         lines[at].fields["role"] = json!("leader");
     }),
-    way("a log is longer", "RaftState", always, |lines, at| add_in(lines, at, "last")),
-    way("a log ends otherwise", "RaftState", has_last, |lines, at| {
+    corruption("a log is longer", "RaftState", always, |lines, at| add_in(lines, at, "last")),
+    corruption("a log ends otherwise", "RaftState", has_last, |lines, at| {
         lines[at].fields["holds"]["digest"] = json!(1);
     }),
-    way("a node knows more to be committed", "RaftState", always, |lines, at| {
+    corruption("a node knows more to be committed", "RaftState", always, |lines, at| {
         add(lines, at, "commit");
     }),
-    way("a leader contradicts what is committed", "HandleAppend", always, |lines, at| {
+    corruption("a leader contradicts what is committed", "HandleAppend", always, |lines, at| {
         lines[at].ev = "Contradiction".to_owned();
     }),
 ];
 
-const fn way(
+const fn corruption(
     what: &'static str,
     ev: &'static str,
     fits: fn(&[Line], usize) -> bool,
     corrupt: fn(&mut Vec<Line>, usize),
-) -> Way {
-    Way { what, ev, fits, corrupt }
+) -> Corruption {
+    Corruption { what, ev, fits, corrupt }
 }
 
 /// The trace with each way once, of the lines that it fits one in the middle.
@@ -151,7 +151,7 @@ pub(super) fn all(lines: &[Line]) -> Vec<Corrupted> {
     // Other labs have events of the same names.
     let lines: Vec<Line> = lines.iter().filter(|line| line.lab == LAB).cloned().collect();
     let mut all = Vec::new();
-    for Way { what, ev, fits, corrupt } in WAYS {
+    for Corruption { what, ev, fits, corrupt } in WAYS {
         let is_it = |at: &usize| lines[*at].ev == *ev && is_followed(&lines, *at);
         let fitting = (0..lines.len()).filter(is_it).filter(|at| fits(&lines, *at));
         let fitting: Vec<usize> = fitting.collect();

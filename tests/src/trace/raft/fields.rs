@@ -13,7 +13,7 @@ pub(super) struct Id {
 
 /// An entry of a log, by its hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Held {
+pub(super) struct LogEntryDigest {
     pub(super) term: u64,
     pub(super) command: bool,
     pub(super) digest: u64,
@@ -61,13 +61,13 @@ impl Line {
         }
     }
 
-    pub(super) fn entries(&self) -> Result<Vec<Held>, String> {
+    pub(super) fn entries(&self) -> Result<Vec<LogEntryDigest>, String> {
         let all = self.member("entries")?.as_array().ok_or_else(|| self.strange("entries"))?;
         all.iter().map(|entry| held(entry).ok_or_else(|| self.strange("entries"))).collect()
     }
 
     /// The last entry, if it is told what that is.
-    pub(super) fn holds(&self) -> Result<Option<Held>, String> {
+    pub(super) fn holds(&self) -> Result<Option<LogEntryDigest>, String> {
         let member = self.member("holds")?;
         if member.is_null() {
             return Ok(None);
@@ -85,8 +85,8 @@ impl Line {
     }
 }
 
-fn held(entry: &Value) -> Option<Held> {
-    Some(Held {
+fn held(entry: &Value) -> Option<LogEntryDigest> {
+    Some(LogEntryDigest {
         term: entry.get("term")?.as_u64()?,
         command: entry.get("command")?.as_bool()?,
         digest: entry.get("digest")?.as_u64()?,

@@ -13,12 +13,12 @@ use common::ops::request::{Call, Request};
 use common::ops::span::Span;
 use common::ops::watching::{EventKinds, Events, WatchLine};
 
-use crate::check::raft::ledger::Ledger;
+use crate::check::raft::ledger::CommittedLedger;
 
 /// A watch that has begun.
 #[derive(Debug)]
-pub(super) struct Stream {
-    asked: Asked,
+pub(super) struct CheckedWatch {
+    asked: WatchParameters,
     /// The first revision that may still get events.
     next: u64,
     /// How many events of that revision were sent in lines with `more`.
@@ -27,7 +27,7 @@ pub(super) struct Stream {
 
 /// A request for a watch, in any of its forms.
 #[derive(Debug)]
-pub(super) struct Asked {
+pub(super) struct WatchParameters {
     id: Option<Id>,
     span: Span,
     from: Option<u64>,
@@ -39,12 +39,12 @@ pub(super) struct Asked {
 
 /// The revisions that a node has.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Kept {
+pub(super) struct RetainedRevisions {
     pub(super) floor: u64,
     pub(super) revision: u64,
 }
 
-impl Stream {
+impl CheckedWatch {
     pub(super) fn is_among(&self, names: &[Id]) -> bool {
         self.asked.id.as_ref().is_some_and(|id| names.contains(id))
     }
@@ -56,9 +56,9 @@ impl Stream {
 
     pub(super) fn on_line(
         &mut self,
-        ledger: &Ledger,
+        ledger: &CommittedLedger,
         line: &WatchLine,
-        kept: Kept,
+        kept: RetainedRevisions,
     ) -> Result<(), String> {
         let (WatchLine::Events { id, .. }
         | WatchLine::Progress { id, .. }
@@ -95,7 +95,7 @@ impl Stream {
 
     fn on_events(
         &mut self,
-        ledger: &Ledger,
+        ledger: &CommittedLedger,
         events: &Events,
         revision: u64,
         more: bool,
@@ -117,13 +117,13 @@ impl Stream {
     }
 
     /// The node says that it has sent all changes up to `revision`.
-    pub(super) fn reach(&mut self, ledger: &Ledger, revision: u64) -> Result<(), String> {
+    pub(super) fn reach(&mut self, ledger: &CommittedLedger, revision: u64) -> Result<(), String> {
         self.check_sent(ledger, revision)?;
         self.next = self.next.max(revision + 1);
         Ok(())
     }
 
-    pub(super) fn check_sent(&self, ledger: &Ledger, upto: u64) -> Result<(), String> {
+    pub(super) fn check_sent(&self, ledger: &CommittedLedger, upto: u64) -> Result<(), String> {
         match self.asked.changes(ledger, self.next, upto).next() {
             Some(Event { key, revision, .. }) => {
                 Err(format!("{self:?} lacks {key} of revision {revision}, at {upto}"))
@@ -133,7 +133,7 @@ impl Stream {
     }
 }
 
-impl Asked {
+impl WatchParameters {
     pub(super) fn of(call: &Call) -> Option<Self> {
         let plain = |watch: &Watch, kinds| Self {
             id: call.id.clone(),
@@ -167,9 +167,9 @@ impl Asked {
     pub(super) fn on_reply(
         self,
         outcome: &Result<Reply, Failure>,
-        before: Kept,
-        kept: Kept,
-    ) -> Result<Option<Stream>, String> {
+        before: RetainedRevisions,
+        kept: RetainedRevisions,
+    ) -> Result<Option<CheckedWatch>, String> {
         match outcome {
             Ok(Reply::Watch(begun)) if begun.mode.is_none() => {
                 let revision = begun.revision.ok_or("the reply has no revision")?;
@@ -177,7 +177,7 @@ impl Asked {
                 if begun.from != self.from.unwrap_or(revision + 1) || begun.from < before.floor {
                     return Err(format!("{self:?} gets {begun:?} from a node with {before:?}"));
                 }
-                Ok(Some(Stream { asked: self, next: begun.from, partial: 0 }))
+                Ok(Some(CheckedWatch { asked: self, next: begun.from, partial: 0 }))
             }
             Ok(Reply::Watch(_)) if !self.is_range => Ok(None),
             Ok(reply) => Err(format!("{self:?} gets {reply:?}")),
@@ -188,7 +188,7 @@ impl Asked {
     }
 
     /// `next` is the first revision that the watch needs.
-    fn check_failure(&self, failure: &Failure, next: u64, kept: Kept) -> Result<(), String> {
+    fn check_failure(&self, failure: &Failure, next: u64, kept: RetainedRevisions) -> Result<(), String> {
         let is_compacted =
             failure.floor.is_some_and(|it| next < it.get() && it.get() <= kept.floor);
         if failure.code == ErrorCode::Compacted && !is_compacted {
@@ -202,7 +202,7 @@ impl Asked {
 
     fn changes<'a>(
         &'a self,
-        ledger: &'a Ledger,
+        ledger: &'a CommittedLedger,
         from: u64,
         upto: u64,
     ) -> impl Iterator<Item = &'a Event> {
@@ -210,7 +210,7 @@ impl Asked {
         all.filter(|it| self.kinds.contains(it.kind) && self.span.contains(it.key.as_str()))
     }
 
-    fn is_sent_as(&self, ledger: &Ledger, change: &Event, sent: &RangeEvent) -> bool {
+    fn is_sent_as(&self, ledger: &CommittedLedger, change: &Event, sent: &RangeEvent) -> bool {
         let event = &sent.event;
         let value = join(event.value.clone(), event.value_b64.clone());
         let previous = join(event.previous.clone(), event.previous_b64.clone());
@@ -232,7 +232,7 @@ impl Asked {
     }
 }
 
-impl Kept {
+impl RetainedRevisions {
     /// The node was at `revision` at some time since `before`.
     pub(super) fn check_current(self, revision: u64, before: Self) -> Result<(), String> {
         let had = before.revision..=self.revision;

@@ -15,7 +15,7 @@ use common::ops::request::{Call, Request};
 use common::ops::trust::Invite;
 use common::protocol::Input;
 
-use super::{Machine, Outcome, PACE, Stage, id_of};
+use super::{ScriptMachine, Outcome, TIMING, DurableHarness, id_of};
 use crate::check::causal::CausalChecks;
 use crate::host::Host;
 
@@ -28,12 +28,12 @@ const INTERVALS_MAX: usize = 100;
 
 /// What the first node has answered about the node that is joining.
 #[derive(Debug, Default)]
-pub(super) struct Joining {
+pub(super) struct JoinProgress {
     ticket: Option<Ticket>,
     reception: Option<Reception>,
 }
 
-impl Joining {
+impl JoinProgress {
     pub(super) fn on_reply(&mut self, reply: &Reply) {
         if let Reply::Invited(it) = reply {
             let (invitation, index) = (it.invitation, it.index);
@@ -46,7 +46,7 @@ impl Joining {
     }
 }
 
-impl Stage {
+impl DurableHarness {
     pub(in super::super) fn form(
         &mut self,
         names: &[String],
@@ -63,9 +63,9 @@ impl Stage {
             if name == first {
                 host.bootstrap(id_of(name)?, ClusterId(0xc1));
             }
-            let machine = Machine { host, ahead: Duration::ZERO, is_stalled: false, syncing: None };
+            let machine = ScriptMachine { host, ahead: Duration::ZERO, is_stalled: false, syncing: None };
             self.machines.insert(name.clone(), machine);
-            self.narrator.names.insert(id_of(name)?, name.clone());
+            self.transcript.names.insert(id_of(name)?, name.clone());
             self.start(name)?;
             if name != first {
                 self.join(first, name)?;
@@ -82,11 +82,11 @@ impl Stage {
             })?;
         }
         // All members learn and save what is committed.
-        self.live(PACE.election_timeout)?;
+        self.live(TIMING.election_timeout)?;
         let origin = self.node(first)?.raft().ok_or("there is no log")?.log().last();
-        self.narrator.begin(origin, self.setup.mode);
+        self.transcript.begin(origin, self.setup.mode);
         for (name, machine) in &self.machines {
-            self.narrator.on_start(id_of(name)?, machine.host.node().ok_or("a node is down")?);
+            self.transcript.on_start(id_of(name)?, machine.host.node().ok_or("a node is down")?);
         }
         Ok(())
     }
@@ -105,7 +105,7 @@ impl Stage {
             if self.network.is_open(host, guest) {
                 return Ok(());
             }
-            self.live(PACE.heartbeat_interval)?;
+            self.live(TIMING.heartbeat_interval)?;
         }
         Err(format!("{guest} can't join").into())
     }
@@ -120,7 +120,7 @@ impl Stage {
     fn live_until(&mut self, is_done: impl Fn(&Node) -> bool) -> Outcome {
         for _ in 0..INTERVALS_MAX {
             self.connect_members()?;
-            self.live(PACE.heartbeat_interval)?;
+            self.live(TIMING.heartbeat_interval)?;
             let is_formed = |name: &String| {
                 self.node(name).is_ok_and(&is_done)
                     && self.others(name).iter().all(|other| self.network.is_open(name, other))
