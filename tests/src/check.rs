@@ -47,7 +47,7 @@ pub struct Batch<'a> {
     pub outbox: &'a Outbox<Node>,
     /// The node afterwards.
     pub state: &'a Node,
-    /// Its store before.
+    /// The node's store before the commit.
     pub before: &'a BTreeMap<Key, Entry>,
     /// What is different in its store since then.
     pub changes: &'a [ChangedKey<'a>],
@@ -73,7 +73,6 @@ impl Batch<'_> {
 /// A key whose entry is not what it was.
 #[derive(Debug)]
 pub struct ChangedKey<'a> {
-    /// Which.
     pub key: &'a Key,
     /// What it held.
     pub before: Option<&'a Entry>,

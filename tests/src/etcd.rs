@@ -43,7 +43,8 @@ use crate::etcd::translation::text;
 ///
 /// # Errors
 ///
-/// They differ: the fewest requests that were found to show it, and the answers.
+/// The servers' answers differ. The error has the fewest requests that were found to show it, and
+/// the answers.
 pub fn compare(seed: u64, count: usize) -> Result<(), String> {
     let requests = requests::draw(seed, count);
     play(&requests).map_err(|told| shrink(requests, told))

@@ -87,7 +87,7 @@ pub struct Setup {
     pub segment_bytes: u64,
     /// See [`Config::is_traced`].
     pub is_traced: bool,
-    /// Its clients read what they are told after one of so many commits.
+    /// The node's clients read their answers after one in so many commits.
     pub reads_every: u32,
 }
 
@@ -149,7 +149,7 @@ impl Host {
         }
     }
 
-    /// Its name, which is that of every node that ever runs here.
+    /// The host's name, which is that of every node that ever runs here.
     pub fn name(&self) -> &NodeName {
         &self.name
     }
@@ -304,7 +304,7 @@ impl Host {
     ///
     /// # Errors
     ///
-    /// That of the disk. The process must end, and nothing has left it.
+    /// The disk has failed. The process must end, and nothing has left it.
     pub fn submit_and_sync(
         &mut self,
         now: Time,
@@ -326,7 +326,7 @@ impl Host {
     ///
     /// # Errors
     ///
-    /// That of the disk. The process must end, and nothing has left it.
+    /// The disk has failed. The process must end, and nothing has left it.
     ///
     /// # Panics
     ///

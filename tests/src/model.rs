@@ -207,7 +207,7 @@ impl Model {
         }
     }
 
-    /// Those who hold locks, by the rule: as many of the first claims as let each other.
+    /// The holders of each lock: as many of the first claims as are compatible with each other.
     fn holders(&self) -> BTreeMap<Key, BTreeSet<u64>> {
         let of = |claims: &Vec<(u64, Claim)>| {
             let is_let = |n: usize| {

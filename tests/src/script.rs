@@ -94,7 +94,7 @@ pub enum Command {
     Watch {
         /// Where.
         node: String,
-        /// Which keys.
+        /// The prefix of the watched keys.
         #[arg(key)]
         prefix: Option<String>,
     },

@@ -84,7 +84,7 @@ pub struct Options {
 /// What a round's clients saw.
 #[derive(Debug)]
 pub struct RoundResults {
-    /// Its number.
+    /// The number of the round.
     pub number: u64,
     pub checks: Checks,
     pub gateways: Gateways,

@@ -44,7 +44,7 @@ pub struct Line {
     pub seq: u64,
     /// The node's name.
     pub node: String,
-    /// Its id.
+    /// The node's id.
     #[serde(rename = "node_id")]
     pub id: Value,
     /// The event's name.

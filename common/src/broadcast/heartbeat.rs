@@ -1,4 +1,4 @@
-//! Heartbeats: they tell peers in which state a node is.
+//! Heartbeats: they report a node's state to its peers.
 //!
 //! With [probes](crate::cluster::probing), a peer gets one when it connects, with each probe and
 //! answer, and at each interval until its probes show that it has the current state. The clock and
@@ -59,7 +59,7 @@ impl Replica {
         }
     }
 
-    /// Tells of each peer whether both are ready, and it has this node's state.
+    /// Reports for each peer whether both are ready, and it has this node's state.
     pub(crate) fn settled(&self) -> impl Fn(NodeId) -> bool {
         let (digest, _) = self.state();
         move |peer| {

@@ -40,7 +40,7 @@ pub enum Message {
     SyncChunk(SyncChunk),
     /// The sender is not ready, so it can't give its state.
     SyncRefused {
-        /// That of the request.
+        /// The session of the request.
         session: u64,
     },
     /// An operator wants the receiver to replace its key.
@@ -72,9 +72,9 @@ pub struct Heartbeat {
 /// A part of a node's state, in the order of keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyncChunk {
-    /// That of the request.
+    /// The session of the request.
     pub session: u64,
-    /// That of the request.
+    /// The chunk number of the request.
     pub chunk: u64,
     /// The sender's Lamport clock.
     pub clock: u64,

@@ -143,7 +143,7 @@ impl Broadcast {
         self.pair().act(&mut Effects::default(), |it| it.set_refusal(reason))
     }
 
-    /// Tells all members of an invitation, or of its withdrawal.
+    /// Notifies all members of an invitation, or of its withdrawal.
     pub fn spread(&mut self, invitation: Invitation, effects: &mut Effects) {
         self.pair().act(effects, |it| it.spread(invitation));
     }

@@ -112,7 +112,7 @@ impl Replica {
         self.begin_donor_wait(now);
     }
 
-    /// Also called when a ready peer is lost. A sync may take longer than the patience lasts, and a
+    /// Starts the wait for a ready peer, also when one is lost. A sync may outlast the wait, and a
     /// short break of its link must not make the node serve an empty store.
     pub(super) fn begin_donor_wait(&mut self, now: Time) {
         self.sync.donor_deadline = now + self.config.election_timeout * FOUND_PATIENCE;

@@ -96,7 +96,7 @@ impl Replica {
         }
     }
 
-    /// Merges a write into the store, and tells watches. Returns whether it changed the key.
+    /// Merges a write into the store, and notifies watches. Returns whether it changed the key.
     pub(super) fn merge(&mut self, write: Write, effects: &mut Effects) -> bool {
         let (clock, key) = (write.entry.version.clock, write.key.clone());
         let after = write.entry.value.clone();

@@ -92,8 +92,8 @@ impl Causal {
         }
     }
 
-    /// The same at the request of a client. The donor is the connected member that has most of what
-    /// this node lacks, or any that answers.
+    /// Begins a transfer at the request of a client. The donor is the connected member that has
+    /// most of what this node lacks, or any that answers.
     pub(super) fn begin_repair(
         &mut self,
         now: Time,

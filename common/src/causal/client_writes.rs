@@ -350,7 +350,7 @@ impl WriteRequest {
     }
 }
 
-/// Which versions are replaced: all on this node, or those that the client has seen.
+/// The versions that a write replaces: all on this node, or those that the client has seen.
 fn basis_of(context: Option<&Context>) -> Basis {
     if context.is_some() { Basis::Context } else { Basis::All }
 }

@@ -18,7 +18,7 @@ use crate::time::Time;
 /// acknowledged.
 const WAITING_MAX: usize = 8_192;
 
-/// The same in bytes.
+/// The most bytes of writes that wait for their dependencies.
 const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Writes that have arrived before those they depend on.

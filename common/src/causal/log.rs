@@ -121,7 +121,7 @@ impl Log {
         self.writers.values().map(|kept| kept.writes.len()).sum()
     }
 
-    /// Their size in memory, in bytes.
+    /// The size of the writes in memory, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }

@@ -37,7 +37,7 @@ pub enum Message {
     },
     /// Describes the sender's state, which is kept unchanged for the session.
     SyncTree {
-        /// That of the request.
+        /// The session of the request.
         session: u64,
         /// The writes that the state has seen.
         clock: VectorClock,
@@ -48,20 +48,20 @@ pub enum Message {
     },
     /// Asks for the leaves of some branches.
     SyncBranches {
-        /// That of the first request.
+        /// The session of the first request.
         session: u64,
         branches: Vec<u8>,
     },
     /// The hashes of the requested leaves.
     SyncLeaves {
-        /// That of the request.
+        /// The session of the request.
         session: u64,
         /// Each branch with its leaves; without any if the branch is empty.
         leaves: Vec<(u8, Vec<u64>)>,
     },
     /// Asks for the next keys of some buckets.
     SyncFetch {
-        /// That of the first request.
+        /// The session of the first request.
         session: u64,
         /// The buckets; only in the first of these requests.
         buckets: Option<BucketSet>,
@@ -72,7 +72,7 @@ pub enum Message {
     SyncChunk(SyncChunk),
     /// The sender can't give its state.
     SyncRefused {
-        /// That of the request.
+        /// The session of the request.
         session: u64,
     },
 }
@@ -82,7 +82,8 @@ pub enum Message {
 pub struct Ack {
     /// All of these are applied and durable: the cumulative acknowledgement.
     pub clock: VectorClock,
-    /// These have arrived but wait for others: the selective one. They are not durable.
+    /// Writes that have arrived but wait for others, and are not durable: the selective
+    /// acknowledgement.
     pub beyond: Vec<Dot>,
 }
 
@@ -107,9 +108,9 @@ pub struct Beat {
 /// A part of a donor's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyncChunk {
-    /// That of the request.
+    /// The session of the request.
     pub session: u64,
-    /// That of the request, to recognise duplicates.
+    /// The cursor of the request, to recognise duplicates.
     pub after: Option<Cursor>,
     /// The versions in the requested buckets.
     pub entries: Vec<(Key, Version)>,

@@ -19,7 +19,7 @@ pub struct Cursor {
 }
 
 impl Cursor {
-    /// That of a version.
+    /// The position of a version.
     pub fn of(key: &Key, version: &Version) -> Self {
         Self { key: key.clone(), dot: version.dot }
     }

@@ -30,7 +30,7 @@ const DEAF_BEATS: u64 = 5;
 /// A connected member.
 #[derive(Debug, Default)]
 pub(super) struct CausalPeer {
-    /// Whether it has told which writes it has; before that, it is sent none.
+    /// Whether it has reported which writes it has; before that, it is sent none.
     pub(super) greeted: bool,
     /// The writes that it has received but not applied yet.
     pub(super) beyond: BTreeSet<Dot>,
@@ -48,24 +48,24 @@ pub(super) struct CausalPeer {
     pub(super) beat: u64,
     /// The nodes that it hears.
     pub(super) hears: Vec<NodeId>,
-    /// The same, with the number of the last heartbeat that it has received from each.
+    /// The nodes that it hears, each with the number of the last heartbeat received from it.
     pub(super) beats_heard: Vec<(NodeId, u64)>,
     /// The last heartbeat of this node that it has received, and the last one that was sent when it
     /// first said so.
     heard: (u64, u64),
     is_deaf: bool,
-    /// Its wall clock at its last heartbeat, and when that arrived.
+    /// The member's wall clock at its last heartbeat, and when that arrived.
     pub(super) wall: Option<(Time, u64)>,
     /// Whether it serves clients.
     pub(super) ready: bool,
     pub(super) disk_full: bool,
     /// The writes received from it since the last acknowledgement.
     pub(super) unacknowledged: u64,
-    /// The same in bytes.
+    /// The size of the unacknowledged writes.
     pub(super) unacknowledged_bytes: u64,
     /// Whether it waits for an acknowledgement.
     pub(super) is_ack_urgent: bool,
-    /// When it was last told that it needs a state transfer.
+    /// When it was last notified that it needs a state transfer.
     pub(super) behind_sent_at: Option<Time>,
     /// For how many heartbeats its state has differed, although it has seen the same writes.
     pub(super) differs: u32,

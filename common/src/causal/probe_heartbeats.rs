@@ -15,7 +15,7 @@ use crate::clock::VectorClock;
 use crate::identity::NodeId;
 use crate::time::Time;
 
-/// The state that heartbeats tell, and the first heartbeat that has told it.
+/// The state that heartbeats announce, and the first heartbeat that has announced it.
 #[derive(Debug, Default)]
 pub(super) struct ProbedHeartbeats {
     state: Option<(u64, bool)>,
@@ -36,12 +36,13 @@ impl Causal {
         self.probed = Some(ProbedHeartbeats::default());
     }
 
-    /// It changes if peers must hear: clock, keys and readiness change only by steps.
+    /// A value that changes whenever peers need a new heartbeat: clock, keys and readiness change
+    /// only by steps.
     pub(crate) fn state(&self) -> (u64, bool) {
         (self.next_position(), self.free_space.is_full())
     }
 
-    /// The periodic work. `silence` tells how much silence counts against a connected peer.
+    /// The periodic work. `silence` returns how much silence counts against a connected peer.
     pub(crate) fn on_round(
         &mut self,
         now: Time,

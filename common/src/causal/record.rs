@@ -29,7 +29,7 @@ pub enum Step {
     BeginSync {
         /// The writes that the donor has seen.
         theirs: VectorClock,
-        /// Its Lamport clock.
+        /// The donor's Lamport clock.
         lamport: u64,
     },
     /// A part of the merged state.

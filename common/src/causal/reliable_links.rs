@@ -33,7 +33,7 @@ const MESSAGE_BYTES: usize = 64 * 1024;
 /// its acknowledgement: a member's commit costs the same for one write as for ten.
 const PUMP_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The same if a client waits.
+/// How long a write may wait for others if a client waits for its acknowledgement.
 const PUMP_URGENT: Duration = Duration::from_millis(1);
 
 /// A write that would make a message larger than this is sent alone.
@@ -52,7 +52,7 @@ const RELAY_BEATS: u32 = 3;
 /// Up to this many bytes are relayed even if they may be under way: the link may be dead instead.
 const CHEAP_BYTES_MAX: u64 = 8 * 1024;
 
-/// How often a member is told that it needs a state transfer.
+/// How often a member is notified that it needs a state transfer.
 const BEHIND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An acknowledgement is sent after this many writes, even if no client waits for it.

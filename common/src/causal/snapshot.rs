@@ -186,7 +186,7 @@ pub(crate) mod tests {
         Snapshot { position, clock, lamport: position, time, ready: true, log, sessions, store }
     }
 
-    /// Its contents in a form that can be compared.
+    /// The contents of a snapshot in a form that can be compared.
     pub(crate) fn parts(snapshot: &Snapshot) -> impl PartialEq + std::fmt::Debug + use<> {
         let Snapshot { position, clock, lamport, time, ready, log, sessions, store } =
             snapshot.clone();

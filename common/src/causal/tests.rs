@@ -76,7 +76,7 @@ impl CausalTestCluster {
         Self::with_logs(members, LOG_BYTES)
     }
 
-    /// The same with limited logs.
+    /// Members without any writes, whose logs are limited to `log_bytes`.
     fn with_logs(members: u64, log_bytes: usize) -> Self {
         let mut cluster = Self {
             now: Time::default(),
@@ -235,7 +235,7 @@ impl CausalTestCluster {
         }
     }
 
-    /// The same, except that nothing arrives at one node.
+    /// Delivers all messages and their answers, except that nothing arrives at one node.
     fn settle_without(&mut self, node: u64) {
         while !self.pool.is_empty() {
             let (from, to, message) = self.pool.remove(0);

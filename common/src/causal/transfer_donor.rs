@@ -91,7 +91,7 @@ impl Causal {
         effects.send(from, Message::SyncLeaves { session, leaves });
     }
 
-    /// The state that is kept for a session. If there is none, tells the asker so.
+    /// The state that is kept for a session. If there is none, refuses the request.
     fn pinned_state_of(
         &mut self,
         now: Time,

@@ -90,7 +90,8 @@ impl Write {
         *dot == self.dot && *revision == self.lamport
     }
 
-    /// Its approximate size in memory, and the most bytes that it takes in a message or a record.
+    /// The write's approximate size in memory, and the most bytes that it takes in a message or a
+    /// record.
     pub fn weight(&self) -> usize {
         let value = self.value.as_ref().map_or(0, |value| value.as_bytes().len());
         let actor = self.actor.as_ref().map_or(0, Actor::bytes);

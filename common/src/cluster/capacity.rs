@@ -14,7 +14,7 @@ const _: () =
 /// The most members at version 1 in a cluster with a log: daemons of 0.2.0 accept no more.
 const LOGGED_MEMBERS_MAX_AT_1: usize = 64;
 
-/// The same without a log: daemons of 0.2.0 ignore further members.
+/// The most members at version 1 without a log: daemons of 0.2.0 ignore further members.
 const UNLOGGED_MEMBERS_MAX_AT_1: usize = 128;
 
 /// Checks that a cluster at `version` has space for one more than its `members`. If not, the

@@ -4,7 +4,7 @@
 //! one cluster. To create one, for `init` or as the first of the initial members, it follows these
 //! rules. Spec: `Forming.tla`.
 //!
-//! 1. It becomes a *candidate*, and says so on its card from then on.
+//! 1. It becomes a *candidate*, and says so in its `NodeInfo` from then on.
 //! 2. It begins a new round. Each node that it asks remembers it, and names the earlier candidates,
 //!    which it asks as well.
 //! 3. It creates the cluster only if that round has found no cluster and no other candidate.
@@ -12,10 +12,10 @@
 //!
 //! ```text
 //!  candidate a            seed            candidate b
-//!       ├── a's card ──────▶│                  │
-//!       │◀── empty ─────────┤◀────── b's card ─┤
+//!       ├── a's info ──────▶│                  │
+//!       │◀── empty ─────────┤◀────── b's info ─┤
 //!    creates                ├─ empty; ask a ──▶│
-//!       │◀────────────────────────── b's card ─┤
+//!       │◀────────────────────────── b's info ─┤
 //!       ├── candidate, or member ─────────────▶│ waits, or joins
 //! ```
 //!
@@ -79,7 +79,7 @@ enum FormingState {
     #[default]
     Empty,
     Candidate,
-    /// It is empty, but has found a cluster.
+    /// The node is empty, but has found a cluster.
     Joining,
     Member(ClusterId, SecretAcceptance),
 }
@@ -114,14 +114,14 @@ pub enum Intent {
 pub enum Verdict {
     /// This node creates the cluster, and begins no further round.
     Create,
-    /// It asks to join at one of these addresses.
+    /// This node asks to join at one of these addresses.
     Join(ClusterId, Vec<String>),
     /// A candidate is at work, so the next round should begin soon.
     Repeat,
     Wait(WaitReason),
 }
 
-/// What the driver of a node tells it.
+/// An instruction from the driver to its node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Create a cluster with this random id, unless the node has one.

@@ -17,7 +17,7 @@ pub(crate) const RECOVERY_GAP: u64 = 1 << 31;
 pub struct Generation(u64);
 
 impl Generation {
-    /// That of a log with this last index. `None` for a node without a log.
+    /// The generation of a log with this last index. `None` for a node without a log.
     pub fn of(Index(last): Index) -> Option<Self> {
         (last > 0).then_some(Self(last / RECOVERY_GAP))
     }

@@ -17,14 +17,14 @@ pub struct ProcessId(pub u64);
 pub struct Greeting {
     #[serde(flatten)]
     pub hello: Hello,
-    /// That of the sender's log.
+    /// The generation of the sender's log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<Generation>,
     /// Whether a report should have only the receiver's
     /// [`Knowledge`](crate::cluster::survey::Knowledge).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub asks_knowledge: bool,
-    /// That of the sender; `None` before version 0.4.0.
+    /// The sender's process; `None` before version 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub process: Option<ProcessId>,

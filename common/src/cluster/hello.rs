@@ -61,8 +61,8 @@ pub enum Purpose {
     Join,
     /// The report of the node that is dialled, for `debug bundle`; then the connection ends.
     Report,
-    /// The same with its activity, for `top`. It names keys, which an asker of version 0.2.0 would
-    /// not remove from a report; such a node refuses this.
+    /// The node's report with its activity, for `top`. It names keys, which an asker of version
+    /// 0.2.0 would not remove from a report; such a node refuses this.
     Activity,
 }
 
@@ -114,13 +114,13 @@ pub enum HelloError {
     /// A node with another data directory has the same name.
     #[error("it has the same name as this node, {0}")]
     SameName(NodeName),
-    /// It names another cluster. It is not told the name of this one.
+    /// The peer names another cluster. It does not learn the name of this one.
     #[error("it belongs to another cluster, {0}")]
     Cluster(ClusterId),
-    /// It names this cluster, but is not a member, or lacks that member's key.
+    /// The peer names this cluster, but is not a member, or lacks that member's key.
     #[error("it is not a member and has to join first")]
     Stranger,
-    /// It was removed.
+    /// The peer was removed.
     #[error("it was removed from the cluster")]
     Removed,
     /// Neither node has a cluster.

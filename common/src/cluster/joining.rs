@@ -29,12 +29,12 @@ use crate::modes::Mode;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reception {
-    /// It is a member now.
+    /// The node is a member now.
     Welcome(Box<Welcome>),
-    /// It is being checked, and should ask again soon.
+    /// The node is being checked, and should ask again soon.
     Wait,
     Refused(Refusal),
-    /// It was a member, and was removed, maybe before it heard that it was one.
+    /// The node was a member, and was removed, maybe before it heard that it was one.
     Removed,
 }
 
@@ -44,7 +44,7 @@ pub struct Welcome {
     pub cluster: ClusterId,
     /// The mode in which the cluster was founded.
     pub mode: Mode,
-    /// The member that answers. It tells of all others.
+    /// The member that answers. It sends the list of all others.
     pub host: Member,
 }
 

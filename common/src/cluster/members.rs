@@ -27,7 +27,7 @@ pub const REMOVED_BYTES_MAX: usize = 2 * 10;
 /// The highest number of starts or removals that is accepted.
 const EPOCH_MAX: u64 = 1 << 53;
 
-/// A member, as nodes tell each other.
+/// A member, as nodes send it to each other.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     pub id: NodeId,

@@ -98,7 +98,7 @@ pub(crate) enum MembershipAction {
     Notify(Time, MembershipEvent),
 }
 
-/// What members tell each other.
+/// The messages that members exchange about the membership.
 #[derive(Debug)]
 pub(crate) enum MembershipGossip {
     Members(Members),
@@ -114,7 +114,7 @@ pub(crate) enum MembershipEvent {
     /// This node has learned of members that it did not know.
     Learned,
     Unlinked(NodeId),
-    /// It is time for heartbeats.
+    /// Heartbeats are due.
     Beat,
 }
 

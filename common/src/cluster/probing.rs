@@ -353,7 +353,7 @@ impl Prober {
         }
     }
 
-    /// Tells others of overdue answers. Returns the peers that this node is the first to miss.
+    /// Reports overdue answers. Returns the peers that this node is the first to miss.
     fn spread(&mut self, now: Time) -> Vec<NodeId> {
         let (mut found, mut to_helpers, mut to_all) = (Vec::new(), Vec::new(), Vec::new());
         for (node, link) in &mut self.links {

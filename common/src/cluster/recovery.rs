@@ -67,14 +67,15 @@ impl fmt::Display for LogSummary {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Objection {
-    /// These voters are a majority, and one of them leads.
+    /// The voters in `left` are a majority, and one of them leads.
     #[error(
         "waiting is better: a majority is left ({}), and {leader} is the leader. Start this node \
          as usual",
         listed(.left)
     )]
     Led { left: Vec<NodeName>, leader: NodeName },
-    /// These voters are a majority, unless a stopped node with a `newer` log knows other voters.
+    /// The voters in `left` are a majority, unless a stopped node with a `newer` log knows other
+    /// voters.
     #[error("{}", about_majority(&listed(.left), .newer.as_ref()))]
     MajorityLeft { left: Vec<NodeName>, newer: Option<NodeName> },
     /// These members have removed this node.
@@ -182,7 +183,7 @@ impl Plan {
         Self::of(&RecoveryEvidence::new(own, None, survey, summaries), !summaries.is_empty())
     }
 
-    /// The same, but it considers what the nodes with older logs have missed.
+    /// Like [`Self::new`], but considers what the nodes with older logs have missed.
     #[doc(hidden)]
     pub fn with_history(
         own: &Knowledge,

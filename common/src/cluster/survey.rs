@@ -124,13 +124,13 @@ fn member_of(status: &MemberStatus) -> Option<Member> {
 #[non_exhaustive]
 pub enum Response {
     Knows(Box<Knowledge>),
-    /// It has not heard of the node that asks.
+    /// The member has not heard of the node that asks.
     Unacquainted,
-    /// It says that the node that asks was removed.
+    /// The member says that the node that asks was removed.
     Removed,
-    /// It has continued after a recovery, without the node that asks.
+    /// The member has continued after a recovery, without the node that asks.
     Recovered,
-    /// It says nothing useful, or not in time.
+    /// The member says nothing useful, or not in time.
     Silent,
     /// The connection is accepted, but the handshake does not end in time. The kernel does that for
     /// a daemon that is paused, or waits for its disk.
@@ -205,7 +205,7 @@ impl Survey {
         self.left_behind = left_behind;
     }
 
-    /// Those callers. Nothing that they say is proven.
+    /// The callers that claim to be from before a recovery. Nothing that they say is proven.
     pub fn left_behind(&self) -> impl Iterator<Item = &Member> {
         self.left_behind.iter()
     }

@@ -15,8 +15,8 @@ pub(crate) struct UpgradeReadiness {
 }
 
 impl UpgradeReadiness {
-    /// That of a cluster at `version`. Each member comes with the newest version that it knows, if
-    /// it is connected.
+    /// The readiness of a cluster at `version`. Each member comes with the newest version that it
+    /// knows, if it is connected.
     pub(crate) fn of<'a>(
         version: u32,
         members: impl Iterator<Item = (&'a NodeName, Option<u32>)>,

@@ -162,7 +162,7 @@ fn judge(lab: Lab, arguments: &TracesArgs) -> io::Result<bool> {
     }
 }
 
-/// Those of real clusters.
+/// The folders with the traces of real clusters.
 fn folders(lab: Lab, arguments: &TracesArgs) -> io::Result<Vec<PathBuf>> {
     let mut folders = arguments.folders.clone();
     if let Some(real) = &arguments.real {

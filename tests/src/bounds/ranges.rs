@@ -47,7 +47,7 @@ impl Bounds<'_> {
         Request::PutMany(PutMany::new((0..count).map(put).collect()))
     }
 
-    /// It stays within one folder.
+    /// Draws a span that stays within one folder.
     fn span(&mut self) -> Span {
         if self.dice.chance(0.6) {
             return self.selection().into();

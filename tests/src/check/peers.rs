@@ -16,9 +16,9 @@ pub(super) struct Peers {
 /// The peers of a node during one commit.
 #[derive(Debug)]
 pub(super) struct ConnectedPeers {
-    /// Those that were connected all the while.
+    /// The peers that were connected during the whole commit.
     pub(super) throughout: BTreeSet<NodeId>,
-    /// Those that were at some time of it.
+    /// The peers that were connected at some time during the commit.
     pub(super) sometimes: BTreeSet<NodeId>,
 }
 

@@ -12,7 +12,7 @@ use common::node::Message;
 
 use super::{Batch, Check};
 
-/// Which write each version was given to.
+/// The write that each version was given to.
 #[derive(Debug, Default)]
 pub(super) struct UniqueVersions {
     writes: BTreeMap<Version, Write>,

@@ -18,7 +18,7 @@ impl Host {
     ///
     /// # Errors
     ///
-    /// That of the disk; where it is full, nothing has changed.
+    /// The disk has failed. If it is full, nothing has changed.
     pub fn write_snapshot<C: Content>(&mut self, snapshot: &C) -> io::Result<()> {
         let frames: Vec<u8> = snapshot.frames().flatten().collect();
         self.write_frames(C::KIND, snapshot.mark(), &frames)
@@ -44,7 +44,7 @@ impl Host {
     ///
     /// # Errors
     ///
-    /// That of the disk.
+    /// The disk has failed.
     pub fn receive_snapshot(&mut self, frames: &[u8]) -> io::Result<Snapshot> {
         let snapshot = Snapshot::read(&mut &*frames).map_err(io::Error::other)?;
         self.write_frames(Kind::Raft, snapshot.mark(), frames)?;
@@ -55,7 +55,7 @@ impl Host {
     ///
     /// # Errors
     ///
-    /// That of the disk.
+    /// The disk has failed.
     pub fn become_survivor(&mut self, survey: &Survey) -> io::Result<()> {
         let header = Kind::Raft.header(self.owner());
         let State::Up(process) =
@@ -74,7 +74,7 @@ impl Host {
     ///
     /// # Errors
     ///
-    /// That of the disk.
+    /// The disk has failed.
     pub fn release(&mut self, kind: Kind, mark: u64) -> io::Result<()> {
         self.process().storage.release(kind, mark)
     }

@@ -115,7 +115,7 @@ impl Model {
         Ok(Outcome::Put { revision: self.close_with_deletions(), previous, lease })
     }
 
-    /// The same as one put after another, on a copy.
+    /// Applies one put after another, on a copy.
     fn put_many(&mut self, puts: &[PlainPut]) -> ModelOutcome {
         for PlainPut { key, lease, .. } in puts {
             self.check_mode(key)?;

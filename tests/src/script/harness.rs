@@ -57,7 +57,7 @@ enum BroadcastPacket {
     Close,
 }
 
-/// Which messages a script is told; events and answers it is told always.
+/// Whether a script's output shows messages. It always shows events and answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verbosity {
     All,

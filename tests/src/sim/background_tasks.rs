@@ -22,7 +22,7 @@ pub(super) enum BackgroundTask {
     Write(Snapshot),
     /// The newest snapshot begins its way to a member.
     Send(NodeId),
-    /// It has come, from that process of another machine.
+    /// A snapshot has arrived from that process of another machine.
     Receive { sender: usize, life: u64, clock: u64, frames: Vec<u8> },
     /// The node has told the daemon of another one's answer.
     Tell(Box<common::node::Input>),

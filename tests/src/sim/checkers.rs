@@ -104,7 +104,7 @@ impl ModeCheckers {
         }
     }
 
-    /// Those of causal mode.
+    /// The checkers of causal mode.
     pub(super) fn of_causal(&self) -> Option<&CausalChecks> {
         match self {
             Self::Broadcast(_) | Self::Raft(_) => None,

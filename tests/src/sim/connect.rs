@@ -60,7 +60,7 @@ impl World {
         self.event_queue.put(self.now + pause, ScheduledEvent::LookAround(index));
     }
 
-    /// Its hello is on its way; the answer comes as [`Task::Receive`].
+    /// Sends the hello of a joining node; the answer comes as [`Task::Receive`].
     ///
     /// [`Task::Receive`]: common::protocol::Task::Receive
     fn ask_to_join(&mut self, from: usize, to: usize) {
@@ -186,7 +186,7 @@ impl World {
         }
     }
 
-    /// Which end of a connection `index` holds.
+    /// The end of a connection that the machine `index` holds.
     fn side_of(&self, index: usize, connection: ConnectionId) -> Option<Side> {
         let connection = self.network.get(connection)?;
         let is_ours = |side: &Side| connection.end(*side).machine == index;

@@ -12,7 +12,7 @@ pub struct Dice {
 }
 
 impl Dice {
-    /// That of a seed.
+    /// The generator for a seed.
     pub fn new(seed: u64) -> Self {
         Self { stream: ChaCha8Rng::seed_from_u64(seed) }
     }

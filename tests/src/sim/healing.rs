@@ -15,7 +15,7 @@ use super::world::World;
 /// others for ten of them before it serves in doubt; the rest is for those that wait for it.
 const HEALING_TIMEOUTS_MAX: u32 = 40;
 
-/// Which connection asks after the chaos; clients count theirs up from 1.
+/// The connection that sends requests after the chaos; clients count theirs up from 1.
 const INQUIRER: u64 = u64::MAX;
 
 /// What a node without faults takes into a commit, at least one of so many.

@@ -44,7 +44,8 @@ const LATE_ANSWERS: [f64; HOLDERS] = [0.9, 0.2, 0.0];
 /// How often a holder is paused after a step, often until its lease is over.
 const PAUSES: f64 = 0.02;
 
-/// The same after a step that has given it a new deadline: only a pause tests that.
+/// How often a holder is paused after a step that has given it a new deadline: only a pause tests
+/// that.
 const PAUSES_AT_A_DEADLINE: f64 = 0.3;
 
 /// All of them.
@@ -89,7 +90,7 @@ struct KeepingLease {
     keep_alive: KeepAlive,
     /// Until the lock is granted.
     claim: Option<Claim>,
-    /// Those of `keep_alive` that the claim has followed.
+    /// The reconnects of `keep_alive` that the claim has followed.
     reconnects: u64,
     token: Option<u64>,
     /// From when the user has the lease or the lock.

@@ -52,15 +52,15 @@ pub(super) struct Machine {
     /// Counts starts of processes: what was meant for an earlier one is not for this one.
     pub(super) life: u64,
     pub(super) is_paused: bool,
-    /// Its syncs do not end.
+    /// Whether the disk's syncs never end.
     pub(super) is_disk_hung: bool,
     /// What it says of itself, as far as that is durable; before the first nobody hears of it.
     pub(super) hello: Option<Hello>,
     /// What others are to it, as of then, but for strangers.
     pub(super) relations: BTreeMap<NodeId, Relation>,
-    /// It is another cluster, all by itself.
+    /// Whether the machine is another cluster, all by itself.
     pub(super) is_stranger: bool,
-    /// Its node was removed from the cluster: it starts again only with an empty disk.
+    /// Whether the node was removed from the cluster: it starts again only with an empty disk.
     pub(super) is_retired: bool,
     /// What has arrived and was not yet looked at.
     pub(super) inbox: VecDeque<common::node::Input>,

@@ -49,7 +49,7 @@ pub(super) enum Packet {
 #[derive(Debug)]
 pub(super) struct End {
     pub(super) machine: usize,
-    /// Which process of it.
+    /// The number of the machine's process.
     pub(super) life: u64,
     pub(super) node: NodeId,
     pub(super) is_open: bool,

@@ -50,7 +50,7 @@ struct RaftClient {
 /// Something that was asked.
 #[derive(Debug)]
 struct OpenRaftCall {
-    /// Which of `recorded`; none of what is only there to be done.
+    /// The index in `recorded`; `None` for a request whose outcome is not checked.
     recorded: Option<usize>,
     call: Call,
     /// Only for a write of the library.

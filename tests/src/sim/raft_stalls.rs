@@ -31,7 +31,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// A waiter whose node reaches no leader loses its claim after this time.
 const SHORT_TTL: Duration = Duration::from_secs(8);
 
-/// These writes use up the segments that a full disk has reserved.
+/// The writes that use up the segments that a full disk has reserved.
 const FILLING: (usize, usize) = (40, 4_000);
 
 /// A client that keeps to one node, and gives up its lease as soon as it has had the lock.

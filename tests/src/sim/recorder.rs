@@ -14,7 +14,7 @@ use crate::trace::Line;
 /// What a run leaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Recording {
-    /// Its verdict.
+    /// Only the verdict.
     Nothing,
     /// All that happened in words, and a hash of them. Costs half the speed.
     Everything,

@@ -22,7 +22,7 @@ use crate::check::raft::watches::WatchSegment;
 /// What they follow.
 const PREFIXES: [&str; 4] = ["", "r/", "e/", "t/"];
 
-/// Those that are followed with `watch_range`.
+/// The prefixes that are followed with `watch_range`.
 const RANGES: [&str; 2] = ["r/", "t/"];
 
 /// About how often one looks after its watch.

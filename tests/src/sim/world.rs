@@ -53,19 +53,17 @@ pub(super) struct World {
     pub(super) machines: Vec<Machine>,
     pub(super) network: Network,
     pub(super) clients: BroadcastClients,
-    /// Those of raft.
     pub(super) callers: RaftClients,
     pub(super) followers: WatchClients,
     pub(super) gateways: Gateways,
     pub(super) holders: LeaseHolders,
-    /// Those of causal mode.
     pub(super) sessions: CausalClients,
     pub(super) trust: Credentials,
     /// Faults happen and clients ask.
     pub(super) is_chaos: bool,
     /// What was asked after the chaos, and has not been answered.
     pub(super) inquiries: BTreeMap<RequestId, usize>,
-    /// Their answers.
+    /// The answers to the inquiries.
     pub(super) findings: Vec<(usize, Answer)>,
     pub(super) judge: ModeCheckers,
     pub(super) names: Names,
@@ -224,7 +222,7 @@ impl World {
         self.machines.iter().filter(|machine| !machine.is_stranger)
     }
 
-    /// Which these are.
+    /// The indices of the machines of the cluster that is judged.
     pub(super) fn our_indices(&self) -> Vec<usize> {
         (0..self.machines.len()).filter(|index| !self.machines[*index].is_stranger).collect()
     }

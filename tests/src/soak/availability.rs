@@ -71,7 +71,7 @@ impl AvailabilityProbe {
         gaps.is_excused = true;
     }
 
-    /// It is back: the next gap begins here.
+    /// A majority is back: the next gap begins here.
     pub fn expect(&self) {
         let mut gaps = self.gaps();
         (gaps.last, gaps.is_excused) = (Instant::now(), false);

@@ -13,7 +13,7 @@ use crate::cluster::LocalCluster;
 use crate::cluster::client::{Client, key, text};
 use crate::sim::dice::Dice;
 
-/// The same in every round: what broadcast mode remembers of deleted keys stays.
+/// Every round uses the same keys, because broadcast mode remembers deleted ones.
 const KEYS: usize = 50;
 
 /// Of a request.

@@ -19,7 +19,7 @@ use crate::soak::report::Report;
 use crate::soak::resource_usage::ResourceUsage;
 use crate::soak::{log_corruption, malformed_input, wait_until};
 
-/// A kind of harm.
+/// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     Kill,
@@ -114,7 +114,7 @@ impl Kind {
     }
 }
 
-/// The harm of a round.
+/// Injects the faults of a round.
 #[derive(Debug)]
 pub struct FaultInjector<'a> {
     dice: &'a mut Dice,
@@ -122,11 +122,11 @@ pub struct FaultInjector<'a> {
     usage: &'a mut ResourceUsage,
     time: Duration,
     count: u64,
-    /// When harm was undone, or is about to be.
+    /// When the last fault was undone, or is about to be.
     undone: Instant,
 }
 
-/// Those who are concerned.
+/// The machines and clients that a fault affects.
 struct FaultTargets<'a> {
     machines: &'a mut Machines,
     doors: &'a causal::Progress,
@@ -149,7 +149,7 @@ impl<'a> FaultInjector<'a> {
         self.time
     }
 
-    /// How often harm was done.
+    /// The number of faults that were injected.
     pub fn count(&self) -> u64 {
         self.count
     }
@@ -159,7 +159,7 @@ impl<'a> FaultInjector<'a> {
         self.report.gap = self.report.gap.max(gap);
     }
 
-    /// Does harm until the time is over, and leaves all well.
+    /// Injects faults until the time is over, and undoes them all.
     pub fn go_on(&mut self, machines: &mut Machines, doors: &causal::Progress, availability: &AvailabilityProbe) {
         let began = Instant::now();
         let mut targets = FaultTargets { machines, doors, availability };
@@ -211,7 +211,7 @@ impl<'a> FaultInjector<'a> {
         self.undone = Instant::now();
     }
 
-    /// Does harm, waits, and undoes it. Not where this machine can't.
+    /// Injects a fault, waits, and undoes it. Not where this machine can't.
     fn inject(&mut self, targets: &mut FaultTargets<'_>, kind: Kind, victim: usize) -> bool {
         match kind {
             Kind::Kill | Kind::KillAll | Kind::Terminate => self.end(targets, kind, victim),

@@ -33,9 +33,9 @@ pub enum LogDamage {
 /// How a node with such a file starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StartAfterDamage {
-    /// It says which file is damaged where, and ends.
+    /// The node says which file is damaged where, and exits.
     Refused,
-    /// It has cut what nobody was promised.
+    /// The node has cut off data that was never acknowledged, and serves.
     Serves,
 }
 

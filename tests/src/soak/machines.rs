@@ -25,7 +25,7 @@ use crate::soak::wait_until;
 const FLAGS: &[&str] =
     &["--snapshot-every", "2000", "--segment-size", "256K", "--history-events", "100000"];
 
-/// Those that stay.
+/// The number of permanent nodes.
 const FEW: usize = 3;
 
 /// With those that come and go.

@@ -12,7 +12,7 @@ const RSS_KIB_MAX: u64 = 512 * 1024;
 /// A few files, a few for each peer, and those of the soak's clients.
 const FDS_MAX: u64 = 400;
 
-/// Those of the runtime, and of blocking work.
+/// The threads of the runtime, and those for blocking work.
 const THREADS_MAX: u64 = 200;
 
 /// Looks at rest before memory counts as grown: by then history is full.

@@ -30,9 +30,9 @@ pub enum Verdict {
 /// Where a behaviour ends to be one of the specification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rejection {
-    /// Which behaviour, counted from 0.
+    /// The index of the behaviour.
     pub behaviour: usize,
-    /// Which of its steps, counted from 0.
+    /// The index of the step in that behaviour.
     pub step: usize,
     /// What is wrong: no such step, or the invariant that it breaks.
     pub why: String,
@@ -58,9 +58,8 @@ pub fn check(lab: Lab, behaviours: &[Behaviour], folder: &Path) -> io::Result<Ve
     in_batches(behaviours, |batch| run(lab, batch, folder, "", &[]))
 }
 
-/// The same of behaviours none of which is one of the specification: each must end before its last
-/// step, or break an invariant. The verdict is that on their wrongness: a rejection names one that
-/// TLC has followed to its end.
+/// Lets TLC judge behaviours that the specification must not allow: each must end before its last
+/// step, or break an invariant. A rejection names one that TLC has followed to its end.
 ///
 /// # Errors
 ///

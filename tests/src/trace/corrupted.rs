@@ -7,7 +7,7 @@ use super::Line;
 pub struct Corrupted {
     /// What is wrong.
     pub what: String,
-    /// Which line, counted from 0.
+    /// The index of the corrupted line.
     pub at: usize,
     /// All lines.
     pub lines: Vec<Line>,

@@ -145,7 +145,7 @@ fn a_clock_from_the_future_hides_nothing_that_is_written_later() {
     }
 }
 
-/// The same of a write that the later one has not seen.
+/// The later write is shown even if it has not seen a write whose clock was ahead.
 #[test]
 fn a_clock_from_the_future_hides_no_concurrent_write() {
     let mut cluster = CausalTestCluster::of(3);
@@ -172,7 +172,8 @@ fn the_writes_of_one_who_is_cut_off_are_relayed() {
     assert_eq!(cluster.values(3, "k"), ["v"]);
 }
 
-/// The same if no node notices: one link loses everything in one direction, as with `fault drop`.
+/// Writes are relayed even if no node notices the fault: one link loses everything in one
+/// direction, as with `fault drop`.
 #[test]
 fn what_gets_lost_on_one_link_comes_over_another() {
     let mut cluster = CausalTestCluster::of(3);

@@ -54,7 +54,7 @@ impl Round {
         round
     }
 
-    /// The card that this node asks with.
+    /// What this node says about itself in its requests.
     pub fn card(&self) -> &NodeInfo {
         &self.own
     }
@@ -125,12 +125,12 @@ impl Round {
         }))
     }
 
-    /// Describes a seed or a candidate that has shown no card, if there is one.
+    /// Describes a seed or a candidate that has sent no [`NodeInfo`], if there is one.
     pub(super) fn silent_seed(&self) -> Option<String> {
         self.silent(AddressSource::Seed)
     }
 
-    /// The same only for candidates, which may have created a cluster.
+    /// Describes a candidate that has not answered, if there is one. It may have created a cluster.
     pub(super) fn silent_candidate(&self) -> Option<String> {
         self.silent(AddressSource::Candidate)
     }

@@ -2,7 +2,7 @@
 
 use crate::identity::{ClusterId, NodeName};
 
-/// Why a node neither joins nor creates a cluster. An optional text is about a seed without a card.
+/// Why a node neither joins nor creates a cluster. An optional text describes a silent seed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WaitReason {
     #[error(

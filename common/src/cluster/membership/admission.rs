@@ -10,7 +10,7 @@ use crate::observe::Event;
 use crate::time::Time;
 
 impl Membership {
-    /// Tells all members of an invitation, or of its withdrawal.
+    /// Notifies all members of an invitation, or of its withdrawal.
     pub(crate) fn spread(&mut self, invitation: Invitation) {
         if self.members.invitations.merge(invitation) {
             self.broadcast_members();

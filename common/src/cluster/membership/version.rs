@@ -53,7 +53,7 @@ impl Membership {
             return;
         }
         self.is_unsaved = true;
-        // An older program was started while the news was under way.
+        // An older program was started while the change was under way.
         let outdated = self.links.iter().filter(|(_, link)| link.version < version);
         for peer in outdated.map(|(peer, _)| peer).collect::<Vec<NodeId>>() {
             self.close(now, peer, "it does not know the cluster's version");
@@ -61,7 +61,7 @@ impl Membership {
         self.spread_version();
     }
 
-    /// Tells a peer that has just connected the version, unless its hello shows that it has it.
+    /// Sends the version to a newly connected peer, unless its hello shows that it has it.
     pub(super) fn send_version(&mut self, hello: &Hello) {
         let has_changed =
             |version: &u32| hello.protocol_min < *version && *version <= hello.protocol_max;

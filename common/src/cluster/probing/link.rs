@@ -20,20 +20,20 @@ pub(super) enum PendingSend {
     Question,
 }
 
-/// Who has been told that an answer is overdue.
+/// Who has been notified that an answer is overdue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SuspicionSpread {
     Nobody,
     Helpers,
     All,
-    /// Another member has told all.
+    /// Another member has notified all.
     Known,
 }
 
 /// A probe that is not answered yet.
 #[derive(Debug)]
 struct OpenProbe {
-    /// That of its first probe; the answer to any repetition will do.
+    /// The number of the first probe; the answer to any repetition will do.
     number: u64,
     sent_at: Time,
     /// From when the silence counts, unless the peer is heard later.
@@ -97,7 +97,7 @@ impl ProbedLink {
         }
     }
 
-    /// If the probe answers the open question, returns who was told of that.
+    /// If the probe answers the open one, returns who was notified that it was overdue.
     pub(super) fn on_probe(&mut self, now: Time, probe: &Probe) -> Option<SuspicionSpread> {
         self.received = self.received.max(probe.number);
         if probe.number > 0 {
@@ -147,7 +147,7 @@ impl ProbedLink {
             || self.has_open_probe() && waited >= interval / 2 + self.round_trip()
     }
 
-    /// Opens a question, or repeats the open one.
+    /// Starts a probe, or repeats the open one.
     pub(super) fn probe_peer(&mut self, now: Time) {
         self.owe(PendingSend::Question);
         if self.has_open_probe() {
@@ -177,7 +177,7 @@ impl ProbedLink {
         }
     }
 
-    /// Returns who has to be told now that the answer is overdue.
+    /// Returns who has to be notified now that the answer is overdue.
     pub(super) fn escalate(&mut self, now: Time, unhealthy: u32) -> Option<SuspicionSpread> {
         // Rounds come at whole intervals, so half of one less is two rounds later.
         let wait = (self.gap() * (1 + unhealthy)).min(self.pace.silence_max / 2);

@@ -91,7 +91,7 @@ fn a_rumor_closes_only_the_link_of_a_peer_that_does_not_answer() {
     assert_eq!(rig.lost.iter().map(|(_, peer)| peer.0).collect::<Vec<_>>(), [150]);
 }
 
-/// That probe tells the peer that its link works in one direction only.
+/// The extra probe shows the peer that its link works in one direction only.
 #[test]
 fn a_peer_that_misses_this_node_is_probed_out_of_turn() {
     let mut rig = ProberFixture::of(200, Duration::ZERO);
@@ -209,7 +209,7 @@ impl ProberFixture {
         self.receive(NodeId(2), &Probe { rumors: vec![rumor], ..Probe::default() });
     }
 
-    /// The number of peers that were told such a rumor.
+    /// The number of peers that were sent such a rumor.
     fn rumors_sent(&self, is_it: impl Fn(&Rumor) -> bool) -> usize {
         let rumors_sent = self.sent.iter().filter(|(_, it)| it.probe.rumors.iter().any(&is_it));
         rumors_sent.map(|(_, it)| it.to).collect::<BTreeSet<_>>().len()

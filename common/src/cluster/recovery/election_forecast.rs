@@ -32,8 +32,8 @@ impl ConfigurationMembers {
 }
 
 impl History {
-    /// That of a log which ends with `last`; `None` if it is newer, or ends within the snapshot.
-    /// Uncommitted entries that only the other log has are taken to change no member.
+    /// The members of a log which ends with `last`; `None` if it is newer, or ends within the
+    /// snapshot. Uncommitted entries that only the other log has are taken to change no member.
     pub(super) fn at(&self, last: EntryId) -> Option<&ConfigurationMembers> {
         let found = self.configurations.iter().rev().find(|(since, _)| *since <= last);
         found.filter(|_| last <= self.last).map(|(_, configuration)| configuration)
@@ -70,7 +70,8 @@ impl ElectionView {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ElectionForecast {
     Elects,
-    /// It depends on these nodes: they need an introduction, or their knowledge is unknown.
+    /// The election depends on these nodes: they need an introduction, or their knowledge is
+    /// unknown.
     Depends(BTreeSet<NodeId>),
     /// No voter can win, even if all are connected.
     Deadlocked,

@@ -23,7 +23,7 @@ impl SessionCheck {
     ///
     /// # Errors
     ///
-    /// It is a read that lacks something.
+    /// The reply is a read that lacks something which the session has seen.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others are writes, or of no key")]
     pub fn on_reply(&mut self, reply: &Reply) -> Result<(), Violation> {
         let context = match reply {

@@ -17,7 +17,7 @@ use super::origins::integer;
 pub(super) struct ExpectedRead {
     pub(super) value: Option<Vec<u8>>,
     is_conflict: bool,
-    /// Those that are told beside it, in order of their dots.
+    /// The versions that are shown beside the value, in order of their dots.
     siblings: BTreeSet<Dot>,
 }
 

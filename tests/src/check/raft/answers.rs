@@ -14,7 +14,7 @@ type RequestKey = (NodeId, RequestId);
 #[derive(Debug, Default)]
 pub(super) struct RaftAnsweredOnce {
     open: BTreeSet<RequestKey>,
-    /// They last until somebody ends them.
+    /// Watches stay open until somebody ends them.
     watches: BTreeSet<RequestKey>,
     /// Not read any more; they may be answered in the same commit.
     abandoned: BTreeSet<RequestKey>,

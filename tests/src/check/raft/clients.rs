@@ -23,10 +23,10 @@ use common::value::Value;
 use super::ledger::CommittedLedger;
 use super::historical_reads;
 
-/// What a client said, and what it heard.
+/// A client's request, and its outcome.
 #[derive(Debug)]
 pub struct RecordedCall {
-    /// Which client.
+    /// The index of the client.
     pub caller: usize,
     /// What.
     pub operation: ClientOperation,
@@ -38,7 +38,7 @@ pub struct RecordedCall {
     pub outcome: CallOutcome,
 }
 
-/// What is asked.
+/// The operation that a client requests.
 #[derive(Debug)]
 pub enum ClientOperation {
     /// A value is to be stored.
@@ -50,12 +50,11 @@ pub enum ClientOperation {
     },
     /// A key is to be removed.
     Delete {
-        /// Which.
         key: Key,
     },
     /// An amount goes from one key to another.
     Transfer {
-        /// Which.
+        /// The key that is debited.
         from: Key,
         /// To which.
         to: Key,
@@ -71,7 +70,6 @@ pub enum ClientOperation {
     },
     /// A key is counted once, whoever does it.
     Once {
-        /// Which.
         key: Key,
     },
     /// A lock is claimed.
@@ -80,7 +78,6 @@ pub enum ClientOperation {
     Past(Request),
     /// A key is read.
     Get {
-        /// Which.
         key: Key,
         /// Whether any state will do.
         is_stale: bool,
@@ -94,23 +91,23 @@ pub enum ClientOperation {
     },
 }
 
-/// What came of it.
+/// The outcome of a request, as its client saw it.
 #[derive(Debug)]
 pub enum CallOutcome {
     /// Nothing: it may take effect at any time, or never.
     Nothing,
-    /// It was done.
+    /// The operation succeeded.
     Reply {
         /// When.
         returned: Duration,
-        /// Which machine answered, in which of its lives.
+        /// The machine that answered, and the number of its process.
         server: (usize, u64),
         /// In the header.
         revision: Option<u64>,
         /// What.
         reply: Box<Reply>,
     },
-    /// It surely was not done.
+    /// The operation certainly had no effect.
     Failure,
 }
 
@@ -238,7 +235,7 @@ pub(super) fn value_of(get: &Get) -> Result<Option<Value>, String> {
     get.item.as_ref().map_or(Ok(None), value)
 }
 
-/// It was done where the value was there that was expected, and else told which was.
+/// A swap must succeed if the key had the expected value, and otherwise return the actual value.
 fn judge_swap(
     ledger: &CommittedLedger,
     (key, before, value): (&Key, Option<&Value>, &Value),

@@ -42,7 +42,7 @@ pub(super) struct CommittedLedger {
     mode: Mode,
     entries: Vec<Committed>,
     state: State,
-    /// The same by other code, where that is worth its time.
+    /// The state as the reference model computes it, in runs where that is worth its time.
     model: Option<Model>,
     /// How far each running node was followed.
     followed: BTreeMap<NodeId, u64>,

@@ -35,7 +35,7 @@ struct ProcessWatches {
     kept: RetainedRevisions,
     /// Watches without a reply, each with what the node had before the request.
     asked: BTreeMap<RequestId, (WatchParameters, RetainedRevisions)>,
-    /// The same for `progress`, with the watches that it names.
+    /// `progress` requests without a reply, each with the watches that it names.
     questions: BTreeMap<RequestId, (Option<Vec<Id>>, RetainedRevisions)>,
     begun: BTreeMap<RequestId, CheckedWatch>,
 }

@@ -49,12 +49,12 @@ impl WatchSegment {
         }
     }
 
-    /// It can't go on: history begins at `floor`.
+    /// The watch was refused, because history begins at `floor`.
     pub fn refuse(&mut self, floor: u64) {
         self.denied = self.denied.or(Some(floor).filter(|floor| self.next >= *floor));
     }
 
-    /// It goes on elsewhere, with whole revisions.
+    /// The watch continues at another node, with whole revisions.
     pub fn leave(&mut self) {
         (self.is_live, self.joined) = (false, Joined::default());
     }

@@ -172,7 +172,7 @@ impl LargeCluster {
         self.machines[at].is_paused = true;
     }
 
-    /// Its timers fire before it has read what has come meanwhile.
+    /// Resumes a paused node. Its timers fire before it has read what has come meanwhile.
     pub(super) fn resume(&mut self, at: usize) {
         let machine = &mut self.machines[at];
         (machine.is_paused, machine.wake_at) = (false, None);

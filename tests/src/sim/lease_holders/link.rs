@@ -10,7 +10,7 @@ use common::time::Time;
 use crate::sim::raft_clients::{line_of, lost};
 use crate::sim::world::World;
 
-/// It has at most one open request.
+/// A holder's connection, which has at most one open request.
 #[derive(Debug, Default)]
 pub(super) struct HolderConnection {
     /// The machine, and the life of its process.

@@ -19,7 +19,7 @@ impl Profile {
         }
     }
 
-    /// The same with observers, and enough members for probes.
+    /// Makes a run with observers short enough, and keeps enough members for probes.
     pub(in super::super) fn shorten_with_observers(&mut self, lab: Lab, dice: &mut Dice) {
         self.shorten(lab);
         self.limit_seats(dice);

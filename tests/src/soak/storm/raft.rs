@@ -90,7 +90,7 @@ pub(super) fn delete_large_values(harness: &StormHarness) {
     delete_all(harness, names, VALUE_BYTES_MAX);
 }
 
-/// The same of names, which a lease has as well.
+/// One revision removes many keys with long names, which a lease holds as well.
 pub(super) fn delete_long_names(harness: &StormHarness) {
     let lease = grant(harness, 600_000);
     let names = || (0..LONG_NAMED).map(|name| long_name("w/", name));
