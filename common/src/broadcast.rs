@@ -58,35 +58,35 @@
 //!   or raft mode where that matters.
 //! - Deletions are remembered until all nodes have been down at the same time.
 
-mod prefix_deletion;
-mod sync_donor;
 pub mod doubt;
 pub mod heartbeat;
-mod peer_links;
 pub mod message;
-mod with_membership;
+mod peer_links;
+mod prefix_deletion;
 mod read;
 mod repair;
-mod status_report;
 mod standalone;
+mod status_report;
 pub mod store;
 mod sync;
+mod sync_donor;
 mod trace_events;
+mod with_membership;
 mod write;
 
 #[doc(hidden)]
 pub use crate::cluster::membership::Record;
-pub(crate) use with_membership::ReplicaWithMembership;
 pub use standalone::Broadcast;
+pub(crate) use with_membership::ReplicaWithMembership;
 
 use std::time::Duration;
 
-use crate::broadcast::prefix_deletion::BroadcastDeletions;
 use crate::broadcast::peer_links::{BroadcastPeer, BroadcastPeers};
+use crate::broadcast::prefix_deletion::BroadcastDeletions;
 use crate::broadcast::store::Store;
 use crate::broadcast::sync::SyncProgress;
 use crate::cluster::hello::Hello;
-use crate::cluster::membership::{Membership, MembershipEvent, MembersView};
+use crate::cluster::membership::{MembersView, Membership, MembershipEvent};
 use crate::config::Config;
 use crate::identity::{Incarnation, NodeId};
 use crate::modes::Mode;

@@ -12,15 +12,15 @@
 //!    node's vector clock counts how many writes of each node it has applied (Fidge 1988; Mattern
 //!    1989). A node id is fresh with each data directory, and a counter is durable before it is
 //!    sent, so a dot is never used twice.
-//! 2. **Write** (`client_writes`). A write replaces the versions of its key that its client has seen, and
-//!    adds one; a deletion adds none. It carries its causal past: what its writer has seen since
-//!    its previous write.
+//! 2. **Write** (`client_writes`). A write replaces the versions of its key that its client has
+//!    seen, and adds one; a deletion adds none. It carries its causal past: what its writer has
+//!    seen since its previous write.
 //! 3. **Deliver** (`delivery`). A write is applied if it is the next of its writer, and its past
 //!    was applied (waiting causal broadcast: Cachin, Guerraoui, Rodrigues 2011, §3.9.4). Until then
 //!    it waits in a bounded buffer.
-//! 4. **Links** (`reliable_links`). Unacknowledged writes are sent again, with exponential back-off. A
-//!    node that sees that a member lacks another node's writes relays them. Writes that some member
-//!    lacks are kept in a bounded, durable log.
+//! 4. **Links** (`reliable_links`). Unacknowledged writes are sent again, with exponential
+//!    back-off. A node that sees that a member lacks another node's writes relays them. Writes that
+//!    some member lacks are kept in a bounded, durable log.
 //! 5. **Join** (`patch`, `antientropy`). A node that lacks more than the log holds fetches a
 //!    member's state. A version that both states have stays; one that only one state has stays if
 //!    the other has not seen its dot. The result takes effect in a single step. A node without a
@@ -28,8 +28,8 @@
 //!    the one with the lowest id becomes ready.
 //! 6. **Acknowledgements** (`acks`). A write is acknowledged to its client once the requested
 //!    number of members have it on their disks.
-//! 7. **Sessions** (`waiting_requests`). A request may carry what its client has seen. It waits until this
-//!    node has seen that, too. This gives read-your-writes, monotonic reads, and
+//! 7. **Sessions** (`waiting_requests`). A request may carry what its client has seen. It waits
+//!    until this node has seen that, too. This gives read-your-writes, monotonic reads, and
 //!    writes-follow-reads (Terry et al. 1994), across all nodes.
 //! 8. **Resolvers** (`resolver`) decide what readers see of concurrent versions. They do not change
 //!    the stored state.
@@ -51,8 +51,8 @@
 //! - A node has applied each writer's writes up to its clock, each once, and everything they depend
 //!   on. Asserted in `delivery`.
 //! - Nodes with equal clocks hold equal versions.
-//! - A message or an answer is sent only after everything that it reports is synced (`durability`): if
-//!   a member is known to have a write, it has it on its disk.
+//! - A message or an answer is sent only after everything that it reports is synced (`durability`):
+//!   if a member is known to have a write, it has it on its disk.
 //! - There are no tombstones. The clock shows that a version is gone, so there is nothing to
 //!   collect, and a node may be away for any time (Bieniusa et al. 2012).
 //!
@@ -65,39 +65,39 @@
 
 mod acks;
 mod antientropy;
-mod prefix_deletion;
+mod client_writes;
 mod delivery;
-mod transfer_donor;
 mod durability;
 pub mod hybrid;
 pub mod log;
 pub mod message;
-mod reliable_links;
-mod waiting_requests;
 pub mod patch;
 mod peer;
+mod persistence;
+mod prefix_deletion;
 mod probe_heartbeats;
 mod read;
-mod write_receipt;
 pub mod record;
 mod recovery;
+mod reliable_links;
 mod request_checks;
-mod status_report;
-mod client_writes;
-mod persistence;
 pub mod snapshot;
 mod staged_state;
+mod status_report;
 pub mod store;
 #[cfg(test)]
 mod tests;
 mod trace_events;
+mod transfer_donor;
 pub mod tree;
 pub mod version;
+mod waiting_requests;
 pub mod write;
+mod write_receipt;
 
 pub use distdb_protocol::resolver;
-pub use recovery::RecoverError;
 pub(crate) use recovery::CausalLogReplay;
+pub use recovery::RecoverError;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -105,20 +105,20 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::causal::acks::AckWaiters;
 use crate::causal::antientropy::IncomingTransfer;
-use crate::causal::prefix_deletion::CausalDeletions;
 use crate::causal::delivery::DeliveryBuffer;
-use crate::causal::transfer_donor::PinnedState;
 use crate::causal::durability::{RecordEndState, SyncingRecord};
 use crate::causal::hybrid::HybridClock;
 use crate::causal::log::Log;
 use crate::causal::message::Message;
-use crate::causal::waiting_requests::ParkedRequests;
 use crate::causal::peer::CausalPeer;
+use crate::causal::persistence::{SnapshotSchedule, UnsavedSteps};
+use crate::causal::prefix_deletion::CausalDeletions;
 use crate::causal::probe_heartbeats::ProbedHeartbeats;
 use crate::causal::record::{Record, Step};
-use crate::causal::persistence::{SnapshotSchedule, UnsavedSteps};
 use crate::causal::store::Store;
 use crate::causal::trace_events::TracedChanges;
+use crate::causal::transfer_donor::PinnedState;
+use crate::causal::waiting_requests::ParkedRequests;
 use crate::clock::VectorClock;
 use crate::cluster::detector::{Detector, Transition};
 use crate::config::Config;

@@ -102,8 +102,12 @@ impl SimulatedDisk {
         for _ in 0..changes {
             let Some(queued) = self.queue.pop_front() else { break };
             let outcome = self.change(|disk| match queued {
-                QueuedDiskWrite::Write(file, offset, bytes) => disk.get_mut(&file)?.write(offset, &bytes),
-                QueuedDiskWrite::Sync(file) => disk.get_mut(&file).map(|file| file.unsynced.clear()),
+                QueuedDiskWrite::Write(file, offset, bytes) => {
+                    disk.get_mut(&file)?.write(offset, &bytes)
+                }
+                QueuedDiskWrite::Sync(file) => {
+                    disk.get_mut(&file).map(|file| file.unsynced.clear())
+                }
             });
             outcome.inspect_err(|_| self.queue.clear())?;
         }

@@ -262,7 +262,8 @@ impl Host {
             .map_err(|error| StartError::Broken(error.to_string()))?
             .replacing_after(pace.election_timeout * 3);
         node.hear(self.clock);
-        self.state = State::Up(Box::new(NodeProcess { node, storage, jobs: BackgroundJobs::new(seed) }));
+        self.state =
+            State::Up(Box::new(NodeProcess { node, storage, jobs: BackgroundJobs::new(seed) }));
         Ok(())
     }
 

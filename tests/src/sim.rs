@@ -35,37 +35,37 @@
 //! - Bytes: nodes exchange messages, not frames. `tests/tests/wire.rs` tests the encoding.
 //! - Damaged or hostile messages: peers are trusted, once they have passed the handshake.
 
-mod event_queue;
-mod raft_clients;
+mod background_tasks;
+mod broadcast_clients;
+mod causal_clients;
 mod causal_healing;
 mod causal_statistics;
-mod broadcast_clients;
+mod checkers;
 mod commit;
 mod connect;
-pub mod large_cluster;
-mod txn_and_lease_requests;
+mod credentials;
 pub mod dice;
-mod watch_clients;
+mod event_queue;
+mod faults;
 mod gateways;
 mod healing;
-mod lease_holders;
-mod checkers;
 pub mod lab;
+pub mod large_cluster;
+mod lease_holders;
 mod machine;
-mod faults;
 mod network;
 pub mod profile;
-mod raft_requests;
-mod raft_healing;
+mod raft_clients;
 mod raft_faults;
+mod raft_healing;
+mod raft_requests;
 mod raft_stalls;
 pub mod recorder;
 pub mod report;
-mod causal_clients;
-pub mod statistics;
 mod size_limits;
-mod background_tasks;
-mod credentials;
+pub mod statistics;
+mod txn_and_lease_requests;
+mod watch_clients;
 mod world;
 
 use common::check::Violation;

@@ -30,19 +30,19 @@
 //!   targets as long as the same node leads, but not the interleaving with the clients.
 //! - Corrupt bytes on a connection between two members. Only non-members send malformed input.
 
+pub mod availability;
+pub mod broadcast_keys;
 pub mod checks;
 pub mod faults;
-pub mod gateways;
-pub mod malformed_input;
 pub mod final_checks;
+pub mod gateways;
 pub mod locks;
-pub mod machines;
-pub mod availability;
-pub mod report;
 pub mod log_corruption;
-pub mod broadcast_keys;
-pub mod storm;
+pub mod machines;
+pub mod malformed_input;
+pub mod report;
 pub mod resource_usage;
+pub mod storm;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -53,13 +53,13 @@ use crate::cluster::causal;
 use crate::cluster::transfers::{Told, Transfers};
 use crate::cluster::writer::{Progress, Writer, Written};
 use crate::sim::dice::Dice;
+use crate::soak::availability::AvailabilityProbe;
 use crate::soak::checks::Checks;
 use crate::soak::faults::FaultInjector;
-use crate::soak::gateways::Gateways;
 use crate::soak::final_checks::FinalChecks;
+use crate::soak::gateways::Gateways;
 use crate::soak::locks::Locks;
 use crate::soak::machines::Machines;
-use crate::soak::availability::AvailabilityProbe;
 use crate::soak::report::Report;
 use crate::soak::resource_usage::ResourceUsage;
 
@@ -147,7 +147,8 @@ fn round(machines: &mut Machines, injector: &mut FaultInjector<'_>, number: u64)
     let transfers = Transfers::open(&machines.cluster);
     let gateways = machines.gateways(number);
     let checks = machines.check(injector.time());
-    let (is_over, progress, availability) = (AtomicBool::new(false), Progress::default(), AvailabilityProbe::new());
+    let (is_over, progress, availability) =
+        (AtomicBool::new(false), Progress::default(), AvailabilityProbe::new());
     let mut causal = None;
     let (written, told, locks) = thread::scope(|scope| {
         let end = RoundEndGuard(&is_over);

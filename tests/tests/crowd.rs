@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use tests::sim::large_cluster::{self, DetectionResults};
 use tests::sim::lab::Lab;
+use tests::sim::large_cluster::{self, DetectionResults};
 
 /// The run itself fails if a hung member, a partition or a one-way link is not found in time.
 fn run(lab: Lab, members: usize) -> DetectionResults {
-    let figures = large_cluster::run(lab, members, 1).unwrap_or_else(|it| panic!("{members}: {it:?}"));
+    let figures =
+        large_cluster::run(lab, members, 1).unwrap_or_else(|it| panic!("{members}: {it:?}"));
     assert_eq!((figures.lossy.0.closed, figures.paused.closed), (0, 0), "{members}: {figures}");
     figures
 }

@@ -14,7 +14,7 @@ use common::invitation::{Invitation, Verifier};
 use common::modes::Mode;
 use common::node::Input;
 use common::time::Time;
-use tests::host::{Host, HeartbeatTiming, Setup};
+use tests::host::{HeartbeatTiming, Host, Setup};
 use tests::sim::dice::Dice;
 
 const SETUP: Setup = Setup {

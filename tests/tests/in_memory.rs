@@ -19,7 +19,7 @@ use common::protocol::{Answer, Outbox, Protocol, RequestId};
 use common::raft::Raft;
 use common::storage::snapshot::Content;
 use common::time::Time;
-use tests::host::{Host, HeartbeatTiming, Setup, key_of};
+use tests::host::{HeartbeatTiming, Host, Setup, key_of};
 use tests::sim::dice::Dice;
 
 const BEAT: Duration = Duration::from_millis(100);

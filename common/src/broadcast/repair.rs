@@ -63,7 +63,9 @@ impl Replica {
                 return;
             }
         }
-        let Some(RepairProgress { request, from, changed, .. }) = self.sync.repair.take() else { return };
+        let Some(RepairProgress { request, from, changed, .. }) = self.sync.repair.take() else {
+            return;
+        };
         effects.observe(Event::Repair { changed });
         if let Some(request) = request {
             let reply = Reply::Sync(Synced { from, changed, differing: None });

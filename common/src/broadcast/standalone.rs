@@ -5,7 +5,7 @@ use std::convert::Infallible;
 
 use crate::broadcast::message::Message;
 use crate::broadcast::store::Store;
-use crate::broadcast::{Effects, ReplicaWithMembership, Replica};
+use crate::broadcast::{Effects, Replica, ReplicaWithMembership};
 use crate::cluster::hello::Hello;
 use crate::cluster::joining::Welcome;
 use crate::cluster::members::Member;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::broadcast::message::Message;
 use crate::broadcast::{Effects, Replica};
-use crate::cluster::membership::{MembershipAction, MembershipGossip, Membership};
+use crate::cluster::membership::{Membership, MembershipAction, MembershipGossip};
 use crate::identity::NodeId;
 use crate::ops::request::Request;
 use crate::ops::served::MembershipOp;
@@ -116,8 +116,12 @@ impl ReplicaWithMembership<'_> {
         for action in self.membership.take_actions() {
             match action {
                 MembershipAction::Send(to, gossip) => effects.send(to, message_of(gossip)),
-                MembershipAction::SendEach(to, gossip) => effects.send_each(&to, message_of(gossip)),
-                MembershipAction::KeepAlive(to) => effects.send_early(Recipients::Each(to), STILL_SAVING),
+                MembershipAction::SendEach(to, gossip) => {
+                    effects.send_each(&to, message_of(gossip))
+                }
+                MembershipAction::KeepAlive(to) => {
+                    effects.send_early(Recipients::Each(to), STILL_SAVING)
+                }
                 MembershipAction::Disconnect(peer) => effects.disconnect(peer),
                 MembershipAction::Observe(event) => effects.observe(event),
                 MembershipAction::Verify(node, key, address) => {
@@ -125,7 +129,9 @@ impl ReplicaWithMembership<'_> {
                 }
                 MembershipAction::MakeKey => effects.task(Task::MakeKey),
                 MembershipAction::Retire => effects.task(Task::Retire),
-                MembershipAction::Notify(now, event) => self.replica.on_membership_event(now, event, effects),
+                MembershipAction::Notify(now, event) => {
+                    self.replica.on_membership_event(now, event, effects)
+                }
             }
         }
     }

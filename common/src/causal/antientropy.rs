@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use crate::causal::message::{Message, SyncChunk};
 use crate::causal::record::Step;
-use crate::causal::staged_state::{StagedState, MergedChunk};
+use crate::causal::staged_state::{MergedChunk, StagedState};
 use crate::causal::trace_events::held_of;
 use crate::causal::write::Write;
 use crate::causal::{Causal, Effects};

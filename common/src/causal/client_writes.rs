@@ -6,9 +6,9 @@ use std::time::Duration;
 use crate::access::Actor;
 use crate::causal::prefix_deletion::DELETIONS_MAX;
 use crate::causal::read::SIBLINGS_BYTES_MAX;
-use crate::causal::write_receipt::{WriteEffect, WriteReceipt};
 use crate::causal::version::Version;
 use crate::causal::write::{LAMPORT_MAX, REPLACES_MAX, Tagged, Write};
+use crate::causal::write_receipt::{WriteEffect, WriteReceipt};
 use crate::causal::{Causal, Effects, hybrid, resolver};
 use crate::clock::Dot;
 use crate::clock::context::Context;
@@ -167,7 +167,8 @@ impl Causal {
             }) => {
                 let held = self.store.get(&key);
                 let basis = basis_of(context.as_ref());
-                let change = KeyChange::of(key.clone(), None, held, basis, is_seen(context.as_ref()));
+                let change =
+                    KeyChange::of(key.clone(), None, held, basis, is_seen(context.as_ref()));
                 return Ok(Some(self.delete_one(now, job, change, effects)));
             }
             CausalWrite::Delete(keys::Delete {
@@ -268,7 +269,13 @@ impl Causal {
     }
 
     /// Removes versions, if there are any.
-    fn delete_one(&mut self, now: Time, job: &WriteRequest, change: KeyChange, effects: &mut Effects) -> WriteOutcome {
+    fn delete_one(
+        &mut self,
+        now: Time,
+        job: &WriteRequest,
+        change: KeyChange,
+        effects: &mut Effects,
+    ) -> WriteOutcome {
         if change.replaces.is_empty() {
             return (WriteReceipt::new(WriteEffect::Deleted(0), self.lamport), None);
         }
@@ -304,7 +311,10 @@ impl Causal {
         let (created, writes) = (created.unwrap_or(lamport), (writes + 1).min(LAMPORT_MAX));
         assert!(lamport <= LAMPORT_MAX, "the clock is spent; what moves it is bounded");
         let counter = self.clock.get(own) + 1;
-        let added = self.clock.iter().filter(|dot| dot.node != own && !self.last_write_clock.contains(*dot));
+        let added = self
+            .clock
+            .iter()
+            .filter(|dot| dot.node != own && !self.last_write_clock.contains(*dot));
         let past: Vec<Dot> = added.collect();
         past.iter().for_each(|dot| self.last_write_clock.advance(*dot));
         let walls = self.peers.keys().filter_map(|peer| self.wall_ms_of(*peer, now));

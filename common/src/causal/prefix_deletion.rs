@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 
 use crate::access::Actor;
-use crate::causal::write_receipt::{WriteEffect, WriteReceipt};
 use crate::causal::client_writes::{WriteOrigin, WriteRequest};
 use crate::causal::store::Store;
 use crate::causal::write::Write;
+use crate::causal::write_receipt::{WriteEffect, WriteReceipt};
 use crate::causal::{Causal, Effects};
 use crate::clock::Dot;
 use crate::clock::context::Context;
@@ -65,7 +65,12 @@ impl CausalDeletions {
 }
 
 impl Causal {
-    pub(super) fn begin_deletion(&mut self, job: &WriteRequest, prefix: String, context: Option<Context>) {
+    pub(super) fn begin_deletion(
+        &mut self,
+        job: &WriteRequest,
+        prefix: String,
+        context: Option<Context>,
+    ) {
         let (behind, deleted, last) = (None, 0, None);
         let store = self.store.clone();
         let all = &mut self.deletions.all;
@@ -149,7 +154,10 @@ impl Causal {
             context.iter_mut().for_each(|context| context.wait_for(&self.clock));
             // Others may have written the key since then.
             let revision = last.map_or(self.lamport, |(_, revision)| revision);
-            let done = (WriteReceipt::new(WriteEffect::Deleted(deleted), revision), last.map(|(dot, _)| dot));
+            let done = (
+                WriteReceipt::new(WriteEffect::Deleted(deleted), revision),
+                last.map(|(dot, _)| dot),
+            );
             self.answer_when_acknowledged(request, acks, done, context, effects);
             self.parked.wake(request.connection);
         } else {

@@ -9,8 +9,8 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 use crate::causal::Causal;
 use crate::causal::hybrid::HybridClock;
 use crate::causal::log::Log;
-use crate::causal::record::{Record, Step};
 use crate::causal::persistence::{SnapshotSchedule, UnsavedSteps};
+use crate::causal::record::{Record, Step};
 use crate::causal::snapshot::Snapshot;
 use crate::causal::store::Store;
 use crate::causal::write::Write;
@@ -178,7 +178,12 @@ impl Causal {
     }
 
     /// Repeats a step. `None` if that is not possible.
-    fn replay(&mut self, log_ms: u64, step: &Step, transfer: &mut Option<ReplayedTransfer>) -> Option<()> {
+    fn replay(
+        &mut self,
+        log_ms: u64,
+        step: &Step,
+        transfer: &mut Option<ReplayedTransfer>,
+    ) -> Option<()> {
         match step {
             Step::Apply(write) => {
                 let is_next = self.clock.get(write.dot.node) + 1 == write.dot.counter;

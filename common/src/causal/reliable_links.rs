@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::causal::message::{Ack, BEYOND_MAX, Beat, Message};
-use crate::causal::peer::{FLIGHT_BYTES_MAX, CausalPeer};
+use crate::causal::peer::{CausalPeer, FLIGHT_BYTES_MAX};
 use crate::causal::write::{WRITE_BYTES_MAX, Write};
 use crate::causal::{Causal, Effects, Timer};
 use crate::clock::{Dot, VectorClock};

@@ -1,9 +1,9 @@
 //! Checks whether a request can be carried out, and whether it already was.
 
 use crate::causal::Causal;
-use crate::causal::write_receipt::{WriteEffect, WriteReceipt};
 use crate::causal::client_writes::{WriteOutcome, WriteRequest};
 use crate::causal::resolver;
+use crate::causal::write_receipt::{WriteEffect, WriteReceipt};
 use crate::key::Key;
 use crate::kv::outcome::Outcome;
 use crate::kv::session::{Known, forgotten, too_many_clients};

@@ -70,7 +70,7 @@ impl Content for Snapshot {
         self.position
     }
 
-    fn frames(&self) -> impl Iterator<CausalSnapshotItem = Vec<u8>> {
+    fn frames(&self) -> impl Iterator<Item = Vec<u8>> {
         let head = CausalSnapshotHead {
             position: self.position,
             clock: self.clock.clone(),
@@ -85,7 +85,10 @@ impl Content for Snapshot {
         let versions = keys.flat_map(|(key, all)| all.iter().map(move |version| (key, version)));
         let versions = versions.map(|(key, version)| CausalSnapshotItem::Version(key, version));
         let sessions = self.sessions.rows().map(CausalSnapshotItem::Session);
-        snapshot::frames(head, self.log.iter().map(CausalSnapshotItem::Write).chain(versions).chain(sessions))
+        snapshot::frames(
+            head,
+            self.log.iter().map(CausalSnapshotItem::Write).chain(versions).chain(sessions),
+        )
     }
 
     fn read(input: &mut impl Read) -> Result<Self, SnapshotError> {

@@ -3,11 +3,11 @@
 //! Ids such as `L2` and `L18` refer to the cases in `spec/PROPERTIES.md`; tests quote the
 //! requirement.
 
-mod requests;
 mod bounds;
 mod clients;
 mod links;
 mod order;
+mod requests;
 mod transfers;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -49,7 +49,9 @@ impl Causal {
     ) {
         // A repeated question must be answered from the same state, or not at all: parts of
         // different states must not be mixed.
-        if let Some(pinned) = self.pinned_states.get_mut(&from).filter(|pinned| pinned.session == session) {
+        if let Some(pinned) =
+            self.pinned_states.get_mut(&from).filter(|pinned| pinned.session == session)
+        {
             (pinned.requested_at, pinned.beat) = (now, self.beats);
             effects.send(from, pinned.tree());
             return;
@@ -67,7 +69,15 @@ impl Causal {
         }
         let (clock, lamport, store) = (self.clock.clone(), self.lamport, self.store.clone());
         let buckets = BucketSet::default();
-        let pinned = PinnedState { session, clock, lamport, store, buckets, requested_at: now, beat: self.beats };
+        let pinned = PinnedState {
+            session,
+            clock,
+            lamport,
+            store,
+            buckets,
+            requested_at: now,
+            beat: self.beats,
+        };
         effects.observe(CausalEvent::GiveState { to: from, session });
         self.note_traced();
         effects.send(from, pinned.tree());
@@ -131,7 +141,9 @@ impl Causal {
     /// was sent after the last answer, that answer is still under way, and the member can't ask
     /// yet.
     pub(super) fn await_delivery_to(&mut self, now: Time, member: NodeId, beat: u64) {
-        if let Some(pinned) = self.pinned_states.get_mut(&member).filter(|pinned| beat <= pinned.beat) {
+        if let Some(pinned) =
+            self.pinned_states.get_mut(&member).filter(|pinned| beat <= pinned.beat)
+        {
             pinned.requested_at = now;
         }
     }

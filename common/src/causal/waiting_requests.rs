@@ -171,7 +171,8 @@ impl Causal {
                 self.parked.due.insert(id);
                 break;
             }
-            let ParkedRequest { call, deadline, .. } = self.parked.take(id).expect("it was just seen");
+            let ParkedRequest { call, deadline, .. } =
+                self.parked.take(id).expect("it was just seen");
             self.carry_out(now, id, call, deadline, effects);
             if !self.steps.have_space() {
                 break;

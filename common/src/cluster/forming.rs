@@ -28,11 +28,11 @@
 //!
 //! - A seed forgets the candidates when it restarts. That matters only if they are not seeds.
 
-mod wait_reason;
 mod discovery_round;
+mod wait_reason;
 
-pub use wait_reason::WaitReason;
 pub use discovery_round::{ProbeResult, Round};
+pub use wait_reason::WaitReason;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -202,7 +202,9 @@ impl Forming {
 
     /// Checks that this node may create a cluster, after a round that has found none.
     fn check(&self, round: &Round) -> Result<(), WaitReason> {
-        if let Some((_, info)) = round.node_infos().find(|(_, it)| it.standing == FormingState::Joining) {
+        if let Some((_, info)) =
+            round.node_infos().find(|(_, it)| it.standing == FormingState::Joining)
+        {
             return Err(WaitReason::Joining(info.name.clone()));
         }
         match round.intent() {
@@ -220,7 +222,8 @@ impl Forming {
             (round.card(), first.ok_or_else(|| WaitReason::Init(round.silent_seed()))?);
         let node_infos = || round.node_infos().map(|(_, info)| info).chain([own]);
         let hash = Some(self.initial_hash());
-        if let Some(info) = node_infos().find(|it| self.initial.contains(&it.name) && it.initial != hash)
+        if let Some(info) =
+            node_infos().find(|it| self.initial.contains(&it.name) && it.initial != hash)
         {
             return Err(WaitReason::OtherList(info.name.clone()));
         }

@@ -15,9 +15,9 @@
 //! | `version` | the version of a cluster without a log |
 
 mod admission;
+mod key_rotation;
 mod links;
 mod removal;
-mod key_rotation;
 mod version;
 
 use std::sync::Arc;

@@ -56,7 +56,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::probing::link::{ProbedLink, PendingSend, SuspicionSpread};
+use crate::cluster::probing::link::{PendingSend, ProbedLink, SuspicionSpread};
 use crate::config::Config;
 use crate::identity::NodeId;
 use crate::time::{Time, millis};
@@ -242,7 +242,9 @@ impl Prober {
             self.carried.retain(|(_, suspect)| *suspect != from);
             self.unhealthy = match spread {
                 SuspicionSpread::Nobody => self.unhealthy.saturating_sub(1),
-                SuspicionSpread::Helpers | SuspicionSpread::All => UNHEALTHY_MAX.min(self.unhealthy + 1),
+                SuspicionSpread::Helpers | SuspicionSpread::All => {
+                    UNHEALTHY_MAX.min(self.unhealthy + 1)
+                }
                 SuspicionSpread::Known => self.unhealthy,
             };
         }
@@ -371,7 +373,8 @@ impl Prober {
             return found;
         }
         to_all.iter().for_each(|node| self.carry(now, *node));
-        let mut recipients: Vec<_> = self.links.values_mut().filter(|it| !it.is_overdue()).collect();
+        let mut recipients: Vec<_> =
+            self.links.values_mut().filter(|it| !it.is_overdue()).collect();
         recipients.sort_by_key(|link| Reverse(link.heard()));
         for (position, link) in recipients.into_iter().enumerate() {
             let requests = to_helpers.iter().copied().filter(|_| position < HELPERS_MAX);

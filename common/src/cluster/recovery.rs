@@ -23,7 +23,7 @@ use std::str::FromStr;
 use crate::cluster::members::Member;
 #[doc(hidden)]
 pub use crate::cluster::recovery::election_forecast::History;
-use crate::cluster::recovery::election_forecast::{ElectionView, ElectionForecast};
+use crate::cluster::recovery::election_forecast::{ElectionForecast, ElectionView};
 use crate::cluster::survey::{Knowledge, Response, Survey, listed};
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::term::{EntryId, Index, Term};
@@ -191,7 +191,10 @@ impl Plan {
         survey: &Survey,
         summaries: &[LogSummary],
     ) -> Self {
-        Self::of(&RecoveryEvidence::new(own, Some(history), survey, summaries), !summaries.is_empty())
+        Self::of(
+            &RecoveryEvidence::new(own, Some(history), survey, summaries),
+            !summaries.is_empty(),
+        )
     }
 
     fn of(evidence: &RecoveryEvidence<'_>, has_summaries: bool) -> Self {
@@ -374,7 +377,10 @@ impl<'a> RecoveryEvidence<'a> {
         if last > self.newest.last {
             return Some(Objection::MajorityLeft { left, newer: Some(survivor.clone()) });
         }
-        match self.history.map_or(ElectionForecast::Elects, |it| ElectionForecast::of(&self.electors(it))) {
+        match self
+            .history
+            .map_or(ElectionForecast::Elects, |it| ElectionForecast::of(&self.electors(it)))
+        {
             ElectionForecast::Elects => Some(Objection::MajorityLeft { left, newer: None }),
             ElectionForecast::Depends(ids) => {
                 let behind = self.newest.names().filter(|(id, _)| ids.contains(id));

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use crate::causal::Causal;
 use crate::cluster::hello::Hello;
-use crate::cluster::probing::{HEARTBEAT_MEMBERS_MAX, OutgoingProbe, Probe, Prober, TrafficKind, VERSION};
+use crate::cluster::probing::{
+    HEARTBEAT_MEMBERS_MAX, OutgoingProbe, Probe, Prober, TrafficKind, VERSION,
+};
 use crate::identity::NodeId;
 use crate::node::{Message, Node};
 use crate::protocol::{Effects, Recipients};

@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 
-use crate::broadcast::{self, Broadcast, Pair};
+use crate::broadcast::{self, Broadcast, ReplicaWithMembership};
 use crate::causal::{self, Causal};
 use crate::cluster::membership::Membership;
 use crate::identity::NodeId;
@@ -101,11 +101,14 @@ impl Node {
     pub(super) fn with_broadcast<T>(
         &mut self,
         effects: &mut Effects<Self>,
-        step: impl FnOnce(&mut Pair<'_>, &mut Effects<Broadcast>) -> T,
+        step: impl FnOnce(&mut ReplicaWithMembership<'_>, &mut Effects<Broadcast>) -> T,
     ) -> T {
         let (mode, founder) = (self.config.mode, self.founder);
         let record = |broadcast| Record::Identity(Box::new(Identity { broadcast, mode, founder }));
-        let mut pair = Pair { membership: &mut self.membership, replica: &mut self.broadcast };
+        let mut pair = ReplicaWithMembership {
+            membership: &mut self.membership,
+            replica: &mut self.broadcast,
+        };
         let (result, changes) = effects.nested(
             Message::Broadcast,
             record,

@@ -28,8 +28,9 @@ impl Raft {
     pub(crate) fn configuration_history(&self) -> Vec<(EntryId, ConfigurationMembers)> {
         let base = self.log.base();
         let later = self.configurations.between(base.index, self.log.last().index).into_iter();
-        let later =
-            later.filter_map(|(index, it)| Some((self.log.id_at(index)?, ConfigurationMembers::from(&it))));
+        let later = later.filter_map(|(index, it)| {
+            Some((self.log.id_at(index)?, ConfigurationMembers::from(&it)))
+        });
         [(base, ConfigurationMembers::from(self.configurations.at(base.index)))]
             .into_iter()
             .chain(later)

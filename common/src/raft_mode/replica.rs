@@ -560,7 +560,10 @@ impl Replica {
 
     pub(super) fn upgrade(&self) -> UpgradeReadiness {
         let members = self.raft.configuration().members();
-        UpgradeReadiness::of(self.raft.version(), members.map(|(id, it)| (&it.name, self.version_of(id))))
+        UpgradeReadiness::of(
+            self.raft.version(),
+            members.map(|(id, it)| (&it.name, self.version_of(id))),
+        )
     }
 
     /// The newest version that a member knows; `None` if it is not connected.

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::host::{Host, HeartbeatTiming, Setup, key_of};
+use crate::host::{HeartbeatTiming, Host, Setup, key_of};
 use common::access::{Actor, User};
 use common::cluster::hello::{Hello, PROTOCOL, Purpose};
 use common::cluster::joining::{Reception, Welcome};

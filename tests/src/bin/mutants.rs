@@ -118,7 +118,9 @@ fn day() -> usize {
 
 /// Some of those that take no minutes.
 fn sample(mut mutants: Vec<Mutant>, count: usize, seed: usize) -> Vec<Mutant> {
-    let is_short = |check: &MutantCheck| matches!(check, MutantCheck::Simulation { .. } | MutantCheck::Test(_));
+    let is_short = |check: &MutantCheck| {
+        matches!(check, MutantCheck::Simulation { .. } | MutantCheck::Test(_))
+    };
     mutants.retain(|mutant| mutant.checks.iter().all(is_short));
     let first = seed.wrapping_mul(count) % mutants.len().max(1);
     mutants.rotate_left(first);
@@ -356,7 +358,9 @@ fn hold_traces(tree: &Path, lab: &str, seeds: u64) -> io::Result<MutantVerdict> 
     let location = told.lines().find_map(|line| line.strip_prefix("REJECTED at "));
     match (output.status.code(), location) {
         (Some(0), _) => Ok(MutantVerdict::Passed),
-        (_, Some(location)) => Ok(MutantVerdict::Failed(format!("trace of {location}, of {seeds}"))),
+        (_, Some(location)) => {
+            Ok(MutantVerdict::Failed(format!("trace of {location}, of {seeds}")))
+        }
         (_, None) => Err(io::Error::other(told)),
     }
 }

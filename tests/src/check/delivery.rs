@@ -66,7 +66,12 @@ impl Check for DeliveryCheck {
 }
 
 impl DeliveryCheck {
-    fn take(&mut self, node: NodeId, from: NodeId, reached: DeliveryPositions) -> Result<(), String> {
+    fn take(
+        &mut self,
+        node: NodeId,
+        from: NodeId,
+        reached: DeliveryPositions,
+    ) -> Result<(), String> {
         match self.taken.insert((node, from), reached) {
             Some(before) if before >= reached => {
                 Err(format!("it takes {reached:?} of {from} after {before:?}"))

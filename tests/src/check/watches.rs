@@ -47,7 +47,8 @@ impl Check for WatchWithoutGap {
         for input in batch.inputs {
             self.note(batch.node, input);
         }
-        let (mut applied, mut told) = (AppliedWrites::of(batch), BTreeMap::<RequestId, usize>::new());
+        let (mut applied, mut told) =
+            (AppliedWrites::of(batch), BTreeMap::<RequestId, usize>::new());
         for (id, answer) in &batch.outbox.answers {
             let watch_key = (batch.node, *id);
             let begun = matches!(answer, Answer::Reply(_, Ok(Reply::Watch(_))));

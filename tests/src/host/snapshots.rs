@@ -7,7 +7,7 @@ use common::raft_mode::snapshot::Snapshot;
 use common::storage::snapshot::{Content, HEADER_BYTES, Kind};
 use common::storage::{Disk, Owner};
 
-use super::{Host, Process, State};
+use super::{Host, NodeProcess, State};
 
 impl Host {
     fn owner(&mut self) -> Owner {
@@ -63,7 +63,7 @@ impl Host {
         else {
             panic!("the node was read from its disk")
         };
-        let Process { node, mut storage, .. } = *process;
+        let NodeProcess { node, mut storage, .. } = *process;
         let snapshot = node.into_survivor_of(survey).expect("it is a member");
         let bytes: Vec<u8> = header.into_iter().chain(snapshot.frames().flatten()).collect();
         self.state = State::Down(std::mem::take(storage.disk_mut()));

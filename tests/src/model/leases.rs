@@ -7,7 +7,7 @@ use common::kv::outcome::{Outcome, Refused};
 use common::ops::locks::{Claimant, Lock};
 use common::ops::watching::EventKind;
 
-use super::{ModelOutcome, Model, ModelLease};
+use super::{Model, ModelLease, ModelOutcome};
 
 /// From one name of a lease to the next that is tried.
 const NAME_STEP: u64 = 0x9e37_79b9_7f4a_7c15;

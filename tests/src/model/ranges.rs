@@ -10,7 +10,7 @@ use common::ops::scan::{DeleteRange, Scan, Sort};
 use common::ops::span::Span;
 use common::ops::transaction::{Assign, Comparison, Step, Transaction};
 
-use super::{ModelOutcome, Keys, Model};
+use super::{Keys, Model, ModelOutcome};
 
 /// A step to do, or the outcome of a nested transaction's conditions.
 type ChosenStep<'a> = Result<&'a Step, StepOutcome>;
@@ -46,7 +46,11 @@ impl Model {
         Ok(Outcome::RangeDeleted { deleted, previous, revision: self.revision() })
     }
 
-    fn choose<'a>(&self, it: &'a Transaction, path: &mut Vec<ChosenStep<'a>>) -> Result<bool, Refused> {
+    fn choose<'a>(
+        &self,
+        it: &'a Transaction,
+        path: &mut Vec<ChosenStep<'a>>,
+    ) -> Result<bool, Refused> {
         let mut succeeded = true;
         for comparison in &it.compares {
             succeeded = succeeded && self.holds_for_all(comparison)?;

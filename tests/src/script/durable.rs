@@ -23,9 +23,9 @@
 //! script does not depend on timers, as long as only one node can win an election during `live`.
 
 mod clients;
-mod transcript;
-mod network;
 mod harness;
+mod network;
+mod transcript;
 
 use std::error::Error;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The environment of a script: its hosts, and the messages in flight between them.
 
-mod link;
 mod inspect;
+mod link;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -22,7 +22,7 @@ use common::value::Value;
 
 use crate::check::{Checks, Network, convergence};
 use crate::describe::Names;
-use crate::host::{Host, HeartbeatTiming, Setup};
+use crate::host::{HeartbeatTiming, Host, Setup};
 
 /// The pace of scripts: round numbers.
 const TIMING: HeartbeatTiming = HeartbeatTiming {
@@ -277,7 +277,12 @@ impl BroadcastHarness {
     }
 
     /// One commit of one node, judged and told.
-    fn step(&mut self, name: &str, inputs: Vec<common::node::Input>, verbosity: Verbosity) -> ScriptOutput {
+    fn step(
+        &mut self,
+        name: &str,
+        inputs: Vec<common::node::Input>,
+        verbosity: Verbosity,
+    ) -> ScriptOutput {
         let host = self.hosts.get_mut(name).ok_or("there is no such node")?;
         if host.node().is_none() {
             return Err(format!("{name} is down").into());

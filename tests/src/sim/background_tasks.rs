@@ -9,8 +9,8 @@ use common::protocol::Input;
 use common::storage::is_full;
 use common::storage::snapshot::Content;
 
-use super::network::Packet;
 use super::credentials::HIDEOUT;
+use super::network::Packet;
 use super::world::{ScheduledEvent, World};
 use crate::host::key_of;
 
@@ -87,8 +87,12 @@ impl World {
             return;
         }
         match work {
-            BackgroundTask::Write(Snapshot::Raft(snapshot)) => self.write_snapshot(index, &*snapshot),
-            BackgroundTask::Write(Snapshot::Causal(snapshot)) => self.write_snapshot(index, &*snapshot),
+            BackgroundTask::Write(Snapshot::Raft(snapshot)) => {
+                self.write_snapshot(index, &*snapshot)
+            }
+            BackgroundTask::Write(Snapshot::Causal(snapshot)) => {
+                self.write_snapshot(index, &*snapshot)
+            }
             BackgroundTask::Send(to) => self.send_snapshot(index, to),
             BackgroundTask::Receive { sender, life, clock, frames } => {
                 self.machines[index].host.hear(clock);
@@ -118,7 +122,11 @@ impl World {
             Ok(()) => self.give(index, Input::written(C::KIND, Some(snapshot.mark()))),
             Err(error) if is_full(&error) => {
                 let pause = self.profile.pace.election_timeout;
-                self.later(index, pause, BackgroundTask::Tell(Box::new(Input::written(C::KIND, None))));
+                self.later(
+                    index,
+                    pause,
+                    BackgroundTask::Tell(Box::new(Input::written(C::KIND, None))),
+                );
             }
             Err(_) => self.crash(index, false),
         }

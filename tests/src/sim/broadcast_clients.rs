@@ -78,7 +78,8 @@ impl World {
 
     fn connect_client(&mut self, client: usize) {
         if self.is_connected(client) {
-            let BroadcastClient { machine, connection, sequence, .. } = self.clients.sessions[client];
+            let BroadcastClient { machine, connection, sequence, .. } =
+                self.clients.sessions[client];
             for sequence in 1..=sequence {
                 self.give(machine, Input::Abandoned(RequestId { connection, sequence }));
             }

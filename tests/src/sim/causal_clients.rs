@@ -216,7 +216,12 @@ impl World {
     }
 
     /// Does what the library says, unless the client is stopped.
-    fn follow_causal_step(&mut self, session: usize, open: OpenCausalCall, step: Option<Step<IgnoredAny>>) {
+    fn follow_causal_step(
+        &mut self,
+        session: usize,
+        open: OpenCausalCall,
+        step: Option<Step<IgnoredAny>>,
+    ) {
         let mut pause = self.dice.about(self.profile.operations);
         match step {
             Some(Step::Retry(after)) if self.dice.chance(0.9) => {
@@ -236,7 +241,8 @@ impl World {
         answer: &Answer,
     ) -> Result<(), Violation> {
         let life = self.machines[index].life;
-        let is_it = |open: &OpenCausalCall| open.machine == index && open.server == Some((life, id));
+        let is_it =
+            |open: &OpenCausalCall| open.machine == index && open.server == Some((life, id));
         let mut all = self.sessions.all.iter();
         let found = all.position(|session| session.open.as_ref().is_some_and(is_it));
         let (Some(session), Answer::Reply(_, outcome)) = (found, answer) else { return Ok(()) };

@@ -113,7 +113,8 @@ impl World {
         } else {
             self.dice.between(Duration::ZERO, self.profile.sync_max)
         };
-        self.event_queue.put(self.now + took, ScheduledEvent::Synced { index, life: machine.life, group });
+        self.event_queue
+            .put(self.now + took, ScheduledEvent::Synced { index, life: machine.life, group });
         true
     }
 

@@ -66,10 +66,14 @@ impl World {
             SimulatedFault::Transfer => self.profile.transfers,
             SimulatedFault::RetireDaemon => self.profile.retirements,
             // The specifications that traces are held against know neither.
-            SimulatedFault::Intrude | SimulatedFault::RotateKey if self.recorder.is_tracing() => None,
+            SimulatedFault::Intrude | SimulatedFault::RotateKey if self.recorder.is_tracing() => {
+                None
+            }
             SimulatedFault::Intrude => Some(self.profile.pace.election_timeout / 2),
             SimulatedFault::RotateKey => Some(self.profile.pace.election_timeout * 4),
-            SimulatedFault::Reunite | SimulatedFault::Resume(_) | SimulatedFault::FreeDisk(_) => None,
+            SimulatedFault::Reunite | SimulatedFault::Resume(_) | SimulatedFault::FreeDisk(_) => {
+                None
+            }
         };
         if let Some(period) = period {
             let at = self.now + self.dice.about(period);
@@ -84,7 +88,9 @@ impl World {
         let victim = self.dice.below(self.machines.len());
         match fault {
             SimulatedFault::Break => self.break_connection(),
-            SimulatedFault::Crash if self.machines[victim].is_up() => self.crash_for_a_while(victim),
+            SimulatedFault::Crash if self.machines[victim].is_up() => {
+                self.crash_for_a_while(victim)
+            }
             SimulatedFault::Crash => {}
             SimulatedFault::FailDisk => {
                 let when = self.dice.pick(&[DiskFailure::Before, DiskFailure::After]);

@@ -15,7 +15,7 @@ use common::key::Key;
 use common::ops::request::Request;
 
 use super::lab::Lab;
-use network::{TrafficCounts, LargeCluster, id_of};
+use network::{LargeCluster, TrafficCounts, id_of};
 
 /// How long each of the scenes lasts that count messages or mistakes.
 const SCENE: Duration = Duration::from_secs(10);

@@ -23,9 +23,9 @@ use common::ops::request::{Call, Request};
 use common::protocol::{Answer, RequestId};
 use common::time::{Time, millis};
 
+use super::machine::Clock;
 use super::raft_clients::{CALLERS, lost, policy};
 use super::txn_and_lease_requests::LEASES;
-use super::machine::Clock;
 use super::world::{ScheduledEvent, World};
 use crate::check::raft::leases::LeaseBelief;
 use link::HolderConnection;
@@ -224,11 +224,21 @@ impl LeaseHolder {
         let policy = policy(self.seed);
         let attempts = Attempts::new(now, call, now + policy.timeout, policy, &mut self.ids);
         let attempts = attempts.with_patience(Patience::Lasting);
-        HolderPhase::Granting(Box::new(GrantingLease { attempts, first_sent: now, due: now, is_open: false }))
+        HolderPhase::Granting(Box::new(GrantingLease {
+            attempts,
+            first_sent: now,
+            due: now,
+            is_open: false,
+        }))
     }
 
     /// Returns `None` if there is no lease to keep.
-    fn grant(&mut self, mut it: Box<GrantingLease>, now: Time, world: &mut World) -> Option<HolderPhase> {
+    fn grant(
+        &mut self,
+        mut it: Box<GrantingLease>,
+        now: Time,
+        world: &mut World,
+    ) -> Option<HolderPhase> {
         let mut sent = Ok(());
         if !it.is_open && now >= it.due {
             let (call, due) = it.attempts.next_call(now, None);
@@ -248,7 +258,8 @@ impl LeaseHolder {
                 let keep_alive = KeepAlive::new(it.first_sent, &granted, policy(self.seed));
                 let claim = world.dice.chance(0.7).then(|| self.claim(&granted, now, world));
                 let (reconnects, token, validity, done_at) = Default::default();
-                let keeping = KeepingLease { keep_alive, claim, reconnects, token, validity, done_at };
+                let keeping =
+                    KeepingLease { keep_alive, claim, reconnects, token, validity, done_at };
                 return self.keep(Box::new(keeping), now, world);
             }
             Step::Continue => it.due = now,
@@ -271,7 +282,12 @@ impl LeaseHolder {
     }
 
     /// Returns `None` if the holder has lost its lease, or no longer wants it.
-    fn keep(&mut self, mut it: Box<KeepingLease>, now: Time, world: &mut World) -> Option<HolderPhase> {
+    fn keep(
+        &mut self,
+        mut it: Box<KeepingLease>,
+        now: Time,
+        world: &mut World,
+    ) -> Option<HolderPhase> {
         let deadline = self.renew(&mut it, now, world);
         let lasts = match &mut it.validity {
             Some(validity) => validity.update(now, deadline),
@@ -290,13 +306,23 @@ impl LeaseHolder {
         None
     }
 
-    fn renew(&mut self, it: &mut KeepingLease, now: Time, world: &mut World) -> Result<Time, Error> {
+    fn renew(
+        &mut self,
+        it: &mut KeepingLease,
+        now: Time,
+        world: &mut World,
+    ) -> Result<Time, Error> {
         while self.lease_link.turn(&mut it.keep_alive, now, world)?.is_some() {}
         Ok(it.keep_alive.deadline())
     }
 
     /// Waits for the lock, if one is wanted, and then until enough of the lease is left.
-    fn acquire(&mut self, it: &mut KeepingLease, now: Time, world: &mut World) -> Result<(), Error> {
+    fn acquire(
+        &mut self,
+        it: &mut KeepingLease,
+        now: Time,
+        world: &mut World,
+    ) -> Result<(), Error> {
         if let Some(claim) = &mut it.claim {
             if it.reconnects != it.keep_alive.reconnects() {
                 it.reconnects = it.keep_alive.reconnects();

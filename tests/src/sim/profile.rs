@@ -126,8 +126,10 @@ impl Profile {
     /// Nothing but delays, short beside a heartbeat.
     fn calm(dice: &mut Dice) -> Self {
         let heartbeat_interval = dice.pick(&[100, 150, 200].map(Duration::from_millis));
-        let pace =
-            HeartbeatTiming { heartbeat_interval, election_timeout: heartbeat_interval * dice.pick(&[4, 5]) };
+        let pace = HeartbeatTiming {
+            heartbeat_interval,
+            election_timeout: heartbeat_interval * dice.pick(&[4, 5]),
+        };
         Self {
             machines: dice.pick(&[1, 2, 2, 3, 3, 3, 3, 4, 5]),
             pace,

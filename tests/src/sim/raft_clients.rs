@@ -20,7 +20,7 @@ use serde::de::IgnoredAny;
 
 use super::lab::Lab;
 use super::world::{ScheduledEvent, World};
-use crate::check::raft::clients::{ClientOperation, CallOutcome, RecordedCall};
+use crate::check::raft::clients::{CallOutcome, ClientOperation, RecordedCall};
 
 /// Clients that are there at the same time.
 pub(super) const CALLERS: usize = 5;
@@ -128,7 +128,13 @@ impl World {
             && let Some(call) = self.draw_at_bound()
         {
             let call = Call { id: Some(Id::Unsigned(1)), ..call };
-            return OpenRaftCall { recorded: None, call, attempts: None, server: None, is_cut_off: false };
+            return OpenRaftCall {
+                recorded: None,
+                call,
+                attempts: None,
+                server: None,
+                is_cut_off: false,
+            };
         }
         let (request, operation) = self.draw_question();
         let is_tagged = request.is_write() && self.dice.chance(self.profile.tagged);
@@ -145,7 +151,13 @@ impl World {
         });
         let recorded = operation.map(|operation| {
             let (invoked, outcome) = (self.now.0, CallOutcome::Nothing);
-            self.callers.recorded.push(RecordedCall { caller, operation, tag: None, invoked, outcome });
+            self.callers.recorded.push(RecordedCall {
+                caller,
+                operation,
+                tag: None,
+                invoked,
+                outcome,
+            });
             self.callers.recorded.len() - 1
         });
         self.statistics.operations += 1;
@@ -165,7 +177,9 @@ impl World {
             call = Call { timeout: call.timeout, ..next };
         }
         if let (Some(tag), Some(attempts)) = (&call.tag, &mut open.attempts) {
-            open.recorded.iter().for_each(|recorded| self.callers.recorded[*recorded].tag = Tag::of(tag));
+            open.recorded
+                .iter()
+                .for_each(|recorded| self.callers.recorded[*recorded].tag = Tag::of(tag));
             let other = self.draw_machine();
             if self.dice.chance(0.1) && begun(&self.machines[other]) {
                 // An attempt that the client has given up arrives at the same time.
@@ -250,7 +264,10 @@ impl World {
         match answer {
             Answer::Reply(header, Ok(reply)) if is_done => {
                 let (returned, revision, reply) = (self.now.0, header.revision, Box::new(reply));
-                self.hear(&open, CallOutcome::Reply { returned, server: (index, life), revision, reply });
+                self.hear(
+                    &open,
+                    CallOutcome::Reply { returned, server: (index, life), revision, reply },
+                );
             }
             Answer::Reply(_, Err(failure)) if is_done && failure.applied == Some(Applied::No) => {
                 self.hear(&open, CallOutcome::Failure);

@@ -13,8 +13,8 @@ use common::ops::request::{Call, Request};
 use common::protocol::Input;
 use common::value::Value;
 
-use super::lab::Lab;
 use super::faults::SimulatedFault;
+use super::lab::Lab;
 use super::world::{ScheduledEvent, World};
 
 /// Long names that are stored at once: more than what is left of the smallest log when its disk is

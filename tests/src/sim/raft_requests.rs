@@ -33,8 +33,13 @@ impl World {
                 (Request::put(key, value), Some(operation))
             }
             28..40 => self.draw_data(),
-            40..65 => (Request::get(key.clone(), read), Some(ClientOperation::Get { key, is_stale })),
-            65..75 => (Request::delete(Selection::Key(key.clone())), Some(ClientOperation::Delete { key })),
+            40..65 => {
+                (Request::get(key.clone(), read), Some(ClientOperation::Get { key, is_stale }))
+            }
+            65..75 => (
+                Request::delete(Selection::Key(key.clone())),
+                Some(ClientOperation::Delete { key }),
+            ),
             75..80 => {
                 let prefix = self.dice.pick(&["r/", "t/"]).to_owned();
                 let operation = ClientOperation::List { prefix: prefix.clone(), is_stale };

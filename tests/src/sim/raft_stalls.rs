@@ -49,8 +49,10 @@ impl World {
         let sound = self.dice.pick(&working);
         let holder = self.grant(sound, LIVENESS_TIMEOUT * 10)?;
         self.ask(sound, claim(holder))?;
-        let leases =
-            [(victim, self.grant(sound, SHORT_TTL)?), (sound, self.grant(sound, LIVENESS_TIMEOUT * 10)?)];
+        let leases = [
+            (victim, self.grant(sound, SHORT_TTL)?),
+            (sound, self.grant(sound, LIVENESS_TIMEOUT * 10)?),
+        ];
         let mut waiters = Vec::new();
         for (machine, lease) in leases {
             let claim = self.request(machine, claim(lease));
@@ -109,7 +111,11 @@ impl World {
     }
 
     /// Writes until enough is committed to fill the full disks.
-    fn write_through(&mut self, machine: usize, waiters: &mut [LockWaiter]) -> Result<(), Violation> {
+    fn write_through(
+        &mut self,
+        machine: usize,
+        waiters: &mut [LockWaiter],
+    ) -> Result<(), Violation> {
         let (count, bytes) = if self.profile.disk_full.is_some() { FILLING } else { (2, 0) };
         let revision = |world: &Self| {
             let raft_mode = world.machines[machine].host.node().and_then(Node::raft_mode);

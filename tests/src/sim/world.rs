@@ -11,26 +11,26 @@ use crate::describe::Names;
 use crate::host::{Host, Setup, StartError};
 use common::check::Violation;
 
-use super::event_queue::EventQueue;
-use super::raft_clients::RaftClients;
+use super::background_tasks::BackgroundTask;
 use super::broadcast_clients::BroadcastClients;
-use super::connect::Dial;
-use super::dice::Dice;
-use super::watch_clients::WatchClients;
-use super::gateways::Gateways;
-use super::lease_holders::LeaseHolders;
+use super::causal_clients::CausalClients;
 use super::checkers::ModeCheckers;
-use super::lab::Lab;
-use super::machine::{Clock, Machine};
+use super::connect::Dial;
+use super::credentials::Credentials;
+use super::dice::Dice;
+use super::event_queue::EventQueue;
 use super::faults::SimulatedFault;
+use super::gateways::Gateways;
+use super::lab::Lab;
+use super::lease_holders::LeaseHolders;
+use super::machine::{Clock, Machine};
 use super::network::{Arrival, Network};
 use super::profile::Profile;
+use super::raft_clients::RaftClients;
 use super::recorder::{Recorder, Recording};
-use super::causal_clients::CausalClients;
-use super::statistics::Statistics;
 use super::size_limits;
-use super::background_tasks::BackgroundTask;
-use super::credentials::Credentials;
+use super::statistics::Statistics;
+use super::watch_clients::WatchClients;
 
 /// Where peers reach a machine at first.
 const PORT: u64 = 7_101;
@@ -154,7 +154,11 @@ impl World {
             is_chaos: true,
             inquiries: BTreeMap::new(),
             findings: Vec::new(),
-            judge: ModeCheckers::new(lab, &profile, !is_storm && seed.is_multiple_of(MODELLED_EVERY)),
+            judge: ModeCheckers::new(
+                lab,
+                &profile,
+                !is_storm && seed.is_multiple_of(MODELLED_EVERY),
+            ),
             names: Names::default(),
             recorder: Recorder::new(recording),
             statistics: Statistics::default(),
@@ -267,7 +271,9 @@ impl World {
             ScheduledEvent::Arrived(arrival) => self.on_arrived(arrival),
             ScheduledEvent::Work { index, life, work } => self.go_on(index, life, work),
             ScheduledEvent::Operation => self.operate(),
-            ScheduledEvent::Turn(caller) if self.lab == Lab::Causal => self.take_causal_turn(caller),
+            ScheduledEvent::Turn(caller) if self.lab == Lab::Causal => {
+                self.take_causal_turn(caller)
+            }
             ScheduledEvent::Turn(caller) => self.take_turn(caller),
             ScheduledEvent::Follow(follower) => self.look_after_watch(follower),
             ScheduledEvent::Hold(holder) => self.wake_holder(holder)?,

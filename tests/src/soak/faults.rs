@@ -13,8 +13,8 @@ use common::ops::request::{Call, Request};
 use crate::cluster::causal;
 use crate::cluster::client::{key, text};
 use crate::sim::dice::Dice;
-use crate::soak::machines::{Machines, POWERED, SMALL};
 use crate::soak::availability::AvailabilityProbe;
+use crate::soak::machines::{Machines, POWERED, SMALL};
 use crate::soak::report::Report;
 use crate::soak::resource_usage::ResourceUsage;
 use crate::soak::{log_corruption, malformed_input, wait_until};
@@ -160,7 +160,12 @@ impl<'a> FaultInjector<'a> {
     }
 
     /// Injects faults until the time is over, and undoes them all.
-    pub fn go_on(&mut self, machines: &mut Machines, doors: &causal::Progress, availability: &AvailabilityProbe) {
+    pub fn go_on(
+        &mut self,
+        machines: &mut Machines,
+        doors: &causal::Progress,
+        availability: &AvailabilityProbe,
+    ) {
         let began = Instant::now();
         let mut targets = FaultTargets { machines, doors, availability };
         while began.elapsed() < self.time {

@@ -25,7 +25,13 @@ impl FinalChecks {
     /// # Panics
     ///
     /// If a promise was broken.
-    pub fn judge(&mut self, machines: &Machines, mut seen: RoundResults, faults: u64, report: &mut Report) {
+    pub fn judge(
+        &mut self,
+        machines: &Machines,
+        mut seen: RoundResults,
+        faults: u64,
+        report: &mut Report,
+    ) {
         machines.settle();
         let checked = seen.checks.judge();
         let through_gateways = seen.gateways.judge();

@@ -9,11 +9,11 @@
 mod causal;
 mod clients;
 mod disks;
-mod two_clusters;
-mod raft;
 mod harness;
-mod watchers;
 mod mixed_faults;
+mod raft;
+mod two_clusters;
+mod watchers;
 
 use std::fs;
 use std::path::Path;
@@ -65,7 +65,10 @@ const fn scene(name: &'static str, act: fn(&mut StormHarness, &mut Dice)) -> Sto
     StormScenario { name, act: ScenarioBody::OnStage { has_small_disks: false, act } }
 }
 
-const fn on_small_disks(name: &'static str, act: fn(&mut StormHarness, &mut Dice)) -> StormScenario {
+const fn on_small_disks(
+    name: &'static str,
+    act: fn(&mut StormHarness, &mut Dice),
+) -> StormScenario {
     StormScenario { name, act: ScenarioBody::OnStage { has_small_disks: true, act } }
 }
 

@@ -17,10 +17,10 @@
 
 mod corrupt;
 mod disk;
+mod events;
 mod names;
 mod recovery;
 mod replay;
-mod events;
 
 use super::{Behaviour, Line};
 

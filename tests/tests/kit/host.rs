@@ -12,7 +12,7 @@ use common::ops::reply::Reply;
 use common::ops::request::Call;
 use common::protocol::{Answer, Input, Protocol, RequestId};
 use common::time::Time;
-use tests::host::{Host, HeartbeatTiming, Setup};
+use tests::host::{HeartbeatTiming, Host, Setup};
 
 /// A node alone, whose clients are answered in time.
 struct Alone {

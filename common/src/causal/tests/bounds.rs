@@ -75,7 +75,8 @@ fn an_answer_has_a_bound_whatever_stands_side_by_side() {
     let long = |byte| Value::try_from(vec![byte; VALUE_BYTES_MAX]).expect("just allowed");
     for (key, node, value) in [("k", 1, long(255)), ("k", 1, long(254)), ("k", 2, long(253))] {
         let (key, acks) = (of(key), Acks::default());
-        cluster.request(node, Request::Put(Put { acks, context: beside(), ..Put::new(key, value) }));
+        cluster
+            .request(node, Request::Put(Put { acks, context: beside(), ..Put::new(key, value) }));
     }
     let reply = |cluster: &mut CausalTestCluster| {
         let id = cluster.request(1, Request::get(of("k"), None));
@@ -126,7 +127,8 @@ proptest! {
             match act {
                 ClientAction::Put { key, beside, bytes } => {
                     let seen = beside.then(Context::default);
-                    cluster.request(node, put(&keys[key], &"x".repeat(bytes), Acks::default(), seen));
+                    let text = "x".repeat(bytes);
+                    cluster.request(node, put(&keys[key], &text, Acks::default(), seen));
                 }
                 ClientAction::DeleteAll => {
                     let selection = Selection::Prefix(String::new());

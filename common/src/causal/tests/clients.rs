@@ -13,7 +13,8 @@ fn a_session_makes_no_siblings_of_its_own_writes() {
     let mut seen = Context::default();
     for n in 0..1_000_u64 {
         let node = n * 7 % 3 + 1;
-        let id = cluster.request(node, put("k", &n.to_string(), Acks::default(), Some(seen.clone())));
+        let id =
+            cluster.request(node, put("k", &n.to_string(), Acks::default(), Some(seen.clone())));
         cluster.settle();
         while cluster.reply(id).is_none() {
             cluster.live(1);
@@ -83,8 +84,8 @@ fn a_deletion_of_nothing_is_answered_at_once() {
     cluster.put(1, "other", "v");
     cluster.live(2);
     for selection in [Selection::Key(of("k")), Selection::Prefix("k".to_owned())] {
-        let id =
-            cluster.request(1, Request::Delete(Delete { acks: Acks::All, ..Delete::new(selection) }));
+        let id = cluster
+            .request(1, Request::Delete(Delete { acks: Acks::All, ..Delete::new(selection) }));
         assert!(matches!(cluster.reply(id), Some(Ok(Reply::Delete(done))) if done.deleted == 0));
     }
 }
@@ -150,7 +151,8 @@ fn who_finds_nothing_to_remove_has_seen_that_it_is_gone() {
 fn a_write_that_needs_no_other_node_is_served_however_many_wait() {
     let mut cluster = CausalTestCluster::of(2);
     cluster.isolate(2);
-    let [.., last] = [(); AWAITED_MAX + 1].map(|()| cluster.request(1, put("k", "v", Acks::All, None)));
+    let [.., last] =
+        [(); AWAITED_MAX + 1].map(|()| cluster.request(1, put("k", "v", Acks::All, None)));
     assert!(matches!(cluster.reply(last), Some(Err(it)) if it.code == ErrorCode::Overloaded));
     let served = cluster.put(1, "k", "v");
     assert!(matches!(cluster.reply(served), Some(Ok(_))));

@@ -153,7 +153,10 @@ fn what_is_written_meanwhile_stays() {
 }
 
 /// Delivers the messages of a transfer one after another, and all others at once.
-fn transfer(cluster: &mut CausalTestCluster, mut upon: impl FnMut(&mut CausalTestCluster, &Message) -> bool) {
+fn transfer(
+    cluster: &mut CausalTestCluster,
+    mut upon: impl FnMut(&mut CausalTestCluster, &Message) -> bool,
+) {
     for _ in 0..200 {
         while !cluster.pool.is_empty() {
             let (from, to, message) = cluster.pool.remove(0);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::cluster::capacity::MEMBERS_MAX;
 use crate::cluster::forming::{
-    SecretAcceptance, Contact, Intent, NodeInfo, FormingState, Verdict, WaitReason,
+    Contact, FormingState, Intent, NodeInfo, SecretAcceptance, Verdict, WaitReason,
 };
 
 /// The most addresses of a round. A machine may have several.
@@ -164,7 +164,8 @@ impl Round {
             self.unasked.push(address);
         } else {
             let skipped = ProbeResult::Unreachable(format!("only {ADDRESSES_MAX} are asked"));
-            self.results.insert("a further address".to_owned(), (AddressSource::Candidate, skipped));
+            self.results
+                .insert("a further address".to_owned(), (AddressSource::Candidate, skipped));
         }
     }
 }

@@ -3,7 +3,7 @@
 use crate::cluster::hello::{Hello, PROTOCOL};
 use crate::cluster::joining::Welcome;
 use crate::cluster::members::{Member, Members};
-use crate::cluster::membership::{MembershipAction, MembershipGossip, Membership, MembershipEvent};
+use crate::cluster::membership::{Membership, MembershipAction, MembershipEvent, MembershipGossip};
 use crate::identity::{ClusterId, Keys};
 use crate::invitation::Invitation;
 use crate::observe::Event;

@@ -6,7 +6,7 @@
 //!
 //! So every member always knows the key in use, however long it was away. Links are not touched.
 
-use crate::cluster::membership::{MembershipAction, MembershipGossip, Membership};
+use crate::cluster::membership::{Membership, MembershipAction, MembershipGossip};
 use crate::identity::{Keys, PublicKey};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::Reply;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::hello::Hello;
-use crate::cluster::membership::{MembershipAction, MembershipGossip, Membership, MembershipEvent};
+use crate::cluster::membership::{Membership, MembershipAction, MembershipEvent, MembershipGossip};
 use crate::cluster::probing::PeerTiming;
 use crate::identity::NodeId;
 use crate::observe::Event;
@@ -205,8 +205,8 @@ impl Membership {
     }
 
     pub(crate) fn pace_of(&self, hello: &Hello) -> PeerTiming {
-        let patience = hello.patience(self.config.election_timeout);
-        PeerTiming { interval: hello.heartbeat.min(patience), patience }
+        let silence_max = hello.patience(self.config.election_timeout);
+        PeerTiming { interval: hello.heartbeat.min(silence_max), silence_max }
     }
 
     /// Whether a connected peer is known to have the members that this node has.
@@ -225,7 +225,7 @@ impl Membership {
         self.looked_at = now;
         let is_silent = |(peer, link): &(NodeId, &MemberLink)| {
             !was_stopped
-                && self.silence(now, *peer).is_some_and(|silence| silence > link.pace.patience)
+                && self.silence(now, *peer).is_some_and(|silence| silence > link.pace.silence_max)
         };
         let dead: Vec<_> = self.links.iter().filter(is_silent).map(|(peer, _)| peer).collect();
         self.give_up(now, &dead);

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use crate::cluster::hello::Hello;
 use crate::cluster::members::Member;
-use crate::cluster::membership::{MembershipAction, Membership};
+use crate::cluster::membership::{Membership, MembershipAction};
 use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::ops::cluster::MemberChanged;

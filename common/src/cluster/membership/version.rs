@@ -9,8 +9,8 @@
 //! The version only grows, so no agreement is needed. Where Raft runs, its log has the version.
 
 use crate::cluster::hello::{Hello, PROTOCOL};
-use crate::cluster::membership::{MembershipGossip, Membership};
-use crate::cluster::upgrade::Upgrade;
+use crate::cluster::membership::{Membership, MembershipGossip};
+use crate::cluster::upgrade::UpgradeReadiness;
 use crate::identity::NodeId;
 use crate::ops::cluster::Settings;
 use crate::ops::failure::Failure;
@@ -28,12 +28,12 @@ impl Membership {
         self.upgrade().advice(self.version()?)
     }
 
-    fn upgrade(&self) -> Upgrade {
+    fn upgrade(&self) -> UpgradeReadiness {
         let version_of = |member| match member == self.config.node {
             true => Some(PROTOCOL),
             false => self.links.get(member).map(|link| link.version),
         };
-        Upgrade::of(
+        UpgradeReadiness::of(
             self.members.version(),
             self.members.iter().map(|it| (&it.name, version_of(it.id))),
         )

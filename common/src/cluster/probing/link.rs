@@ -104,7 +104,8 @@ impl ProbedLink {
             self.exchanged = now;
             self.owe(PendingSend::Answer);
         }
-        let open_probe = self.open_probe.take_if(|open_probe| open_probe.number <= probe.answers)?;
+        let open_probe =
+            self.open_probe.take_if(|open_probe| open_probe.number <= probe.answers)?;
         self.exchanged = now;
         let took = now.since(open_probe.sent_at).min(self.pace.silence_max * 2);
         self.round_trips = [self.round_trips[1], Some(took)];
@@ -117,7 +118,9 @@ impl ProbedLink {
 
     /// Whether its answer has been found overdue.
     pub(super) fn is_overdue(&self) -> bool {
-        self.open_probe.as_ref().is_some_and(|open_probe| open_probe.spread != SuspicionSpread::Nobody)
+        self.open_probe
+            .as_ref()
+            .is_some_and(|open_probe| open_probe.spread != SuspicionSpread::Nobody)
     }
 
     /// Whether it was heard too recently for anybody to have missed it.
@@ -167,7 +170,8 @@ impl ProbedLink {
     pub(super) fn second(&mut self, now: Time, silence: Duration) {
         if let Some(open_probe) = &mut self.open_probe {
             open_probe.is_seconded = true;
-            open_probe.since = open_probe.since.min(earlier(now, silence.min(self.pace.silence_max / 2)));
+            open_probe.since =
+                open_probe.since.min(earlier(now, silence.min(self.pace.silence_max / 2)));
         }
     }
 
@@ -186,7 +190,8 @@ impl ProbedLink {
         open_probe.spread = match (open_probe.spread, open_probe.is_seconded) {
             (SuspicionSpread::Nobody | SuspicionSpread::Helpers, true) => SuspicionSpread::All,
             (SuspicionSpread::Nobody, false) => SuspicionSpread::Helpers,
-            (SuspicionSpread::Helpers, false) | (SuspicionSpread::All | SuspicionSpread::Known, _) => return None,
+            (SuspicionSpread::Helpers, false)
+            | (SuspicionSpread::All | SuspicionSpread::Known, _) => return None,
         };
         Some(open_probe.spread)
     }
@@ -195,7 +200,8 @@ impl ProbedLink {
     pub(super) fn excuse(&mut self, now: Time, from: Time, grace: Duration) {
         if let Some(open_probe) = &mut self.open_probe {
             let unseen = now.since(from.max(open_probe.sent_at)).saturating_sub(grace);
-            open_probe.since = now.min(open_probe.since.max(self.heard) + unseen).max(open_probe.since);
+            open_probe.since =
+                now.min(open_probe.since.max(self.heard) + unseen).max(open_probe.since);
             open_probe.sent_at = open_probe.sent_at + unseen;
         }
     }

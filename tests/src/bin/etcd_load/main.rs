@@ -10,8 +10,8 @@
 
 mod grpc;
 mod protobuf;
-mod workloads;
 mod servers;
+mod workloads;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -162,5 +162,8 @@ fn watch(mut grpc: Grpc, watchers: usize, time: Duration) -> io::Result<LoadResu
     while begun.elapsed() < time {
         events += fields(&grpc.next_message()?, workloads::EVENTS).count();
     }
-    Ok(LoadResult { per_second: events as f64 / begun.elapsed().as_secs_f64(), ..LoadResult::default() })
+    Ok(LoadResult {
+        per_second: events as f64 / begun.elapsed().as_secs_f64(),
+        ..LoadResult::default()
+    })
 }

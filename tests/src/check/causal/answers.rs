@@ -233,7 +233,11 @@ impl AnswerSource<'_> {
     }
 
     /// The clock that a read tells; none where the node has come to know other modes just now.
-    fn clock_of(&self, context: &Context, ledger: &WriteLedger) -> Result<Option<VectorClock>, String> {
+    fn clock_of(
+        &self,
+        context: &Context,
+        ledger: &WriteLedger,
+    ) -> Result<Option<VectorClock>, String> {
         let clock: VectorClock = context.iter().collect();
         ledger.check_closed(&clock)?;
         Ok(self.is_settled.then_some(clock))
@@ -258,7 +262,8 @@ impl AnswerSource<'_> {
             return Err("nobody has asked for that".to_owned());
         };
         let Some(clock) = self.clock_of(context, ledger)? else { return Ok(()) };
-        let expected = ExpectedRead::of(self.resolver_of(key.as_str()), &ledger.versions(key, &clock));
+        let expected =
+            ExpectedRead::of(self.resolver_of(key.as_str()), &ledger.versions(key, &clock));
         let shown = ExpectedRead::shown(get)?;
         if shown == expected {
             return Ok(());
@@ -279,7 +284,8 @@ impl AnswerSource<'_> {
         let Some(clock) = self.clock_of(context, ledger)? else { return Ok(()) };
         let keys = ledger.keys().filter(|key| key.as_str().starts_with(&range.prefix));
         let mut expected = keys.filter_map(|key| {
-            let view = ExpectedRead::of(self.resolver_of(key.as_str()), &ledger.versions(key, &clock));
+            let view =
+                ExpectedRead::of(self.resolver_of(key.as_str()), &ledger.versions(key, &clock));
             view.value.map(|value| (key, value))
         });
         // A prefix may span modes, and the ledger has only the causal writes.

@@ -20,8 +20,8 @@ use common::ops::reply::{Get, Item, List, OpDone, Reply, TxnDone};
 use common::ops::request::Request;
 use common::value::Value;
 
-use super::ledger::CommittedLedger;
 use super::historical_reads;
+use super::ledger::CommittedLedger;
 
 /// A client's request, and its outcome.
 #[derive(Debug)]
@@ -49,9 +49,7 @@ pub enum ClientOperation {
         value: Value,
     },
     /// A key is to be removed.
-    Delete {
-        key: Key,
-    },
+    Delete { key: Key },
     /// An amount goes from one key to another.
     Transfer {
         /// The key that is debited.
@@ -69,9 +67,7 @@ pub enum ClientOperation {
         value: Value,
     },
     /// A key is counted once, whoever does it.
-    Once {
-        key: Key,
-    },
+    Once { key: Key },
     /// A lock is claimed.
     Claim,
     /// Something that was is told.
@@ -128,7 +124,10 @@ pub(super) fn judge(ledger: &CommittedLedger, recorded: &[RecordedCall]) -> Resu
         match &one.outcome {
             CallOutcome::Nothing => {}
             CallOutcome::Failure => {
-                let has_put = matches!(&one.operation, ClientOperation::Put { value, .. } if ledger.has_put(value));
+                let has_put = matches!(
+                    &one.operation,
+                    ClientOperation::Put { value, .. } if ledger.has_put(value)
+                );
                 // A claim whose time is up is given back.
                 let tag = one.tag.filter(|_| !matches!(one.operation, ClientOperation::Claim));
                 if has_put || tag.is_some_and(|tag| ledger.has_executed(tag)) {
@@ -144,7 +143,11 @@ pub(super) fn judge(ledger: &CommittedLedger, recorded: &[RecordedCall]) -> Resu
                 }
                 if is_stale(&one.operation) {
                     // A long list is read as a job, so later reads may be answered before it.
-                    let invoked = if let ClientOperation::List { .. } = one.operation { invoked } else { returned };
+                    let invoked = if let ClientOperation::List { .. } = one.operation {
+                        invoked
+                    } else {
+                        returned
+                    };
                     let read = TimedRevision { invoked, returned, revision, is_write };
                     stale.entry(*server).or_default().push(read);
                 } else {
@@ -158,7 +161,10 @@ pub(super) fn judge(ledger: &CommittedLedger, recorded: &[RecordedCall]) -> Resu
 }
 
 fn is_stale(operation: &ClientOperation) -> bool {
-    matches!(operation, ClientOperation::Get { is_stale: true, .. } | ClientOperation::List { is_stale: true, .. })
+    matches!(
+        operation,
+        ClientOperation::Get { is_stale: true, .. } | ClientOperation::List { is_stale: true, .. }
+    )
 }
 
 /// The revision of an answer, and whether it is that of a write of its own.
@@ -190,7 +196,9 @@ fn position_of(
         (ClientOperation::Swap { key, before, value }, Reply::Txn(done)) => {
             judge_swap(ledger, (key, before.as_ref(), value), done)
         }
-        (ClientOperation::Past(asked), _) => historical_reads::judge(ledger, asked, reply, state).map(|()| (state, false)),
+        (ClientOperation::Past(asked), _) => {
+            historical_reads::judge(ledger, asked, reply, state).map(|()| (state, false))
+        }
         (ClientOperation::Once { key }, Reply::Count(count)) => {
             if count.value != 1 || !ledger.is_written_at(key, count.written.revision) {
                 return Err(format!("revision {} did not count it to 1", count.written.revision));

@@ -19,7 +19,10 @@ pub struct LeaseBelief {
 }
 
 /// `state` has all that is committed at that moment.
-pub(super) fn judge(state: &State, LeaseBelief { lease, lock }: &LeaseBelief) -> Result<(), String> {
+pub(super) fn judge(
+    state: &State,
+    LeaseBelief { lease, lock }: &LeaseBelief,
+) -> Result<(), String> {
     if state.leases.get(*lease).is_none() {
         return Err(format!("a client relies on the lease {lease}, which has ended"));
     }

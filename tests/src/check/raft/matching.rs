@@ -35,7 +35,8 @@ impl LogMatchingCheck {
             let index = Index(index);
             let entry = log.get(index).expect("it is between base and end");
             let id = EntryId { term: entry.term, index };
-            let seen = SeenEntry { before: log.term_at(index.previous()), hash: hash(&entry.payload) };
+            let seen =
+                SeenEntry { before: log.term_at(index.previous()), hash: hash(&entry.payload) };
             let first = *self.entries.entry(id).or_insert(seen);
             if first != seen {
                 return Err(format!("{id:?} is {first:?}, and {seen:?} at {node}"));

@@ -76,7 +76,12 @@ impl PersistedRaftState {
 impl PersistenceCheck {
     pub(super) fn on_start(&mut self, node: NodeId, raft: &Raft) -> Result<(), String> {
         let (term, voted_for, log) = (raft.term(), raft.voted_for(), raft.log());
-        let found = PersistedRaftState { term, voted_for, log: log.clone(), ..PersistedRaftState::default() };
+        let found = PersistedRaftState {
+            term,
+            voted_for,
+            log: log.clone(),
+            ..PersistedRaftState::default()
+        };
         let Some(before) = self.disks.insert(node, found) else { return Ok(()) };
         let is_under_way = !before.pending.is_empty();
         let is_vote_kept =

@@ -21,7 +21,7 @@ use common::ops::request::Request;
 use common::protocol::{Answer, Input, RequestId};
 
 use super::ledger::CommittedLedger;
-use stream::{WatchParameters, RetainedRevisions, CheckedWatch};
+use stream::{CheckedWatch, RetainedRevisions, WatchParameters};
 
 /// The watches of all running processes.
 #[derive(Debug, Default)]
@@ -85,7 +85,12 @@ impl ProcessWatches {
         }
     }
 
-    fn on_answer(&mut self, ledger: &CommittedLedger, id: RequestId, answer: &Answer) -> Result<(), String> {
+    fn on_answer(
+        &mut self,
+        ledger: &CommittedLedger,
+        id: RequestId,
+        answer: &Answer,
+    ) -> Result<(), String> {
         match answer {
             Answer::Reply(_, outcome) => {
                 if let Some((asked, before)) = self.asked.remove(&id) {

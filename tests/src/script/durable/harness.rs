@@ -16,11 +16,11 @@ use common::time::Time;
 
 use super::Outcome;
 use super::clients::ScriptClients;
+use super::network::{DurablePacket, ScriptNetwork};
 use super::transcript::Transcript;
-use super::network::{ScriptNetwork, DurablePacket};
 use crate::check::causal::CausalChecks;
 use crate::check::raft::RaftChecks;
-use crate::host::{Host, HeartbeatTiming, Setup};
+use crate::host::{HeartbeatTiming, Host, Setup};
 use bootstrap::JoinProgress;
 
 const TIMING: HeartbeatTiming = HeartbeatTiming {
@@ -197,7 +197,11 @@ impl DurableHarness {
                 }
                 DurablePacket::Snapshot(frames) => {
                     let snapshot = Box::new(self.machine(to)?.host.receive_snapshot(&frames)?);
-                    self.network.send(to, from, DurablePacket::SnapshotTaken(snapshot.last.index.0));
+                    self.network.send(
+                        to,
+                        from,
+                        DurablePacket::SnapshotTaken(snapshot.last.index.0),
+                    );
                     self.step(to, Input::SnapshotReceived(Snapshot::Raft(snapshot)))?;
                 }
                 DurablePacket::SnapshotTaken(index) => {

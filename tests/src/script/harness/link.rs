@@ -8,7 +8,7 @@ use common::ops::request::Request;
 use common::ops::trust::Invite;
 use common::protocol::Input;
 
-use super::{BroadcastHarness, Verbosity, ScriptOutput, pair};
+use super::{BroadcastHarness, ScriptOutput, Verbosity, pair};
 
 impl BroadcastHarness {
     pub(in crate::script) fn connect(&mut self, one: &str, other: &str) -> ScriptOutput {

@@ -14,8 +14,8 @@ use common::raft::Raft;
 use common::storage::Save;
 use common::time::Time;
 
-use crate::sim::event_queue::EventQueue;
 use crate::sim::dice::Dice;
+use crate::sim::event_queue::EventQueue;
 
 /// How long a packet takes.
 const DELAY: Duration = Duration::from_micros(500);
@@ -260,7 +260,10 @@ impl LargeCluster {
         messages: Option<Vec<Message>>,
     ) {
         if !self.blocked.contains(&(from, to)) {
-            self.event_queue.put(self.now + DELAY, LargeClusterEvent::Packet { from, to, connection, messages });
+            self.event_queue.put(
+                self.now + DELAY,
+                LargeClusterEvent::Packet { from, to, connection, messages },
+            );
         }
     }
 
@@ -271,7 +274,8 @@ impl LargeCluster {
 
     /// One round of a daemon's loop.
     fn step(&mut self, at: usize) {
-        let LargeClusterNode { node, offset, is_paused: false, inbox, wake_at, .. } = &mut self.machines[at]
+        let LargeClusterNode { node, offset, is_paused: false, inbox, wake_at, .. } =
+            &mut self.machines[at]
         else {
             return;
         };

@@ -73,7 +73,8 @@ impl StormHarness {
             false => Vec::new(),
         };
         let cluster = LocalCluster::empty_in(dir.to_owned(), Mode::Raft, FLAGS);
-        let mut harness = Self { cluster, disks, stored_max: 0, latency_probe: LatencyProbe::default() };
+        let mut harness =
+            Self { cluster, disks, stored_max: 0, latency_probe: LatencyProbe::default() };
         for node in 0..NODES {
             match harness.disks.get(node) {
                 Some(disk) => harness.cluster.add_at(disk.path().join("data"), &[]),
@@ -153,7 +154,8 @@ impl StormHarness {
             self.look();
             sockets.iter().all(|socket| is_serving(socket))
         });
-        broadcast_keys::sync(&self.cluster); // A prefix may have got broadcast mode, which promises no more.
+        // A prefix may have got broadcast mode, which promises no more.
+        broadcast_keys::sync(&self.cluster);
         wait_until(&format!("all hold the same {when}"), SETTLED_MAX, || {
             self.look();
             let nodes: Vec<_> = self.cluster.running().collect();

@@ -192,7 +192,10 @@ fn homes(cluster: &LocalCluster) -> Result<[ClusterMembers; 2], String> {
             }
         }
         let has_log = first.role != "none";
-        homes.push(ClusterMembers { nodes: members.into_iter().map(|(node, _)| node).collect(), has_log });
+        homes.push(ClusterMembers {
+            nodes: members.into_iter().map(|(node, _)| node).collect(),
+            has_log,
+        });
     }
     // By who has founded them.
     homes.sort_by_key(|home| home.nodes[0]);

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::replay::{Clock, CausalTraceReplay, has};
 use super::events::Dot;
+use super::replay::{CausalTraceReplay, Clock, has};
 
 /// A node's disk.
 #[derive(Debug, Default)]

@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::disk::Disk;
-use super::replay::{CausalTraceReplay, clock_of};
 use super::events::TracedState;
+use super::replay::{CausalTraceReplay, clock_of};
 
 impl CausalTraceReplay {
     pub(super) fn recover(&mut self, machine: &str, id: &str, shown: &TracedState) {

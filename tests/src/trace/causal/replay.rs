@@ -6,8 +6,10 @@ use serde_json::{Map, Value, json};
 
 use super::super::Behaviour;
 use super::disk::Disk;
+use super::events::{
+    CausalTraceEvent, CausalTraceLine, Dot, TracedState, VersionsByKey, WriteDetails, WriteSource,
+};
 use super::names::Names;
-use super::events::{Dot, CausalTraceLine, VersionsByKey, WriteDetails, TracedState, CausalTraceEvent, WriteSource};
 
 /// A clock, by the ids of nodes.
 pub(super) type Clock = BTreeMap<String, u64>;
@@ -83,9 +85,9 @@ fn advance(clock: &mut Clock, dot: &Dot) {
 impl CausalTraceReplay {
     /// Who has founded the cluster, and for how many copies clients wait.
     fn look_ahead(&mut self, entries: &[CausalTraceLine]) -> Result<(), String> {
-        self.is_blocking = !entries.iter().any(|it| matches!(it.event, CausalTraceEvent::SaveRecord { .. }));
-        let is_founder =
-            |entry: &&CausalTraceLine| matches!(&entry.event, CausalTraceEvent::Recover(shown) if shown.ready);
+        self.is_blocking =
+            !entries.iter().any(|it| matches!(it.event, CausalTraceEvent::SaveRecord { .. }));
+        let is_founder = |entry: &&CausalTraceLine| matches!(&entry.event, CausalTraceEvent::Recover(shown) if shown.ready);
         let founder = entries.iter().find(is_founder).ok_or("nobody has founded a cluster")?;
         self.names.node(&founder.id);
         for entry in entries {
@@ -165,7 +167,9 @@ impl CausalTraceReplay {
                 self.step(id, "SessionRead", read);
             }
             CausalTraceEvent::ReadDurable { clock } => self.show_durable(id, "ReadDurable", clock),
-            CausalTraceEvent::AnswerDurable { clock } => self.show_durable(id, "AnswerDurable", clock),
+            CausalTraceEvent::AnswerDurable { clock } => {
+                self.show_durable(id, "AnswerDurable", clock)
+            }
             CausalTraceEvent::Answer { dot, needed, holders } => {
                 let holders: Vec<_> = holders.iter().map(|id| self.names.node(id)).collect();
                 let i = self.index(dot);

@@ -188,7 +188,12 @@ impl WatchParameters {
     }
 
     /// `next` is the first revision that the watch needs.
-    fn check_failure(&self, failure: &Failure, next: u64, kept: RetainedRevisions) -> Result<(), String> {
+    fn check_failure(
+        &self,
+        failure: &Failure,
+        next: u64,
+        kept: RetainedRevisions,
+    ) -> Result<(), String> {
         let is_compacted =
             failure.floor.is_some_and(|it| next < it.get() && it.get() <= kept.floor);
         if failure.code == ErrorCode::Compacted && !is_compacted {

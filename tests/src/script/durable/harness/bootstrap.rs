@@ -15,7 +15,7 @@ use common::ops::request::{Call, Request};
 use common::ops::trust::Invite;
 use common::protocol::Input;
 
-use super::{ScriptMachine, Outcome, TIMING, DurableHarness, id_of};
+use super::{DurableHarness, Outcome, ScriptMachine, TIMING, id_of};
 use crate::check::causal::CausalChecks;
 use crate::host::Host;
 
@@ -63,7 +63,8 @@ impl DurableHarness {
             if name == first {
                 host.bootstrap(id_of(name)?, ClusterId(0xc1));
             }
-            let machine = ScriptMachine { host, ahead: Duration::ZERO, is_stalled: false, syncing: None };
+            let machine =
+                ScriptMachine { host, ahead: Duration::ZERO, is_stalled: false, syncing: None };
             self.machines.insert(name.clone(), machine);
             self.transcript.names.insert(id_of(name)?, name.clone());
             self.start(name)?;
