@@ -13,7 +13,7 @@ endpoints=
 
 # Of a socket's path. The longest one here ends in /node9999/control.sock.
 SOCKET_PATH_BYTES_MAX=107
-START_SECONDS_MAX=30
+START_SECONDS_MAX=$((30 * ${TEST_SLOWNESS:-1}))
 # The daemon promises 5 s.
 STOP_SECONDS_MAX=10
 

@@ -25,6 +25,9 @@ stop_jobs() {
 # Only LC_CTYPE needs C.UTF-8. Each short command then loads one locale file instead of twelve.
 [ "${LANG:-}" != C.UTF-8 ] || export LC_CTYPE=${LC_CTYPE:-C.UTF-8} LANG=C
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$((RANDOM << 15 | RANDOM))}
+TEST_SLOWNESS=${TEST_SLOWNESS:-$(tests/slowness.sh)}
+export TEST_SLOWNESS
+echo "The time limits of the tests are multiplied by TEST_SLOWNESS=$TEST_SLOWNESS."
 
 logs=${CARGO_TARGET_DIR:-target}
 status=0

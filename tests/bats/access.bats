@@ -195,7 +195,7 @@ allow() {
     eventually holds node1 flood v
     # Counted in writes, not in time: the machine may be slow. Without turns, each request would
     # wait for thousands.
-    as $deploy bench --clients 1 --keys 1 --duration 2s --keep
+    as $deploy bench --clients 1 --keys 1 --duration $((2 * slowness))s --keep
     overtaken=$(ctl history "$(ctl list bench/ | cut -f 1)" | awk 'NR > 1 { print $1 - last } { last = $1 }' |
         sort -n | awk '{ all[NR] = $1 } END { print all[int((NR + 1) / 2)] }')
     echo "overtaken by $overtaken"
@@ -238,10 +238,10 @@ allow() {
     head -c 500000 /dev/zero | tr '\0' v >value
     ctl --node node2 fault rate node1 10K
     # The first fills the link, and the others wait for it.
-    refute as nobody --node node2 --timeout 200ms put a <value
-    background run_as nobody distdbctl --node node2 --timeout 60s put b "$(head -c 100000 value)"
-    refute as nobody --node node2 --timeout 200ms put c <value
-    as nobody --node node2 --timeout 10s live
+    refute as nobody --node node2 --timeout $((200 * slowness))ms put a <value
+    background run_as nobody distdbctl --node node2 --timeout $((60 * slowness))s put b "$(head -c 100000 value)"
+    refute as nobody --node node2 --timeout $((200 * slowness))ms put c <value
+    as nobody --node node2 --timeout $((10 * slowness))s live
 }
 
 @test "--host runs over ssh, with the rights of the user there" {

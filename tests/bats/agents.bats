@@ -156,8 +156,8 @@ not_denied() {
 }
 
 @test "an agent expires only while it is away, and not by the wall clock" {
-    start_agent stays --join "$token" --forget-after 3s
-    start_agent leaves --join "$token" --forget-after 3s
+    start_agent stays --join "$token" --forget-after $((3 * slowness))s
+    start_agent leaves --join "$token" --forget-after $((3 * slowness))s
     kill_node leaves
     ctl fault clock 60d
     eventually agents stays:web web1:web

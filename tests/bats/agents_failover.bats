@@ -17,11 +17,11 @@ start_nodes() {
 
 start_clients() {
     ctl put k 1
-    lock holder l --ttl 20s
+    lock holder l --ttl $((20 * slowness))s
     eventually holds_lock holder
-    lock waiter l --ttl 20s
+    lock waiter l --ttl $((20 * slowness))s
     eventually wait_behind l 1
-    job register web a --ttl 20s -- sh -c "'$bin/distdbctl' wait key last"
+    job register web a --ttl $((20 * slowness))s -- sh -c "'$bin/distdbctl' wait key last"
     eventually holds web1 services/web/web1 a
     job wait key last
     job watch k --from 1 --count 3 >seen
@@ -92,7 +92,7 @@ outlast() {
     ctl --node "$other" mode set c/ causal --resolver counter
     ctl --node "$other" member transfer "$other"
     ctl incr c/n --acks all
-    ctl --node "$used" fault delay "$other" 900ms --in
+    ctl --node "$used" fault delay "$other" $((900 * slowness))ms --in
     job incr n
     job incr c/n --acks all
     eventually holds "$other" n 1

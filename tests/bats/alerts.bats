@@ -21,7 +21,7 @@ teardown() {
 
 # begin NODES FLAGS...: the flags are node1's.
 begin() {
-    local count=$1 i calm=(--enable-faults --election-timeout "${patience:-5s}" --slow-request 1s)
+    local count=$1 i calm=(--enable-faults --election-timeout "${patience:-$((5 * slowness))s}" --slow-request 1s)
     shift
     data_dir=$dir/disk/node1 start_single "${calm[@]}" --metrics 0 "$@"
     for ((i = 2; i <= count; i++)); do
@@ -34,7 +34,7 @@ begin() {
 
 # As Prometheus would see it, but with the node's clock as the difference to ours.
 scrape() {
-    if printf 'GET /metrics HTTP/1.1\r\n\r\n' | socat -t 30 - "TCP:127.0.0.1:$port" >answer; then
+    if printf 'GET /metrics HTTP/1.1\r\n\r\n' | socat -t "$WAIT_SECONDS_MAX" - "TCP:127.0.0.1:$port" >answer; then
         sed '1,/^\r$/d; /^#/d' answer |
             awk -v now="$EPOCHSECONDS" '$1 == "distdb_clock_seconds" { $2 -= now } 1'
         echo up 1
@@ -112,7 +112,7 @@ only() {
 }
 
 @test "a peer gets nothing, but still sends" {
-    patience=2m begin 3
+    patience=$((2 * slowness))m begin 3
     ctl --node node3 fault delay '*' 60s --in
     fill node1 10100
     only DistdbPeerBehind

@@ -93,7 +93,7 @@ probes() {
     expect 3 ctl access remove 70001 --if-exists
     kill_node node2
     eventually refute ctl ready
-    expect 69 ctl member remove node9 --if-exists --timeout 300ms
+    expect_answer 69 ctl member remove node9 --if-exists --timeout $((300 * slowness))ms
 }
 
 @test "a broadcast cluster reports changes, too" {

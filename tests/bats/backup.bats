@@ -98,7 +98,7 @@ follow() {
     cp file before
     kill_node node2
     kill_node node3
-    expect 69 ctl backup file --timeout 1s
+    expect 69 ctl backup file --timeout $((1 * slowness))s
     cmp file before
     ctl backup file --read stale --no-history
     [ "$(hash_of verify file)" = "$(hash_of verify before)" ]

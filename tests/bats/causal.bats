@@ -53,7 +53,7 @@ is_in_conflict() {
     # It begins first, and outlasts the others.
     background ctl --node node1 --timeout 1h put patient v --acks all
     eventually holds node1 patient v
-    reply=$(put node1 k v '"acks":"all","timeout_ms":2000')
+    reply=$(put node1 k v '"acks":"all","timeout_ms":'$((2000 * slowness)))
     jq -e '.error.code == "timeout" and .error.applied == "yes"' <<<"$reply"
     jq -e '.error.acks == ["node1", "node2"]' <<<"$reply"
     expect 74 ctl --node node1 call put '{"key":"k2","value":"v","acks":3,"timeout_ms":300}'

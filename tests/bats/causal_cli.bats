@@ -113,9 +113,9 @@ write_siblings() {
     expect 0 ctl --node node1 -o json put key all --acks all
     jq -e '.acks == ["node1", "node2", "node3"]' <<<"$output"
     kill_node node3
-    expect 74 ctl --node node1 --timeout 2s put key two --acks all
+    expect_answer 74 ctl --node node1 --timeout $((2 * slowness))s put key two --acks all
     [[ $stderr == *"acknowledged by node1, node2"* ]]
-    expect 74 ctl --node node1 --timeout 2s -o json put key three --acks 3
+    expect_answer 74 ctl --node node1 --timeout $((2 * slowness))s -o json put key three --acks 3
     [ -z "$output" ]
     jq -e '.code == "timeout" and .applied == "yes" and .acks == ["node1", "node2"]' <<<"$stderr"
     [ "$(ctl --node node2 get key)" = three ]
@@ -149,9 +149,9 @@ write_siblings() {
     export DISTDB_SESSION=$dir/session
     ctl --node node2 fault isolate >/dev/null
     ctl --node node1 put key value
-    expect 69 ctl --node node2 --timeout 500ms -o json get key
+    expect_answer 69 ctl --node node2 --timeout $((500 * slowness))ms -o json get key
     [ "$(jq -r .code <<<"$stderr")" = behind ]
-    expect 69 ctl --node node2 --timeout 500ms put key other
+    expect_answer 69 ctl --node node2 --timeout $((500 * slowness))ms put key other
     expect 1 ctl --node node2 get key --read stale
     ctl --node node2 fault heal >/dev/null
     expect 0 ctl --node node2 get key
@@ -222,7 +222,7 @@ END
     ctl mode set strong/ raft
     for prefix in strong/ weak/; do
         expect 0 ctl -o json bench --keep --op put --key-prefix $prefix --acks majority --clients 4 \
-            --keys 10 --duration 200ms
+            --keys 10 --duration $((200 * slowness))ms
         jq -e '.failures == {} or .failures == 0 or (.failures | length) == 0' <<<"$output"
         [ "$(ctl list $prefix --count)" -gt 0 ]
     done

@@ -56,7 +56,7 @@ trusts() {
     expect 0 ctl --node node3 put alone x
     expect 0 ctl --node node3 get alone
     expect 0 ctl --node node3 explain alone --for write
-    expect 74 ctl --node node3 --timeout 300ms put alone y --acks 2
+    expect 74 ctl --node node3 --timeout $((300 * slowness))ms put alone y --acks 2
     expect 0 ctl --node node3 ready
     start_node node1
     eventually holds node1 alone y
@@ -68,7 +68,7 @@ trusts() {
     spawn_node node2 --join "$(invite node1 --name node2)"
     # From its first answer on: either it says that it has not got it, or it has.
     has_come() {
-        run --separate-stderr ctl --node node2 --timeout 100ms -o json get key02000
+        run --separate-stderr ctl --node node2 --timeout $((100 * slowness))ms -o json get key02000
         [ "$status" = 0 ] || [ "$status" = 68 ] || [ "$status" = 69 ] || echo "exit $status" >>wrong
         [ "$status" = 0 ]
     }
@@ -115,11 +115,13 @@ EVENTS
     [ "$(suspicion node1 node2 'since_ms != null')" = true ]
     expect 0 ctl --node node1 put meanwhile x
     flips=0 before=true
-    while [ $(($(now_ms) - stopped)) -lt 2000 ]; do
+    has_stood_still() {
         now=$(suspicion node1 node2 suspected)
         [ "$now" = "$before" ] || flips=$((flips + 1))
         before=$now
-    done
+        [ $(($(now_ms) - stopped)) -ge $((2000 * slowness)) ]
+    }
+    eventually has_stood_still
     [ $flips = 0 ]
     kill -CONT "${pids[node2]}"
     eventually trusts node1 node2

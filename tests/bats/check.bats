@@ -49,27 +49,27 @@ mode=raft
 @test "converge: copies in broadcast mode that missed writes are told key by key" {
     mode=broadcast
     # The check judges only while node2 still takes the silent node1 to be up.
-    start_cluster 2 --enable-faults --heartbeat-interval 10s --election-timeout 60s
+    start_cluster 2 --enable-faults --heartbeat-interval 10s --election-timeout $((60 * slowness))s
     # Of a key that is written last at node2 nothing is missed: there are enough keys.
     ctl --node node1 fault drop node2 1 --out
-    expect 7 ctl --timeout 1s check converge --keys 30 --operations 300 -o json
+    expect 7 ctl --timeout $((1 * slowness))s check converge --keys 30 --operations 300 -o json
     [ "$(jq -r .violation.property <<<"$output")" = convergence ]
     [[ $(jq -r .violation.what <<<"$output") == *'at node1: '*'at node2: '*sync* ]]
 }
 
 @test "faults: they happen, and are healed" {
     start_cluster 3 --enable-faults
-    expect 0 ctl check linearizable --operations 500 --duration 4s --faults isolate,pause -o json
+    expect 0 ctl check linearizable --operations 500 --duration $((4 * slowness))s --faults isolate,pause -o json
     [ "$(jq '.faults | add' <<<"$output")" -ge 1 ]
     for node in node1 node2 node3; do
         [ -z "$(ctl --node "$node" fault list -o json)" ]
-        ctl --node "$node" --timeout 5s wait leader >/dev/null
+        ctl --node "$node" --timeout $((5 * slowness))s wait leader >/dev/null
     done
 }
 
 @test "faults: Ctrl-C heals and cleans up before it ends the run" {
     start_cluster 2 --enable-faults
-    background "$bin/distdbctl" check linearizable --faults delay --duration 60s
+    background "$bin/distdbctl" check linearizable --faults delay --duration $((60 * slowness))s
     has_keys() { [ -n "$(ctl --node node1 list check/ --keys --limit 1)" ]; }
     eventually has_keys
     kill -INT "$helper"
@@ -92,7 +92,7 @@ mode=raft
 @test "nobody can say: without a quorum nothing is judged" {
     start_cluster 2
     kill_node node2
-    expect 69 ctl --node node1 --timeout 500ms check linearizable --duration 1s -o json
+    expect 69 ctl --node node1 --timeout $((500 * slowness))ms check linearizable --duration $((1 * slowness))s -o json
     [ "$(jq -r .verdict <<<"$output")" = inconclusive ]
     expect 68 ctl --runtime-dir nowhere check linearizable
 }

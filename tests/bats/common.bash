@@ -10,10 +10,13 @@ bin=$(cd "${DISTDB_BIN:-$root/target/debug}" && pwd)
 # How the clusters of a file are founded; files about raft say so.
 mode=broadcast
 
-# A test that takes longer hangs; the slowest takes a few seconds.
-export BATS_TEST_TIMEOUT=120
+# Every time that a slow machine could exceed is a multiple of this. tests/run.sh measures it.
+slowness=${TEST_SLOWNESS:-1}
+
+# A test that takes longer hangs; most take a few seconds.
+export BATS_TEST_TIMEOUT=$((240 * slowness))
 # Of everything that is awaited. Machines may be slow and tests run side by side.
-WAIT_SECONDS_MAX=30
+WAIT_SECONDS_MAX=$((30 * slowness))
 
 # To clear huge pages is a fifth of the work of a daemon that lives for a second.
 export MIMALLOC_ALLOW_THP=0
@@ -31,6 +34,10 @@ setup() {
     dir=$BATS_TEST_TMPDIR
     export DISTDB_RUNTIME_DIR=$dir/run
     export DISTDB_TIMEOUT=${WAIT_SECONDS_MAX}s
+    # A node that waits for the CPU must not look dead to its peers. These scale the defaults.
+    if ((slowness > 1)); then
+        export DISTDB_HEARTBEAT_INTERVAL=$((100 * slowness))ms DISTDB_ELECTION_TIMEOUT=${slowness}s
+    fi
     mkdir "$DISTDB_RUNTIME_DIR"
     declare -gA pids=()
     declare -ga helpers=()
@@ -87,16 +94,17 @@ ctl() {
     "$bin/distdbctl" "$@"
 }
 
-# Asks again and again until the command succeeds; after the first tries, only ten times a second.
+# Repeats the command until it succeeds. The pauses grow to a tenth of a second, times the slowness.
 eventually() {
-    local deadline=$((SECONDS + WAIT_SECONDS_MAX)) _pause=10
+    local deadline=$((SECONDS + WAIT_SECONDS_MAX)) _pause_ms=10 _pause
     until "$@"; do
         if [ $SECONDS -ge $deadline ]; then
             echo "never became true: $*" >&2
             return 1
         fi
-        _pause=$((_pause < 50 ? _pause * 2 : 99))
-        sleep "0.0$_pause"
+        _pause_ms=$((_pause_ms < 50 * slowness ? _pause_ms * 2 : 100 * slowness))
+        printf -v _pause %d.%03d $((_pause_ms / 1000)) $((_pause_ms % 1000))
+        sleep "$_pause"
     done
 }
 
@@ -111,6 +119,19 @@ expect() {
     local code=$1
     shift
     run --separate-stderr "-$code" "$@"
+}
+
+# As `expect`, for a distdbctl that ends at its --timeout with an error from the node. It waits only
+# 100 ms longer than the node, however slow the machine is, so a try without an answer is repeated.
+# shellcheck disable=SC2154  # `run` sets $stderr.
+expect_answer() {
+    eventually is_answered "${@:2}"
+    [ "$status" = "$1" ] || { echo "expected exit code $1, got $status: $stderr" && false; }
+}
+
+is_answered() {
+    run --separate-stderr "$@"
+    [[ $stderr != *'no answer from'* ]]
 }
 
 # Runs a command beside the test; it is gone when that ends. Its pid is in $helper.
@@ -256,7 +277,7 @@ reap() {
 
 # Runs a daemon that is expected to end by itself, and soon.
 refused() {
-    expect 78 timeout 20 "$bin/distdbd" "$@"
+    expect 78 timeout "$WAIT_SECONDS_MAX" "$bin/distdbd" "$@"
 }
 
 # One member of the result of an operation without members of its own.

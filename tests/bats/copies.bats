@@ -67,7 +67,7 @@ copy_node1() {
     ctl put key 0
     copy_node1
     for i in 1 2 3; do ctl put key "$i"; done
-    background ctl --timeout 20s watch key --from 5 2>err
+    background ctl --timeout $((20 * slowness))s watch key --from 5 2>err
     eventually eval 'ctl put key new && ctl status -o json | jq -e ".revision >= 7"'
     kill_node node1
     rm -r data-node1
@@ -84,7 +84,7 @@ copy_node1() {
     ctl --node node1 put k kept
     rm -r data-node1
     eventually refute ctl --node node1 health
-    expect 69 ctl --node node1 put k lost --timeout 300ms
+    expect_answer 69 ctl --node node1 put k lost --timeout $((300 * slowness))ms
     [[ $stderr == *'deleted or replaced'* ]]
     [[ $(ctl --node node1 call transact '{"then":[{"op":"scan","key":"k"}]}') == *kept* ]]
     ctl --node node1 backup saved
@@ -97,7 +97,7 @@ copy_node1() {
     ctl --node node1 put k kept
     truncate --size 0 data-node1/wal-*
     eventually refute ctl --node node1 health
-    expect 69 ctl --node node1 put k lost --timeout 300ms
+    expect_answer 69 ctl --node node1 put k lost --timeout $((300 * slowness))ms
     [ "$(ctl --node node1 get k --read stale)" = kept ]
 }
 
@@ -164,7 +164,7 @@ change_after_truncation() {
     eventually holds node2 k kept
     rm data-node2/wal-*
     eventually grep -q 'deleted or replaced' node2.log
-    refute ctl --node node1 put k lost --timeout 1s
+    refute ctl --node node1 put k lost --timeout $((1 * slowness))s
     ctl --node node2 backup --read stale saved
     [ "$(ctl --node node2 get k --read stale)" = kept ]
 }
@@ -196,7 +196,7 @@ lose_files() {
     lose_files node3
     for command in 'put k lost' 'get k' 'lock name -- true' 'backup saved' 'watch k'; do
         # shellcheck disable=SC2086  # A command is several words.
-        expect 69 timeout 30 "$bin/distdbctl" --node node3 --timeout 60s $command
+        expect 69 timeout "$WAIT_SECONDS_MAX" "$bin/distdbctl" --node node3 --timeout $((60 * slowness))s $command
         [[ $stderr == *'deleted or replaced'*'--read stale'* ]]
     done
     ctl --node node3 backup --read stale saved
@@ -210,7 +210,7 @@ lose_files() {
     mode=raft start_single
     ctl put k kept
     lose_files node1
-    timeout 30 "$bin/distdbctl" --timeout 60s backup saved
+    timeout "$WAIT_SECONDS_MAX" "$bin/distdbctl" --timeout $((60 * slowness))s backup saved
 }
 
 @test "a watch leaves a node that has lost its files, or fails if it has no other" {

@@ -148,7 +148,7 @@ prepare() {
 }
 
 @test "T10: a lease ends with its keys, unless it is kept alive" {
-    expect 0 ctl lease grant 3s
+    expect 0 ctl lease grant $((3 * slowness))s
     lease=$output
     expect 0 ctl put k v --lease "$lease"
     expect 0 ctl put own v --ttl 1s

@@ -183,9 +183,9 @@ switch_to() {
 }
 
 @test "a token ends when it is idle, but not while it is used" {
-    start_with_users --auth-token-ttl 10s
+    start_with_users --auth-token-ttl $((10 * slowness))s
     for who in bob ann; do log_in $who && as $who works maintenance/status '{}'; done
-    end=$(($(now_ms) + 10100))
+    end=$(($(now_ms) + 10000 * slowness + 100))
     is_over() {
         as ann works kv/range "{$(keys a/k)}" && (($(now_ms) > end))
     }

@@ -38,7 +38,7 @@ save() {
     eventually has_sample 'etcd_network_active_peers.* 0'
     save saved
     answers_with '*"raft_keys":1*' ctl backup verify saved -o json
-    answers_with '*"code":14*' post kv/put '{"key":"aw=="}' --header 'Grpc-Timeout: 100m'
+    answers_with '*"code":14*' post kv/put '{"key":"aw=="}' --header "Grpc-Timeout: $((100 * slowness))m"
     has_sample 'etcd_server_proposals_failed_total [1-9].*'
     answers_with ok fetch readyz/serializable_read
     answers_with '*\[-]linearizable_read failed: *503' fetch 'readyz?verbose' -w '%{http_code}'

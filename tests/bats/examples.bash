@@ -60,7 +60,7 @@ run_examples() {
 run_example() {
     local home=$dir/${1##*/} status=0
     mkdir "$home"
-    export root bin WAIT_SECONDS_MAX
+    export root bin slowness WAIT_SECONDS_MAX
     export -f example eventually refute printed squeezed make apt systemctl systemd-sysusers
     # shellcheck disable=SC2016  # It is the inner shell's.
     background bash -ec 'example "$@"' - "$1" "$home" >"$home.log" 2>&1

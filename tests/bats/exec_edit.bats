@@ -28,7 +28,7 @@ prepare() {
     ctl put app/A_B 1
     expect 9 ctl exec app/ --restart -- sh -c 'exit 9'
     echo '[ "$A_B" != 1 ] || trap "" TERM; echo "$A_B" >>runs; exec tail -f /dev/null' >service
-    job exec app/ --restart --kill-after 200ms -- flock -n held sh service
+    job exec app/ --restart --kill-after $((200 * slowness))ms -- flock -n held sh service
     eventually has_lines runs 1
     ctl put app/A-B 2
     eventually grep -q 'both set A_B' said

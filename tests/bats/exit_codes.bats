@@ -82,18 +82,18 @@ prepare() {
     spawn_node node2 --join "$NOWHERE"
     eventually answers node2
     # It is asked again until then.
-    expect 69 ctl --node node2 --timeout 300ms -o json put key value
+    expect_answer 69 ctl --node node2 --timeout $((300 * slowness))ms -o json put key value
     [ "$(jq -r .code <<<"$stderr")" = not_ready ]
     [ "$(jq -r .applied <<<"$stderr")" = no ]
 }
 
 @test "74: outcome unknown" {
     kill -STOP "${pids[node1]}"
-    expect 74 ctl --timeout 300ms -o json put key value
+    expect 74 ctl --timeout $((300 * slowness))ms -o json put key value
     [ "$(jq -r .applied <<<"$stderr")" = unknown ]
-    expect 74 ctl --timeout 300ms delete key
+    expect 74 ctl --timeout $((300 * slowness))ms delete key
     # What is only read has no outcome to know.
-    expect 69 ctl --timeout 300ms get key
+    expect 69 ctl --timeout $((300 * slowness))ms get key
     kill -CONT "${pids[node1]}"
     has_either_outcome() { holds node1 key value || lacks node1 key; }
     eventually has_either_outcome
@@ -111,7 +111,7 @@ prepare() {
     # One more each time: the question itself may take the last place, so that one is refused.
     is_full() {
         background socat -u "UNIX-CONNECT:$(socket node1)" /dev/null
-        run ctl --timeout 300ms get key && [ "$status" = 75 ]
+        run ctl --timeout $((300 * slowness))ms get key && [ "$status" = 75 ]
     }
     eventually is_full
     [ ${#helpers[@]} -ge 16 ]
@@ -134,8 +134,8 @@ prepare() {
 }
 
 @test "124: what was waited for did not come" {
-    expect 124 ctl wait key nope --timeout 200ms
-    expect 124 ctl wait members=2 --timeout 200ms
+    expect 124 ctl wait key nope --timeout $((200 * slowness))ms
+    expect 124 ctl wait members=2 --timeout $((200 * slowness))ms
     expect 0 ctl wait synced
     [ -n "$output" ]
 }

@@ -133,12 +133,12 @@ sees_down() {
     for command in 'put k v' 'get k' 'delete k' list status members nodes sync live ready health \
         'call hello' 'wait synced' watch; do
         # shellcheck disable=SC2086  # Words of a command line.
-        run timeout --signal KILL 20 "$bin/distdbctl" --timeout 300ms $command
+        run timeout --signal KILL "$WAIT_SECONDS_MAX" "$bin/distdbctl" --timeout $((300 * slowness))ms $command
         echo "$command: exit $status"
         [ "$status" = 69 ] || [ "$status" = 74 ] || [ "$status" = 124 ]
     done
     echo 'get k' >commands
-    run timeout 20 "$bin/distdbctl" --timeout 300ms batch -f commands
+    run timeout "$WAIT_SECONDS_MAX" "$bin/distdbctl" --timeout $((300 * slowness))ms batch -f commands
     [ "$status" = 69 ]
 }
 
@@ -147,7 +147,7 @@ sees_down() {
     kill -STOP "${pids[node1]}"
     connect() { background socat -u "UNIX-CONNECT:$(socket node1)" /dev/null; }
     for _ in {1..10}; do connect; done
-    run timeout 20 "$bin/distdbctl" --timeout 300ms get key
+    run timeout "$WAIT_SECONDS_MAX" "$bin/distdbctl" --timeout $((300 * slowness))ms get key
     [ "$status" = 69 ]
 }
 
@@ -190,7 +190,7 @@ sees_down() {
     listen=$port start_node stranger --bootstrap
     ctl --node stranger put strange x
     ctl --node node1 put ours y
-    expect 124 ctl --node node1 wait members=2 --timeout 1500ms
+    expect 124 ctl --node node1 wait members=2 --timeout $((1500 * slowness))ms
     expect 1 ctl --node node1 get strange
     expect 1 ctl --node stranger get ours
     [ "$(of stranger members 'members | length')" = 1 ]
@@ -205,7 +205,7 @@ sees_down() {
     rm -r data-node1
     listen=$port spawn_node node1 --join "$token"
     eventually answers node1
-    expect 124 ctl --node node1 wait synced --timeout 500ms
+    expect 124 ctl --node node1 wait synced --timeout $((500 * slowness))ms
     expect 0 ctl --node node1 live
 }
 
@@ -218,7 +218,7 @@ sees_down() {
         --join "$token" >twin.log 2>&1 3>&- 4>&- </dev/null &
     pids[twin]=$!
     eventually answers node1
-    expect 124 ctl --node node1 wait synced --timeout 500ms
+    expect 124 ctl --node node1 wait synced --timeout $((500 * slowness))ms
     export DISTDB_RUNTIME_DIR=$dir/run
     [ "$(of node2 members 'members | length')" = 2 ]
     wait_for node2 members=2

@@ -39,13 +39,13 @@ load voters
 }
 
 @test "a member is forgotten although the leader keeps changing, and can join again when empty" {
-    form --forget-after 8s
+    form --forget-after $((8 * slowness))s
     boot 4
     await_members 1 2 3 4
     kill_node node4
     export DISTDB_NODE=node1
     is_gone_after_transfer() {
-        ctl member transfer && ! ctl wait key never --timeout 2s && has_members 3
+        ctl member transfer && ! ctl wait key never --timeout $((2 * slowness))s && has_members 3
     }
     eventually is_gone_after_transfer
     spawn_node node4
@@ -63,7 +63,7 @@ load voters
     stop node1
     rm -r data-node1
     boot 1
-    wait_for node1 members=4 --timeout 1m
+    wait_for node1 members=4 --timeout $((60 * slowness))s
     eventually voters_are node4 'node1 node2 node3'
 }
 

@@ -75,5 +75,5 @@ start_with_unread_log() {
     touch data-node1
     eventually grep -q 'refuses writes' node1.log
     expect 7 ctl health
-    refute ctl --timeout 1s put k w
+    refute ctl --timeout $((1 * slowness))s put k w
 }

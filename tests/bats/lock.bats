@@ -68,9 +68,9 @@ load locks
     expect 4 ctl lock l -n -- ./work never
     expect 9 ctl lock l -n -E 9 -- ./work never
     began=$(now_ms)
-    expect 4 ctl lock l -w 300ms -- ./work never
-    expect 0 ctl lock l -w 0.3 -E 0 -- ./work never
-    has_passed "$began" 600
+    expect 4 ctl lock l -w $((300 * slowness))ms -- ./work never
+    expect 0 ctl lock l -w $((3 * slowness / 10)).$((3 * slowness % 10)) -E 0 -- ./work never
+    has_passed "$began" $((600 * slowness))
     wait_behind l 0
     touch go-first
     end_of "$helper"
@@ -83,7 +83,7 @@ load locks
     eventually holds_lock first
     expect 4 ctl lock l -n -- true
     [[ $stderr == *"l is held by $(uname -n):$helper (lease "* ]]
-    expect 4 ctl lock l -w 500ms -- true
+    expect 4 ctl lock l -w $((500 * slowness))ms -- true
     [[ $stderr == *"l is held by $(uname -n):$helper (lease "* ]]
     # Without a terminal, nothing is said while it waits.
     [ "$(wc -l <<<"$stderr")" = 1 ]

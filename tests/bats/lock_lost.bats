@@ -11,13 +11,13 @@ start_nodes() {
 
 # The lock's second holder, as soon as it can be.
 lock_next() {
-    background "$bin/distdbctl" lock l --ttl 1s -- ./work second
+    background "$bin/distdbctl" lock l --ttl $((1 * slowness))s -- ./work second
     next=$helper
     eventually wait_behind l 1
 }
 
 @test "T6: a holder that is stopped for three TTLs never meets the next, and can't write" {
-    lock first l --ttl 1s
+    lock first l --ttl $((1 * slowness))s
     holder=$helper
     eventually holds_lock first
     lock_next
@@ -25,7 +25,7 @@ lock_next() {
     kill -STOP "$holder"
     eventually holds_lock second
     is_dead "$(command_of first)"
-    eventually has_passed "$began" 3000
+    eventually has_passed "$began" $((3000 * slowness))
     kill -CONT "$holder"
     end_of "$holder"
     [ "$code" = 6 ]
@@ -38,7 +38,7 @@ lock_next() {
 }
 
 @test "T6: so does one whose whole group is stopped, command and all" {
-    lock first l --ttl 1s
+    lock first l --ttl $((1 * slowness))s
     holder=$helper
     eventually holds_lock first
     lock_next
@@ -52,7 +52,7 @@ lock_next() {
 }
 
 @test "T8: after kill -9 the command is dead, and the lock is free after the TTL, not before" {
-    background "$bin/distdbctl" lock l --ttl 2s -- ./work first setsid
+    background "$bin/distdbctl" lock l --ttl $((2 * slowness))s -- ./work first setsid
     holder=$helper
     eventually holds_lock first
     eventually test -s kin-first
@@ -63,7 +63,7 @@ lock_next() {
     eventually is_dead "$(cat kin-first)"
     eventually holds_lock second
     # The last keep-alive was sent no longer ago than a third of the TTL.
-    has_passed "$began" 1200
+    has_passed "$began" $((1200 * slowness))
     nobody_met
 }
 
@@ -91,7 +91,7 @@ lock_next() {
 }
 
 @test "a node that is silent costs the lock: TERM, then KILL, then 6" {
-    background eval 'exec "$bin/distdbctl" lock l --ttl 2s -- bash -c "
+    background eval 'exec "$bin/distdbctl" lock l --ttl $((2 * slowness))s -- bash -c "
         trap \"echo asked >>told\" TERM; echo >up; while :; do read -rt 0.1 <>never; done" 2>err'
     eventually test -e up
     kill -STOP "${pids[node1]}"
@@ -113,7 +113,7 @@ lock_next() {
 }
 
 @test "a node that restarts in time costs nothing" {
-    lock first l
+    lock first l --ttl $((10 * slowness))s
     eventually holds_lock first
     kill_node node1
     start_node node1
@@ -137,11 +137,11 @@ lock_next() {
     eventually has_voters node1 2
     export DISTDB_NODE=node1
     ctl fault isolate
-    background "$bin/distdbctl" lock l -w 60 --timeout 300ms -- true
+    background "$bin/distdbctl" lock l -w $((60 * slowness)) --timeout $((300 * slowness))ms -- true
     began=$(now_ms)
-    expect 69 ctl lock l -w 1.5 -- true
-    has_passed "$began" 1000
-    refute has_passed "$began" 20000
+    expect 69 ctl lock l -w $((15 * slowness / 10)).$((15 * slowness % 10)) -- true
+    has_passed "$began" $((1000 * slowness))
+    refute has_passed "$began" $((20000 * slowness))
     expect 68 ctl --node mistyped lock l -w 1h -- true
     ctl fault heal
     wait "$helper"

@@ -198,7 +198,7 @@ is_led_by_other_than() {
     wait_for node3 members=3
     eventually has_voters node1 3
     mkdir elsewhere
-    expect 0 timeout 20 "$bin/distdbd" --node node3 --listen 127.0.0.1:0 --data-dir before \
+    expect 0 timeout "$WAIT_SECONDS_MAX" "$bin/distdbd" --node node3 --listen 127.0.0.1:0 --data-dir before \
         --runtime-dir elsewhere
     [[ $stderr == *'removed from its cluster'* ]]
     expect 0 ctl --node node3 put still there
@@ -212,7 +212,7 @@ is_led_by_other_than() {
     kill_node node2
     listen=127.0.0.2:0 start_node node1
     listen=127.0.0.2:0 start_node node2 --join "$(address node1)"
-    expect 0 timeout 20 "$bin/distdbd" --node node3 --listen 127.0.0.1:0 --data-dir data-node3 \
+    expect 0 timeout "$WAIT_SECONDS_MAX" "$bin/distdbd" --node node3 --listen 127.0.0.1:0 --data-dir data-node3 \
         --join "$(address node1)"
     [[ $stderr == *'removed from its cluster'* ]]
 }

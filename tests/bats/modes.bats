@@ -72,7 +72,7 @@ has_row() {
     kill_node node3
     expect 0 ctl --node node1 put cache/b 2
     expect 0 ctl --node node1 get cache/b
-    run ctl --node node1 --timeout 1s put other x
+    run ctl --node node1 --timeout $((1 * slowness))s put other x
     [ "$status" = 69 ] || [ "$status" = 74 ]
 }
 
@@ -142,7 +142,7 @@ has_row() {
     expect 0 ctl --node node3 put c/a kept
     expect 0 ctl --node node3 put b/a kept
     for prefix in c/ b/; do
-        expect 69 ctl --node node1 --timeout 4s mode set $prefix raft
+        expect_answer 69 ctl --node node1 --timeout $((4 * slowness))s mode set $prefix raft
         [[ $stderr == *node3*"may hold keys"* ]]
     done
     # A link that is up for a moment would let a change begin, and outlast its timeout.

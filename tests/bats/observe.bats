@@ -10,7 +10,7 @@ metric() {
 }
 
 http() {
-    printf '%s HTTP/1.1\r\nHost: x\r\n\r\n' "$1" | socat -t 30 - "TCP:127.0.0.1:$port"
+    printf '%s HTTP/1.1\r\nHost: x\r\n\r\n' "$1" | socat -t "$WAIT_SECONDS_MAX" - "TCP:127.0.0.1:$port"
 }
 
 @test "O7: metrics count requests, are few, and name no key" {
@@ -27,7 +27,7 @@ http() {
     refute grep key000 all
     kill_node node2
     kill_node node3
-    refute ctl --node node1 put a 1 --timeout 300ms
+    refute ctl --node node1 put a 1 --timeout $((300 * slowness))ms
     ctl --node node1 metrics | grep 'failures_total.* [1-9]'
 }
 
@@ -50,11 +50,11 @@ http() {
     start_cluster 2 --enable-faults --election-timeout 10s --slow-request 900ms
     ctl --node node1 fault disk 1s
     ctl --node node1 put a 1
-    grep -E 'slow request op="put".* disk_ms=[0-9]{4} ' node1.log
+    eventually grep -E 'slow request op="put".* disk_ms=[0-9]{4} ' node1.log
     ctl --node node1 fault heal
     ctl --node node1 fault delay node2 1500ms --out
     ctl --node node1 get a
-    grep -E 'slow request op="get".* disk_ms=[0-9]{1,3} peers_ms=[0-9]{4} ' node1.log
+    eventually grep -E 'slow request op="get".* disk_ms=[0-9]{1,3} peers_ms=[0-9]{4} ' node1.log
 }
 
 @test "lines have journald's priorities only if they go to the journal" {
@@ -84,7 +84,7 @@ is_fed() {
     eventually is_fed 5
     ctl fault disk 60s
     background ctl put a 1
-    eventually refute ctl live --timeout 300ms
+    eventually refute ctl live --timeout $((300 * slowness))ms
     expect 7 ctl live
     expect 7 ctl health
     ctl metrics | grep -E '^distdb_delay_seconds.*running_sync.. ([5-9]|[0-9]{2})'
@@ -140,26 +140,32 @@ offered() {
         echo "${COMPREPLY[*]}"' - "$bin/distdbctl" "$@"
 }
 
+# offers EXPECTED WORD...: it is polled, because completion gives up after half a second.
+offers() {
+    [ "$(offered "${@:2}")" = "$1" ]
+}
+
 @test "completion knows keys, nodes and members" {
     start_cluster 2
     seq -f 'put big/%.0f 1' 1500 | ctl --node node1 batch >/dev/null
     for key in cfg/db/host cfg/db/port cfg/name 'odd $(touch run)' host:80; do
         ctl --node node1 put "$key" 1
     done
-    [ "$(offered get '')" = 'big/ cfg/ host:80 odd\ \$\(touch\ run\)' ]
-    [ "$(offered --node node1 delete --prefix cfg/)" = 'cfg/db/ cfg/name' ]
-    [ "$(offered get 'odd\ ')" = 'odd\ \$\(touch\ run\)' ]
-    [ "$(offered get host : 8)" = 80 ]
-    [ "$(offered get --node '')" = 'node1 node2' ]
-    [ "$(offered --node = node2)" = node2 ]
-    [ "$(offered member remove n)" = 'node1 node2' ]
+    eventually offers 'big/ cfg/ host:80 odd\ \$\(touch\ run\)' get ''
+    eventually offers 'cfg/db/ cfg/name' --node node1 delete --prefix cfg/
+    eventually offers 'odd\ \$\(touch\ run\)' get 'odd\ '
+    eventually offers 80 get host : 8
+    eventually offers 'node1 node2' get --node ''
+    eventually offers node2 --node = node2
+    eventually offers 'node1 node2' member remove n
     ctl --node node1 put -- --prefix 1
     ctl --node node1 put ';touch run' 1
     [[ $(offered get '') != *--prefix* ]]
     [ "$(offered get '""')" = '' ]
-    [ "$(offered wait key cfg/n)" = cfg/name ]
-    [[ $(offered get big/) == 'big/ '* ]]
-    [ "$(offered hist)" = history ]
-    [ "$(offered get --rea)" = --read ]
+    eventually offers cfg/name wait key cfg/n
+    offers_folder() { [[ $(offered get big/) == 'big/ '* ]]; }
+    eventually offers_folder
+    eventually offers history hist
+    eventually offers --read get --rea
     [ "$(offered --node gone get c)" = '' ]
 }

@@ -77,10 +77,10 @@ load jobs
 }
 
 once_is_taken_over() {
-    job once n --per 1d --ttl 2s -- ./work first
+    job once n --per 1d --ttl $((2 * slowness))s -- ./work first
     first=$helper
     eventually holds_lock first
-    job --node node2 once n --per 1d --ttl 5s -- ./work second
+    job --node node2 once n --per 1d --ttl $((5 * slowness))s -- ./work second
     eventually wait_behind once/n 1
     strike "$1" "$first"
     eventually holds_lock second
@@ -119,7 +119,7 @@ once_is_taken_over() {
     [ "$(ctl queue list jobs -o json | jq .tries)" = 1 ]
     expect 9 ctl queue take jobs --tries 2 -- sh -c 'exit 9'
     ctl queue push jobs deadly
-    job queue take jobs --tries 1 --ttl 2s -- ./work first
+    job queue take jobs --tries 1 --ttl $((2 * slowness))s -- ./work first
     eventually holds_lock first
     kill -KILL "$helper"
     job queue take jobs --tries 1 -- sh -c 'cat >got'
@@ -144,7 +144,7 @@ once_is_taken_over() {
 
 @test "queue: loops share the items, and outlast their leader" {
     for node in node2 node2 node3; do
-        job --node $node queue take jobs --loop -- sh -c 'echo "$(cat)" >>done'
+        job --node $node queue take jobs --loop --ttl $((10 * slowness))s -- sh -c 'echo "$(cat)" >>done'
     done
     for item in {1..30}; do
         ctl --node node2 queue push jobs "$item"
@@ -163,7 +163,8 @@ has_sleepers() {
     seq -f 'queue/jobs/items/%012.0f' 40 | sed 's/.*/put & a/' | ctl batch >/dev/null
     ctl put queue/jobs/last 40
     before=$(of node1 status commit_index)
-    for _ in {1..10}; do job queue take jobs --loop -- sh -c 'echo "$DISTDB_ITEM" >>done'; done
+    # A short lease costs entries for each second, not for each item: renewals, and the leader's ticks.
+    for _ in {1..10}; do job queue take jobs --loop --ttl 1h -- sh -c 'echo "$DISTDB_ITEM" >>done'; done
     eventually has_lines 'done' 40
     eventually has_sleepers 10
     between=$(of node1 status commit_index)
@@ -226,7 +227,7 @@ has_sleepers() {
 
 item_comes_back() {
     ctl queue push jobs a
-    job queue take jobs --ttl 2s -- ./work first
+    job queue take jobs --ttl $((2 * slowness))s -- ./work first
     first=$helper
     eventually holds_lock first
     job --node node2 queue take jobs -- ./work second
@@ -245,9 +246,9 @@ item_comes_back() {
 
 @test "once and queue: the result is stored through a second node if the first hangs" {
     ctl queue push jobs a
-    job --node node2,node3 once n --per 1d --ttl 20s --timeout 5s -- ./work first
+    job --node node2,node3 once n --per 1d --ttl $((20 * slowness))s --timeout $((5 * slowness))s -- ./work first
     eventually holds_lock first
-    job --node node2,node3 queue take jobs --ttl 20s --timeout 5s -- ./work second
+    job --node node2,node3 queue take jobs --ttl $((20 * slowness))s --timeout $((5 * slowness))s -- ./work second
     eventually holds_lock second
     kill -STOP "${pids[node2]}"
     touch go-first go-second
@@ -259,7 +260,7 @@ item_comes_back() {
     ctl queue push jobs a
     job --node node2 queue take jobs --ttl 1m -- ./work first
     eventually holds_lock first
-    ctl --node node2 fault delay node1 900ms --in
+    ctl --node node2 fault delay node1 $((900 * slowness))ms --in
     touch go-first
     eventually lacks node1 queue/jobs/items/000000000001
     port=$(address node2)
@@ -309,6 +310,6 @@ item_comes_back() {
     start_node slow --bootstrap --enable-faults --election-timeout 1m
     start_node slow2 --join "$(invite slow)" --election-timeout 1m
     eventually has_voters slow 2
-    ctl --node slow fault delay slow2 4500ms --out
-    expect 1 ctl --node slow,slow leader l --timeout 12s
+    ctl --node slow fault delay slow2 $((4500 * slowness))ms --out
+    expect 1 ctl --node slow,slow leader l --timeout $((12 * slowness))s
 }

@@ -6,7 +6,7 @@
 load common
 
 # lintian needs half a minute of a core, and shares the machine with all other tests.
-export BATS_TEST_TIMEOUT=400
+export BATS_TEST_TIMEOUT=$((400 * slowness))
 
 built=$BATS_FILE_TMPDIR
 tree=$built/tree

@@ -78,7 +78,7 @@ fill_pipe() {
 @test "a continuous backup whose messages are not read goes on" {
     start_single
     fill_pipe
-    background "$bin/distdbctl" backup --follow backups --timeout 1s 2>full
+    background "$bin/distdbctl" backup --follow backups --timeout $((1 * slowness))s 2>full
     eventually ctl backup verify backups
     kill_node node1
     # The thread starts with the first message.

@@ -39,10 +39,10 @@ stall() {
         says $node '^distdb_member_behind.member="node3",state="catching_up". 1' metrics
     done
     expect 7 ctl --node node3 explain
-    refute ctl --node node3 wait synced --timeout 300ms
-    refute ctl --node node2 wait members=3 --timeout 300ms
+    refute ctl --node node3 wait synced --timeout $((300 * slowness))ms
+    refute ctl --node node2 wait members=3 --timeout $((300 * slowness))ms
     says node1 'node3 is catching up; writes would stop' member remove node2 --dry-run
-    says node1 'node3 is catching up' member transfer node3 --timeout 2s
+    says node1 'node3 is catching up' member transfer node3 --timeout $((2 * slowness))s
     kill_node node2
     eventually says node1 "^writes don't work.*until a voter has caught up" explain --for write
     ctl --node node1 fault heal
@@ -62,9 +62,9 @@ stall() {
 }
 
 @test "a stalled voter is replaced, but not by an observer whose disk hangs" {
-    start_cluster 3 --enable-faults --election-timeout 2s --seat-after 2s
+    start_cluster 3 --enable-faults --election-timeout $((2 * slowness))s --seat-after $((2 * slowness))s
     for node in node4 node5; do
-        start_node $node --join "$(invite node1)" --enable-faults --election-timeout 2s
+        start_node $node --join "$(invite node1)" --enable-faults --election-timeout $((2 * slowness))s
     done
     wait_for node1 members=5
     ctl --node node3 fault disk 60s
@@ -76,7 +76,7 @@ stall() {
 }
 
 @test "a leader with a hung disk and one link hands over" {
-    start_cluster 3 --enable-faults --election-timeout 2s
+    start_cluster 3 --enable-faults --election-timeout $((2 * slowness))s
     ctl --node node1 fault partition node3
     ctl --node node1 fault disk 60s
     ctl --node node2 put a 1
@@ -88,7 +88,7 @@ stall() {
     ctl --node node1 put a 1
     kill_node node3
     ctl --node node1 fault disk 60s
-    refute ctl --node node2 put b 1 --timeout 1s
+    refute ctl --node node2 put b 1 --timeout $((1 * slowness))s
     eventually says node2 "^writes don't work.*no majority that can store" explain --for write
     holds node2 a 1
     [ "$(leader node2)" = node1 ]
@@ -123,7 +123,7 @@ stall() {
     background ctl --node node2 lock job --ttl 60s -- sh -c 'echo sound >>order'
     stall node3
     eventually says node3 '"ready":false' call status
-    expect 9 ctl --node node3 lock job -w 2s -E 9 -- true
+    expect 9 ctl --node node3 lock job -w $((2 * slowness))s -E 9 -- true
     kill -TERM -- "-$holder"
     eventually grep -qs sound order
     [ "$(<order)" = $'stalled\nsound' ]

@@ -151,7 +151,7 @@ error_code() {
     for id in {1..1000}; do echo "{\"id\":$id,\"op\":\"get\",\"key\":\"big\"}"; done >lines
     background socat -t "$WAIT_SECONDS_MAX" "OPEN:lines!!OPEN:unread" "UNIX-CONNECT:$(socket node1)"
     for i in {1..50}; do
-        ctl --timeout 5s put "key$i" "$i"
+        ctl --timeout $((5 * slowness))s put "key$i" "$i"
     done
     [ "$(ctl list --count)" = 51 ]
     kill -KILL "$helper"

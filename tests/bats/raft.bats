@@ -30,7 +30,7 @@ status_of() {
         node=$(other_than "$old")
         ctl --node "$old" put before "$old"
         kill_node "$old"
-        expect 0 ctl --node "$node" --timeout 2s put after "$old"
+        expect 0 ctl --node "$node" --timeout $((2 * slowness))s put after "$old"
         [ "$(ctl --node "$node" get before)" = "$old" ]
         start_node "$old"
         wait_for "$old" members=3
@@ -47,9 +47,9 @@ status_of() {
     ctl --node "$cut" fault isolate >/dev/null
     eventually leads_nobody "$cut"
     export DISTDB_TIMEOUT=1h
-    expect 69 ctl --node "$cut" --timeout 500ms -o json put key lost
+    expect_answer 69 ctl --node "$cut" --timeout $((500 * slowness))ms -o json put key lost
     jq -e '.applied == "no" and .code == "no_leader"' <<<"$stderr"
-    expect 69 ctl --node "$cut" --timeout 500ms get key
+    expect 69 ctl --node "$cut" --timeout $((500 * slowness))ms get key
     expect 7 ctl --node "$cut" explain
     for peer in node1 node2 node3; do
         [ $peer = "$cut" ] || [[ $output == *"$peer"* ]]
@@ -65,7 +65,7 @@ status_of() {
 # bats test_tags=traced:raft
 @test "O4: a leader that is told to end hands over, and nobody waits for an election" {
     # An election would take longer than the put waits.
-    start_cluster 3 --election-timeout 60s
+    start_cluster 3 --election-timeout $((60 * slowness))s
     old=$(leader node1)
     node=$(other_than "$old")
     kill -TERM "${pids[$old]}"
@@ -139,7 +139,7 @@ status_of() {
     log=$(find data-node1 -name 'wal-*' -size +0 | sort | head -1)
     printf 'rot' | dd of="$log" bs=1 seek=200 conv=notrunc status=none
     before=$(md5sum data-node1/*)
-    expect 70 timeout 20 "$bin/distdbd" --node node1 --listen 127.0.0.1:0 --data-dir data-node1
+    expect 70 timeout "$WAIT_SECONDS_MAX" "$bin/distdbd" --node node1 --listen 127.0.0.1:0 --data-dir data-node1
     [[ $stderr == *"$(basename "$log")"*'damaged at byte'* ]]
     [ "$(md5sum data-node1/*)" = "$before" ]
 }

@@ -65,14 +65,14 @@ request() {
 @test "R9: a leader that was cut off answers no linearizable read, but stale ones" {
     start_split
     ctl --node "$near" put before y
-    expect 69 ctl --node "$cut" --timeout 1s get before
+    expect 69 ctl --node "$cut" --timeout $((1 * slowness))s get before
     [ -z "$output" ]
-    expect 69 ctl --node "$cut" --timeout 1s list
+    expect 69 ctl --node "$cut" --timeout $((1 * slowness))s list
     expect 0 ctl --node "$cut" get before --read stale
     [ "$output" = x ]
     expect 0 ctl --node "$cut" list --read stale
     [ "$output" = $'before\tx' ]
-    run ctl --node "$cut" --timeout 1s put lost z
+    run ctl --node "$cut" --timeout $((1 * slowness))s put lost z
     [ "$status" = 69 ] || [ "$status" = 74 ]
     ctl --node "$cut" fault heal
     eventually holds "$cut" before y
@@ -94,12 +94,12 @@ request() {
     kill_node node2
     kill_node node3
     export DISTDB_TIMEOUT=1h
-    run --separate-stderr ctl --node node1 --timeout 1s -o json put key value
+    run --separate-stderr ctl --node node1 --timeout $((1 * slowness))s -o json put key value
     [ "$status" = 69 ] || [ "$status" = 74 ]
     [ -z "$output" ]
     jq -e '.code and .applied and .message' <<<"$stderr"
-    expect 69 ctl --node node1 --timeout 1s get key
-    expect 124 ctl --node node1 --timeout 1s wait revision\>=1000000
+    expect 69 ctl --node node1 --timeout $((1 * slowness))s get key
+    expect 124 ctl --node node1 --timeout $((1 * slowness))s wait revision\>=1000000
 }
 
 @test "a repeated request is answered as the first time, and executed once" {
@@ -183,7 +183,7 @@ request() {
     kill_node node3
     has_none() { [ -z "$(leader node1)" ]; }
     eventually has_none
-    expect 124 ctl --node node1 wait leader --timeout 500ms
+    expect 124 ctl --node node1 wait leader --timeout $((500 * slowness))ms
 }
 
 @test "fault disk slows the disk down, is listed, and healed" {
@@ -202,8 +202,8 @@ request() {
 @test "bench goes on through a failover, and tells how long it took" {
     start_cluster 3
     old=$(leader node1)
-    background eval '"$bin/distdbctl" --node node1,node2,node3 --timeout 10s bench --op put \
-        --clients 6 --duration 8s --value-size 64 --keys 100 -o json >report 2>notes'
+    background eval '"$bin/distdbctl" --node node1,node2,node3 --timeout $((10 * slowness))s bench --op put \
+        --clients 6 --duration $((8 * slowness))s --value-size 64 --keys 100 -o json >report 2>notes'
     bench=$helper
     # Its keys are there once it has begun.
     has_begun() { [ "$(ctl --node node1 list bench/ --count)" -gt 10 ]; }
@@ -211,6 +211,6 @@ request() {
     kill_node "$old"
     wait "$bench"
     jq -e '.requests > .failures and .failures >= 1 and .max_gap_ms > 0' report
-    jq -e '.max_gap_ms < 8000' report
+    jq -e ".max_gap_ms < $((8000 * slowness))" report
     jq -e '[.failed[]] | add >= 1' report
 }

@@ -57,8 +57,8 @@ result() {
     ctl --node "$behind" fault isolate
     export DISTDB_SESSION=$BATS_TEST_TMPDIR/session
     ctl --node "$first" put k new
-    expect 69 ctl --node "$behind" --timeout 300ms list --reverse --read session
-    expect 69 ctl --node "$behind" --timeout 300ms get k --at now --read session
+    expect 69 ctl --node "$behind" --timeout $((300 * slowness))ms list --reverse --read session
+    expect 69 ctl --node "$behind" --timeout $((300 * slowness))ms get k --at now --read session
     ctl --node "$behind" fault heal
     [[ $(ctl --node "$behind" list --reverse --read session) == *new ]]
 }
@@ -160,7 +160,7 @@ result() {
     printf 'put %s v\n' app/k secret | ctl batch
     ctl access allow nobody read,write app/ --yes
     ask() {
-        printf '%s\n' "$@" | setpriv --reuid nobody socat -t 20 - "UNIX-CONNECT:$(socket node1)" |
+        printf '%s\n' "$@" | setpriv --reuid nobody socat -t "$WAIT_SECONDS_MAX" - "UNIX-CONNECT:$(socket node1)" |
             jq -c '.error.code // .result.count // .ok' | xargs
     }
     urls='{"op":"member_urls","urls":["http://127.0.0.1:2379"]}'

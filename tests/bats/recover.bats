@@ -40,7 +40,7 @@ miss_two_joins() {
 }
 
 @test "a stale voter does not shut out the observers that have become voters" {
-    export DISTDB_SEAT_AFTER=1s
+    export DISTDB_SEAT_AFTER=$((1 * slowness))s
     start_cluster 3
     add_nodes node4 node5
     wait_for node3 members=5

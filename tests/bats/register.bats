@@ -86,7 +86,7 @@ EOF
 }
 
 @test "a service is stopped also if its entry can't be removed" {
-    job register web a --ttl 1s -- ./work service
+    job register web a --ttl $((1 * slowness))s -- ./work service
     eventually holds_lock service
     strike node_stopped
     kill "$helper"

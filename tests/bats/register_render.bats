@@ -22,7 +22,7 @@ load jobs
 }
 
 @test "register: it stands only while the check passes, and a check that hangs fails" {
-    job register web a --ttl 1h --check-every 50ms --check-timeout 2s \
+    job register web a --ttl 1h --check-every 50ms --check-timeout $((2 * slowness))s \
         --check '[ ! -e hang ] || setsid -w ./kin check; test -e well' -- ./work service
     eventually grep -q 'check fails: exit code 1' said
     lacks node1 services/web/node1
@@ -36,7 +36,7 @@ load jobs
 }
 
 @test "register: the service runs on while it is cut off, and its entry comes back" {
-    job register web a --ttl 2s -- ./work service
+    job register web a --ttl $((2 * slowness))s -- ./work service
     eventually holds_lock service
     for fault in cut_off stopped; do
         strike $fault "$helper"
@@ -66,7 +66,7 @@ has() {
 @test "render: once for a burst, not without a change, and not with a missing key" {
     echo '{{port}}{{#each web/}} {{key}}={{value}}{{/each}}' >template
     ctl put port 80
-    job render template file --settle 1s --reload 'cat file >>reloads'
+    job render template file --settle $((1 * slowness))s --reload 'cat file >>reloads'
     eventually has reloads 80
     printf 'put web/%s\n' 'a 1' 'b 2' 'c 3' | ctl batch
     eventually has reloads $'80\n80 a=1 b=2 c=3'

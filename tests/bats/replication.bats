@@ -65,7 +65,7 @@ load common
     kill_node node1
     spawn_node node2 --join "$token"
     eventually answers node2
-    expect 124 ctl --node node2 wait synced --timeout 300ms
+    expect 124 ctl --node node2 wait synced --timeout $((300 * slowness))ms
     listen=$port start_node node1 --bootstrap
     wait_for node2 synced
     wait_for node1 members=2
@@ -88,7 +88,7 @@ load common
     eventually answers node2
     for command in 'get key' 'put key value' 'delete key' 'list' 'sync'; do
         # shellcheck disable=SC2086  # Words of a command line.
-        expect 69 ctl -o json --timeout 300ms $command
+        expect_answer 69 ctl -o json --timeout $((300 * slowness))ms $command
         [ "$(jq -r .code <<<"$stderr")" = not_ready ]
         [ -z "$output" ]
     done
@@ -98,7 +98,7 @@ load common
     [[ $output == *'has not reached any member'* && $output != *'need no quorum'* ]]
     ctl call status >reply
     [ "$(jq .result.ready reply)" = false ]
-    expect 124 ctl wait synced --timeout 100ms
+    expect 124 ctl wait synced --timeout $((100 * slowness))ms
 }
 
 @test "a killed node is back with all data from its peers" {
@@ -211,6 +211,7 @@ load common
 @test "M5: a dead member can be removed, and the cluster is whole without it" {
     start_cluster 3
     kill_node node3
+    eventually refute ctl --node node1 health
     expect 7 ctl --node node1 health
     expect 0 ctl --node node1 member remove node3
     is_whole() { ctl --node "$1" health >/dev/null; }
@@ -227,7 +228,7 @@ load common
     start_node node3 --join "$(invite node1 --name node3)"
     wait_for node3 members=3
     mkdir elsewhere
-    expect 0 timeout 20 "$bin/distdbd" --node node3 --listen 127.0.0.1:0 --data-dir before \
+    expect 0 timeout "$WAIT_SECONDS_MAX" "$bin/distdbd" --node node3 --listen 127.0.0.1:0 --data-dir before \
         --runtime-dir elsewhere
     [[ $stderr == *'removed from its cluster'* ]]
     expect 0 ctl --node node2 health
@@ -261,9 +262,9 @@ load common
 @test "bench runs and says how fast it was" {
     start_single
     for op in put get list; do
-        expect 0 ctl bench --op $op --clients 2 --duration 100ms --value-size 64 --keys 10
+        expect 0 ctl bench --op $op --clients 2 --duration $((100 * slowness))ms --value-size 64 --keys 10
         [ -n "$output" ]
-        expect 0 ctl bench --op $op --clients 2 --duration 100ms --value-size 64 --keys 10 -o json
+        expect 0 ctl bench --op $op --clients 2 --duration $((100 * slowness))ms --value-size 64 --keys 10 -o json
         jq -e 'type == "object"' <<<"$output"
     done
     # It leaves nothing behind.

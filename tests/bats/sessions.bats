@@ -47,7 +47,7 @@ seen() {
     in_session --node "$behind" get key
     ctl --node "$behind" fault isolate >/dev/null
     in_session --node "$(other_than "$behind")" put key new
-    expect 69 in_session --node "$behind" --timeout 500ms -o json get key
+    expect_answer 69 in_session --node "$behind" --timeout $((500 * slowness))ms -o json get key
     [ "$(jq -r .code <<<"$stderr")" = behind ]
     [ "$(jq -r .applied <<<"$stderr")" = no ]
     [ "$(ctl --node "$behind" get key --read stale)" = old ]
@@ -117,11 +117,11 @@ seen() {
         ctl --node node3 fault isolate >/dev/null
         echo "{\"key\":\"$key\",\"value\":\"new\"}" >line
         in_session --node node1 import line --on-conflict overwrite
-        expect 69 in_session --node node3 --timeout 300ms get $key
+        expect 69 in_session --node node3 --timeout $((300 * slowness))ms get $key
         ctl --node node1 put $key-2 v
         rm "$session"
         in_session --node node1 wait key $key-2
-        expect 69 in_session --node node3 --timeout 300ms get $key-2
+        expect 69 in_session --node node3 --timeout $((300 * slowness))ms get $key-2
         ctl --node node3 fault heal >/dev/null
         rm "$session"
     done
@@ -131,7 +131,7 @@ seen() {
     start_cluster 3 --enable-faults
     slow=$(other_than "$(leader node1)")
     for name in node1 node2 node3; do
-        [ "$name" = "$slow" ] || ctl --node "$name" fault delay "$slow" 100ms >/dev/null
+        [ "$name" = "$slow" ] || ctl --node "$name" fault delay "$slow" $((100 * slowness))ms >/dev/null
     done
     near=$(other_than "$slow")
     ctl --node "$near" mode set q/ causal >/dev/null
@@ -140,5 +140,5 @@ seen() {
     in_session --node "$near" put q/y value
     [ "$(in_session --node "$slow" list --count)" = 2 ]
     in_session --node "$near" delete q/x >/dev/null
-    expect 124 in_session --node "$slow" --timeout 1s wait key q/x
+    expect 124 in_session --node "$slow" --timeout $((1 * slowness))s wait key q/x
 }

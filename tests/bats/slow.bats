@@ -63,7 +63,7 @@ explains() {
     eventually has_voters node1 3
     ctl --node node1 fault disk 60s
     ctl --node node1 put a 1
-    expect 0 ctl --node node2 --timeout 20s member remove node1
+    expect 0 ctl --node node2 --timeout $((20 * slowness))s member remove node1
     eventually has_voters node2 2
 }
 
@@ -108,13 +108,13 @@ explains() {
 
 @test "a write that waits for the disk is not confirmed after the files are gone" {
     start_single --enable-faults
-    ctl fault disk 2s
+    ctl fault disk $((2 * slowness))s
     background ctl put first 1
     is_syncing() { ctl metrics | grep -qE '^distdb_delay_seconds.*running_sync.. [0-9.]*[1-9]'; }
     eventually is_syncing
     rm -r data-node1
     # The listing that finds the loss comes before this write's sync at the latest.
-    refute ctl --timeout 5s put second 2
+    refute ctl --timeout $((5 * slowness))s put second 2
     eventually grep -q 'refuses writes' node1.log
 }
 
@@ -122,7 +122,7 @@ explains() {
     start_single --enable-faults
     ctl fault disk 700ms
     # Either the command is not started, or the lease is lost while it runs.
-    expect 6 timeout 60 "$bin/distdbctl" --timeout 3s lock name --ttl 2s -- tail -f /dev/null
+    expect 6 timeout $((60 * slowness)) "$bin/distdbctl" --timeout $((3 * slowness))s lock name --ttl 2s -- tail -f /dev/null
 }
 
 @test "a write that waits for a thin link ends at its timeout" {
@@ -143,10 +143,10 @@ explains() {
     start_cluster 2 --enable-faults --election-timeout 10s
     eventually has_voters node1 2
     ctl --node node2 fault rate node1 500K
-    background "$bin/distdbctl" --node node2 bench --clients 64 --value-size 3500 --duration 60s
+    background "$bin/distdbctl" --node node2 bench --clients 64 --value-size 3500 --duration $((60 * slowness))s
     has_writes() { [ -n "$(ctl --node node1 list --limit 1)" ]; }
     eventually has_writes
-    ctl --node node2 --timeout 20s put long "$(printf 'v%.0s' {1..5000})"
+    ctl --node node2 --timeout $((20 * slowness))s put long "$(printf 'v%.0s' {1..5000})"
 }
 
 @test "a node joins a member with a slow disk without a warning" {

@@ -140,7 +140,7 @@ files_of() {
     start_single
     # A busy port, an address that this machine doesn't have yet, a name that isn't found.
     for listen in "$(address node1)" 192.0.2.1:7101 nowhere.invalid:7101; do
-        expect 71 timeout 20 "$bin/distdbd" --node node2 --data-dir data --listen "$listen" \
+        expect 71 timeout "$WAIT_SECONDS_MAX" "$bin/distdbd" --node node2 --data-dir data --listen "$listen" \
             --bootstrap
         [[ $stderr == *"$listen"* ]]
     done
@@ -161,7 +161,7 @@ files_of() {
         done
     done < <(find data-node1 -type f)
     before=$(files_of data-node1)
-    run timeout 20 "$bin/distdbd" --node node1 --listen 127.0.0.1:0 --data-dir data-node1
+    run timeout "$WAIT_SECONDS_MAX" "$bin/distdbd" --node node1 --listen 127.0.0.1:0 --data-dir data-node1
     [ "$status" = 70 ] || [ "$status" = 78 ]
     [ "$(files_of data-node1)" = "$before" ]
 }

@@ -65,7 +65,7 @@ has_role() {
 }
 
 @test "an observer takes the seat of a voter that stays away" {
-    export DISTDB_SEAT_AFTER=2s
+    export DISTDB_SEAT_AFTER=$((2 * slowness))s
     start_cluster 3
     add_nodes '' node4
     away=$(other_than node1 "$(leader node1)")

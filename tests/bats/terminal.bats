@@ -74,8 +74,10 @@ shows() {
         '"$KEY"' 'lock l --value "$TEXT" -- distdbctl lock l -n' 'lock "$KEY" -- env TERM=dumb distdbctl top -d 100ms'; do
         shows '\u202e' "$command"
     done
-    [ "$(ctl complete -- get k)" = kk ]
-    grep -F 'mode_set' node1.log | grep -qF '\u202e'
+    # Completion gives up after half a second.
+    completes() { [ "$(ctl complete -- get k)" = kk ]; }
+    eventually completes
+    eventually grep -q 'mode_set.*\\u202e' node1.log
     is_harmless node1.log
 }
 

@@ -50,9 +50,9 @@ mode_of() {
         done
     done
     expect 0 ctl --node "$near" put raft/near kept
-    run ctl --node "$cut" --timeout 1s put raft/cut lost
+    run ctl --node "$cut" --timeout $((1 * slowness))s put raft/cut lost
     [ "$status" = 69 ] || [ "$status" = 74 ]
-    expect 69 ctl --node "$cut" --timeout 300ms get raft/near
+    expect 69 ctl --node "$cut" --timeout $((300 * slowness))ms get raft/near
     expect 1 ctl --node "$cut" get raft/near --read stale
 }
 

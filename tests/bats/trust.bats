@@ -103,7 +103,7 @@ withdrawals_and_seats() {
     : >node3.log
     data_dir=stolen start_node node3 --moved
     eventually grep -q "can't connect" node3.log
-    expect 124 ctl --node node1 wait members=3 --timeout 1s
+    expect 124 ctl --node node1 wait members=3 --timeout $((1 * slowness))s
 }
 
 @test "a rotation waits for a member that is down" {
@@ -126,14 +126,14 @@ withdrawals_and_seats() {
 @test "a rotation notices a member that has only just hung" {
     start_cluster 3
     kill -STOP "${pids[node3]}"
-    expect 0 ctl --node node1 --timeout 60s member rotate-key
+    expect 0 ctl --node node1 --timeout $((60 * slowness))s member rotate-key
     [[ $stderr == *'node3 is down'* ]]
 }
 
 @test "a rotation of all keys names a member that has only just hung" {
     start_cluster 3
     kill -STOP "${pids[node3]}"
-    expect 7 ctl --node node1 --timeout 60s member rotate-key --all
+    expect 7 ctl --node node1 --timeout $((60 * slowness))s member rotate-key --all
     [[ $stderr == *'node3 is down and keeps its old key'* ]]
 }
 
@@ -141,7 +141,7 @@ withdrawals_and_seats() {
     start_single
     kill_node node1
     rm data-node1/key
-    expect 70 timeout 20 "$bin/distdbd" --node node1 --listen 127.0.0.1:0 --data-dir data-node1
+    expect 70 timeout "$WAIT_SECONDS_MAX" "$bin/distdbd" --node node1 --listen 127.0.0.1:0 --data-dir data-node1
     [[ $stderr == *'key is missing'* ]]
 }
 

@@ -7,7 +7,7 @@ mode=raft
 
 prepare() {
     # A busy machine must not end the original's links, or the clone would take its place.
-    export DISTDB_ELECTION_TIMEOUT=4s
+    export DISTDB_ELECTION_TIMEOUT=$((4 * slowness))s
 }
 
 teardown() {
@@ -63,7 +63,7 @@ discard_clone() {
     start_clone
     is_out clone
     expect 69 clone put k second --if-absent
-    refute ctl --node node2 put k second --if-absent --timeout 10s
+    refute ctl --node node2 put k second --if-absent --timeout $((10 * slowness))s
     for command in ready status explain; do expect 7 clone $command; done
     ctl --node node3 put k third
     grep -q 'two processes run as one member' node1.log node2.log
@@ -150,9 +150,9 @@ discard_clone() {
 
 @test "a node is no clone while its old connection lingers, and still delivers data" {
     mode=broadcast
-    start_cluster 2 --enable-faults --election-timeout 8s
+    start_cluster 2 --enable-faults --election-timeout $((8 * slowness))s
     take_image node2
-    ctl --node node1 fault delay node2 2s
+    ctl --node node1 fault delay node2 $((2 * slowness))s
     ctl --node node2 put k buffered
     kill -STOP "${pids[node2]}"
     start_clone

@@ -14,10 +14,10 @@ warnings() {
     kill -STOP "${pids[node1]}"
     for command in 'put k v' '-o json put k v' 'call put {"key":"k","value":"v"}' batch; do
         read -ra words <<<"$command"
-        expect 74 ctl --timeout 300ms "${words[@]}" <<<'put k v'
+        expect 74 ctl --timeout $((300 * slowness))ms "${words[@]}" <<<'put k v'
         [ "$(warnings)" = 1 ]
     done
-    expect 69 ctl --timeout 300ms get k
+    expect 69 ctl --timeout $((300 * slowness))ms get k
     [ "$(warnings)" = 0 ]
     kill -CONT "${pids[node1]}"
 }
@@ -35,7 +35,7 @@ EOF
         echo "${pair%:*}" >applied
         for command in 'put k v' 'call put {"key":"k","value":"v"}' batch; do
             read -ra words <<<"$command"
-            expect 74 ctl --socket fake.sock --timeout 2s "${words[@]}" <<<'put k v'
+            expect 74 ctl --socket fake.sock --timeout $((2 * slowness))s "${words[@]}" <<<'put k v'
             [ "$(warnings)" = "${pair#*:}" ]
         done
     done

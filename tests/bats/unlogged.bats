@@ -38,12 +38,12 @@ grant() {
 
 @test "a registered service writes nothing, and expires when it is killed" {
     start_single
-    background "$bin/distdbctl" register web up --ttl 6s -- tail -f /dev/null
+    background "$bin/distdbctl" register web up --ttl $((6 * slowness))s -- tail -f /dev/null
     eventually holds node1 services/web/node1 up
     lease=$(ctl call lease_list | scalar lease)
     before=$(last_index)
-    eventually has_less_than "$lease" 5000
-    eventually refute has_less_than "$lease" 5000
+    eventually has_less_than "$lease" $((5000 * slowness))
+    eventually refute has_less_than "$lease" $((5000 * slowness))
     [ "$(last_index)" = "$before" ]
     kill -KILL -- "-$helper"
     eventually lacks node1 services/web/node1
@@ -65,7 +65,7 @@ grant() {
 
 @test "elections keep no lease alive" {
     start_cluster 3
-    grant 7 5000
+    grant 7 $((5000 * slowness))
     ctl put k v --lease 7
     ends_after_an_election() {
         ctl call transfer_leader && lacks node1 k
@@ -76,7 +76,7 @@ grant() {
 @test "a restored lease stays unlogged, and ends without renewals" {
     start_single
     grant 7 3600000
-    grant 8 5000
+    grant 8 $((5000 * slowness))
     ctl put long v --lease 7
     ctl put short v --lease 8
     ctl backup old.backup

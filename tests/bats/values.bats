@@ -62,7 +62,7 @@ round_trip() {
 }
 
 @test "C4: without a value on a terminal, put is a usage error at once" {
-    expect 2 timeout 20 script -qec "$bin/distdbctl put key" /dev/null
+    expect 2 timeout "$WAIT_SECONDS_MAX" script -qec "$bin/distdbctl put key" /dev/null
     expect 1 ctl get key
 }
 

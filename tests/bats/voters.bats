@@ -6,7 +6,7 @@ load etcd
 load voters
 
 # One test starts 260 daemons.
-export BATS_TEST_TIMEOUT=600
+export BATS_TEST_TIMEOUT=$((600 * slowness))
 
 # join_at MEMBER NAME FLAGS...
 join_at() {
@@ -75,7 +75,7 @@ start_zones() {
     eventually answers_with 'node4?node5?node6?node7' ctl member prune --dry-run
     expect 7 ctl health
     expect 7 ctl member rotate-key --all
-    refute ctl --timeout 1s put c/k v --acks majority
+    refute ctl --timeout $((1 * slowness))s put c/k v --acks majority
     changes false prune --down-for 1h
     changes false prune --dry-run
     DISTDB_NODE=node2 changes true prune
@@ -85,7 +85,7 @@ start_zones() {
 }
 
 @test "with --forget-after, more machines come and go than a cluster can have members" {
-    export DISTDB_FORGET_AFTER=2s DISTDB_FSYNC=never DISTDB_SEGMENT_SIZE=1M
+    export DISTDB_FORGET_AFTER=$((2 * slowness))s DISTDB_FSYNC=never DISTDB_SEGMENT_SIZE=1M
     start_cluster 3
     ctl mode set c/ causal
     token=$(invite node1 --uses 260)
@@ -127,7 +127,7 @@ start_zones() {
 }
 
 @test "nine machines in three zones survive one outage after another" {
-    export DISTDB_SEAT_AFTER=2s
+    export DISTDB_SEAT_AFTER=$((2 * slowness))s
     start_zones {a,b,c}{1..3}
     eventually voters_are a1 'a? b? c?'
     eventually explains a1 'writes go on without any one zone'

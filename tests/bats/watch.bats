@@ -128,7 +128,7 @@ watch_once() {
 
 @test "a watch whose node stays away says so, and ends where --timeout is given" {
     unset DISTDB_TIMEOUT
-    background eval 'exec "$bin/distdbctl" watch key --timeout 1s >seen 2>ended'
+    background eval 'exec "$bin/distdbctl" watch key --timeout $((1 * slowness))s >seen 2>ended'
     ends=$helper
     background eval 'exec "$bin/distdbctl" watch key >seen-too 2>stays'
     have_begun() { ctl put key value && [ -s seen ] && [ -s seen-too ]; }

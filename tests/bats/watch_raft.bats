@@ -62,7 +62,7 @@ has_lines() {
 }
 
 put_with_short_lease() {
-    lease=$(ctl call lease_grant '{"ttl_ms":2000}' | jq -r .result.lease)
+    lease=$(ctl call lease_grant "{\"ttl_ms\":$((2000 * slowness))}" | scalar lease)
     ctl call put "{\"key\":\"k\",\"value\":\"v\",\"lease\":\"$lease\"}"
 }
 
@@ -71,7 +71,7 @@ put_with_short_lease() {
     from=$(next_revision)
     # On a busy machine, the lease can expire before the put.
     eventually put_with_short_lease
-    expect 0 timeout 20 "$bin/distdbctl" watch k --from "$from" --count 2
+    expect 0 timeout "$WAIT_SECONDS_MAX" "$bin/distdbctl" watch k --from "$from" --count 2
     [ "$output" = $'put\tk\tv\nexpire\tk' ]
 }
 
@@ -236,7 +236,7 @@ EOF
     cut=$(other_than "$(leader node1)")
     background eval 'exec "$bin/distdbctl" --node "$cut" watch k >seen 2>err'
     ctl --node "$cut" fault isolate >/dev/null
-    expect 69 timeout 30 "$bin/distdbctl" --node "$cut" watch k --require-quorum
+    expect 69 timeout "$WAIT_SECONDS_MAX" "$bin/distdbctl" --node "$cut" watch k --require-quorum
     eventually grep -q 'no sign of life' err
     ctl --node "$cut" fault heal >/dev/null
     eventually grep -q 'responding again' err
