@@ -27,7 +27,7 @@ EOF
 }
 
 hash_of() {
-    ctl backup "$1" "$2" -o json | jq -r .hash
+    ctl backup "$1" "$2" -o json | scalar hash
 }
 
 is_followed_to() {

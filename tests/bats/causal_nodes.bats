@@ -7,17 +7,12 @@ load causal
 
 mode=causal
 
-# Of a peer as a node sees it: `suspicion node1 node2 suspected`.
-suspicion() {
-    told ".result.peers[] | select(.name == \"$2\").suspicion.$3" "$1" status
-}
-
 suspects() {
-    [ "$(suspicion "$1" "$2" suspected)" = true ]
+    [ "$(peer_field "$1" "$2" suspected)" = true ]
 }
 
 trusts() {
-    [ "$(suspicion "$1" "$2" suspected)" = false ]
+    [ "$(peer_field "$1" "$2" suspected)" = false ]
 }
 
 # bats test_tags=traced:causal
@@ -112,11 +107,11 @@ EVENTS
     kill -STOP "${pids[node2]}"
     stopped=$(now_ms)
     eventually suspects node1 node2
-    [ "$(suspicion node1 node2 'since_ms != null')" = true ]
+    [ "$(told '.result.peers[0].suspicion.since_ms != null' node1 status)" = true ]
     expect 0 ctl --node node1 put meanwhile x
     flips=0 before=true
     has_stood_still() {
-        now=$(suspicion node1 node2 suspected)
+        now=$(peer_field node1 node2 suspected)
         [ "$now" = "$before" ] || flips=$((flips + 1))
         before=$now
         [ $(($(now_ms) - stopped)) -ge $((2000 * slowness)) ]
@@ -127,7 +122,7 @@ EVENTS
     eventually trusts node1 node2
     eventually holds node2 meanwhile x
     # Who stood still suspects nobody for it.
-    [ "$(suspicion node2 node1 suspected)" = false ]
+    [ "$(peer_field node2 node1 suspected)" = false ]
 }
 
 @test "L10, T3: a clock that is an hour fast, or slow, hides no later write and makes nobody suspect" {
@@ -182,15 +177,14 @@ EVENTS
 
 @test "L14: a link that works one way only is told as such, also once it is given up" {
     start_cluster 3 --enable-faults
-    hears() { [ "$(suspicion "$1" "$2" hears_us)" = true ]; }
+    hears() { [ "$(peer_field "$1" "$2" hears_us)" = true ]; }
     eventually trusts node2 node1
     eventually hears node2 node1
-    hears_not() { [ "$(suspicion "$1" "$2" hears_us)" = false ]; }
-    is_down() { [ "$(told ".result.peers[] | select(.name == \"$2\").state" "$1" status)" = down ]; }
+    hears_not() { [ "$(peer_field "$1" "$2" hears_us)" = false ]; }
     ctl --node node1 fault partition node2 --out >/dev/null
     eventually hears_not node1 node2
     eventually suspects node2 node1
-    eventually is_down node1 node2
+    eventually sees_down node1 node2
     hears_not node1 node2
     run ctl --node node1 explain k
     [[ $output == *node2*'does not hear this node'* ]]
@@ -207,7 +201,7 @@ EVENTS
     ctl --node node1 fault partition node2 --in >/dev/null
     eventually hears_not node2 node1
     eventually suspects node1 node2
-    eventually is_down node2 node1
+    eventually sees_down node2 node1
     run ctl --node node2 explain k
     [[ $output == *node1*'does not hear this node'* ]]
 }
@@ -216,8 +210,7 @@ EVENTS
     start_cluster 2 --enable-faults
     cut_off node2
     eventually suspects node1 node2
-    is_down() { [ "$(told '.result.peers[0].state' "$1" status)" = down ]; }
-    eventually is_down node1
+    eventually sees_down node1 node2
     for number in 1 2 3; do
         ctl --node node1 put "k$number" x
     done

@@ -286,11 +286,29 @@ of() {
     ctl --node "$node" call "$op" | jq -r ".result.$member"
 }
 
-# The first number or plain string with this name in a line of JSON; fails if there is none. It is
-# for polls and loops, because jq 1.6 takes 35 ms to start.
+# The first number, boolean or plain string with this name in a line of JSON; fails if there is none.
+# It is for polls and loops, because jq 1.6 takes 35 ms to start.
 scalar() {
-    local line pattern="[{,]\"$1\":(\"([^\"\\]*)\"|([0-9]+))[,}]"
+    local line pattern="[{,]\"$1\":(\"([^\"\\]*)\"|([0-9]+|true|false))[,}]"
     read -r line && [[ $line =~ $pattern ]] && echo "${BASH_REMATCH[2]}${BASH_REMATCH[3]}"
+}
+
+# peer_field NODE PEER NAME: a scalar from what a node's status says about a peer.
+peer_field() {
+    local reply start="{\"name\":\"$2\","
+    reply=$(ctl --node "$1" call status) && [[ $reply == *'"peers":['*"$start"* ]] || return
+    reply=${reply#*'"peers":['*"$start"}
+    scalar "$3" <<<",${reply%%'{"name":'*}"
+}
+
+# sees_down NODE PEER
+sees_down() {
+    [ "$(peer_field "$1" "$2" state)" = down ]
+}
+
+# has_role NODE MEMBER ROLE
+has_role() {
+    [[ $(ctl --node "$1" call members) =~ \"name\":\"$2\"[^}]*\"role\":\"$3\" ]]
 }
 
 # Prints the first reply, and fails unless it is a success.

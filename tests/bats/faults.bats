@@ -21,10 +21,6 @@ heal_all() {
     done
 }
 
-sees_down() {
-    [ "$(ctl --node "$1" call status | jq -r ".result.peers[] | select(.name == \"$2\").state")" = down ]
-}
-
 # bats test_tags=traced:broadcast
 @test "a partition: both sides take writes, differ afterwards, and sync repairs" {
     start_cluster 3 --enable-faults

@@ -118,7 +118,7 @@ lock_next() {
     kill_node node1
     start_node node1
     lease=$(ctl leader l -o json | jq -r .lease)
-    remaining() { ctl call lease_show "{\"lease\":\"$lease\"}" | jq -e .result.remaining_ms; }
+    remaining() { ctl call lease_show "{\"lease\":\"$lease\"}" | scalar remaining_ms; }
     left=$(remaining)
     renewed() {
         local before=$left

@@ -17,13 +17,10 @@ add_nodes() {
     done
 }
 
-# This is polled, so it does without jq.
-has_role() {
-    [[ $(ctl --node "$1" call members) =~ \"name\":\"$2\"[^}]*\"role\":\"$3\" ]]
-}
-
 # Whether the advice of a node has this text. It is left in $next.
 advises() {
+    # This is polled, so jq starts only when the text is there.
+    [[ $(ctl --node "$1" call explain) == *"$2"* ]] || return
     next=$(of "$1" explain 'next // ""')
     [[ $next == *"$2"* ]]
 }

@@ -49,11 +49,11 @@ explains() {
 @test "a leader whose disk hangs goes on confirming writes, and hands over" {
     start_cluster 3 --enable-faults
     eventually has_voters node1 3
-    old=$(ctl --node node1 status -o json | jq -r .leader)
+    old=$(leader node1)
     ctl --node "$old" fault disk 60s
     ctl --node "$old" put a 1
     eventually grep -q 'much slower than those of other voters' "$old.log"
-    has_other_leader() { ctl --node "$old" status -o json | jq -e ".leader // \"$old\" | . != \"$old\""; }
+    has_other_leader() { new=$(leader "$old") && [[ -n $new && $new != "$old" ]]; }
     eventually has_other_leader
     ctl --node "$old" put b 2
 }

@@ -19,10 +19,6 @@ add_nodes() {
     done
 }
 
-has_role() {
-    [ "$(of "$1" members "members[] | select(.name == \"$2\").role")" = "$3" ]
-}
-
 @test "members beyond the seats are observers, and serve like all others" {
     start_cluster 3
     add_nodes '' node4 node5

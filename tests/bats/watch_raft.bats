@@ -7,7 +7,7 @@ mode=raft
 
 # The revision that comes next.
 next_revision() {
-    echo $(($(ctl status -o json | jq .revision) + 1))
+    echo $(($(ctl call status | scalar revision) + 1))
 }
 
 # Starts a watch in the background that writes to ./seen.
