@@ -14,6 +14,7 @@ pub mod meeting;
 pub mod mount;
 pub mod recorder;
 pub mod session;
+pub mod slowness;
 pub mod transfers;
 mod trust;
 pub mod voters;
@@ -33,8 +34,9 @@ use tempfile::TempDir;
 
 use crate::cluster::client::Client;
 use crate::cluster::daemon::Daemon;
+use crate::cluster::slowness::scaled;
 
-/// Whatever is waited for comes sooner than this, however busy the machine is.
+/// On an idle machine, whatever is waited for comes sooner than this.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
 /// How often a condition outside the daemons is looked at.
@@ -226,7 +228,7 @@ impl LocalCluster {
 
     /// Waits until something is so on a node.
     pub fn wait(&self, node: usize, condition: Condition) {
-        let waited = self.client(node).wait(condition, PATIENCE);
+        let waited = self.client(node).wait(condition, scaled(PATIENCE));
         waited.unwrap_or_else(|failure| panic!("{}: {failure}", self.name(node)));
     }
 
@@ -305,11 +307,11 @@ fn owned(flags: &[&str]) -> Vec<String> {
     flags.iter().map(|flag| (*flag).to_owned()).collect()
 }
 
-/// Looks until `is_so`, up to [`PATIENCE`].
+/// Looks until `is_so`, up to [`PATIENCE`], scaled.
 pub fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + scaled(PATIENCE);
     while !is_so() {
         assert!(Instant::now() < deadline, "it did not become true that {what}");
-        thread::park_timeout(GLANCE);
+        thread::park_timeout(scaled(GLANCE));
     }
 }

@@ -12,9 +12,8 @@ use distdb_client::tokio::Client as Async;
 use distdb_client::{Applied, Client, Compare, Config, Error, ErrorCode, ErrorKind, EventKind};
 use distdb_client::{Lock, Op, OpResult, Put, Range, Relation, Txn, Watch, op};
 use futures_core::Stream;
+use tests::cluster::slowness::{quick_elections, scaled};
 use tests::cluster::{LocalCluster, eventually};
-
-const QUICK: &[&str] = &["--heartbeat-interval", "50ms", "--election-timeout", "500ms"];
 
 /// Longer than any stall of a busy machine.
 const LONG: Duration = Duration::from_secs(60);
@@ -81,7 +80,7 @@ fn all_pages_of_a_list_are_of_one_revision() -> Result<(), Error> {
 
 #[test]
 fn writes_a_watch_and_a_lock_outlast_the_leader() -> Result<(), Error> {
-    let mut cluster = LocalCluster::start_with(3, Mode::Raft, QUICK);
+    let mut cluster = LocalCluster::start_with(3, Mode::Raft, &quick_elections());
     let leader = cluster.leader();
     let client = Client::connect(config(&cluster, leader))?;
     outlast(&mut cluster, &client, leader)
@@ -89,7 +88,7 @@ fn writes_a_watch_and_a_lock_outlast_the_leader() -> Result<(), Error> {
 
 #[test]
 fn at_an_agent_they_outlast_its_member() -> Result<(), Error> {
-    let mut cluster = LocalCluster::start_with(3, Mode::Raft, QUICK);
+    let mut cluster = LocalCluster::start_with(3, Mode::Raft, &quick_elections());
     let rule = br#"{"op":"access_allow","who":"role:web","rights":["read","write","lock"]}"#;
     let rule = Call::parse(rule).expect("it is valid").request;
     cluster.client(0).ask::<serde_json::Value>(rule).expect("it has a leader");
@@ -129,13 +128,13 @@ fn outlast(cluster: &mut LocalCluster, client: &Client, victim: usize) -> Result
 fn a_lease_renews_itself_and_a_guard_reports_its_loss() -> Result<(), Error> {
     let mut cluster = LocalCluster::start(1, Mode::Raft);
     let client = Client::connect(config(&cluster, 0))?;
-    let lease = client.lease(Duration::from_secs(4))?;
+    let lease = client.lease(scaled(Duration::from_secs(4)))?;
     client.write(Put::new("k", "v").lease(lease.id()))?;
     let mut watcher = client.watch(Watch::key("k"))?;
-    assert_eq!(lease.wait_lost(Duration::from_secs(5)), None);
+    assert_eq!(lease.wait_lost(scaled(Duration::from_secs(5))), None);
     drop(lease);
     assert_eq!(watcher.next().expect("it goes on")?.events[0].kind, EventKind::Delete);
-    let guard = client.lock(Lock::new("l").ttl(Duration::from_secs(2)))?;
+    let guard = client.lock(Lock::new("l").ttl(scaled(Duration::from_secs(2))))?;
     cluster.pause(0);
     assert_eq!(guard.wait_lost(LONG).and_then(|why| why.code()), Some(ErrorCode::LeaseLost));
     cluster.resume(0);
@@ -145,7 +144,7 @@ fn a_lease_renews_itself_and_a_guard_reports_its_loss() -> Result<(), Error> {
 
 #[tokio::test]
 async fn concurrent_writes_on_one_connection_count_once_through_a_failover() -> Result<(), Error> {
-    let mut cluster = LocalCluster::start_with(3, Mode::Raft, QUICK);
+    let mut cluster = LocalCluster::start_with(3, Mode::Raft, &quick_elections());
     let leader = cluster.leader();
     let client = Async::connect(config(&cluster, leader)).await?;
     let mut watcher = client.watch(Watch::key("n")).await?;
@@ -182,7 +181,8 @@ async fn a_dropped_claim_is_withdrawn_and_a_revoked_lock_is_reported() -> Result
         _ = client.lock(election("second")) => panic!("the first has it"),
         () = queued => drop(first),
     }
-    let third = client.lock(election("third").ttl(Duration::from_secs(4)).wait(LONG)).await?;
+    let third =
+        client.lock(election("third").ttl(scaled(Duration::from_secs(4))).wait(LONG)).await?;
     assert_eq!(client.leader("e").await?, Some(b"third".to_vec()));
     client.call::<op::LeaseRevoke>(common::ops::locks::NamedLease::new(third.lease().id())).await?;
     assert!(third.lost().await.is_lease_over());

@@ -13,28 +13,26 @@ use common::ops::reply::{self, Lease, Leases};
 use common::ops::request::{Call, Request, RequestTag};
 use common::ops::watching::WatchLine;
 use tests::cluster::client::{key, text};
+use tests::cluster::slowness::{quick_elections, scaled, slowness};
 use tests::cluster::transfers::{Lines, Transfers};
 use tests::cluster::{LocalCluster, eventually};
-
-/// So that an election takes half a second.
-const QUICK: &[&str] = &["--heartbeat-interval", "50ms", "--election-timeout", "500ms"];
 
 /// Serializable in the strict sense: one order, that of real time, and nothing acknowledged is lost.
 #[test]
 fn transfers_keep_the_sum_while_leaders_die_and_links_fail() {
     const CLIENTS: usize = 32;
-    let mut cluster = LocalCluster::start_with(3, Mode::Raft, QUICK);
+    let mut cluster = LocalCluster::start_with(3, Mode::Raft, &quick_elections());
     let transfers = Transfers::open(&cluster);
     let told = transfers.run_during(CLIENTS, || {
         for _ in 0..3 {
-            thread::park_timeout(Duration::from_millis(500));
+            thread::park_timeout(scaled(Duration::from_millis(500)));
             let leader = cluster.leader();
             cluster.kill(leader);
             let others: Vec<_> = cluster.running().collect();
             cluster.leader_of(&others);
             cluster.restart(leader);
             cluster.wait_formed();
-            thread::park_timeout(Duration::from_millis(500));
+            thread::park_timeout(scaled(Duration::from_millis(500)));
             let leader = cluster.leader();
             cluster.fault(leader, FaultKind::Isolate, &[]);
             let others: Vec<_> = cluster.running().filter(|node| *node != leader).collect();
@@ -65,7 +63,7 @@ fn watch_while_nodes_restart() -> usize {
     const WRITES_PER_KILL: usize = 70;
     const KILLS_AHEAD: usize = 10;
     let written = AtomicUsize::new(0);
-    let mut cluster = LocalCluster::start_with(3, Mode::Raft, QUICK);
+    let mut cluster = LocalCluster::start_with(3, Mode::Raft, &quick_elections());
     let sockets = cluster.sockets();
     thread::scope(|scope| {
         let follower = scope.spawn(|| follow(&sockets, WRITES));
@@ -77,7 +75,7 @@ fn watch_while_nodes_restart() -> usize {
                 cluster.restart(kills % 3);
                 kills += 1;
             }
-            thread::park_timeout(Duration::from_millis(300));
+            thread::park_timeout(scaled(Duration::from_millis(300)));
         }
         writer.join().expect("each write took effect");
         follower.join().expect("no promise was broken");
@@ -91,7 +89,7 @@ fn write(sockets: &[std::path::PathBuf], count: u64, written: &AtomicUsize) {
     for (first, seq) in (1..=count).enumerate() {
         let put = Request::put(key(&format!("w/{}", seq % 7)), text(&seq.to_string()));
         let tag = Some(RequestTag { client: client.clone(), seq });
-        let call = Call { timeout: Some(Duration::from_secs(2)), tag, ..Call::new(put) };
+        let call = Call { timeout: Some(scaled(Duration::from_secs(2))), tag, ..Call::new(put) };
         let is_acknowledged = |step: usize| {
             let socket = &sockets[(first + step) % sockets.len()];
             let client = tests::cluster::client::Client::connect(socket);
@@ -109,7 +107,10 @@ fn follow(sockets: &[std::path::PathBuf], count: u64) {
     let (mut cursor, mut expected, mut node) = (0, 1, 0);
     let mut heard = Instant::now();
     while expected <= count {
-        assert!(heard.elapsed() < Duration::from_secs(120), "only {expected} of {count} came");
+        assert!(
+            heard.elapsed() < scaled(Duration::from_secs(120)),
+            "only {expected} of {count} came"
+        );
         node = (node + 1) % sockets.len();
         let Some(mut lines) = Lines::begin(&sockets[node], "w/", cursor + 1) else { continue };
         // Each node tells some, also while it is well.
@@ -140,9 +141,10 @@ fn follow(sockets: &[std::path::PathBuf], count: u64) {
 #[test]
 fn five_leader_changes_do_not_change_when_a_lease_ends() {
     const TTL_MS: u64 = 15_000;
-    let cluster = LocalCluster::start_with(3, Mode::Raft, QUICK);
-    let put = |name, ttl_ms| {
-        let put = Put { ttl_ms: Some(ttl_ms), ..Put::new(key(name), text("v")) };
+    let cluster = LocalCluster::start_with(3, Mode::Raft, &quick_elections());
+    let put = |name, ttl_ms: u64| {
+        let ttl_ms = Some(ttl_ms * u64::from(slowness()));
+        let put = Put { ttl_ms, ..Put::new(key(name), text("v")) };
         cluster.client(0).ask::<reply::Written>(Request::Put(put)).expect("it serves");
     };
     let began = Instant::now();
@@ -164,7 +166,7 @@ fn five_leader_changes_do_not_change_when_a_lease_ends() {
         first == Ok(None)
     });
     let lasted = began.elapsed();
-    assert!(lasted >= Duration::from_millis(TTL_MS), "it has ended after {lasted:?}");
+    assert!(lasted >= scaled(Duration::from_millis(TTL_MS)), "it has ended after {lasted:?}");
 }
 
 /// D5: a quota refuses what grows and never what frees space, and service comes back by itself.

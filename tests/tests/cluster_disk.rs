@@ -23,19 +23,13 @@ use common::ops::request::Request;
 use tests::cluster::client::{Outcome, key, text};
 use tests::cluster::load::Load;
 use tests::cluster::mount::Mount;
+use tests::cluster::slowness::{quick_elections, scaled};
 use tests::cluster::{LocalCluster, eventually};
 
 /// Small files, so that a full disk is soon noticed.
-const FLAGS: &[&str] = &[
-    "--heartbeat-interval",
-    "50ms",
-    "--election-timeout",
-    "500ms",
-    "--segment-size",
-    "64K",
-    "--snapshot-every",
-    "500",
-];
+fn flags() -> Vec<&'static str> {
+    [quick_elections(), ["--segment-size", "64K", "--snapshot-every", "500"]].concat()
+}
 
 /// Writes that show that a cluster serves.
 const A_FEW: u64 = 20;
@@ -47,7 +41,7 @@ const SECTOR_BYTES: usize = 512;
 #[test]
 fn a_leader_whose_disk_is_full_hands_over() {
     let Some(disk) = Mount::small(2 * 1024) else { return };
-    let mut cluster = LocalCluster::empty(Mode::Raft, FLAGS);
+    let mut cluster = LocalCluster::empty(Mode::Raft, &flags());
     let full = cluster.add_at(disk.path().join("data"), &[]);
     cluster.add();
     cluster.add();
@@ -91,7 +85,7 @@ fn a_full_ext4_refuses_writes_until_there_is_space() {
 }
 
 fn waits_for_space(disk: &Mount) {
-    let mut cluster = LocalCluster::empty(Mode::Raft, FLAGS);
+    let mut cluster = LocalCluster::empty(Mode::Raft, &flags());
     cluster.add_at(disk.path().join("data"), &[]);
     cluster.leader();
     let mut client = cluster.client(0);
@@ -122,7 +116,7 @@ fn waits_for_space(disk: &Mount) {
 fn a_cluster_without_a_free_byte_restarts_and_serves_reads() {
     let disks: Option<Vec<_>> = (0..3).map(|_| Mount::small(2 * 1024)).collect();
     let Some(disks) = disks else { return };
-    let mut cluster = LocalCluster::empty(Mode::Raft, FLAGS);
+    let mut cluster = LocalCluster::empty(Mode::Raft, &flags());
     for disk in &disks {
         cluster.add_at(disk.path().join("data"), &[]);
     }
@@ -155,7 +149,7 @@ fn a_cluster_without_a_free_byte_restarts_and_serves_reads() {
 #[test]
 fn a_node_that_catches_up_on_a_nearly_full_disk_waits_for_space() {
     let Some(disk) = Mount::small(32 * 1024) else { return };
-    let mut cluster = LocalCluster::empty(Mode::Raft, FLAGS);
+    let mut cluster = LocalCluster::empty(Mode::Raft, &flags());
     cluster.add();
     cluster.add();
     let small = cluster.add_at(disk.path().join("data"), &[]);
@@ -189,7 +183,7 @@ fn a_newcomer_with_too_small_a_disk_waits_for_space() {
 
 fn join_with_small_disk(value: &str) {
     let Some(disk) = Mount::small(14 * 1024) else { return };
-    let mut cluster = LocalCluster::empty(Mode::Raft, FLAGS);
+    let mut cluster = LocalCluster::empty(Mode::Raft, &flags());
     let leader = cluster.add();
     for n in 0..20 {
         cluster.client(leader).put(&format!("k{n}"), value).expect("the leader has space");
@@ -218,7 +212,8 @@ fn join_with_small_disk(value: &str) {
 fn a_power_cut_takes_nothing_that_was_acknowledged() {
     let Some(disk) = Mount::disk(64) else { return };
     // So often that there is one among a few writes: what a snapshot stands for is removed.
-    let flags = [&FLAGS[..FLAGS.len() - 1], &["10"]].concat();
+    let mut flags = flags();
+    *flags.last_mut().expect("it is the value of --snapshot-every") = "10";
     let mut cluster = LocalCluster::empty(Mode::Raft, &flags);
     for node in 0..3 {
         cluster.add_at(disk.path().join(format!("node{node}")), &[]);
@@ -242,7 +237,7 @@ fn a_power_cut_takes_nothing_that_was_acknowledged() {
 /// and with an empty directory it is back.
 #[test]
 fn a_node_with_a_damaged_log_does_not_speak() {
-    let mut cluster = LocalCluster::start_with(3, Mode::Raft, FLAGS);
+    let mut cluster = LocalCluster::start_with(3, Mode::Raft, &flags());
     let load = Load::run_during(&mut cluster, 3, |cluster, progress| {
         progress.wait_for(A_FEW);
         let damaged = cluster.followers()[0];
@@ -284,7 +279,7 @@ fn a_large_causal_write_of_a_peer_leaves_space_for_deletions() {
 /// D3: a last frame of which sectors never reached the disk is cut, and the node says so.
 #[test]
 fn a_torn_tail_is_cut_with_a_warning() {
-    let mut cluster = LocalCluster::start_with(1, Mode::Raft, FLAGS);
+    let mut cluster = LocalCluster::start_with(1, Mode::Raft, &flags());
     cluster.client(0).put("whole", "v").expect("it leads");
     cluster.client(0).put("torn", &"v".repeat(4 * 1024)).expect("it leads");
     cluster.kill(0);
@@ -345,7 +340,7 @@ fn a_reserved_segment_gets_its_name_on_a_full_disk() {
         cluster.add_at(data.clone(), &[]);
         let mut client = cluster.client(cluster.leader());
         client.put("small", "1").expect("there is space");
-        cluster.fault(0, FaultKind::Disk(Duration::from_millis(500)), &[]);
+        cluster.fault(0, FaultKind::Disk(scaled(Duration::from_millis(500))), &[]);
         let putting = thread::spawn(move || client.put("large", &value));
         let names = ["wal-0000000000000002.new", "wal-0000000000000002"];
         let is_reserved = |name| fs::metadata(data.join(name)).is_ok_and(|it| it.len() > 100_000);

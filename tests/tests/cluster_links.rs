@@ -12,8 +12,10 @@ use common::ops::Id;
 use common::ops::fault::FaultKind;
 use common::ops::request::{Call, Request};
 use tests::cluster::client::{key, text};
+use tests::cluster::slowness::slowness;
 use tests::cluster::{LocalCluster, eventually};
 
+/// These are not scaled, because the times of the thin links are fixed.
 const FLAGS: &[&str] = &["--heartbeat-interval", "50ms", "--election-timeout", "500ms"];
 
 /// A link carries 400 kB a second, so the value takes three election timeouts.
@@ -135,7 +137,7 @@ fn short_messages_pass_a_long_value_in_each_mode() {
         cluster.set_mode("k", rule);
         let leader = cluster.leader();
         cluster.client(leader).put("other", "v").expect("both are up");
-        cluster.fault(leader, FaultKind::Rate(50_000), &[]);
+        cluster.fault(leader, FaultKind::Rate(50_000 / slowness()), &[]);
         let mut writer = cluster.client(leader);
         writer.send(&put_line(0, 1_000_000));
         writer.send(&Call::new(Request::Status).to_line());

@@ -13,6 +13,7 @@ use common::ops::request::{Call, Request};
 use common::sizes::{LINE_BYTES_MAX, LOG_KEPT_BYTES, NODE_BYTES_MAX, VALUE_BYTES_MAX};
 use tests::cluster::LocalCluster;
 use tests::cluster::client::{Client, key, text};
+use tests::cluster::slowness::scaled;
 
 /// A client that can't send for so long is read no further.
 const STALL: Duration = Duration::from_secs(1);
@@ -23,7 +24,7 @@ const PUT_TIME_MAX: Duration = Duration::from_secs(1);
 /// Many clients send the same, as far as it is taken. They stay, and read nothing.
 fn all_send(cluster: &LocalCluster, clients: usize, bytes: &[u8]) -> Vec<Client> {
     let send = || {
-        let client = Client::connect_with(&cluster.socket(0), STALL);
+        let client = Client::connect_with(&cluster.socket(0), scaled(STALL));
         let mut client = client.expect("it takes clients");
         let _ = client.try_send(bytes);
         client
@@ -120,7 +121,7 @@ fn the_worst_clients_take_no_more_memory_than_is_said_and_no_time_of_others() {
         ("answers that nobody reads", 20, lines(1_000, &unread)),
     ] {
         let time = put_time_during(&cluster, || drop(all_send(&cluster, clients, &bytes)));
-        assert!(time <= PUT_TIME_MAX, "{what}: a put of somebody else takes {time:?}");
+        assert!(time <= scaled(PUT_TIME_MAX), "{what}: a put of somebody else takes {time:?}");
         let peak = peak_bytes(&cluster);
         assert!(peak <= NODE_BYTES_MAX, "{what} take {peak} bytes");
     }

@@ -13,10 +13,8 @@ use common::ops::reply::{self, Get};
 use common::ops::request::{Call, Request};
 use tests::cluster::client::{Outcome, key, text};
 use tests::cluster::load::Load;
+use tests::cluster::slowness::quick_elections;
 use tests::cluster::{LocalCluster, eventually};
-
-/// So that an election takes half a second.
-const QUICK: &[&str] = &["--heartbeat-interval", "50ms", "--election-timeout", "500ms"];
 
 /// Writes that show that a cluster serves.
 const A_FEW: u64 = 20;
@@ -27,7 +25,7 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 /// Raft §5: a leader without a majority steps down, and another one is elected.
 #[test]
 fn a_leader_that_is_cut_off_is_replaced() {
-    let mut cluster = LocalCluster::start_with(3, Mode::Raft, QUICK);
+    let mut cluster = LocalCluster::start_with(3, Mode::Raft, &quick_elections());
     let load = Load::run_during(&mut cluster, 1, |cluster, progress| {
         progress.wait_for(A_FEW);
         let cut = cluster.leader();
@@ -62,7 +60,7 @@ fn a_follower_that_is_cut_off_disturbs_nobody() {
 /// L14: a link that works one way only is as bad as none.
 #[test]
 fn links_that_work_one_way_only_stop_nobody_else() {
-    let mut cluster = LocalCluster::start_with(3, Mode::Raft, QUICK);
+    let mut cluster = LocalCluster::start_with(3, Mode::Raft, &quick_elections());
     let load = Load::run_during(&mut cluster, 3, |cluster, progress| {
         for direction in [Direction::In, Direction::Out] {
             progress.wait_for(A_FEW);
@@ -102,7 +100,7 @@ fn two_nodes_that_see_only_the_third_leave_one_leader() {
 /// The larger part of five goes on, with the leader in the smaller one.
 #[test]
 fn three_of_five_go_on_without_the_other_two() {
-    let mut cluster = LocalCluster::start_with(5, Mode::Raft, QUICK);
+    let mut cluster = LocalCluster::start_with(5, Mode::Raft, &quick_elections());
     let load = Load::run_during(&mut cluster, 5, |cluster, progress| {
         progress.wait_for(A_FEW);
         let (leader, followers) = (cluster.leader(), cluster.followers());

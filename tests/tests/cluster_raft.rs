@@ -10,9 +10,7 @@ use common::ops::request::{Call, Request};
 use tests::cluster::LocalCluster;
 use tests::cluster::client::{Client, key, value_of};
 use tests::cluster::load::Load;
-
-/// So that a leader's death costs half a second.
-const QUICK: &[&str] = &["--heartbeat-interval", "50ms", "--election-timeout", "500ms"];
+use tests::cluster::slowness::{quick_elections, scaled, scaled_ms};
 
 /// Writes that show that a cluster serves.
 const A_FEW: u64 = 20;
@@ -20,7 +18,7 @@ const A_FEW: u64 = 20;
 /// Raft §5.2 to §5.4: another leads, with all that was acknowledged.
 #[test]
 fn each_leader_may_be_killed_under_load() {
-    let mut cluster = LocalCluster::start_with(3, Mode::Raft, QUICK);
+    let mut cluster = LocalCluster::start_with(3, Mode::Raft, &quick_elections());
     let load = Load::run_during(&mut cluster, 1, |cluster, progress| {
         for _ in 0..4 {
             progress.wait_for(A_FEW);
@@ -39,7 +37,8 @@ fn each_leader_may_be_killed_under_load() {
 fn nodes_may_be_killed_at_random_under_load() {
     /// Not in turn, so that the same one dies twice in a row as well.
     const VICTIMS: [usize; 12] = [0, 2, 2, 1, 0, 0, 1, 2, 1, 1, 0, 2];
-    let flags = [QUICK, &["--snapshot-every", "50", "--segment-size", "64K"]].concat();
+    let flags =
+        [&quick_elections()[..], &["--snapshot-every", "50", "--segment-size", "64K"]].concat();
     let mut cluster = LocalCluster::start_with(3, Mode::Raft, &flags);
     let load = Load::run_during(&mut cluster, 2, |cluster, progress| {
         for victim in VICTIMS {
@@ -54,7 +53,7 @@ fn nodes_may_be_killed_at_random_under_load() {
 /// R23, D1: nothing acknowledged is in memory only.
 #[test]
 fn all_nodes_may_be_killed_at_once() {
-    let mut cluster = LocalCluster::start_with(3, Mode::Raft, QUICK);
+    let mut cluster = LocalCluster::start_with(3, Mode::Raft, &quick_elections());
     let load = Load::run_during(&mut cluster, 3, |cluster, progress| {
         for _ in 0..3 {
             progress.wait_for(A_FEW);
@@ -85,7 +84,7 @@ fn a_single_node_may_be_killed_again_and_again() {
 /// although heartbeats come late and twice.
 #[test]
 fn a_leader_that_was_stopped_answers_no_stale_read() {
-    let mut cluster = LocalCluster::start_with(3, Mode::Raft, QUICK);
+    let mut cluster = LocalCluster::start_with(3, Mode::Raft, &quick_elections());
     for node in 0..3 {
         cluster.fault(node, FaultKind::Duplicate(0.5), &[]);
         cluster.fault(node, FaultKind::Delay(Duration::from_millis(10)), &[]);
@@ -118,7 +117,7 @@ fn a_leader_that_was_stopped_answers_no_stale_read() {
 #[test]
 fn nodes_restart_one_after_the_other_without_a_pause() {
     // An election would take longer than the writer waits.
-    let slow = ["--heartbeat-interval", "100ms", "--election-timeout", "60s"];
+    let slow = ["--election-timeout", &scaled_ms(60_000)];
     let mut cluster = LocalCluster::start_with(3, Mode::Raft, &slow);
     let load = Load::run_during(&mut cluster, 5, |cluster, progress| {
         for node in [0, 1, 2, cluster.leader()] {
@@ -135,10 +134,10 @@ fn nodes_restart_one_after_the_other_without_a_pause() {
 /// R16: a leader whose disk is slow keeps its peers' trust, or gives way; nothing is lost.
 #[test]
 fn a_slow_disk_of_the_leader_loses_nothing() {
-    let mut cluster = LocalCluster::start_with(3, Mode::Raft, QUICK);
+    let mut cluster = LocalCluster::start_with(3, Mode::Raft, &quick_elections());
     let load = Load::run_during(&mut cluster, 6, |cluster, progress| {
         let leader = cluster.leader();
-        cluster.fault(leader, FaultKind::Disk(Duration::from_secs(1)), &[]);
+        cluster.fault(leader, FaultKind::Disk(scaled(Duration::from_secs(1))), &[]);
         progress.wait_for(3);
         cluster.fault(leader, FaultKind::Heal, &[]);
         progress.wait_for(A_FEW);
@@ -149,7 +148,7 @@ fn a_slow_disk_of_the_leader_loses_nothing() {
 
 fn get() -> Vec<u8> {
     let request = Request::get(key("key"), None);
-    Call { timeout: Some(Duration::from_secs(5)), ..Call::new(request) }.to_line()
+    Call { timeout: Some(scaled(Duration::from_secs(5))), ..Call::new(request) }.to_line()
 }
 
 /// The value that a reader sees; none if it is refused.

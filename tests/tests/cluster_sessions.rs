@@ -14,6 +14,7 @@ use common::ops::request::{Call, Request};
 use tests::cluster::LocalCluster;
 use tests::cluster::client::{Outcome, key, text, value_of};
 use tests::cluster::session::Session;
+use tests::cluster::slowness::scaled;
 use tests::sim::dice::Dice;
 
 /// Pairs of a write at one node and a read at another, for each mode.
@@ -114,7 +115,7 @@ fn what_was_read_elsewhere_brings_its_causes_along() {
     let cluster = cluster();
     let (mut writer, mut reader) = (Session::new(&cluster), Session::new(&cluster));
     // What node 1 writes comes late to node 3, what node 2 writes at once.
-    cluster.fault(0, FaultKind::Delay(Duration::from_millis(100)), &[2]);
+    cluster.fault(0, FaultKind::Delay(scaled(Duration::from_millis(100))), &[2]);
     for count in 0..20 {
         let value = count.to_string();
         writer.put(0, "causal/a", &value).expect("it serves");
@@ -152,7 +153,7 @@ fn a_node_that_is_behind_waits_and_then_says_so() {
             assert_eq!((failure.code, failure.applied), (ErrorCode::Behind, Some(Applied::No)));
         }
         // Once the links are back it need not wait for long.
-        session.timeout = Duration::from_secs(10);
+        session.timeout = scaled(Duration::from_secs(10));
         thread::scope(|scope| {
             let waiting = scope.spawn(|| session.get(cut, name));
             cluster.fault(cut, FaultKind::Heal, &[]);

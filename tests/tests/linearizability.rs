@@ -7,6 +7,7 @@ use common::check::revisions;
 use common::history::{History, Outcome};
 use common::modes::Mode;
 use common::ops::condition::Condition;
+use tests::cluster::slowness::scaled;
 use tests::cluster::workload::Workload;
 use tests::cluster::{LocalCluster, eventually};
 
@@ -19,7 +20,7 @@ fn workload(cluster: &LocalCluster, nodes: usize) -> Workload {
         sockets: (0..nodes).map(|node| cluster.socket(node)).collect(),
         clients: 8,
         keys: 4,
-        timeout: Duration::from_secs(5),
+        timeout: scaled(Duration::from_secs(5)),
         swaps: false,
         read: None,
         seed: 1,

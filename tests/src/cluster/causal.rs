@@ -24,6 +24,7 @@ use common::ops::request::{Call, Request, RequestTag};
 use serde::de::DeserializeOwned;
 
 use crate::cluster::client::{Client, Outcome, key, text};
+use crate::cluster::slowness::scaled;
 use crate::cluster::{PATIENCE, eventually};
 use crate::sim::dice::Dice;
 
@@ -283,7 +284,9 @@ impl Writer {
                     self.written.counted += delta;
                     return Some(Fate::Kept);
                 }
-            } else if !was_sent || is_over.load(Ordering::Relaxed) && began.elapsed() > PATIENCE {
+            } else if !was_sent
+                || is_over.load(Ordering::Relaxed) && began.elapsed() > scaled(PATIENCE)
+            {
                 assert!(!was_sent, "an incr was not answered for {PATIENCE:?}");
                 return None;
             }
@@ -301,10 +304,11 @@ impl Writer {
         timeout: Duration,
     ) -> Option<io::Result<Outcome<R>>> {
         if self.connections[node].is_none() {
-            self.connections[node] = Client::connect_with(&self.sockets[node], PATIENCE).ok();
+            self.connections[node] =
+                Client::connect_with(&self.sockets[node], scaled(PATIENCE)).ok();
         }
         let tag = matches!(request, Request::Incr(_)).then(|| self.tag.clone());
-        let call = Call { timeout: Some(timeout), tag, ..Call::new(request) };
+        let call = Call { timeout: Some(scaled(timeout)), tag, ..Call::new(request) };
         let outcome = self.connections[node].as_mut()?.try_ask(&call);
         if outcome.is_err() {
             self.connections[node] = None;

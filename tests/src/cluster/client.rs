@@ -20,8 +20,13 @@ use distdb_client::raw::{Channel, Connection, Deadline, Link};
 use distdb_client::{Config, Local};
 use serde::de::DeserializeOwned;
 
-/// No daemon that is well leaves a request alone for so long, however busy the machine is.
+use crate::cluster::slowness::{scaled, slowness};
+
+/// No daemon that is well leaves a request alone for so long on an idle machine.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// How long a daemon works on a request that names no timeout.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What came of a request: a result, or what the node says of it.
 pub type Outcome<R> = Result<R, Failure>;
@@ -35,13 +40,14 @@ pub struct Client {
 impl Client {
     /// Connects to a socket that is there.
     pub fn connect(socket: &Path) -> io::Result<Self> {
-        Self::connect_with(socket, ANSWER_TIME_MAX)
+        Self::connect_with(socket, scaled(ANSWER_TIME_MAX))
     }
 
     /// The same, for who waits up to `patience` for an answer.
     pub fn connect_with(socket: &Path, patience: Duration) -> io::Result<Self> {
         let mut link = Config::from(socket).timeout(patience).link();
-        link.connect(Awaits::Nobody, Deadline::after(ANSWER_TIME_MAX)).map_err(io::Error::other)?;
+        link.connect(Awaits::Nobody, Deadline::after(scaled(ANSWER_TIME_MAX)))
+            .map_err(io::Error::other)?;
         Ok(Self { link })
     }
 
@@ -70,7 +76,8 @@ impl Client {
 
     /// Sends writes together, so that they share syncs and messages. All must succeed.
     pub fn write_all(&mut self, writes: Vec<Request>) {
-        for line in self.link.ask_all(writes.into_iter().map(Call::new).collect()).expect("answers")
+        for line in
+            self.link.ask_all(writes.into_iter().map(scaled_call).collect()).expect("answers")
         {
             decode::result::<reply::Written>(&line).expect("it is written");
         }
@@ -78,7 +85,7 @@ impl Client {
 
     /// Asks, and waits for the answer.
     pub fn ask<R: DeserializeOwned>(&mut self, request: Request) -> Outcome<R> {
-        self.try_ask(&Call::new(request)).expect("an answer")
+        self.try_ask(&scaled_call(request)).expect("an answer")
     }
 
     /// The same, where the daemon may end or stand still at any time.
@@ -137,6 +144,11 @@ impl Client {
         let call = Call { timeout: Some(timeout), ..Call::new(Request::Wait(condition)) };
         self.try_ask(&call).expect("an answer")
     }
+}
+
+/// A call with the daemon's default timeout, scaled.
+fn scaled_call(request: Request) -> Call {
+    Call { timeout: (slowness() > 1).then(|| scaled(DEFAULT_TIMEOUT)), ..Call::new(request) }
 }
 
 /// A key out of a literal.

@@ -10,6 +10,7 @@ use nix::unistd::Pid;
 
 use crate::cluster::client::Client;
 use crate::cluster::eventually;
+use crate::cluster::slowness::{scaled_ms, slowness};
 
 /// Whoever drops one kills it.
 #[derive(Debug)]
@@ -51,6 +52,11 @@ impl Daemon {
             .args(&self.founding)
             .stdin(Stdio::null())
             .stderr(log.expect("its directory is there"));
+        // A node that waits for the CPU must not look dead to its peers. These scale the defaults.
+        if slowness() > 1 {
+            command.env("DISTDB_HEARTBEAT_INTERVAL", scaled_ms(100));
+            command.env("DISTDB_ELECTION_TIMEOUT", scaled_ms(1_000));
+        }
         command
     }
 

@@ -5,6 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::cluster::LocalCluster;
+use crate::cluster::slowness::scaled;
 use crate::cluster::workload::Workload;
 use crate::cluster::writer::{Progress, Writer, Written};
 use common::check::{linearizability, revisions};
@@ -38,7 +39,7 @@ impl Load {
             sockets: cluster.sockets(),
             clients: CLIENTS,
             keys: KEYS,
-            timeout: REQUEST_TIME_MAX,
+            timeout: scaled(REQUEST_TIME_MAX),
             swaps: true,
             read: None,
             seed: number,

@@ -12,6 +12,7 @@ use common::ops::request::{Call, Request};
 use serde::de::DeserializeOwned;
 
 use crate::cluster::client::{Client, Outcome, key, text};
+use crate::cluster::slowness::scaled;
 use crate::cluster::{LocalCluster, eventually};
 
 /// A session, with a connection to each node.
@@ -28,7 +29,7 @@ impl Session {
     /// One that has seen nothing.
     pub fn new(cluster: &LocalCluster) -> Self {
         let connections = cluster.running().map(|node| cluster.client(node)).collect();
-        let timeout = Duration::from_secs(10);
+        let timeout = scaled(Duration::from_secs(10));
         Self { connections, timeout, context: Context::default(), revision: 0 }
     }
 

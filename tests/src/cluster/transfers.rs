@@ -21,6 +21,7 @@ use serde::de::DeserializeOwned;
 
 use crate::cluster::LocalCluster;
 use crate::cluster::client::{Client, key, text, value_of};
+use crate::cluster::slowness::scaled;
 use crate::sim::dice::Dice;
 
 /// Accounts.
@@ -172,11 +173,11 @@ fn check_sum(list: &List) {
 impl Teller<'_> {
     /// Asks a node for something. None where no answer came, or one that says no.
     fn ask<R: DeserializeOwned>(&mut self, node: usize, request: Request) -> Option<(Header, R)> {
-        let call = Call { timeout: Some(TIMEOUT), ..Call::new(request) };
+        let call = Call { timeout: Some(scaled(TIMEOUT)), ..Call::new(request) };
         let known = self.run.latest.load(Ordering::SeqCst);
         if self.connections[node].is_none() {
             self.connections[node] =
-                Client::connect_with(&self.run.sockets[node], TIMEOUT * 2).ok();
+                Client::connect_with(&self.run.sockets[node], scaled(TIMEOUT * 2)).ok();
         }
         let client = self.connections[node].as_mut()?;
         let Ok((header, outcome)) = client.try_ask_all::<R>(&call) else {

@@ -11,13 +11,14 @@ use common::ops::trust::{Invite, Invited};
 
 use crate::cluster::client::Client;
 use crate::cluster::daemon::program;
+use crate::cluster::slowness::scaled;
 use crate::cluster::{LocalCluster, eventually};
 
 impl LocalCluster {
     /// A token for a node of this name, as soon as `host` can make one.
     pub fn invite(&self, host: usize, name: &str) -> String {
         let invite = Invite { name: Some(name.parse().expect("a name")), ..Invite::new() };
-        let timeout = Some(Duration::from_secs(2));
+        let timeout = Some(scaled(Duration::from_secs(2)));
         let call = Call { timeout, ..Call::new(Request::MemberInvite(invite)) };
         let mut invited: Option<Invited> = None;
         eventually("it makes an invitation", || {

@@ -25,6 +25,7 @@ use common::ops::request::{Call, Request};
 
 use crate::cluster::client::{Client, Outcome, key, text, value_of};
 use crate::cluster::recorder::Recorder;
+use crate::cluster::slowness::scaled;
 use crate::sim::dice::Dice;
 use common::history::{Action, History, Observed};
 
@@ -159,7 +160,7 @@ impl<'a> Session<'a> {
 
     fn connect(&mut self, node: usize) -> io::Result<()> {
         if self.connections[node].is_none() {
-            let patience = self.workload.timeout + GRACE;
+            let patience = self.workload.timeout + scaled(GRACE);
             let client = Client::connect_with(&self.workload.sockets[node], patience)?;
             self.connections[node] = Some(client);
         }

@@ -16,6 +16,7 @@ use common::ops::reply::{self, List};
 use common::ops::request::{Call, Request, RequestTag};
 
 use crate::cluster::client::{Client, key, text};
+use crate::cluster::slowness::scaled;
 use crate::cluster::{LocalCluster, PATIENCE, eventually};
 
 /// What a node is given for an answer; then the next one is asked.
@@ -118,10 +119,10 @@ impl Writer {
     fn put(&mut self, name: &str, seq: u64) -> reply::Written {
         let call = Call {
             tag: Some(RequestTag { client: format!("{:032x}", self.number), seq }),
-            timeout: Some(TRY_TIME_MAX / 2),
+            timeout: Some(scaled(TRY_TIME_MAX / 2)),
             ..Call::new(Request::put(key(name), text("v")))
         };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + scaled(PATIENCE);
         for attempt in 1_usize.. {
             if let Some(put) = self.try_put(&call) {
                 return put;
@@ -138,7 +139,7 @@ impl Writer {
     fn try_put(&mut self, call: &Call) -> Option<reply::Written> {
         let connection = &mut self.connections[self.node];
         if connection.is_none() {
-            *connection = Client::connect_with(&self.sockets[self.node], TRY_TIME_MAX).ok();
+            *connection = Client::connect_with(&self.sockets[self.node], scaled(TRY_TIME_MAX)).ok();
         }
         let Ok(outcome) = connection.as_mut()?.try_ask::<reply::Written>(call) else {
             *connection = None;

@@ -343,7 +343,7 @@ pub(super) const ROWS: &[Row] = &[
         among: LEASED,
         terminal: BOTH,
         line: "echo 'flock -n mutex echo alone >>log' >next; chmod +x next
-            set -m; { TTL=8s ./w; say $?; echo >gate; } & read _ <gate
+            set -m; { TTL=$SHORT_TTL ./w; say $?; echo >gate; } & read _ <gate
             kill -STOP -$!; ./w ./next; kill -CONT -$!; read _ <gate",
         job: DAEMONIZES,
         steps: &[],

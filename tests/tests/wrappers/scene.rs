@@ -16,6 +16,7 @@ use nix::unistd::{Pid, mkfifo};
 use tempfile::TempDir;
 use tests::cluster::daemon::program;
 use tests::cluster::eventually;
+use tests::cluster::slowness::scaled_ms;
 
 use crate::wrappers::Wrapper;
 use crate::wrappers::rows::{CONTAINER, Row, Step};
@@ -65,7 +66,8 @@ impl Scene {
             .env("JOB", [SAY, row.job].join("\n"))
             .envs([("NAME", name.as_str()), ("TTL", "1h"), ("CONTAINER", CONTAINER)])
             .env("DISTDB_SOCKET", socket)
-            .env("DISTDB_TIMEOUT", "20s")
+            .env("DISTDB_TIMEOUT", scaled_ms(20_000))
+            .env("SHORT_TTL", scaled_ms(8_000))
             .current_dir(&dir)
             .stdin(copy())
             .stdout(copy())

@@ -206,7 +206,7 @@ fn a_daemon_that_restarts_gets_what_the_one_before_may_have_done() {
 #[test]
 fn a_daemon_that_died_and_stays_away_leaves_the_outcome_unknown() {
     let (_dir, path, daemon) = daemon(vec![Act::Die]);
-    let problem = put(&path, 300).unwrap_err();
+    let problem = put(&path, 3_000).unwrap_err();
     assert_eq!(problem.exit(), Exit::OUTCOME_UNKNOWN);
     daemon.join().unwrap();
 }

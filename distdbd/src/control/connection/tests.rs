@@ -34,7 +34,9 @@ async fn what_may_be_told_at_length_is_asked_a_few_at_a_time() {
             theirs.write_all(line.as_bytes()).await.expect("it is read");
         }
         let mut asked = Vec::new();
-        while let Ok(input) = tokio::time::timeout(QUIET, driver.recv()).await {
+        // On a busy machine, a pause before the first two requests does not mean that none follow.
+        let pause_max = |count| if count < 2 { Duration::from_secs(30) } else { QUIET };
+        while let Ok(input) = tokio::time::timeout(pause_max(asked.len()), driver.recv()).await {
             asked.extend(input);
         }
         assert!((2..10).contains(&asked.len()), "{op}: {}", asked.len());

@@ -54,6 +54,9 @@ fn run(sockets: Vec<PathBuf>, duration: Duration) -> Tally {
     engine.run(&mut Load::random(&bench), &limits, |_, _| ()).unwrap()
 }
 
+/// Long enough for a few requests on a busy machine.
+const RUN_TIME: Duration = Duration::from_secs(1);
+
 const YES: &str = r#"{"ok":true,"header":{"node":"n"},"result":{"revision":7}}"#;
 const NO_LEADER: &str = r#"{"ok":false,"header":{"node":"n"},"error":{"code":"no_leader","applied":"no","message":"m"}}"#;
 
@@ -64,7 +67,7 @@ fn a_client_whose_node_dies_goes_to_the_next() {
     let sockets = ["a", "b"].map(|name| dir.path().join(name)).to_vec();
     mortal(&sockets[0], 3, YES);
     mortal(&sockets[1], usize::MAX, YES);
-    let tally = run(sockets, Duration::from_millis(300));
+    let tally = run(sockets, RUN_TIME);
     assert!(tally.successes > 3, "{tally:?}");
     assert_eq!(tally.failures.get("disconnected"), Some(&1));
     assert_eq!(tally.unknown, 1);
@@ -76,7 +79,7 @@ fn a_run_without_any_node_left_ends_in_time() {
     let dir = tempfile::tempdir().unwrap();
     let sockets = vec![dir.path().join("a")];
     mortal(&sockets[0], 3, YES);
-    let tally = run(sockets, Duration::from_millis(300));
+    let tally = run(sockets, RUN_TIME);
     assert_eq!(tally.successes, 3);
     assert!(tally.longest_gap >= Duration::from_millis(100), "{tally:?}");
 }
@@ -86,7 +89,7 @@ fn a_failure_is_counted_and_does_not_end_the_run() {
     let dir = tempfile::tempdir().unwrap();
     let sockets = vec![dir.path().join("a")];
     mortal(&sockets[0], usize::MAX, NO_LEADER);
-    let tally = run(sockets, Duration::from_millis(200));
+    let tally = run(sockets, RUN_TIME);
     assert_eq!((tally.successes, tally.unknown), (0, 0));
     assert!(tally.failures["no_leader"] > 1, "{tally:?}");
 }

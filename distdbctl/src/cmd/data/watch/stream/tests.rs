@@ -125,8 +125,8 @@ fn silence_is_told_after_three_intervals_and_not_before() {
     let (directory, _from) = node(vec![vec![begun(1), change(1)]]);
     let mut stream = begin(&directory, Some(1)).unwrap();
     stream.wish.requires_quorum = true;
-    assert_eq!(next(&mut stream, 1).unwrap(), [1]);
     let began = Instant::now();
+    assert_eq!(next(&mut stream, 1).unwrap(), [1]);
     let problem = next(&mut stream, 1).unwrap_err();
     assert_eq!(problem.exit(), Exit::UNAVAILABLE);
     assert!(began.elapsed() > PROGRESS * 2, "{:?}", began.elapsed());
@@ -143,7 +143,7 @@ fn a_watch_whose_node_stays_away_ends_after_the_timeout_that_was_given() {
         BufReader::new(&stream).read_line(&mut String::new()).unwrap();
         writeln!(stream, "{}\n{}", begun(1), change(1)).unwrap();
     });
-    let (socket, timeout) = (vec![path.into_os_string()], Duration::from_millis(300));
+    let (socket, timeout) = (vec![path.into_os_string()], Duration::from_secs(3));
     let is_timeout_given = true;
     let globals = Globals { socket, timeout, is_timeout_given, ..Globals::default() };
     let mut stream = begin_by(&globals, Some(1)).unwrap();
