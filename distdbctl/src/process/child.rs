@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::{AccessFlags, access};
 
 use crate::process::forward::Forward;
-use crate::process::helper::{Launch, Launched, Setup, not_run, offspring};
+use crate::process::helper::{Launch, Launched, Setup, descendants, not_run};
 use crate::process::signals::Signals;
 use crate::process::waiting;
 use crate::term::error::CliError;
@@ -90,7 +90,7 @@ impl<'a> Runner<'a> {
         let exit = self.attend(launched).map_err(|error| not_run(&words[0], &error));
         if std::process::id() == 1 {
             // In a container, what the runs leave behind becomes our children.
-            offspring::reap();
+            descendants::reap();
         }
         exit
     }

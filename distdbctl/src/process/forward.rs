@@ -9,7 +9,7 @@ use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::{Pid, getpgid, getpgrp, getpid, getsid};
 use serde::{Deserialize, Serialize};
 
-use crate::process::helper::offspring;
+use crate::process::helper::descendants;
 use crate::process::signals::Received;
 
 /// A signal on its way to a command.
@@ -48,7 +48,7 @@ impl Forward {
         let is_leader = group == Ok(command);
         let mut pids = vec![command];
         if self.is_for_group && !is_leader {
-            pids.extend(offspring::of(command));
+            pids.extend(descendants::of(command));
             pids.retain(|pid| *pid == command || getpgid(Some(*pid)) == group);
         }
         for signal in signals.into_iter().flatten() {

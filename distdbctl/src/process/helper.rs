@@ -4,8 +4,8 @@
 //! Little can be done safely between fork and exec. So the child first executes this program again,
 //! which sets up the process and then executes the command.
 
+pub(crate) mod descendants;
 pub(crate) mod guard;
-pub(crate) mod offspring;
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, OpenOptions};

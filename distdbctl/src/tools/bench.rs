@@ -5,9 +5,9 @@
 mod engine;
 mod fanout;
 pub(crate) mod flags;
-mod load;
 mod report;
-mod tally;
+mod stats;
+mod workload;
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -28,9 +28,9 @@ use crate::term::flags::Globals;
 use crate::term::output::Output;
 use crate::tools::bench::engine::{Engine, Limits};
 use crate::tools::bench::flags::{Bench, Operation};
-use crate::tools::bench::load::Load;
 use crate::tools::bench::report::Report;
-use crate::tools::bench::tally::Tally;
+use crate::tools::bench::stats::Tally;
+use crate::tools::bench::workload::Load;
 
 /// The minimum number of clients that store the keys first, and delete them afterwards: who
 /// measures one client has not asked to wait for it.

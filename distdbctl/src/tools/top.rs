@@ -1,7 +1,7 @@
 //! `top`: a live view of the cluster. The local node fetches each member's report, and rates are
 //! computed from two successive reports.
 
-mod page;
+mod layout;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -56,9 +56,9 @@ pub(crate) fn top(globals: &Globals, top: &Top, output: &mut Output) -> Result<E
     if !output.is_for_people() || output::is_dumb() {
         thread::sleep(interval);
         let cluster = source.fetch()?;
-        let lines = page::lines(&cluster, (output::terminal().width, 24));
+        let lines = layout::lines(&cluster, (output::terminal().width, 24));
         return output
-            .answer(&CommandOutput::each(Text::Plain(lines.join("\n")), page::rows(&cluster)));
+            .answer(&CommandOutput::each(Text::Plain(lines.join("\n")), layout::rows(&cluster)));
     }
     // Keys must work while a node hangs.
     let (signals, (tell, updates)) = (Signals::catch()?, mpsc::sync_channel(0));
@@ -129,11 +129,11 @@ fn live(
 fn frame(cluster: &Cluster, first: &mut usize, last: &str) -> String {
     let size = terminal_size::terminal_size().map(|(width, height)| (width.0, height.0));
     let (width, height) = size.map_or((80, 24), |(width, height)| (width.into(), height.into()));
-    let (lines, rows_max) = (page::lines(cluster, (width, height)), height.saturating_sub(1));
+    let (lines, rows_max) = (layout::lines(cluster, (width, height)), height.saturating_sub(1));
     *first = lines.len().saturating_sub(rows_max).min(*first);
     let shown =
         lines[*first..].iter().map(String::as_str).chain(std::iter::repeat("")).take(rows_max);
-    let drawn = |line: &str| erased(&page::cut(&visible(line.as_bytes()), width), width);
+    let drawn = |line: &str| erased(&layout::cut(&visible(line.as_bytes()), width), width);
     let shown: Vec<_> = shown.chain([last]).map(drawn).collect();
     format!("\x1b[H{}", shown.join("\r\n"))
 }

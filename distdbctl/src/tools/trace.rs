@@ -1,8 +1,8 @@
 //! `trace`: prints the recent events of nodes in causal order.
 
+mod descriptions;
 mod diagram;
 pub(crate) mod event;
-mod words;
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -64,7 +64,7 @@ pub(crate) fn trace(
     }
     let is_plain = !output.is_verbose() && !output.is_json();
     if is_plain {
-        events.retain(|event| words::sentence(&event.name, &event.line).is_some());
+        events.retain(|event| descriptions::sentence(&event.name, &event.line).is_some());
     }
     if is_plain && !trace.diagram {
         event::sum_up_replication(&mut events);

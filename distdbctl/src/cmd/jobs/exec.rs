@@ -16,7 +16,7 @@ use nix::unistd::Pid;
 use crate::cmd::jobs::exec::updates::Updates;
 use crate::formats::env_variables::Naming;
 use crate::process::forward::Forward;
-use crate::process::helper::{Launch, Setup, not_run, offspring};
+use crate::process::helper::{Launch, Setup, descendants, not_run};
 use crate::process::signals::Signals;
 use crate::process::{child, waiting};
 use crate::term::arguments::{self, duration};
@@ -104,7 +104,7 @@ impl Service<'_> {
             }
             if let (true, Some(status)) = (stop.as_mut().is_none_or(Stop::is_complete), status) {
                 if std::process::id() == 1 {
-                    offspring::reap();
+                    descendants::reap();
                 }
                 return Ok((stop.is_none() || is_ending).then(|| Exit::of_child(status)));
             }
@@ -137,7 +137,7 @@ struct Stop {
 
 impl Stop {
     fn begin(command: Pid, patience: Duration) -> Self {
-        let left = offspring::of(command).into_iter().chain([command]).collect();
+        let left = descendants::of(command).into_iter().chain([command]).collect();
         Forward::to_group(Signal::SIGTERM).send(command);
         Self { left, kill_at: Instant::now() + patience }
     }
@@ -150,7 +150,7 @@ impl Stop {
         };
         self.left.retain(|pid| !is_gone(pid));
         if self.kill_at <= Instant::now() {
-            self.left.extend(self.left.clone().into_iter().flat_map(offspring::of));
+            self.left.extend(self.left.clone().into_iter().flat_map(descendants::of));
             self.left.retain(|pid| kill(*pid, Signal::SIGKILL).is_ok());
         }
         self.left.is_empty()

@@ -45,7 +45,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::process::boottime::{Alarm, BootTime};
 use crate::process::forward::Forward;
-use crate::process::helper::{self, GUARD, Launch, Launched, Setup, offspring, take_over};
+use crate::process::helper::{self, GUARD, Launch, Launched, Setup, descendants, take_over};
 use crate::process::signals::Signals;
 use crate::process::waiting;
 use crate::term::exit::Exit;
@@ -193,7 +193,7 @@ impl Guard {
             self.wait();
         };
         let grace = if self.is_late { Duration::ZERO } else { GRACE };
-        offspring::end((BootTime::now() + grace).min(self.deadlines.kill_at));
+        descendants::end((BootTime::now() + grace).min(self.deadlines.kill_at));
         self.report(&Report::Ended { code: exit.code(), is_late: self.is_late });
         exit
     }
@@ -245,7 +245,7 @@ impl Guard {
         if now >= self.deadlines.kill_at {
             self.is_late = true;
             self.signal(Signal::SIGKILL);
-            offspring::signal(Signal::SIGKILL);
+            descendants::signal(Signal::SIGKILL);
         } else if now >= self.deadlines.term_at && !self.is_late {
             self.is_late = true;
             self.signal(Signal::SIGTERM);
@@ -259,7 +259,7 @@ impl Guard {
     /// Kills the command and all its descendants.
     fn kill(&self) {
         self.signal(Signal::SIGKILL);
-        offspring::end(BootTime::now());
+        descendants::end(BootTime::now());
     }
 
     /// Reaps exited processes. Returns the command's exit code if it is among them.

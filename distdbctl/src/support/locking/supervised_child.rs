@@ -21,7 +21,7 @@ use nix::unistd::Pid;
 use crate::process::boottime::{Alarm, BootTime};
 use crate::process::forward::Forward;
 use crate::process::helper::guard::{Deadlines, Order, Report, Settings};
-use crate::process::helper::{Setup, not_run, offspring, pid_of};
+use crate::process::helper::{Setup, descendants, not_run, pid_of};
 use crate::process::signals::{Received, Signals};
 use crate::process::{terminal, waiting};
 use crate::support::locking::held_lease::{self, HeldLease};
@@ -114,7 +114,7 @@ impl Charge {
             file.write_all_at(input, 0)?;
             command.stdin(file);
         }
-        let bystanders = offspring::present();
+        let bystanders = descendants::present();
         let (guard, line) = (command.spawn()?, Vec::new());
         Ok(Self { guard, orders, reports, line, command: None, deadlines, lost: None, bystanders })
     }
@@ -192,7 +192,7 @@ impl Charge {
         if now < self.deadlines.kill_at {
             return;
         }
-        for pid in offspring::of(pid_of(&self.guard)) {
+        for pid in descendants::of(pid_of(&self.guard)) {
             let _ = kill(pid, Signal::SIGKILL);
         }
         if now >= self.deadlines.kill_at + GUARD_LATE {
@@ -244,7 +244,7 @@ impl Charge {
     /// The guard has ended without a report: it was killed, or could not begin.
     fn bury_guard(&mut self) -> Ending {
         let status = self.guard.wait();
-        offspring::kill_except(&self.bystanders);
+        descendants::kill_except(&self.bystanders);
         let is_late = BootTime::now() >= self.deadlines.kill_at;
         match (self.command, status, self.lost.take()) {
             // A guard that was killed may have started the command without reporting it.

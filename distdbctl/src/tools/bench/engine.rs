@@ -13,8 +13,8 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 use crate::term::client::connection::Connection;
 use crate::term::error::{CliError, OwnCode};
 use crate::term::flags::Globals;
-use crate::tools::bench::load::Load;
-use crate::tools::bench::tally::Tally;
+use crate::tools::bench::stats::Tally;
+use crate::tools::bench::workload::Load;
 
 /// The most events handled per wait.
 const EVENTS_MAX: usize = 256;

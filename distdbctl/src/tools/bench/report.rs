@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::tools::bench::flags::{Bench, Operation};
-use crate::tools::bench::tally::Tally;
+use crate::tools::bench::stats::Tally;
 
 /// The figures, as JSON has them. Times are microseconds.
 #[derive(Debug, Serialize)]

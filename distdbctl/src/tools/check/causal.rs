@@ -4,7 +4,7 @@
 //! deletes exactly the values it saw. So the history alone shows what happened before what, without
 //! trusting the nodes' clocks. `judge` checks the reads against that order.
 
-mod judge;
+mod checker;
 
 use std::time::{Duration, Instant};
 
@@ -23,7 +23,7 @@ use crate::tools::check::nodes::{Asked, Wire};
 use crate::tools::check::report::{Findings, Verdict, Violation};
 use crate::tools::check::run::{self, Counts, Gathered, Run, below};
 
-use judge::Judge;
+use checker::Judge;
 
 /// The percentages of reads and of overwrites; the rest are deletions.
 const GETS: usize = 50;

@@ -4,12 +4,13 @@
 //! A watch resumes at the next node when its own fails. The last change of a run is a marker that
 //! every watch must reach.
 
-mod judge;
+mod checker;
 
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use checker::Known;
 use common::client::watch::{Event, Watches};
 use common::key::Key;
 use common::modes::Mode;
@@ -18,7 +19,6 @@ use common::ops::keys::Selection;
 use common::ops::reply::{self, Get};
 use common::ops::request::Request;
 use distdb_client::raw::Clock;
-use judge::Known;
 
 use crate::process::waiting;
 use crate::term::client::Client;
@@ -60,7 +60,7 @@ pub(super) fn check(run: &Run) -> Result<Findings, CliError> {
         Err(why) => Verdict::Inconclusive(format!("the cluster did not settle: {why}")),
         Ok(last) => {
             let known = Known::of(&writes);
-            judge::judge(&run.names(), &known, &told, last)
+            checker::judge(&run.names(), &known, &told, last)
                 .map_or_else(Verdict::Violation, |()| Verdict::Pass)
         }
     };

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::ops::status::Members;
 use serde_json::{Map, Value};
 
-use super::words;
+use super::descriptions;
 
 /// One that a node has observed.
 #[derive(Debug, Clone)]
@@ -114,7 +114,7 @@ impl Names {
 
     /// What happened, in an operator's words.
     pub(crate) fn sentence(&self, event: &Event) -> Option<String> {
-        let parts = words::sentence(&event.name, &event.line)?.split(['{', '}']).enumerate();
+        let parts = descriptions::sentence(&event.name, &event.line)?.split(['{', '}']).enumerate();
         let filled = |(at, part): (usize, &str)| match at % 2 {
             0 => part.to_owned(),
             _ => self.value(&event.line[part]),
