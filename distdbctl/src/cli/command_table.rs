@@ -54,10 +54,10 @@ use crate::cmd::jobs::render::Render;
 use crate::support::single_request::Ask;
 use crate::term::answer::{CommandOutput, Text};
 use crate::term::error::CliError;
-use crate::tools::bench::flags::Bench;
-use crate::tools::check::flags::Check;
-use crate::tools::top::Top;
-use crate::tools::trace::Trace;
+use crate::tools::bench::flags::BenchArgs;
+use crate::tools::check::flags::CheckCommand;
+use crate::tools::top::TopArgs;
+use crate::tools::trace::TraceArgs;
 
 /// What to do.
 #[derive(Debug, Subcommand)]
@@ -129,7 +129,7 @@ pub(crate) enum Command {
     /// Show the health of the cluster and its members
     Status(StatusFlags),
     /// Show the cluster's activity live
-    Top(Top),
+    Top(TopArgs),
     /// List the members and their roles
     Members,
     /// Show this node's links to its peers
@@ -156,7 +156,7 @@ pub(crate) enum Command {
     /// Explain why reads or writes fail, and what to do
     Explain(Explain),
     /// Print recent events
-    Trace(Trace),
+    Trace(TraceArgs),
     /// Liveness probe: check that the daemon responds
     Live,
     /// Readiness probe: check that this node serves clients
@@ -177,9 +177,9 @@ pub(crate) enum Command {
     Fault(Fault),
     /// Test the consistency guarantees of a running cluster
     #[command(subcommand)]
-    Check(Check),
+    Check(CheckCommand),
     /// Measure throughput and latency
-    Bench(Bench),
+    Bench(BenchArgs),
     /// Print a completion script
     Completion {
         /// The shell

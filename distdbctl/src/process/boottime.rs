@@ -58,9 +58,9 @@ fn nanoseconds(duration: Duration) -> u64 {
 
 /// Becomes readable at a given time, or on resume if the machine was suspended then.
 #[derive(Debug)]
-pub(crate) struct Alarm(TimerFd);
+pub(crate) struct BootTimer(TimerFd);
 
-impl Alarm {
+impl BootTimer {
     pub(crate) fn new() -> Result<Self, CliError> {
         let flags = TimerFlags::TFD_NONBLOCK | TimerFlags::TFD_CLOEXEC;
         let timer = TimerFd::new(timerfd::ClockId::CLOCK_BOOTTIME, flags);
@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn an_alarm_of_the_past_rings_at_once() {
-        let alarm = Alarm::new().unwrap();
+        let alarm = BootTimer::new().unwrap();
         alarm.set(BootTime::now()).unwrap();
         let mut watched = [PollFd::new(alarm.as_fd(), PollFlags::POLLIN)];
         assert_eq!(poll(&mut watched, PollTimeout::from(10_000_u16)), Ok(1));

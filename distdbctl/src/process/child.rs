@@ -9,8 +9,8 @@ use nix::errno::Errno;
 use nix::sys::signal::Signal;
 use nix::unistd::{AccessFlags, access};
 
-use crate::process::forward::Forward;
-use crate::process::helper::{Launch, Launched, Setup, descendants, not_run};
+use crate::process::forward::ForwardedSignal;
+use crate::process::helper::{ChildSetup, LaunchSpec, LaunchedChild, descendants, not_run};
 use crate::process::signals::Signals;
 use crate::process::waiting;
 use crate::term::error::CliError;
@@ -50,15 +50,15 @@ pub(crate) fn shell(line: &str) -> [OsString; 3] {
 
 /// A command that is run again and again, one run after the other.
 #[derive(Debug)]
-pub(crate) struct Runner<'a> {
+pub(crate) struct CommandRunner<'a> {
     words: &'a [OsString],
-    voice: MessageStyle,
+    style: MessageStyle,
     pub(crate) signals: &'static Signals,
 }
 
-impl<'a> Runner<'a> {
-    pub(crate) fn new(words: &'a [OsString], voice: MessageStyle) -> Result<Self, CliError> {
-        Ok(Self { words, voice, signals: Signals::catch()? })
+impl<'a> CommandRunner<'a> {
+    pub(crate) fn new(words: &'a [OsString], style: MessageStyle) -> Result<Self, CliError> {
+        Ok(Self { words, style, signals: Signals::catch()? })
     }
 
     /// Runs it once, with `input` on its stdin.
@@ -78,16 +78,19 @@ impl<'a> Runner<'a> {
         input: Vec<u8>,
     ) -> Result<Exit, CliError> {
         // Its next run may come soon: two at the same time are one too many.
-        let launched = Launch::spawn(Setup::new(self.voice), Signal::SIGTERM, words, |command| {
-            command.envs(variables.iter().map(|(name, value)| (name, value))).stdin(Stdio::piped());
-        });
+        let launched =
+            LaunchSpec::spawn(ChildSetup::new(self.style), Signal::SIGTERM, words, |command| {
+                command
+                    .envs(variables.iter().map(|(name, value)| (name, value)))
+                    .stdin(Stdio::piped());
+            });
         let mut launched = launched.map_err(|error| not_run(&words[0], &error))?;
         if let Some(mut stdin) = launched.process.stdin.take() {
             // A command that does not care for the value closes its stdin; that is no failure. Nor
             // is it waited for: what it has left behind may hold its stdin open.
             thread::spawn(move || stdin.write_all(&input));
         }
-        let exit = self.attend(launched).map_err(|error| not_run(&words[0], &error));
+        let exit = self.supervise(launched).map_err(|error| not_run(&words[0], &error));
         if std::process::id() == 1 {
             // In a container, what the runs leave behind becomes our children.
             descendants::reap();
@@ -97,15 +100,16 @@ impl<'a> Runner<'a> {
 
     /// Runs it once, with our stdin.
     pub(crate) fn run_interactively(&self) -> Result<Exit, CliError> {
-        let launched = Launch::spawn(Setup::new(self.voice), Signal::SIGTERM, self.words, |_| {});
-        launched.and_then(|it| self.attend(it)).map_err(|error| not_run(&self.words[0], &error))
+        let launched =
+            LaunchSpec::spawn(ChildSetup::new(self.style), Signal::SIGTERM, self.words, |_| {});
+        launched.and_then(|it| self.supervise(it)).map_err(|error| not_run(&self.words[0], &error))
     }
 
-    fn attend(&self, mut launched: Launched) -> io::Result<Exit> {
+    fn supervise(&self, mut launched: LaunchedChild) -> io::Result<Exit> {
         loop {
             let running = launched.gate.is_none().then_some(launched.pid);
             while let Some(received) = self.signals.next() {
-                if let Some(forward) = Forward::of(received, running) {
+                if let Some(forward) = ForwardedSignal::of(received, running) {
                     forward.send(launched.pid);
                 }
             }

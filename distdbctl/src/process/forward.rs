@@ -10,20 +10,20 @@ use nix::unistd::{Pid, getpgid, getpgrp, getpid, getsid};
 use serde::{Deserialize, Serialize};
 
 use crate::process::helper::descendants;
-use crate::process::signals::Received;
+use crate::process::signals::ReceivedSignal;
 
 /// A signal on its way to a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Forward {
+pub(crate) struct ForwardedSignal {
     signal: i32,
     /// Whether it is also for the descendants in the command's process group.
     is_for_group: bool,
 }
 
-impl Forward {
+impl ForwardedSignal {
     /// What to forward, if anything. `running` is the command, unless the signal may be older.
-    pub(crate) fn of(received: Received, running: Option<Pid>) -> Option<Self> {
-        let Received { signal, is_from_terminal, .. } = received;
+    pub(crate) fn of(received: ReceivedSignal, running: Option<Pid>) -> Option<Self> {
+        let ReceivedSignal { signal, is_from_terminal, .. } = received;
         // Of a hangup, the terminal tells only the leader of its session.
         let is_only_ours = signal == Signal::SIGHUP && getsid(None) == Ok(getpid());
         let is_beside_us = running.is_some_and(|it| getpgid(Some(it)) == Ok(getpgrp()));

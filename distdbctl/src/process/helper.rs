@@ -32,7 +32,7 @@ const GUARD: &str = "__guard";
 
 /// What a command gets from the process that the user has started.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Setup {
+pub(crate) struct ChildSetup {
     /// Whether it stays in that process's group, instead of leading its own.
     shares_group: bool,
     /// The signals to unblock for it.
@@ -41,7 +41,7 @@ pub(crate) struct Setup {
     voice: MessageStyle,
 }
 
-impl Setup {
+impl ChildSetup {
     /// For a command that may use the terminal, if there is one.
     pub(crate) fn new(voice: MessageStyle) -> Self {
         Self { shares_group: terminal::exists(), ..Self::apart(voice) }
@@ -67,19 +67,19 @@ impl Setup {
 
 /// How a command is started.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Launch {
+pub(crate) struct LaunchSpec {
     /// Who starts it. The command does not outlive it.
     parent: i32,
     /// What the command gets at the parent's death.
     on_orphaned: i32,
     /// The descriptor whose end lets the command begin.
     gate: Option<i32>,
-    setup: Setup,
+    setup: ChildSetup,
 }
 
 /// A child that was started for a command.
 #[derive(Debug)]
-pub(crate) struct Launched {
+pub(crate) struct LaunchedChild {
     pub(crate) process: Child,
     pub(crate) pid: Pid,
     /// In a shared group, the child waits with its signals blocked until this is dropped. A Ctrl-C
@@ -87,14 +87,14 @@ pub(crate) struct Launched {
     pub(crate) gate: Option<PipeWriter>,
 }
 
-impl Launch {
+impl LaunchSpec {
     /// Only for the first thread, while no other starts a process.
     pub(crate) fn spawn(
-        setup: Setup,
+        setup: ChildSetup,
         on_orphaned: Signal,
         words: &[OsString],
         configure: impl FnOnce(&mut Command),
-    ) -> io::Result<Launched> {
+    ) -> io::Result<LaunchedChild> {
         let (theirs, gate) = setup.shares_group.then(io::pipe).transpose()?.unzip();
         if let Some(theirs) = &theirs {
             fcntl(theirs, FcntlArg::F_SETFD(FdFlag::empty()))?;
@@ -105,7 +105,7 @@ impl Launch {
         let mut command = launch.setup.command(LAUNCH, &launch, words);
         configure(&mut command);
         let process = command.spawn()?;
-        Ok(Launched { pid: pid_of(&process), process, gate })
+        Ok(LaunchedChild { pid: pid_of(&process), process, gate })
     }
 
     fn run(self, words: &[OsString]) -> Exit {
@@ -146,7 +146,7 @@ fn take_over(number: i32, options: &OpenOptions) -> io::Result<File> {
 pub(crate) fn run(words: &[OsString]) -> Option<Exit> {
     let [_, name, settings, words @ ..] = words else { return None };
     match name.to_str()? {
-        LAUNCH => Some(read::<Launch>(settings)?.run(words)),
+        LAUNCH => Some(read::<LaunchSpec>(settings)?.run(words)),
         GUARD => Some(guard::run(&read(settings)?, words)),
         _ => None,
     }

@@ -32,12 +32,12 @@ pub(crate) struct Signals {
     fd: SignalFd,
     /// Those that our caller has ignored or blocked, as nohup(1) does. They don't end us.
     muted: SigSet,
-    seen: Mutex<Seen>,
+    seen: Mutex<SeenSignals>,
 }
 
 /// What has been read.
 #[derive(Debug, Default)]
-struct Seen {
+struct SeenSignals {
     /// The terminating signals, each once, in the order of their arrival.
     ending: Vec<Signal>,
     /// The first of them that the terminal has sent.
@@ -48,7 +48,7 @@ struct Seen {
     had_terminal: bool,
 }
 
-impl Seen {
+impl SeenSignals {
     /// Whether a SIGHUP from `sender` is the shell's, which tells its jobs of a closed terminal.
     fn is_relayed_hangup(&self, sender: u32) -> bool {
         let is_leader = getsid(None).is_ok_and(|it| u32::try_from(it.as_raw()) == Ok(sender));
@@ -58,7 +58,7 @@ impl Seen {
 
 /// A signal that has come.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Received {
+pub(crate) struct ReceivedSignal {
     pub(crate) signal: Signal,
     /// Whether it is a key such as Ctrl-C, or a hangup of the terminal, and not from a process.
     pub(crate) is_from_terminal: bool,
@@ -83,7 +83,7 @@ impl Signals {
     }
 
     /// The next that has come.
-    pub(crate) fn next(&self) -> Option<Received> {
+    pub(crate) fn next(&self) -> Option<ReceivedSignal> {
         loop {
             let info = self.fd.read_signal().ok().flatten()?;
             let signal = Signal::try_from(i32::try_from(info.ssi_signo).ok()?).ok()?;
@@ -100,7 +100,7 @@ impl Signals {
             if is_ending && is_from_terminal {
                 seen.from_terminal.get_or_insert(signal);
             }
-            return Some(Received { signal, is_from_terminal, is_ending });
+            return Some(ReceivedSignal { signal, is_from_terminal, is_ending });
         }
     }
 
@@ -131,7 +131,7 @@ impl Signals {
         self.fd.as_fd()
     }
 
-    fn seen(&self) -> MutexGuard<'_, Seen> {
+    fn seen(&self) -> MutexGuard<'_, SeenSignals> {
         self.seen.lock().expect("no holder panics")
     }
 }
@@ -148,12 +148,12 @@ pub(super) fn blocked_by_us() -> Vec<i32> {
 
 /// How we are to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum Termination {
     With(Exit),
     By(Signal),
 }
 
-impl End {
+impl Termination {
     pub(crate) fn reach(self) -> Exit {
         match self {
             Self::With(exit) => exit,

@@ -20,7 +20,7 @@ use common::ops::request::Request;
 use common::value::Value;
 use nix::sys::signal::Signal;
 
-use crate::process::boottime::{Alarm, BootTime};
+use crate::process::boottime::{BootTime, BootTimer};
 use crate::process::signals::{self, Signals};
 use crate::process::{child, waiting};
 use crate::support::locking::claim::{Claim, Outcome};
@@ -192,7 +192,7 @@ enum Stay {
 }
 
 fn wait(held_lease: &mut HeldLease, signals: &Signals) -> Result<Stay, CliError> {
-    let alarm = Alarm::new()?;
+    let alarm = BootTimer::new()?;
     let stdin = io::stdin();
     loop {
         if let Err(problem) = held_lease.turn() {

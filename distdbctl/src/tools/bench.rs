@@ -26,11 +26,11 @@ use crate::term::error::CliError;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::tools::bench::engine::{Engine, Limits};
-use crate::tools::bench::flags::{Bench, Operation};
-use crate::tools::bench::report::Report;
-use crate::tools::bench::stats::Tally;
-use crate::tools::bench::workload::Load;
+use crate::tools::bench::engine::{BenchEngine, BenchLimits};
+use crate::tools::bench::flags::{BenchArgs, BenchOperation};
+use crate::tools::bench::report::BenchReport;
+use crate::tools::bench::stats::BenchStats;
+use crate::tools::bench::workload::BenchWorkload;
 
 /// The minimum number of clients that store the keys first, and delete them afterwards: who
 /// measures one client has not asked to wait for it.
@@ -38,12 +38,12 @@ const HELPERS: usize = 64;
 
 pub(crate) fn bench(
     globals: &Globals,
-    bench: &Bench,
+    bench: &BenchArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let sockets = sockets::several(globals)?;
     let nodes = sockets.len();
-    if bench.op == Operation::Watch {
+    if bench.op == BenchOperation::Watch {
         let report = fanout::run(bench, &sockets, globals)?;
         if !bench.keep {
             let mut client = Client::at(globals, &sockets[0], globals.timeout);
@@ -53,41 +53,42 @@ pub(crate) fn bench(
         return print(&report, output).map(|()| Exit::DONE);
     }
     let clients = usize::from(bench.clients);
-    let mut engine = Engine::connect(sockets, clients, globals)?;
-    let mut limits = Limits { end: None, timeout: globals.timeout, applied: Applied::Unknown };
-    let helpers = || Engine::connect(sockets::several(globals)?, clients.max(HELPERS), globals);
-    if bench.op != Operation::Put {
-        let tally = helpers().as_mut().unwrap_or(&mut engine).run(
-            &mut Load::fill(bench),
+    let mut engine = BenchEngine::connect(sockets, clients, globals)?;
+    let mut limits = BenchLimits { end: None, timeout: globals.timeout, applied: Applied::Unknown };
+    let helpers =
+        || BenchEngine::connect(sockets::several(globals)?, clients.max(HELPERS), globals);
+    if bench.op != BenchOperation::Put {
+        let stats = helpers().as_mut().unwrap_or(&mut engine).run(
+            &mut BenchWorkload::fill(bench),
             &limits,
             |_, _| (),
         )?;
-        if let Some(problem) = refused(&tally) {
-            return Err(problem);
+        if let Some(error) = refused(&stats) {
+            return Err(error);
         }
         limits.applied = Applied::No;
     }
     let started = Instant::now();
     limits.end = Some(started + bench.duration);
     let progress = progress(bench.duration, output);
-    let tally = engine.run(&mut Load::random(bench), &limits, |now, answers| {
+    let stats = engine.run(&mut BenchWorkload::random(bench), &limits, |now, answers| {
         show(&progress, now.duration_since(started), answers);
     });
     progress.finish_and_clear();
-    let tally = tally?;
-    let report = Report::new(bench, nodes, &tally);
+    let stats = stats?;
+    let report = BenchReport::new(bench, nodes, &stats);
     print(&report, output)?;
     if !bench.keep {
         limits.end = None;
         let mut engine = helpers().unwrap_or(engine); // Not all nodes may be there by now.
-        let cleared = engine.run(&mut Load::clear(bench), &limits, |_, _| ())?;
-        if let Some(problem) = refused(&cleared) {
-            output.note(&format!("could not delete all benchmark keys: {}", problem.message));
+        let cleared = engine.run(&mut BenchWorkload::clear(bench), &limits, |_, _| ())?;
+        if let Some(error) = refused(&cleared) {
+            output.note(&format!("could not delete all benchmark keys: {}", error.message));
         }
     }
-    match refused(&tally) {
-        Some(problem) if tally.successes == 0 => return Err(problem),
-        Some(problem) => output.note(&problem.message),
+    match refused(&stats) {
+        Some(error) if stats.successes == 0 => return Err(error),
+        Some(error) => output.note(&error.message),
         None => {}
     }
     Ok(Exit::DONE)
@@ -98,10 +99,10 @@ fn print(report: &(impl Serialize + fmt::Display), output: &mut Output) -> Resul
 }
 
 /// The error for a run with failed requests, based on the first of them.
-fn refused(tally: &Tally) -> Option<CliError> {
-    let problem = tally.first_failure.clone()?;
-    let message = format!("{} requests failed; first error: {problem}", tally.failed());
-    Some(CliError { message, ..problem })
+fn refused(stats: &BenchStats) -> Option<CliError> {
+    let error = stats.first_failure.clone()?;
+    let message = format!("{} requests failed; first error: {error}", stats.failed());
+    Some(CliError { message, ..error })
 }
 
 fn progress(duration: Duration, output: &Output) -> ProgressBar {

@@ -29,27 +29,27 @@ use crate::term::error::CliError;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::tools::check::flags::Check;
-use crate::tools::check::report::Report;
-use crate::tools::check::run::Run;
+use crate::tools::check::flags::CheckCommand;
+use crate::tools::check::report::CheckReport;
+use crate::tools::check::run::CheckRun;
 
 pub(crate) fn check(
     globals: &Globals,
-    check: &Check,
+    check: &CheckCommand,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
-    let (Check::Linearizable { load, .. }
-    | Check::Causal { load }
-    | Check::Converge { load }
-    | Check::Watch { load }) = check;
-    let run = Run::new(globals, load, nodes::find(globals, output)?)?;
+    let (CheckCommand::Linearizable { load, .. }
+    | CheckCommand::Causal { load }
+    | CheckCommand::Converge { load }
+    | CheckCommand::Watch { load }) = check;
+    let run = CheckRun::new(globals, load, nodes::find(globals, output)?)?;
     let (name, findings) = match check {
-        Check::Linearizable { freshness, .. } => {
+        CheckCommand::Linearizable { freshness, .. } => {
             ("linearizable", linearizable::check(&run, freshness.read())?)
         }
-        Check::Causal { .. } => ("causal", causal::check(&run)?),
-        Check::Converge { .. } => ("converge", converge::check(&run)),
-        Check::Watch { .. } => ("watch", watch::check(&run)?),
+        CheckCommand::Causal { .. } => ("causal", causal::check(&run)?),
+        CheckCommand::Converge { .. } => ("converge", converge::check(&run)),
+        CheckCommand::Watch { .. } => ("watch", watch::check(&run)?),
     };
     if !run.clean_up() {
         output.note(&format!(
@@ -61,5 +61,5 @@ pub(crate) fn check(
         output.note("interrupted; injected faults were healed, and there is no verdict");
         return Ok(signals::die_of(signal));
     }
-    output.answer(&Report::new(name, &run, &findings))
+    output.answer(&CheckReport::new(name, &run, &findings))
 }

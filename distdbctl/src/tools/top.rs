@@ -22,7 +22,7 @@ use nix::sys::termios::{
 };
 use serde::Deserialize;
 
-use crate::process::signals::{End, Signals};
+use crate::process::signals::{Signals, Termination};
 use crate::process::waiting;
 use crate::term::answer::{CommandOutput, Text};
 use crate::term::arguments::duration;
@@ -34,14 +34,14 @@ use crate::term::flags::Globals;
 use crate::term::output::{self, Output};
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Top {
+pub(crate) struct TopArgs {
     /// The time between two updates
     #[arg(short = 'd', long, value_name = "DURATION", default_value = "1s", value_parser = duration)]
     pub(crate) interval: Duration,
 }
 
 /// How often the screen is compared with what it should show.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An update that is this late is pointed out.
 const LATE: Duration = Duration::from_secs(2);
@@ -49,9 +49,9 @@ const LATE: Duration = Duration::from_secs(2);
 /// Each update costs each member a handshake.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-pub(crate) fn top(globals: &Globals, top: &Top, output: &mut Output) -> Result<Exit, CliError> {
+pub(crate) fn top(globals: &Globals, top: &TopArgs, output: &mut Output) -> Result<Exit, CliError> {
     let client = Client::of_any(globals)?;
-    let mut source = Source { client, others: BTreeMap::new(), before: BTreeMap::new() };
+    let mut source = ReportFetcher { client, others: BTreeMap::new(), before: BTreeMap::new() };
     let (first, interval) = (source.fetch()?, top.interval.max(INTERVAL_MIN));
     if !output.is_for_people() || output::is_dumb() {
         thread::sleep(interval);
@@ -61,24 +61,24 @@ pub(crate) fn top(globals: &Globals, top: &Top, output: &mut Output) -> Result<E
             .answer(&CommandOutput::each(Text::Plain(lines.join("\n")), layout::rows(&cluster)));
     }
     // Keys must work while a node hangs.
-    let (signals, (tell, updates)) = (Signals::catch()?, mpsc::sync_channel(0));
+    let (signals, (sender, updates)) = (Signals::catch()?, mpsc::sync_channel(0));
     thread::spawn(move || {
         thread::sleep(interval);
-        while tell.send(source.fetch()).is_ok() {
+        while sender.send(source.fetch()).is_ok() {
             thread::sleep(interval);
         }
     });
-    live(first, &updates, interval, signals, output).map(End::reach)
+    live(first, &updates, interval, signals, output).map(Termination::reach)
 }
 
 fn live(
-    mut cluster: Cluster,
-    updates: &Receiver<Result<Cluster, CliError>>,
+    mut cluster: ClusterSample,
+    updates: &Receiver<Result<ClusterSample, CliError>>,
     interval: Duration,
     signals: &Signals,
     output: &mut Output,
-) -> Result<End, CliError> {
-    let (screen, stdin) = (Screen::enter(), io::stdin());
+) -> Result<Termination, CliError> {
+    let (screen, stdin) = (AlternateScreen::enter(), io::stdin());
     let keyboard = screen.before.is_some().then(|| stdin.as_fd());
     let (mut first, mut is_paused, mut drawn) = (0, false, String::new());
     let (mut updated_at, mut trouble) = (Instant::now(), None);
@@ -87,7 +87,7 @@ fn live(
             Ok(Ok(new)) if !is_paused => {
                 (cluster, updated_at, trouble) = (new, Instant::now(), None);
             }
-            Ok(Err(problem)) => trouble = Some(problem.message),
+            Ok(Err(error)) => trouble = Some(error.message),
             Ok(Ok(_)) | Err(_) => {}
         }
         let age = updated_at.elapsed();
@@ -103,19 +103,19 @@ fn live(
         }
         waiting::until_readable_by(
             keyboard.into_iter().chain([signals.as_fd()]),
-            Some(Instant::now() + LOOK),
+            Some(Instant::now() + POLL_INTERVAL),
         );
         if let Some(signal) = signals.ending() {
-            return Ok(End::By(signal));
+            return Ok(Termination::By(signal));
         }
         let mut keys = [0; 64];
         // A terminal that is gone still reads as empty.
         let read = keyboard.map_or(Ok(0), |it| tcgetattr(it).and(nix::unistd::read(it, &mut keys)));
-        let Ok(read) = read else { return Ok(End::With(Exit::DONE)) };
+        let Ok(read) = read else { return Ok(Termination::With(Exit::DONE)) };
         // The arrows end with A and B.
         for key in &keys[..read] {
             match key {
-                b'q' | b'Q' | 0x03 | 0x04 => return Ok(End::With(Exit::DONE)),
+                b'q' | b'Q' | 0x03 | 0x04 => return Ok(Termination::With(Exit::DONE)),
                 b'p' | b' ' => is_paused = !is_paused,
                 b'j' | b'B' => first += 1,
                 b'k' | b'A' => first = first.saturating_sub(1),
@@ -126,7 +126,7 @@ fn live(
 }
 
 /// The page from its line `first` on. Each line is overwritten: to clear the screen would flicker.
-fn frame(cluster: &Cluster, first: &mut usize, last: &str) -> String {
+fn frame(cluster: &ClusterSample, first: &mut usize, last: &str) -> String {
     let size = terminal_size::terminal_size().map(|(width, height)| (width.0, height.0));
     let (width, height) = size.map_or((80, 24), |(width, height)| (width.into(), height.into()));
     let (lines, rows_max) = (layout::lines(cluster, (width, height)), height.saturating_sub(1));
@@ -144,11 +144,11 @@ fn erased(line: &str, width: usize) -> String {
 }
 
 /// The terminal while we draw: a screen of its own, no wrapping, no cursor, single keys.
-struct Screen {
+struct AlternateScreen {
     before: Option<Termios>,
 }
 
-impl Screen {
+impl AlternateScreen {
     fn enter() -> Self {
         let before = tcgetattr(io::stdin()).ok();
         if let Some(mut raw) = before.clone() {
@@ -163,7 +163,7 @@ impl Screen {
     }
 }
 
-impl Drop for Screen {
+impl Drop for AlternateScreen {
     fn drop(&mut self) {
         let _ = io::stdout()
             .write_all(b"\x1b[?25h\x1b[?7h\x1b[?1049l")
@@ -174,7 +174,7 @@ impl Drop for Screen {
 
 /// What is used of a node's report.
 #[derive(Debug, Clone, Deserialize)]
-struct Report {
+struct NodeReport {
     status: Status,
     members: Members,
     activity: Activity,
@@ -185,32 +185,32 @@ struct Report {
 }
 
 #[derive(Deserialize)]
-struct Inspected {
-    report: Report,
+struct InspectReply {
+    report: NodeReport,
 }
 
 /// The cluster at one time.
-struct Cluster {
+struct ClusterSample {
     /// The report of the node that we are connected to.
-    own: Report,
+    own: NodeReport,
     /// Those of all members that answered, now and the time before.
-    reports: BTreeMap<NodeName, Report>,
-    before: BTreeMap<NodeName, Report>,
+    reports: BTreeMap<NodeName, NodeReport>,
+    before: BTreeMap<NodeName, NodeReport>,
 }
 
 /// Where the reports come from.
-struct Source {
+struct ReportFetcher {
     client: Client,
     /// A connection for each other member, so that all are asked at once.
     others: BTreeMap<NodeName, Client>,
-    before: BTreeMap<NodeName, Report>,
+    before: BTreeMap<NodeName, NodeReport>,
 }
 
-impl Source {
-    fn fetch(&mut self) -> Result<Cluster, CliError> {
+impl ReportFetcher {
+    fn fetch(&mut self) -> Result<ClusterSample, CliError> {
         let inspect = |member| Request::Inspect(Inspect { member, keys: true, activity: true });
         let mut known = std::mem::take(&mut self.others);
-        let own = self.client.ask::<Inspected>(&inspect(None))?.report;
+        let own = self.client.ask::<InspectReply>(&inspect(None))?.report;
         let deadline = self.client.deadline();
         for peer in own.status.peers.iter().filter(|peer| peer.state != PeerState::Down) {
             let mut client = known.remove(&peer.name).unwrap_or_else(|| self.client.another());
@@ -221,9 +221,9 @@ impl Source {
         let mut reports = BTreeMap::from([(own.status.node.clone(), own.clone())]);
         for (name, client) in &mut self.others {
             let answer = client.receive(deadline).and_then(|line| decode::result(&line));
-            reports.extend(answer.map(|Inspected { report }| (name.clone(), report)));
+            reports.extend(answer.map(|InspectReply { report }| (name.clone(), report)));
         }
         let before = std::mem::replace(&mut self.before, reports.clone());
-        Ok(Cluster { own, reports, before })
+        Ok(ClusterSample { own, reports, before })
     }
 }

@@ -13,7 +13,7 @@ use common::ops::admin::Recent;
 use common::ops::request::Request;
 use common::ops::status::Members;
 use common::ops::trace;
-use event::{Event, Names};
+use event::{NodeNames, TraceEvent};
 use serde_json::Value;
 
 use crate::term::answer::{CommandOutput, Text};
@@ -25,7 +25,7 @@ use crate::term::flags::Globals;
 use crate::term::output::Output;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Trace {
+pub(crate) struct TraceArgs {
     /// Only events within this time
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     pub(crate) last: Duration,
@@ -42,18 +42,18 @@ pub(crate) struct Trace {
 
 pub(crate) fn trace(
     globals: &Globals,
-    trace: &Trace,
+    trace: &TraceArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
-    let (mut events, all_told) = if trace.files.is_empty() {
+    let (mut events, all_answered) = if trace.files.is_empty() {
         of_nodes(globals, trace, output)?
     } else {
         (of_files(&trace.files)?, true)
     };
     // Lamport's order; concurrent events go by the node's name, those of a node by their own order.
     events.sort_by(|one, other| (one.lc, &one.node).cmp(&(other.lc, &other.node)));
-    let mut names = Names::of(&events);
-    if trace.files.is_empty() && all_told {
+    let mut names = NodeNames::of(&events);
+    if trace.files.is_empty() && all_answered {
         let sockets = sockets::named_or_all(globals)?;
         let lists =
             client::ask_each::<Members>(globals, &sockets, &Request::Members, globals.timeout);
@@ -69,21 +69,21 @@ pub(crate) fn trace(
     if is_plain && !trace.diagram {
         event::sum_up_replication(&mut events);
     }
-    let say = |event: &Event| match names.sentence(event).filter(|_| is_plain) {
+    let say = |event: &TraceEvent| match names.sentence(event).filter(|_| is_plain) {
         Some(sentence) => vec![sentence],
         None => vec![event.name.clone(), names.members(event)],
     };
-    let told = &events[events.len().saturating_sub(trace.limit)..];
+    let shown = &events[events.len().saturating_sub(trace.limit)..];
     let text = if trace.diagram {
-        Text::Plain(diagram::draw(told, &names, |event| say(event).join(" ")).join("\n"))
+        Text::Plain(diagram::draw(shown, &names, |event| say(event).join(" ")).join("\n"))
     } else {
-        Text::Cells(told.iter().map(|event| cells(event, say(event))).collect())
+        Text::Cells(shown.iter().map(|event| cells(event, say(event))).collect())
     };
-    output.answer(&CommandOutput::each(text, told.iter().map(|event| &event.line).collect()))?;
-    Ok(if all_told { Exit::DONE } else { Exit::FOUND_SOMETHING })
+    output.answer(&CommandOutput::each(text, shown.iter().map(|event| &event.line).collect()))?;
+    Ok(if all_answered { Exit::DONE } else { Exit::FOUND_SOMETHING })
 }
 
-fn cells(event: &Event, what: Vec<String>) -> Vec<Vec<u8>> {
+fn cells(event: &TraceEvent, what: Vec<String>) -> Vec<Vec<u8>> {
     let when = [event.lc.to_string(), event.node.clone(), event.age()];
     when.into_iter().chain(what).map(String::into_bytes).collect()
 }
@@ -91,28 +91,28 @@ fn cells(event: &Event, what: Vec<String>) -> Vec<Vec<u8>> {
 /// Those that nodes tell. Tells as well whether all have answered.
 fn of_nodes(
     globals: &Globals,
-    trace: &Trace,
+    trace: &TraceArgs,
     output: &Output,
-) -> Result<(Vec<Event>, bool), CliError> {
+) -> Result<(Vec<TraceEvent>, bool), CliError> {
     let sockets = sockets::named_or_all(globals)?;
     let request = Request::Trace(Recent { last: Some(trace.last), limit: None });
     let answers = client::ask_each::<trace::Trace>(globals, &sockets, &request, globals.timeout);
     let (mut events, mut failed) = (Vec::new(), None);
     for (path, answer) in sockets.iter().zip(answers) {
         match answer {
-            Ok(told) => {
-                let read = |line| Event::read(line, Some(told.now_us));
-                let told: Option<Vec<_>> = told.events.into_iter().map(read).collect();
-                events.extend(told.ok_or_else(unreadable)?);
+            Ok(reply) => {
+                let read = |line| TraceEvent::read(line, Some(reply.now_us));
+                let parsed: Option<Vec<_>> = reply.events.into_iter().map(read).collect();
+                events.extend(parsed.ok_or_else(unreadable)?);
             }
-            Err(problem) => {
-                output.note(&format!("{}: {problem}", path.display()));
-                failed = Some(problem);
+            Err(error) => {
+                output.note(&format!("{}: {error}", path.display()));
+                failed = Some(error);
             }
         }
     }
     match failed {
-        Some(problem) if events.is_empty() => Err(problem),
+        Some(error) if events.is_empty() => Err(error),
         failed => Ok((events, failed.is_none())),
     }
 }
@@ -122,7 +122,7 @@ fn unreadable() -> CliError {
 }
 
 /// Those that `distdbd --trace` has written, or this command with `--output json`.
-fn of_files(files: &[PathBuf]) -> Result<Vec<Event>, CliError> {
+fn of_files(files: &[PathBuf]) -> Result<Vec<TraceEvent>, CliError> {
     let mut events = Vec::new();
     for file in files {
         let name = file.display();
@@ -133,7 +133,7 @@ fn of_files(files: &[PathBuf]) -> Result<Vec<Event>, CliError> {
         let whole = text.rfind('\n').map_or("", |end| &text[..end]);
         for (number, line) in whole.lines().enumerate().filter(|(_, it)| !it.trim().is_empty()) {
             let event = serde_json::from_str::<Value>(line).ok();
-            let event = event.and_then(|line| Event::read(line, None));
+            let event = event.and_then(|line| TraceEvent::read(line, None));
             events
                 .push(event.ok_or_else(|| wrong(format!("line {} is not an event", number + 1)))?);
         }

@@ -16,7 +16,7 @@ use common::ops::reply::{self, Item, Written};
 use common::ops::request::Request;
 use tempfile::TempDir;
 
-use crate::process::child::{self, Runner};
+use crate::process::child::{self, CommandRunner};
 use crate::support::printing::items;
 use crate::support::{operands, pipeline, prefix_update};
 use crate::term::atomic_file::unwritable;
@@ -48,7 +48,7 @@ pub(crate) fn edit(globals: &Globals, asked: &Edit, output: &mut Output) -> Resu
     let old = item.as_ref().map(answer::of).transpose()?.unwrap_or_default();
     let (mut folder, path) =
         draft(&key, &old).map_err(|it| unwritable(&std::env::temp_dir(), &it))?;
-    let exit = Runner::new(&editor(&path), output.voice())?.run_interactively()?;
+    let exit = CommandRunner::new(&editor(&path), output.voice())?.run_interactively()?;
     let new = fs::read(&path).map(|new| without_added_newline(new, &old));
     if new.as_ref().is_ok_and(|new| *new == old) {
         output.note("the text is unchanged; nothing was stored");

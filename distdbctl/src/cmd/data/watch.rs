@@ -27,7 +27,7 @@ use crate::cmd::data::watch::delivery::{Batch, Hand};
 use crate::cmd::data::watch::flags::{Deliver, Watch};
 use crate::cmd::data::watch::initial_state::Initial;
 use crate::cmd::data::watch::stream::{Item, Stream};
-use crate::process::signals::End;
+use crate::process::signals::Termination;
 use crate::process::{child, waiting};
 use crate::support::binary_keys;
 use crate::term::arguments;
@@ -90,7 +90,7 @@ pub(crate) fn watch(
     } else if output.is_verbose() {
         output.note(&format!("watching from revision {}", begun.from));
     }
-    Follower { watch, stream, hand, cursor }.follow(output).map(End::reach)
+    Follower { watch, stream, hand, cursor }.follow(output).map(Termination::reach)
 }
 
 /// Corrects the hint of a watch that can't begin after the initial keys. Only version 0.1 refuses
@@ -187,7 +187,7 @@ enum Begun {
     /// All up to this revision was handed out.
     At(u64),
     /// More is not wanted, or was not handled.
-    Over(End),
+    Over(Termination),
 }
 
 /// Hands out what is there in raft mode, page by page, all as of one revision. The other modes'
@@ -225,7 +225,7 @@ const EVENTS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 
 impl Follower<'_> {
-    fn follow(mut self, output: &mut Output) -> Result<End, CliError> {
+    fn follow(mut self, output: &mut Output) -> Result<Termination, CliError> {
         while !self.hand.is_done() {
             match self.stream.ready(output)? {
                 Some(Item::Events { events, revision, bytes }) => {
@@ -237,12 +237,12 @@ impl Follower<'_> {
                 Some(Item::Progress(revision)) => self.on_progress(revision, output)?,
                 None => {
                     if let Some(signal) = self.wait()? {
-                        return Ok(End::By(signal));
+                        return Ok(Termination::By(signal));
                     }
                 }
             }
         }
-        Ok(End::With(Exit::DONE))
+        Ok(Termination::With(Exit::DONE))
     }
 
     /// Collects further pending changes, if the command takes them in batches.
@@ -266,7 +266,11 @@ impl Follower<'_> {
         Ok(batch)
     }
 
-    fn hand_out(&mut self, batch: Batch, output: &mut Output) -> Result<Option<End>, CliError> {
+    fn hand_out(
+        &mut self,
+        batch: Batch,
+        output: &mut Output,
+    ) -> Result<Option<Termination>, CliError> {
         let taken = self.hand.take(batch, output)?;
         if let (Some(cursor), Some((revision, last))) = (&mut self.cursor, taken.handled) {
             cursor.advance(revision, last)?;

@@ -15,8 +15,8 @@ use nix::unistd::Pid;
 
 use crate::cmd::jobs::exec::updates::Updates;
 use crate::formats::env_variables::Naming;
-use crate::process::forward::Forward;
-use crate::process::helper::{Launch, Setup, descendants, not_run};
+use crate::process::forward::ForwardedSignal;
+use crate::process::helper::{ChildSetup, LaunchSpec, descendants, not_run};
 use crate::process::signals::Signals;
 use crate::process::{child, waiting};
 use crate::term::arguments::{self, duration};
@@ -80,10 +80,11 @@ struct Service<'a> {
 impl Service<'_> {
     /// Runs it once. Returns `None` if it was stopped for a restart.
     fn run(&mut self) -> io::Result<Option<Exit>> {
-        let setup = Setup::new(self.output.voice());
-        let mut launched = Launch::spawn(setup, Signal::SIGTERM, &self.asked.command, |command| {
-            command.envs(&self.variables);
-        })?;
+        let setup = ChildSetup::new(self.output.voice());
+        let mut launched =
+            LaunchSpec::spawn(setup, Signal::SIGTERM, &self.asked.command, |command| {
+                command.envs(&self.variables);
+            })?;
         let (mut stop, mut is_ending) = (None::<Stop>, false);
         loop {
             let running = launched.gate.is_none().then_some(launched.pid);
@@ -92,7 +93,7 @@ impl Service<'_> {
                 // To a service, SIGHUP may mean to reload.
                 is_ending |= received.is_ending
                     && (received.signal != Signal::SIGHUP || received.is_from_terminal);
-                if let (Some(forward), None) = (Forward::of(received, running), status) {
+                if let (Some(forward), None) = (ForwardedSignal::of(received, running), status) {
                     forward.send(launched.pid);
                 }
             }
@@ -138,7 +139,7 @@ struct Stop {
 impl Stop {
     fn begin(command: Pid, patience: Duration) -> Self {
         let left = descendants::of(command).into_iter().chain([command]).collect();
-        Forward::to_group(Signal::SIGTERM).send(command);
+        ForwardedSignal::to_group(Signal::SIGTERM).send(command);
         Self { left, kill_at: Instant::now() + patience }
     }
 

@@ -24,7 +24,7 @@ use crate::cmd::jobs::register::entry::{Entry, News};
 use crate::cmd::jobs::register::health_check::Check;
 use crate::process::boottime::BootTime;
 use crate::process::child;
-use crate::process::helper::guard::Deadlines;
+use crate::process::helper::guard::KillDeadlines;
 use crate::process::signals::Signals;
 use crate::support::job_flags::{name, shell_line};
 use crate::support::locking::supervised_child::Charge;
@@ -93,7 +93,7 @@ pub(crate) fn register(
     entry.begin(is_healthy)?;
     let never = BootTime::now() + CENTURY;
     let (variables, deadlines) =
-        ([("DISTDB_KEY", key.to_string())], Deadlines { term_at: never, kill_at: never });
+        ([("DISTDB_KEY", key.to_string())], KillDeadlines { term_at: never, kill_at: never });
     let charge = Charge::begin(&asked.command, &variables, None, deadlines, voice);
     let (tell, news) = mpsc::channel();
     let departure = Departure::new(tell.clone(), has_left, entry.patience(), asked.drain);

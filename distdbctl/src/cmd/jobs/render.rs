@@ -17,7 +17,7 @@ use common::ops::status::Hello;
 use crate::cmd::jobs::render::output_file::{Outcome, Target};
 use crate::cmd::jobs::render::template_file::Source;
 use crate::jinja::render_error::Unfilled;
-use crate::process::child::{self, Runner};
+use crate::process::child::{self, CommandRunner};
 use crate::process::signals;
 use crate::support::change_watcher::{Changes, Woke};
 use crate::support::key_snapshot::Snapshot;
@@ -45,7 +45,7 @@ pub(crate) fn render(
     let watched = source.selections();
     let changes = Changes::new(globals, watched.clone())?;
     let shell = child::shell("");
-    let runner = Runner::new(&shell, output.voice())?;
+    let runner = CommandRunner::new(&shell, output.voice())?;
     let (hello, retry, told) = Default::default();
     let is_first = true;
     let mut keeper =
@@ -60,7 +60,7 @@ struct Keeper<'a> {
     target: Target<'a>,
     changes: Changes,
     /// For the check and the reload.
-    runner: Runner<'a>,
+    runner: CommandRunner<'a>,
     watched: Vec<Selection>,
     /// From the first node that has answered, so that `node` stays the same after a failover.
     hello: Option<Hello>,

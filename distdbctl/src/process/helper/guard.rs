@@ -43,9 +43,11 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::setsid;
 use serde::{Deserialize, Serialize};
 
-use crate::process::boottime::{Alarm, BootTime};
-use crate::process::forward::Forward;
-use crate::process::helper::{self, GUARD, Launch, Launched, Setup, descendants, take_over};
+use crate::process::boottime::{BootTime, BootTimer};
+use crate::process::forward::ForwardedSignal;
+use crate::process::helper::{
+    self, ChildSetup, GUARD, LaunchSpec, LaunchedChild, descendants, take_over,
+};
 use crate::process::signals::Signals;
 use crate::process::waiting;
 use crate::term::exit::Exit;
@@ -56,7 +58,7 @@ const GRACE: Duration = Duration::from_secs(1);
 
 /// Until when a command may run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Deadlines {
+pub(crate) struct KillDeadlines {
     /// Then it is asked to end.
     pub(crate) term_at: BootTime,
     /// Then it is killed.
@@ -65,20 +67,20 @@ pub(crate) struct Deadlines {
 
 /// What the guard must know.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Settings {
+pub(crate) struct GuardSettings {
     /// The descriptor that orders come from.
     orders: i32,
     /// The descriptor that reports go to.
     reports: i32,
-    deadlines: Deadlines,
-    setup: Setup,
+    deadlines: KillDeadlines,
+    setup: ChildSetup,
 }
 
-impl Settings {
+impl GuardSettings {
     pub(crate) fn new(
         (orders, reports): (BorrowedFd<'_>, BorrowedFd<'_>),
-        deadlines: Deadlines,
-        setup: Setup,
+        deadlines: KillDeadlines,
+        setup: ChildSetup,
     ) -> Self {
         let (orders, reports) = (orders.as_raw_fd(), reports.as_raw_fd());
         Self { orders, reports, deadlines, setup }
@@ -93,10 +95,10 @@ impl Settings {
 /// What the holder says, a line each.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Order {
+pub(crate) enum GuardOrder {
     /// The lock is safe for longer.
-    Until(Deadlines),
-    Signal(Forward),
+    Until(KillDeadlines),
+    Signal(ForwardedSignal),
     /// The signals from before the report of the start are forwarded; the command may begin.
     Begin,
 }
@@ -104,7 +106,7 @@ pub(crate) enum Order {
 /// What the guard says, a line each.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Report {
+pub(crate) enum GuardReport {
     /// The process of the command exists, with this pid.
     Started(i32),
     /// It has ended, and all that descend from it.
@@ -117,12 +119,12 @@ pub(crate) enum Report {
 }
 
 /// Guards a command until it has ended.
-pub(crate) fn run(settings: &Settings, words: &[OsString]) -> Exit {
+pub(crate) fn run(settings: &GuardSettings, words: &[OsString]) -> Exit {
     if BootTime::now() >= settings.deadlines.kill_at {
         // The holder was paused before it started us: another may have the lock by now.
         return Exit::LEASE_LOST;
     }
-    match Guard::begin(settings, words) {
+    match CommandGuard::begin(settings, words) {
         Ok(guard) => guard.watch(),
         Err(error) => {
             let program = words.first().cloned().unwrap_or_default();
@@ -131,31 +133,31 @@ pub(crate) fn run(settings: &Settings, words: &[OsString]) -> Exit {
     }
 }
 
-struct Guard {
+struct CommandGuard {
     orders: File,
     /// The beginning of an order whose end has not come.
     line: Vec<u8>,
     reports: File,
     signals: &'static Signals,
-    alarm: Alarm,
-    deadlines: Deadlines,
-    command: Launched,
+    alarm: BootTimer,
+    deadlines: KillDeadlines,
+    command: LaunchedChild,
     may_begin: bool,
-    voice: MessageStyle,
+    style: MessageStyle,
     /// Whether the command was asked to end because its time was over.
     is_late: bool,
 }
 
-impl Guard {
-    fn begin(settings: &Settings, words: &[OsString]) -> io::Result<Self> {
+impl CommandGuard {
+    fn begin(settings: &GuardSettings, words: &[OsString]) -> io::Result<Self> {
         let (mut reading, mut writing) = (OpenOptions::new(), OpenOptions::new());
         let orders = take_over(settings.orders, reading.read(true).custom_flags(O_NONBLOCK))?;
         let reports = take_over(settings.reports, writing.write(true).custom_flags(O_NONBLOCK))?;
         prctl::set_child_subreaper(true)?;
-        let (signals, alarm) = (Signals::catch(), Alarm::new());
+        let (signals, alarm) = (Signals::catch(), BootTimer::new());
         let (signals, alarm) =
             (signals.map_err(io::Error::other)?, alarm.map_err(io::Error::other)?);
-        let command = Launch::spawn(settings.setup.clone(), Signal::SIGKILL, words, |_| {})?;
+        let command = LaunchSpec::spawn(settings.setup.clone(), Signal::SIGKILL, words, |_| {})?;
         if settings.setup.shares_group {
             // Not just a new group: a parent in another group of the same session would keep the
             // job from ever being orphaned, and Ctrl-Z would stop it where no shell can resume it.
@@ -170,10 +172,10 @@ impl Guard {
             deadlines: settings.deadlines,
             command,
             may_begin: false,
-            voice: settings.setup.voice,
+            style: settings.setup.voice,
             is_late: false,
         };
-        guard.report(&Report::Started(guard.command.pid.as_raw()));
+        guard.report(&GuardReport::Started(guard.command.pid.as_raw()));
         Ok(guard)
     }
 
@@ -183,7 +185,7 @@ impl Guard {
                 self.kill();
                 return Exit::BROKEN;
             }
-            self.heed_the_time();
+            self.enforce_deadlines();
             if self.may_begin && !self.is_late {
                 self.command.gate = None;
             }
@@ -194,13 +196,13 @@ impl Guard {
         };
         let grace = if self.is_late { Duration::ZERO } else { GRACE };
         descendants::end((BootTime::now() + grace).min(self.deadlines.kill_at));
-        self.report(&Report::Ended { code: exit.code(), is_late: self.is_late });
+        self.report(&GuardReport::Ended { code: exit.code(), is_late: self.is_late });
         exit
     }
 
     /// Waits until there is something to do.
     fn wait(&self) {
-        let Deadlines { term_at, kill_at } = self.deadlines;
+        let KillDeadlines { term_at, kill_at } = self.deadlines;
         let now = BootTime::now();
         let next = if self.is_late { kill_at } else { term_at };
         // What was killed and lives on is killed again and again.
@@ -227,20 +229,20 @@ impl Guard {
         while let Some(end) = memchr::memchr(b'\n', &self.line) {
             let line: Vec<_> = self.line.drain(..=end).collect();
             match serde_json::from_slice(&line) {
-                Ok(Order::Until(deadlines)) if !self.is_late => self.deadlines = deadlines,
+                Ok(GuardOrder::Until(deadlines)) if !self.is_late => self.deadlines = deadlines,
                 // There is no way back from there, only a shorter one ahead.
-                Ok(Order::Until(Deadlines { kill_at, .. })) => {
+                Ok(GuardOrder::Until(KillDeadlines { kill_at, .. })) => {
                     self.deadlines.kill_at = self.deadlines.kill_at.min(kill_at);
                 }
-                Ok(Order::Signal(forward)) => forward.send(self.command.pid),
-                Ok(Order::Begin) => self.may_begin = true,
+                Ok(GuardOrder::Signal(forward)) => forward.send(self.command.pid),
+                Ok(GuardOrder::Begin) => self.may_begin = true,
                 Err(_) => return false,
             }
         }
         true
     }
 
-    fn heed_the_time(&mut self) {
+    fn enforce_deadlines(&mut self) {
         let now = BootTime::now();
         if now >= self.deadlines.kill_at {
             self.is_late = true;
@@ -253,7 +255,7 @@ impl Guard {
     }
 
     fn signal(&self, signal: Signal) {
-        Forward::to_group(signal).send(self.command.pid);
+        ForwardedSignal::to_group(signal).send(self.command.pid);
     }
 
     /// Kills the command and all its descendants.
@@ -287,10 +289,10 @@ impl Guard {
 
     fn unknown_exit(&self, error: &io::Error) -> Exit {
         let message = format!("can't learn the command's exit code: {error}");
-        Output::speaking(self.voice).fail(&Failure::new(ErrorCode::Internal, message).into())
+        Output::speaking(self.style).fail(&Failure::new(ErrorCode::Internal, message).into())
     }
 
-    fn report(&mut self, report: &Report) {
+    fn report(&mut self, report: &GuardReport) {
         let mut line = serde_json::to_vec(report).expect("numbers serialize");
         line.push(b'\n');
         // Where nobody reads it, the end of the orders tells soon.
@@ -305,15 +307,19 @@ mod tests {
     #[test]
     fn orders_and_reports_are_read_as_they_were_written() {
         let now = BootTime::now();
-        let until = Order::Until(Deadlines { term_at: now, kill_at: now });
-        for order in [until, Order::Signal(Forward::to_group(Signal::SIGTERM)), Order::Begin] {
+        let until = GuardOrder::Until(KillDeadlines { term_at: now, kill_at: now });
+        for order in [
+            until,
+            GuardOrder::Signal(ForwardedSignal::to_group(Signal::SIGTERM)),
+            GuardOrder::Begin,
+        ] {
             let line = serde_json::to_vec(&order).unwrap();
-            assert_eq!(serde_json::from_slice::<Order>(&line).unwrap(), order);
+            assert_eq!(serde_json::from_slice::<GuardOrder>(&line).unwrap(), order);
         }
-        let ended = Report::Ended { code: 3, is_late: true };
-        for report in [Report::Started(7), ended] {
+        let ended = GuardReport::Ended { code: 3, is_late: true };
+        for report in [GuardReport::Started(7), ended] {
             let line = serde_json::to_vec(&report).unwrap();
-            assert_eq!(serde_json::from_slice::<Report>(&line).unwrap(), report);
+            assert_eq!(serde_json::from_slice::<GuardReport>(&line).unwrap(), report);
         }
     }
 }

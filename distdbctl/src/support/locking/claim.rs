@@ -9,7 +9,7 @@ use common::ops::request::Request;
 use distdb_client::raw::Clock;
 use nix::sys::signal::Signal;
 
-use crate::process::boottime::{Alarm, BootTime};
+use crate::process::boottime::{BootTime, BootTimer};
 use crate::process::signals::Signals;
 use crate::process::waiting;
 use crate::support::locking::held_lease::{HeldLease, not_renewed};
@@ -63,7 +63,7 @@ impl<'a> Claim<'a> {
 
     /// Waits until the lock is granted and enough of the lease is left to start a command.
     pub(super) fn wait(mut self, output: &Output) -> Result<Outcome, CliError> {
-        let alarm = Alarm::new()?;
+        let alarm = BootTimer::new()?;
         let (mut token, mut renew_by, mut was_overdue) = (None, None, false);
         let is_watched = !self.no_wait && output.has_spectator();
         let mut note_at = is_watched.then(|| BootTime::now() + NOTE_AFTER);
@@ -122,7 +122,7 @@ impl<'a> Claim<'a> {
         Ok(self.client.turn(&mut self.claim, Clock::Boot)?.map(|claimed| claimed.token))
     }
 
-    fn sleep(&self, alarm: &Alarm, is_granted: bool, note_at: Option<BootTime>) {
+    fn sleep(&self, alarm: &BootTimer, is_granted: bool, note_at: Option<BootTime>) {
         let ask_at = self.claim.wake_at().map(BootTime::from);
         let others = [ask_at, note_at].into_iter().flatten().filter(|_| !is_granted);
         let _ = alarm.set(others.fold(self.held_lease.wake_at(), BootTime::min));

@@ -16,7 +16,7 @@ use distdb_client::raw::Clock;
 use serde::de::DeserializeOwned;
 
 use crate::process::boottime::BootTime;
-use crate::process::helper::guard::Deadlines;
+use crate::process::helper::guard::KillDeadlines;
 use crate::process::signals::Signals;
 use crate::process::waiting;
 use crate::term::client::{Client, Deadline};
@@ -77,9 +77,9 @@ impl HeldLease {
     }
 
     /// Until when the lease is certainly ours.
-    pub(crate) fn deadlines(&self) -> Deadlines {
+    pub(crate) fn deadlines(&self) -> KillDeadlines {
         let (term_at, kill_at) = (self.keep_alive.warn_at(), self.keep_alive.deadline());
-        Deadlines { term_at: term_at.into(), kill_at: kill_at.into() }
+        KillDeadlines { term_at: term_at.into(), kill_at: kill_at.into() }
     }
 
     /// Whether there is enough of it left to begin something.

@@ -18,11 +18,11 @@ use nix::sys::prctl;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::process::boottime::{Alarm, BootTime};
-use crate::process::forward::Forward;
-use crate::process::helper::guard::{Deadlines, Order, Report, Settings};
-use crate::process::helper::{Setup, descendants, not_run, pid_of};
-use crate::process::signals::{Received, Signals};
+use crate::process::boottime::{BootTime, BootTimer};
+use crate::process::forward::ForwardedSignal;
+use crate::process::helper::guard::{GuardOrder, GuardReport, GuardSettings, KillDeadlines};
+use crate::process::helper::{ChildSetup, descendants, not_run, pid_of};
+use crate::process::signals::{ReceivedSignal, Signals};
 use crate::process::{terminal, waiting};
 use crate::support::locking::held_lease::{self, HeldLease};
 use crate::term::error::CliError;
@@ -42,7 +42,7 @@ pub(crate) struct Charge {
     /// The command's process, once it is known.
     command: Option<Pid>,
     /// What the guard was told.
-    deadlines: Deadlines,
+    deadlines: KillDeadlines,
     /// Why the lease has ended, if it has.
     lost: Option<String>,
     /// Our descendants that are not the command's, such as the logger of `2> >(logger)`: a process
@@ -81,7 +81,7 @@ impl Charge {
         words: &[OsString],
         variables: &[(&str, String)],
         input: Option<&[u8]>,
-        deadlines: Deadlines,
+        deadlines: KillDeadlines,
         voice: MessageStyle,
     ) -> Result<Self, CliError> {
         Self::spawn(words, variables, input, deadlines, voice)
@@ -92,7 +92,7 @@ impl Charge {
         words: &[OsString],
         variables: &[(&str, String)],
         input: Option<&[u8]>,
-        deadlines: Deadlines,
+        deadlines: KillDeadlines,
         voice: MessageStyle,
     ) -> io::Result<Self> {
         // Should the guard be killed, its children become ours.
@@ -106,7 +106,8 @@ impl Charge {
             fcntl(fd, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
         }
         let pipes = (theirs.as_fd(), their_reports.as_fd());
-        let mut command = Settings::new(pipes, deadlines, Setup::new(voice)).command(words);
+        let mut command =
+            GuardSettings::new(pipes, deadlines, ChildSetup::new(voice)).command(words);
         command.envs(variables.iter().map(|(name, value)| (name, value)));
         if let Some(input) = input {
             // Unlike a pipe, it is whole even if we die.
@@ -125,7 +126,7 @@ impl Charge {
         held_lease: &mut HeldLease,
         signals: &Signals,
     ) -> Result<Ending, CliError> {
-        let alarm = Alarm::new()?;
+        let alarm = BootTimer::new()?;
         loop {
             // Before anything else: we may have been stopped for long.
             self.heed_the_time();
@@ -135,7 +136,7 @@ impl Charge {
                     Ok(false) => {}
                     Err(problem) => {
                         let (term_at, kill_at) = (BootTime::now(), BootTime::now());
-                        self.extend(Deadlines { term_at, kill_at });
+                        self.extend(KillDeadlines { term_at, kill_at });
                         self.lost = Some(problem.message);
                     }
                 }
@@ -148,12 +149,15 @@ impl Charge {
     }
 
     /// Reads the guard's reports, and forwards the signals that `next` gives.
-    pub(crate) fn turn(&mut self, mut next: impl FnMut() -> Option<Received>) -> Option<Ending> {
+    pub(crate) fn turn(
+        &mut self,
+        mut next: impl FnMut() -> Option<ReceivedSignal>,
+    ) -> Option<Ending> {
         let running = self.command;
         let ending = self.read_reports();
         while let Some(received) = next() {
-            if let Some(forward) = Forward::of(received, running) {
-                self.order(&Order::Signal(forward));
+            if let Some(forward) = ForwardedSignal::of(received, running) {
+                self.order(&GuardOrder::Signal(forward));
             }
         }
         match (running, self.command, &ending) {
@@ -162,7 +166,7 @@ impl Charge {
                 let _ = self.guard.wait();
                 terminal::reclaim();
             }
-            (None, Some(_), None) => self.order(&Order::Begin),
+            (None, Some(_), None) => self.order(&GuardOrder::Begin),
             // If it was stopped with our group just as it left, nobody else resumes it.
             (None, None, None) => _ = kill(pid_of(&self.guard), Signal::SIGCONT),
             (Some(_), _, None) => {}
@@ -175,7 +179,7 @@ impl Charge {
         self.reports.as_fd()
     }
 
-    fn sleep(&self, alarm: &Alarm, held_lease: Option<&HeldLease>, signals: &Signals) {
+    fn sleep(&self, alarm: &BootTimer, held_lease: Option<&HeldLease>, signals: &Signals) {
         let mut next = self.deadlines.kill_at;
         if BootTime::now() >= next {
             next = BootTime::now().max(next + GUARD_LATE) + Duration::from_millis(10);
@@ -201,13 +205,13 @@ impl Charge {
         }
     }
 
-    fn extend(&mut self, deadlines: Deadlines) {
+    fn extend(&mut self, deadlines: KillDeadlines) {
         self.deadlines = deadlines;
-        self.order(&Order::Until(deadlines));
+        self.order(&GuardOrder::Until(deadlines));
     }
 
     /// Errors are ignored: a guard that gets no orders still kills at its deadline.
-    fn order(&mut self, order: &Order) {
+    fn order(&mut self, order: &GuardOrder) {
         let mut line = serde_json::to_vec(order).expect("numbers serialize");
         line.push(b'\n');
         let _ = self.orders.write_all(&line);
@@ -227,12 +231,12 @@ impl Charge {
         while let Some(end) = memchr::memchr(b'\n', &self.line) {
             let line: Vec<_> = self.line.drain(..=end).collect();
             match serde_json::from_slice(&line) {
-                Ok(Report::Started(pid)) => self.command = Some(Pid::from_raw(pid)),
-                Ok(Report::Ended { is_late: true, .. }) => {
+                Ok(GuardReport::Started(pid)) => self.command = Some(Pid::from_raw(pid)),
+                Ok(GuardReport::Ended { is_late: true, .. }) => {
                     let why = "the lease could not be renewed in time; the command was terminated";
                     return Some(Ending::Lost(self.lost.take().unwrap_or_else(|| why.to_owned())));
                 }
-                Ok(Report::Ended { code, .. }) => {
+                Ok(GuardReport::Ended { code, .. }) => {
                     return Some(Ending::Ended(Exit::of_code(Some(code.into()))));
                 }
                 Err(_) => {}

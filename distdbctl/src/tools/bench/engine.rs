@@ -13,8 +13,8 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 use crate::term::client::connection::Connection;
 use crate::term::error::{CliError, OwnCode};
 use crate::term::flags::Globals;
-use crate::tools::bench::stats::Tally;
-use crate::tools::bench::workload::Load;
+use crate::tools::bench::stats::BenchStats;
+use crate::tools::bench::workload::BenchWorkload;
 
 /// The most events handled per wait.
 const EVENTS_MAX: usize = 256;
@@ -34,11 +34,11 @@ const RECONNECT: Duration = Duration::from_millis(50);
 
 /// All clients.
 #[derive(Debug)]
-pub(super) struct Engine {
+pub(super) struct BenchEngine {
     epoll: Epoll,
     globals: Globals,
     sockets: Vec<PathBuf>,
-    clients: Vec<Client>,
+    clients: Vec<BenchClient>,
     /// The paused clients and when they resume, earliest first.
     resting: VecDeque<(Instant, usize)>,
     buffer: Vec<u8>,
@@ -46,7 +46,7 @@ pub(super) struct Engine {
 
 /// A client, which has one request outstanding.
 #[derive(Debug)]
-struct Client {
+struct BenchClient {
     /// Which of the sockets it is connected to, or tries next.
     socket: usize,
     connection: Option<Counting>,
@@ -54,7 +54,7 @@ struct Client {
     sent_at: Instant,
 }
 
-impl Client {
+impl BenchClient {
     fn new(socket: usize) -> Self {
         Self { socket, connection: None, request: Vec::new(), sent_at: Instant::now() }
     }
@@ -66,7 +66,7 @@ impl Client {
 
 /// When a run ends.
 #[derive(Debug)]
-pub(super) struct Limits {
+pub(super) struct BenchLimits {
     /// No request starts after this. If `None`, the whole load is sent unless a request fails.
     pub(super) end: Option<Instant>,
     /// How long an answer may take.
@@ -77,24 +77,24 @@ pub(super) struct Limits {
 
 /// A run, and how far it is.
 #[derive(Debug)]
-struct Run<'a> {
-    load: &'a mut Load,
-    limits: &'a Limits,
-    tally: Tally,
+struct BenchRun<'a> {
+    load: &'a mut BenchWorkload,
+    limits: &'a BenchLimits,
+    stats: BenchStats,
     /// Clients that have not ended.
     busy: usize,
 }
 
-impl Run<'_> {
+impl BenchRun<'_> {
     fn is_over(&self, now: Instant) -> bool {
         match self.limits.end {
             Some(end) => end <= now,
-            None => self.tally.failed() > 0,
+            None => self.stats.failed() > 0,
         }
     }
 }
 
-impl Engine {
+impl BenchEngine {
     /// Connects the clients to the sockets, in turn.
     pub(super) fn connect(
         sockets: Vec<PathBuf>,
@@ -102,7 +102,7 @@ impl Engine {
         globals: &Globals,
     ) -> Result<Self, CliError> {
         let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(broken)?;
-        let clients = (0..clients).map(|at| Client::new(at % sockets.len())).collect();
+        let clients = (0..clients).map(|at| BenchClient::new(at % sockets.len())).collect();
         let (resting, buffer) = (VecDeque::new(), vec![0; READ_BYTES]);
         let mut engine =
             Self { globals: globals.clone(), epoll, sockets, clients, resting, buffer };
@@ -123,12 +123,13 @@ impl Engine {
     /// Sends the requests of `load` within `limits`, and calls `show` with the progress.
     pub(super) fn run(
         &mut self,
-        load: &mut Load,
-        limits: &Limits,
+        load: &mut BenchWorkload,
+        limits: &BenchLimits,
         mut show: impl FnMut(Instant, u64),
-    ) -> Result<Tally, CliError> {
+    ) -> Result<BenchStats, CliError> {
         let started = Instant::now();
-        let mut run = Run { load, limits, tally: Tally::new(started), busy: self.clients.len() };
+        let mut run =
+            BenchRun { load, limits, stats: BenchStats::new(started), busy: self.clients.len() };
         for at in 0..self.clients.len() {
             run.load.template().clone_into(&mut self.clients[at].request);
             self.begin(at, Instant::now(), &mut run)?;
@@ -145,11 +146,11 @@ impl Engine {
             self.wake(now, &mut run)?;
             if now >= tick {
                 tick = now + TICK;
-                show(now, run.tally.successes);
+                show(now, run.stats.successes);
                 self.leave_silent(now, &mut run);
             }
         }
-        Ok(run.tally.finish(Instant::now()))
+        Ok(run.stats.finish(Instant::now()))
     }
 
     fn wait(&self, events: &mut [EpollEvent]) -> Result<usize, CliError> {
@@ -162,7 +163,7 @@ impl Engine {
     }
 
     /// Lets a client ask what comes next, or end.
-    fn begin(&mut self, at: usize, now: Instant, run: &mut Run<'_>) -> Result<(), CliError> {
+    fn begin(&mut self, at: usize, now: Instant, run: &mut BenchRun<'_>) -> Result<(), CliError> {
         let client = &mut self.clients[at];
         if run.is_over(now) || !run.load.next(&mut client.request) {
             run.busy -= 1;
@@ -190,7 +191,7 @@ impl Engine {
         &mut self,
         at: usize,
         events: EpollFlags,
-        run: &mut Run<'_>,
+        run: &mut BenchRun<'_>,
     ) -> Result<(), CliError> {
         let client = &mut self.clients[at];
         // A client that rests or has ended hears only that the node closes the connection.
@@ -207,13 +208,13 @@ impl Engine {
         match connection.replies(&mut self.buffer) {
             Ok(Replies { successes: 0, failures }) => {
                 for failure in failures {
-                    run.tally.fail(failure.into());
+                    run.stats.fail(failure.into());
                     self.resting.push_back((Instant::now() + REST, at));
                 }
             }
             Ok(_) => {
                 let now = Instant::now();
-                run.tally.succeed(now.duration_since(client.sent_at), now);
+                run.stats.succeed(now.duration_since(client.sent_at), now);
                 self.begin(at, now, run)?;
             }
             Err(_) => self.on_lost(at, run),
@@ -222,13 +223,13 @@ impl Engine {
     }
 
     /// The connection ended before the answer came.
-    fn on_lost(&mut self, at: usize, run: &mut Run<'_>) {
+    fn on_lost(&mut self, at: usize, run: &mut BenchRun<'_>) {
         let path = self.sockets[self.clients[at].socket].display();
         let message = format!("{path} closed the connection");
         self.leave(at, CliError::new(OwnCode::Disconnected, message), run);
     }
 
-    fn leave_silent(&mut self, now: Instant, run: &mut Run<'_>) {
+    fn leave_silent(&mut self, now: Instant, run: &mut BenchRun<'_>) {
         for at in 0..self.clients.len() {
             let client = &self.clients[at];
             if client.is_waiting() && client.sent_at + run.limits.timeout < now {
@@ -241,8 +242,8 @@ impl Engine {
     }
 
     /// Gives a node up, and soon tries the next.
-    fn leave(&mut self, at: usize, problem: CliError, run: &mut Run<'_>) {
-        run.tally.fail(problem.applied(run.limits.applied));
+    fn leave(&mut self, at: usize, error: CliError, run: &mut BenchRun<'_>) {
+        run.stats.fail(error.applied(run.limits.applied));
         let client = &mut self.clients[at];
         client.connection = None;
         client.socket = (client.socket + 1) % self.sockets.len();
@@ -250,7 +251,7 @@ impl Engine {
     }
 
     /// Resumes the clients whose pause is over.
-    fn wake(&mut self, now: Instant, run: &mut Run<'_>) -> Result<(), CliError> {
+    fn wake(&mut self, now: Instant, run: &mut BenchRun<'_>) -> Result<(), CliError> {
         while let Some(&(until, at)) = self.resting.front()
             && until <= now
         {

@@ -23,7 +23,7 @@ use crate::term::client::connection::Connection;
 use crate::term::client::decode;
 use crate::term::error::{CliError, OwnCode};
 use crate::term::flags::Globals;
-use crate::tools::bench::flags::Bench;
+use crate::tools::bench::flags::BenchArgs;
 
 /// The size of a read; usually enough for many changes.
 const READ_BYTES: usize = 256 * 1024;
@@ -39,7 +39,7 @@ const TICK_MS: u16 = 50;
 
 /// What was found.
 #[derive(Debug, Serialize)]
-pub(super) struct Report {
+pub(super) struct FanoutReport {
     op: &'static str,
     watchers: u32,
     connections: u16,
@@ -58,8 +58,8 @@ pub(super) struct Report {
 }
 
 /// The writer and all watchers.
-struct Fanout<'a> {
-    bench: &'a Bench,
+struct FanoutBench<'a> {
+    bench: &'a BenchArgs,
     epoll: Epoll,
     /// The writer's first, then the watchers'.
     connections: Vec<Counting>,
@@ -76,23 +76,23 @@ struct Fanout<'a> {
 }
 
 /// The key that is put.
-pub(super) fn watched(bench: &Bench) -> Key {
+pub(super) fn watched(bench: &BenchArgs) -> Key {
     let key = Key::try_from(format!("{}watched", bench.key_prefix).as_str());
     key.expect("the command line bounds the prefix")
 }
 
 /// Runs it to its end.
 pub(super) fn run(
-    bench: &Bench,
+    bench: &BenchArgs,
     sockets: &[PathBuf],
     globals: &Globals,
-) -> Result<Report, CliError> {
-    let mut fanout = Fanout::connect(bench, sockets, globals)?;
+) -> Result<FanoutReport, CliError> {
+    let mut fanout = FanoutBench::connect(bench, sockets, globals)?;
     let started = Instant::now();
     fanout.write_until(started + bench.duration)?;
     let elapsed = fanout.last_event.duration_since(started).max(Duration::from_millis(1));
-    let Fanout { puts, events, ended, .. } = fanout;
-    Ok(Report {
+    let FanoutBench { puts, events, ended, .. } = fanout;
+    Ok(FanoutReport {
         op: "watch",
         watchers: bench.watchers,
         connections: bench.connections,
@@ -108,8 +108,12 @@ pub(super) fn run(
     })
 }
 
-impl<'a> Fanout<'a> {
-    fn connect(bench: &'a Bench, sockets: &[PathBuf], globals: &Globals) -> Result<Self, CliError> {
+impl<'a> FanoutBench<'a> {
+    fn connect(
+        bench: &'a BenchArgs,
+        sockets: &[PathBuf],
+        globals: &Globals,
+    ) -> Result<Self, CliError> {
         let key = watched(bench);
         let bytes: Vec<u8> = (b'a'..=b'z').cycle().take(bench.value_size).collect();
         let value = Value::try_from(bytes).expect("the command line bounds the size");
@@ -252,7 +256,7 @@ fn broken(errno: Errno) -> CliError {
     CliError::new(OwnCode::Configuration, format!("epoll: {}", errno.desc()))
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for FanoutReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { watchers, connections, nodes, value_bytes, seconds, .. } = self;
         writeln!(
@@ -279,12 +283,12 @@ mod tests {
     #[test]
     fn a_put_that_fills_the_socket_goes_on_as_soon_as_the_node_has_read() {
         let flags = ["bench", "--value-size=1M", "--clients=8"];
-        let matches = Bench::augment_args(Command::new("bench")).get_matches_from(flags);
-        let bench = Bench { connections: 0, ..Bench::from_arg_matches(&matches).unwrap() };
+        let matches = BenchArgs::augment_args(Command::new("bench")).get_matches_from(flags);
+        let bench = BenchArgs { connections: 0, ..BenchArgs::from_arg_matches(&matches).unwrap() };
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("control.sock");
         let listener = UnixListener::bind(&path).unwrap();
-        let mut fanout = Fanout::connect(&bench, &[path], &Globals::default()).unwrap();
+        let mut fanout = FanoutBench::connect(&bench, &[path], &Globals::default()).unwrap();
         let (mut node, _) = listener.accept().unwrap();
         node.set_nonblocking(true).unwrap();
         fanout.write().unwrap();

@@ -12,10 +12,10 @@ use crate::term::arguments::duration;
 use crate::term::flags::Freshness;
 
 #[derive(Debug, Clone, ClapArgs)]
-pub(crate) struct Bench {
+pub(crate) struct BenchArgs {
     /// The operation of the clients
-    #[arg(long, value_enum, default_value_t = Operation::Put)]
-    pub(crate) op: Operation,
+    #[arg(long, value_enum, default_value_t = BenchOperation::Put)]
+    pub(crate) op: BenchOperation,
     /// The number of clients
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) clients: u16,
@@ -49,7 +49,7 @@ pub(crate) struct Bench {
 
 /// What a client of the benchmark does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Operation {
+pub(crate) enum BenchOperation {
     /// Store values
     Put,
     /// Read values

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::tools::bench::flags::{Bench, Operation};
-use crate::tools::bench::stats::Tally;
+use crate::tools::bench::flags::{BenchArgs, BenchOperation};
+use crate::tools::bench::stats::BenchStats;
 
 /// The figures, as JSON has them. Times are microseconds.
 #[derive(Debug, Serialize)]
-pub(super) struct Report {
+pub(super) struct BenchReport {
     op: &'static str,
     clients: u16,
     nodes: usize,
@@ -34,34 +34,34 @@ pub(super) struct Report {
     max_us: f64,
 }
 
-impl Report {
-    pub(super) fn new(bench: &Bench, nodes: usize, tally: &Tally) -> Self {
+impl BenchReport {
+    pub(super) fn new(bench: &BenchArgs, nodes: usize, stats: &BenchStats) -> Self {
         let microseconds = |nanoseconds: u64| Duration::from_nanos(nanoseconds).as_secs_f64() * 1e6;
-        let quantile = |quantile| microseconds(tally.latencies.value_at_quantile(quantile));
+        let quantile = |quantile| microseconds(stats.latencies.value_at_quantile(quantile));
         Self {
             op: match bench.op {
-                Operation::Put => "put",
-                Operation::Get => "get",
-                Operation::List => "list",
-                Operation::Range => "range",
-                Operation::Cas => "cas",
-                Operation::Watch => "watch",
+                BenchOperation::Put => "put",
+                BenchOperation::Get => "get",
+                BenchOperation::List => "list",
+                BenchOperation::Range => "range",
+                BenchOperation::Cas => "cas",
+                BenchOperation::Watch => "watch",
             },
             clients: bench.clients,
             nodes,
             value_bytes: bench.value_size,
             keys: bench.keys,
-            seconds: tally.elapsed.as_secs_f64(),
-            requests: tally.successes + tally.failed(),
-            failures: tally.failed(),
-            failed: tally.failures.clone(),
-            unknown: tally.unknown,
-            max_gap_ms: tally.longest_gap.as_secs_f64() * 1e3,
-            per_second: per_second(tally.successes, tally.elapsed),
+            seconds: stats.elapsed.as_secs_f64(),
+            requests: stats.successes + stats.failed(),
+            failures: stats.failed(),
+            failed: stats.failures.clone(),
+            unknown: stats.unknown,
+            max_gap_ms: stats.longest_gap.as_secs_f64() * 1e3,
+            per_second: per_second(stats.successes, stats.elapsed),
             p50_us: quantile(0.5),
             p99_us: quantile(0.99),
             p999_us: quantile(0.999),
-            max_us: microseconds(tally.latencies.max()),
+            max_us: microseconds(stats.latencies.max()),
         }
     }
 }
@@ -72,7 +72,7 @@ pub(super) fn per_second(answers: u64, elapsed: Duration) -> f64 {
     answers as f64 / elapsed.as_secs_f64().max(1e-9)
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for BenchReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { op, clients, nodes, value_bytes, keys, .. } = self;
         writeln!(

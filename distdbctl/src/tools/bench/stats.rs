@@ -12,7 +12,7 @@ const LATENCY_NS_MAX: u64 = 3_600_000_000_000;
 
 /// What came of a run.
 #[derive(Debug)]
-pub(super) struct Tally {
+pub(super) struct BenchStats {
     pub(super) successes: u64,
     /// How many requests failed, by the reason's code.
     pub(super) failures: BTreeMap<String, u64>,
@@ -28,7 +28,7 @@ pub(super) struct Tally {
     last_success: Instant,
 }
 
-impl Tally {
+impl BenchStats {
     pub(super) fn new(started: Instant) -> Self {
         let latencies = Histogram::new_with_bounds(1, LATENCY_NS_MAX, 3);
         Self {
@@ -55,10 +55,10 @@ impl Tally {
     }
 
     /// Counts a request that failed, or had no answer.
-    pub(super) fn fail(&mut self, problem: CliError) {
-        self.unknown += u64::from(problem.may_be_applied());
-        *self.failures.entry(problem.code.to_string()).or_default() += 1;
-        self.first_failure.get_or_insert(problem);
+    pub(super) fn fail(&mut self, error: CliError) {
+        self.unknown += u64::from(error.may_be_applied());
+        *self.failures.entry(error.code.to_string()).or_default() += 1;
+        self.first_failure.get_or_insert(error);
     }
 
     /// The run is over. What was not answered since the last success is a gap, too.
@@ -85,16 +85,16 @@ mod tests {
         let started = Instant::now();
         let at = |ms| started + Duration::from_millis(ms);
         let failure = |code, applied| CliError::from(Failure::new(code, "m")).applied(applied);
-        let mut tally = Tally::new(started);
-        tally.succeed(Duration::from_millis(1), at(10));
-        tally.fail(failure(ErrorCode::LeaderLost, Applied::Unknown));
-        tally.fail(failure(ErrorCode::NoLeader, Applied::No));
-        tally.fail(failure(ErrorCode::NoLeader, Applied::No));
-        tally.succeed(Duration::from_millis(1), at(310));
-        let tally = tally.finish(at(400));
-        assert_eq!((tally.successes, tally.failed(), tally.unknown), (2, 3, 1));
-        assert_eq!(tally.failures["no_leader"], 2);
-        assert_eq!(tally.longest_gap, Duration::from_millis(300));
-        assert_eq!(tally.elapsed, Duration::from_millis(400));
+        let mut stats = BenchStats::new(started);
+        stats.succeed(Duration::from_millis(1), at(10));
+        stats.fail(failure(ErrorCode::LeaderLost, Applied::Unknown));
+        stats.fail(failure(ErrorCode::NoLeader, Applied::No));
+        stats.fail(failure(ErrorCode::NoLeader, Applied::No));
+        stats.succeed(Duration::from_millis(1), at(310));
+        let stats = stats.finish(at(400));
+        assert_eq!((stats.successes, stats.failed(), stats.unknown), (2, 3, 1));
+        assert_eq!(stats.failures["no_leader"], 2);
+        assert_eq!(stats.longest_gap, Duration::from_millis(300));
+        assert_eq!(stats.elapsed, Duration::from_millis(400));
     }
 }

@@ -7,7 +7,7 @@ use common::ops::keys::{Put, Range, Selection};
 use common::ops::request::{Call, Request};
 use common::value::Value;
 
-use crate::tools::bench::flags::{Bench, Operation};
+use crate::tools::bench::flags::{BenchArgs, BenchOperation};
 
 /// What `list` reads at a time.
 const LIST_ITEMS: u64 = 100;
@@ -20,43 +20,43 @@ const DIGITS_MIN: usize = 6;
 
 /// A source of requests.
 #[derive(Debug)]
-pub(super) struct Load {
+pub(super) struct BenchWorkload {
     /// A request, with its newline.
     line: Vec<u8>,
     /// Where in it the digits of the key begin.
     digits_at: usize,
     digits: usize,
     keys: u32,
-    order: Order,
+    order: KeyOrder,
 }
 
 /// In which order keys have their turn.
 #[derive(Debug)]
-enum Order {
+enum KeyOrder {
     /// Each once; the next one.
     Each(u32),
     /// At random; the state of the dice (xorshift64*, Vigna 2016), never zero.
     Random(u64),
 }
 
-impl Load {
+impl BenchWorkload {
     /// Writes every key once.
-    pub(super) fn fill(bench: &Bench) -> Self {
-        Self::new(bench, Order::Each(1), |key| request(Operation::Put, bench, key))
+    pub(super) fn fill(bench: &BenchArgs) -> Self {
+        Self::new(bench, KeyOrder::Each(1), |key| request(BenchOperation::Put, bench, key))
     }
 
     /// Removes every key once.
-    pub(super) fn clear(bench: &Bench) -> Self {
-        Self::new(bench, Order::Each(1), |key| Request::delete(Selection::Key(key)))
+    pub(super) fn clear(bench: &BenchArgs) -> Self {
+        Self::new(bench, KeyOrder::Each(1), |key| Request::delete(Selection::Key(key)))
     }
 
     /// What is measured. The same keys in the same order in each run.
-    pub(super) fn random(bench: &Bench) -> Self {
-        let order = Order::Random(0x9e37_79b9_7f4a_7c15);
+    pub(super) fn random(bench: &BenchArgs) -> Self {
+        let order = KeyOrder::Random(0x9e37_79b9_7f4a_7c15);
         Self::new(bench, order, |key| request(bench.op, bench, key))
     }
 
-    fn new(bench: &Bench, order: Order, request: impl FnOnce(Key) -> Request) -> Self {
+    fn new(bench: &BenchArgs, order: KeyOrder, request: impl FnOnce(Key) -> Request) -> Self {
         let digits = bench.keys.to_string().len().max(DIGITS_MIN);
         let name = format!("{}{}", bench.key_prefix, "0".repeat(digits));
         let key = Key::try_from(name.as_str()).expect("the command line bounds the prefix");
@@ -85,12 +85,12 @@ impl Load {
 
     fn next_key(&mut self) -> Option<u32> {
         match &mut self.order {
-            Order::Each(next) => {
+            KeyOrder::Each(next) => {
                 let key = *next;
                 *next += 1;
                 (key <= self.keys).then_some(key)
             }
-            Order::Random(state) => {
+            KeyOrder::Random(state) => {
                 *state ^= *state >> 12;
                 *state ^= *state << 25;
                 *state ^= *state >> 27;
@@ -103,21 +103,21 @@ impl Load {
 }
 
 /// What a client of the benchmark asks of a key, or from it on.
-fn request(op: Operation, bench: &Bench, key: Key) -> Request {
+fn request(op: BenchOperation, bench: &BenchArgs, key: Key) -> Request {
     let read = bench.freshness.read();
     match op {
-        Operation::Put | Operation::Watch => {
+        BenchOperation::Put | BenchOperation::Watch => {
             Request::Put(Put { acks: bench.acks, ..Put::new(key, value(bench)) })
         }
         // What is there is what was filled in, and stays: so the condition holds.
-        Operation::Cas => {
+        BenchOperation::Cas => {
             let if_value = Some(value(bench));
             let conditions = Conditions { if_value, ..Conditions::default() };
             Request::Put(Put { conditions, ..Put::new(key, value(bench)) })
         }
-        Operation::Get => Request::get(key, read),
-        Operation::List | Operation::Range => {
-            let items = if op == Operation::List { LIST_ITEMS } else { RANGE_ITEMS };
+        BenchOperation::Get => Request::get(key, read),
+        BenchOperation::List | BenchOperation::Range => {
+            let items = if op == BenchOperation::List { LIST_ITEMS } else { RANGE_ITEMS };
             let (start, limit) = (Some(key.to_string()), Some(items));
             let prefix = bench.key_prefix.clone();
             Request::List(Range { prefix, start, limit, read, ..Range::default() })
@@ -125,7 +125,7 @@ fn request(op: Operation, bench: &Bench, key: Key) -> Request {
     }
 }
 
-fn value(bench: &Bench) -> Value {
+fn value(bench: &BenchArgs) -> Value {
     let bytes: Vec<u8> = (b'a'..=b'z').cycle().take(bench.value_size).collect();
     Value::try_from(bytes).expect("the command line bounds the size")
 }
@@ -139,11 +139,11 @@ mod tests {
     use super::*;
     use crate::term::flags::Freshness;
 
-    fn bench(op: Operation, keys: u32) -> Bench {
+    fn bench(op: BenchOperation, keys: u32) -> BenchArgs {
         let (acks, freshness) = (Acks::default(), Freshness::default());
         let (duration, key_prefix) = (Duration::from_secs(1), "bench/".to_owned());
         let (clients, value_size, watchers, connections) = (1, 5, 1, 1);
-        Bench {
+        BenchArgs {
             op,
             clients,
             duration,
@@ -158,7 +158,7 @@ mod tests {
         }
     }
 
-    fn lines(mut load: Load, count: usize) -> Vec<String> {
+    fn lines(mut load: BenchWorkload, count: usize) -> Vec<String> {
         let mut line = load.template().to_vec();
         let mut next = || load.next(&mut line).then(|| String::from_utf8(line.clone()).unwrap());
         std::iter::from_fn(&mut next).take(count).collect()
@@ -166,15 +166,15 @@ mod tests {
 
     #[test]
     fn the_keys_are_filled_in_order() {
-        let lines = lines(Load::fill(&bench(Operation::Get, 2)), 10);
+        let lines = lines(BenchWorkload::fill(&bench(BenchOperation::Get, 2)), 10);
         let put = |key| format!("{{\"op\":\"put\",\"key\":\"{key}\",\"value\":\"abcde\"}}\n");
         assert_eq!(lines, [put("bench/000001"), put("bench/000002")]);
     }
 
     #[test]
     fn a_random_key_is_one_of_those_that_were_filled() {
-        for op in [Operation::Put, Operation::Get, Operation::List] {
-            for line in lines(Load::random(&bench(op, 3)), 100) {
+        for op in [BenchOperation::Put, BenchOperation::Get, BenchOperation::List] {
+            for line in lines(BenchWorkload::random(&bench(op, 3)), 100) {
                 let known = ["bench/000001", "bench/000002", "bench/000003"];
                 assert!(known.iter().any(|key| line.contains(key)), "{line}");
                 assert!(Call::parse(line.trim_end().as_bytes()).is_ok(), "{line}");
@@ -185,12 +185,12 @@ mod tests {
     /// A prefix that JSON spells otherwise is no reason to write digits elsewhere.
     #[test]
     fn keys_begin_with_any_prefix() {
-        let bench = Bench {
+        let bench = BenchArgs {
             key_prefix: r#"a"\000000ä/"#.to_owned(),
             acks: Acks::Majority,
-            ..bench(Operation::Put, 9)
+            ..bench(BenchOperation::Put, 9)
         };
-        for line in lines(Load::random(&bench), 20) {
+        for line in lines(BenchWorkload::random(&bench), 20) {
             let call = Call::parse(line.trim_end().as_bytes()).unwrap();
             let Request::Put(Put { key, acks, .. }) = call.request else { panic!("{line}") };
             let number = key.as_str().strip_prefix(&bench.key_prefix).unwrap();
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_million_keys_have_seven_digits() {
-        let load = Load::random(&bench(Operation::Get, 1_000_000));
+        let load = BenchWorkload::random(&bench(BenchOperation::Get, 1_000_000));
         assert!(String::from_utf8_lossy(load.template()).contains("\"bench/0000000\""));
     }
 }

@@ -17,22 +17,22 @@ use common::ops::reply::{self, Delete, Get};
 use common::ops::request::Request;
 
 use crate::term::error::CliError;
-use crate::tools::check::converge::{self, State};
-use crate::tools::check::diagram::{Shown, ms};
-use crate::tools::check::nodes::{Asked, Wire};
-use crate::tools::check::report::{Findings, Verdict, Violation};
-use crate::tools::check::run::{self, Counts, Gathered, Run, below};
+use crate::tools::check::converge::{self, NodeContents};
+use crate::tools::check::diagram::{DiagramOperation, ms};
+use crate::tools::check::nodes::{NodeClients, RequestOutcome};
+use crate::tools::check::report::{CheckFindings, Verdict, Violation};
+use crate::tools::check::run::{self, CheckRun, ClientResults, OutcomeCounts, below};
 
-use checker::Judge;
+use checker::CausalChecker;
 
 /// The percentages of reads and of overwrites; the rest are deletions.
 const GETS: usize = 50;
 const PUTS: usize = 42;
 
 /// The interval for polling the nodes.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(super) fn check(run: &Run) -> Result<Findings, CliError> {
+pub(super) fn check(run: &CheckRun) -> Result<CheckFindings, CliError> {
     run.require(Mode::Causal)?;
     if run.rule != Rule::Causal(Resolver::Siblings) {
         let message = format!("{} has a resolver that hides concurrent values", run.prefix);
@@ -41,19 +41,19 @@ pub(super) fn check(run: &Run) -> Result<Findings, CliError> {
         return Err(CliError::from(failure).with_hint(hint));
     }
     let began = Instant::now();
-    let Gathered { counts, noted: events, made, ran } = run.gather(|number, pace| {
-        let mut session = Session::new(run, number, began);
+    let ClientResults { counts, noted: events, injected, ran } = run.gather(|number, pace| {
+        let mut session = CausalSession::new(run, number, began);
         while pace.next() {
             session.operate();
         }
         (session.counts, session.events)
     });
-    let settled = run.settle(&made);
-    let last = settled.and_then(|()| last_state(run, &run.spared(&made)));
+    let settled = run.settle(&injected);
+    let last = settled.and_then(|()| last_state(run, &run.spared(&injected)));
     let (began, names) = (Instant::now(), run.names());
-    let judged = Judge::of(&names, events).and_then(|judge| match &last {
-        Ok(Last::One(state)) => judge.judge_last(state),
-        Ok(Last::Different(violation)) => Err(violation.clone()),
+    let judged = CausalChecker::of(&names, events).and_then(|judge| match &last {
+        Ok(FinalState::One(state)) => judge.judge_last(state),
+        Ok(FinalState::Different(violation)) => Err(violation.clone()),
         Err(_) => Ok(()),
     });
     let verdict = match (judged, last) {
@@ -62,33 +62,33 @@ pub(super) fn check(run: &Run) -> Result<Findings, CliError> {
         (Ok(()), Ok(_)) => Verdict::Pass,
     };
     let verdict = verdict.given(counts);
-    Ok(Findings { counts, made, ran, judged: began.elapsed(), verdict })
+    Ok(CheckFindings { counts, injected, ran, judged: began.elapsed(), verdict })
 }
 
 /// What the nodes hold once all is quiet.
-enum Last {
-    One(State),
+enum FinalState {
+    One(NodeContents),
     Different(Violation),
 }
 
-fn last_state(run: &Run, nodes: &[usize]) -> Result<Last, String> {
-    let deadline = Instant::now() + run.patience;
+fn last_state(run: &CheckRun, nodes: &[usize]) -> Result<FinalState, String> {
+    let deadline = Instant::now() + run.settle_timeout;
     let mut wire = run.wire();
     loop {
         let states = nodes.iter().map(|node| converge::state(&mut wire, *node, &run.prefix));
-        let states = states.collect::<Option<Vec<State>>>();
+        let states = states.collect::<Option<Vec<NodeContents>>>();
         let is_late = Instant::now() >= deadline;
         match states {
             Some(mut states) if states.windows(2).all(|pair| pair[0] == pair[1]) => {
-                return Ok(Last::One(states.swap_remove(0)));
+                return Ok(FinalState::One(states.swap_remove(0)));
             }
             Some(states) if is_late => {
-                return Ok(Last::Different(converge::difference(run, nodes, &states)));
+                return Ok(FinalState::Different(converge::difference(run, nodes, &states)));
             }
             None if is_late => return Err("could not read the keys of a node".to_owned()),
             Some(_) | None => {}
         }
-        if run.stop.look(LOOK) {
+        if run.stop.wait(POLL_INTERVAL) {
             return Err("interrupted".to_owned());
         }
     }
@@ -96,36 +96,42 @@ fn last_state(run: &Run, nodes: &[usize]) -> Result<Last, String> {
 
 /// What a session did or saw.
 #[derive(Debug, Clone)]
-struct Event {
+struct SessionEvent {
     client: usize,
     node: usize,
     key: Key,
     invoked: Duration,
     /// None where nobody knows whether it took effect.
     returned: Option<Duration>,
-    deed: Deed,
+    operation: SessionOperation,
 }
 
 #[derive(Debug, Clone)]
-enum Deed {
+enum SessionOperation {
     /// All concurrent values.
     Read(Vec<String>),
     /// A write that replaces the values in `seen`; `None` deletes them.
     Write { value: Option<String>, seen: Vec<String> },
 }
 
-impl Event {
-    fn shown(&self, names: &[String], contradicts: bool) -> Shown {
-        let (asked, result) = match &self.deed {
-            Deed::Read(values) if values.is_empty() => ("get".to_owned(), "nothing".to_owned()),
-            Deed::Read(values) => ("get".to_owned(), values.join(" | ")),
-            Deed::Write { value: None, .. } => ("delete".to_owned(), "removed".to_owned()),
-            Deed::Write { value: Some(value), .. } => (format!("put {value}"), "stored".to_owned()),
+impl SessionEvent {
+    fn shown(&self, names: &[String], contradicts: bool) -> DiagramOperation {
+        let (asked, result) = match &self.operation {
+            SessionOperation::Read(values) if values.is_empty() => {
+                ("get".to_owned(), "nothing".to_owned())
+            }
+            SessionOperation::Read(values) => ("get".to_owned(), values.join(" | ")),
+            SessionOperation::Write { value: None, .. } => {
+                ("delete".to_owned(), "removed".to_owned())
+            }
+            SessionOperation::Write { value: Some(value), .. } => {
+                (format!("put {value}"), "stored".to_owned())
+            }
         };
         let key = self.key.as_str();
         // All keys of a run begin alike.
         let own = key.rsplit_once('/').map_or(key, |(_, own)| own);
-        Shown {
+        DiagramOperation {
             client: self.client,
             node: names[self.node].clone(),
             key: key.to_owned(),
@@ -138,20 +144,20 @@ impl Event {
     }
 }
 
-struct Session<'a> {
-    run: &'a Run,
-    wire: Wire,
+struct CausalSession<'a> {
+    run: &'a CheckRun,
+    wire: NodeClients,
     number: usize,
     began: Instant,
     /// What it has seen.
     context: Context,
     writes: u64,
-    counts: Counts,
-    events: Vec<Event>,
+    counts: OutcomeCounts,
+    events: Vec<SessionEvent>,
 }
 
-impl<'a> Session<'a> {
-    fn new(run: &'a Run, number: usize, began: Instant) -> Self {
+impl<'a> CausalSession<'a> {
+    fn new(run: &'a CheckRun, number: usize, began: Instant) -> Self {
         let (context, counts, events) = Default::default();
         Self { run, wire: run.wire(), number, began, context, writes: 0, counts, events }
     }
@@ -168,13 +174,13 @@ impl<'a> Session<'a> {
             let value = format!("{}.{}", self.number, self.writes);
             let put = keys::Put::new(key.clone(), run::value(&value));
             let request = Request::Put(keys::Put { context: Some(context), ..put });
-            let deed = Deed::Write { value: Some(value), seen: values };
-            self.write::<reply::Written>(node, key, request, deed, |put| put.context);
+            let operation = SessionOperation::Write { value: Some(value), seen: values };
+            self.write::<reply::Written>(node, key, request, operation, |put| put.context);
         } else {
             let delete = keys::Delete::new(Selection::Key(key.clone()));
             let request = Request::Delete(keys::Delete { context: Some(context), ..delete });
-            let deed = Deed::Write { value: None, seen: values };
-            self.write::<Delete>(node, key, request, deed, |delete| delete.written.context);
+            let operation = SessionOperation::Write { value: None, seen: values };
+            self.write::<Delete>(node, key, request, operation, |delete| delete.written.context);
         }
     }
 
@@ -185,7 +191,7 @@ impl<'a> Session<'a> {
             ..keys::Get::new(key.clone())
         });
         let invoked = self.began.elapsed();
-        let Some(get) = self.wire.ask::<Get>(node, request).answered() else {
+        let Some(get) = self.wire.send::<Get>(node, request).answered() else {
             self.counts.refused += 1;
             run::pause();
             return None;
@@ -194,9 +200,9 @@ impl<'a> Session<'a> {
         self.counts.answered += 1;
         let values = values_of(&get);
         let context = self.see(get.context);
-        let deed = Deed::Read(values.clone());
+        let operation = SessionOperation::Read(values.clone());
         let (client, key) = (self.number, key.clone());
-        self.events.push(Event { client, node, key, invoked, returned, deed });
+        self.events.push(SessionEvent { client, node, key, invoked, returned, operation });
         Some((values, context))
     }
 
@@ -205,27 +211,27 @@ impl<'a> Session<'a> {
         node: usize,
         key: Key,
         request: Request,
-        deed: Deed,
+        operation: SessionOperation,
         context: impl FnOnce(R) -> Option<String>,
     ) {
         let (client, invoked) = (self.number, self.began.elapsed());
-        let returned = match self.wire.ask::<R>(node, request) {
-            Asked::Answered(_, result) => {
+        let returned = match self.wire.send::<R>(node, request) {
+            RequestOutcome::Answered(_, result) => {
                 self.see(context(result));
                 self.counts.answered += 1;
                 Some(self.began.elapsed())
             }
-            Asked::Unknown => {
+            RequestOutcome::Unknown => {
                 self.counts.unknown += 1;
                 None
             }
-            Asked::Refused(_) => {
+            RequestOutcome::Refused(_) => {
                 self.counts.refused += 1;
                 return run::pause();
             }
         };
         self.writes += 1;
-        self.events.push(Event { client, node, key, invoked, returned, deed });
+        self.events.push(SessionEvent { client, node, key, invoked, returned, operation });
     }
 
     /// Adds a context to what the session has seen.

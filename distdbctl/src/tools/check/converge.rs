@@ -11,47 +11,47 @@ use common::ops::request::Request;
 use common::ops::status::Status;
 use serde_json::Value;
 
-use crate::tools::check::nodes::Wire;
-use crate::tools::check::report::{Findings, Verdict, Violation};
-use crate::tools::check::run::{Gathered, Run};
-use crate::tools::check::writer::{self, Write};
+use crate::tools::check::nodes::NodeClients;
+use crate::tools::check::report::{CheckFindings, Verdict, Violation};
+use crate::tools::check::run::{CheckRun, ClientResults};
+use crate::tools::check::writer::{self, RecordedWrite};
 
 /// The interval for polling the nodes.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// After this long without a change, we assume that nobody else is writing.
 const QUIET: Duration = Duration::from_secs(1);
 
-pub(super) fn check(run: &Run) -> Findings {
-    let Gathered { counts, noted, made, ran } = writer::write(run);
-    let settled = run.settle(&made);
+pub(super) fn check(run: &CheckRun) -> CheckFindings {
+    let ClientResults { counts, noted, injected, ran } = writer::write(run);
+    let settled = run.settle(&injected);
     let began = Instant::now();
     let verdict = match settled {
         Err(why) => Verdict::Inconclusive(format!("the cluster did not settle: {why}")),
-        Ok(()) => judge(run, &run.spared(&made), &values_put(noted)).given(counts),
+        Ok(()) => judge(run, &run.spared(&injected), &values_put(noted)).given(counts),
     };
-    Findings { counts, made, ran, judged: began.elapsed(), verdict }
+    CheckFindings { counts, injected, ran, judged: began.elapsed(), verdict }
 }
 
 /// What may be there: each value that was not refused, of each key.
-type Written = BTreeSet<(Key, String)>;
+type PossibleValues = BTreeSet<(Key, String)>;
 
-fn values_put(writes: Vec<Write>) -> Written {
+fn values_put(writes: Vec<RecordedWrite>) -> PossibleValues {
     writes.into_iter().filter_map(|write| Some((write.key, write.value?))).collect()
 }
 
 /// What a node holds below the prefix.
-pub(super) type State = BTreeMap<Key, Value>;
+pub(super) type NodeContents = BTreeMap<Key, Value>;
 
-fn judge(run: &Run, nodes: &[usize], written: &Written) -> Verdict {
-    let deadline = Instant::now() + run.patience;
+fn judge(run: &CheckRun, nodes: &[usize], written: &PossibleValues) -> Verdict {
+    let deadline = Instant::now() + run.settle_timeout;
     let mut wire = run.wire();
-    let mut quiet = Quiet::default();
+    let mut quiet = QuiescenceCheck::default();
     loop {
-        let states: Option<Vec<State>> =
+        let states: Option<Vec<NodeContents>> =
             nodes.iter().map(|node| state(&mut wire, *node, &run.prefix)).collect();
         let Some(states) = states else {
-            if Instant::now() >= deadline || run.stop.look(LOOK) {
+            if Instant::now() >= deadline || run.stop.wait(POLL_INTERVAL) {
                 return Verdict::Inconclusive("could not read the keys of a node".to_owned());
             }
             continue;
@@ -69,7 +69,7 @@ fn judge(run: &Run, nodes: &[usize], written: &Written) -> Verdict {
         if Instant::now() >= deadline {
             return Verdict::Violation(difference(run, nodes, &states));
         }
-        if run.stop.look(LOOK) {
+        if run.stop.wait(POLL_INTERVAL) {
             return Verdict::Inconclusive("interrupted".to_owned());
         }
     }
@@ -77,7 +77,7 @@ fn judge(run: &Run, nodes: &[usize], written: &Written) -> Verdict {
 
 /// Whether the whole states of the nodes stay as they are.
 #[derive(Debug, Default)]
-struct Quiet {
+struct QuiescenceCheck {
     hashes: Vec<String>,
     since: Option<Instant>,
     changes: u32,
@@ -86,7 +86,7 @@ struct Quiet {
 /// This many changes after our clients have finished mean that somebody else is writing.
 const CHANGES_MAX: u32 = 20;
 
-impl Quiet {
+impl QuiescenceCheck {
     fn see(&mut self, hashes: &[String]) {
         if self.hashes != hashes {
             self.hashes = hashes.to_vec();
@@ -104,22 +104,22 @@ impl Quiet {
     }
 }
 
-fn hashes(wire: &mut Wire, nodes: &[usize]) -> Vec<String> {
+fn hashes(wire: &mut NodeClients, nodes: &[usize]) -> Vec<String> {
     let mut hash = |node: &usize| {
-        let status: Option<Status> = wire.ask(*node, Request::Status).answered();
+        let status: Option<Status> = wire.send(*node, Request::Status).answered();
         status.map(|status| status.state_hash).unwrap_or_default()
     };
     nodes.iter().map(&mut hash).collect()
 }
 
 /// All that a node itself holds below a prefix; none if it does not say.
-pub(super) fn state(wire: &mut Wire, node: usize, prefix: &str) -> Option<State> {
+pub(super) fn state(wire: &mut NodeClients, node: usize, prefix: &str) -> Option<NodeContents> {
     let read = Some(Read::Stale);
     let range = Range { prefix: prefix.to_owned(), keys_only: true, read, ..Range::default() };
-    let list: List = wire.ask(node, Request::List(range)).answered()?;
+    let list: List = wire.send(node, Request::List(range)).answered()?;
     let keys = list.items.into_iter().map(|item| item.key);
     keys.map(|key| {
-        let get: Get = wire.ask(node, Request::get(key.clone(), read)).answered()?;
+        let get: Get = wire.send(node, Request::get(key.clone(), read)).answered()?;
         Some((key, comparable(&get)))
     })
     .collect()
@@ -137,7 +137,7 @@ fn comparable(get: &Get) -> Value {
     json
 }
 
-fn invented(state: &State, written: &Written) -> Option<Violation> {
+fn invented(state: &NodeContents, written: &PossibleValues) -> Option<Violation> {
     let values = state
         .iter()
         .flat_map(|(key, json)| values(json).into_iter().map(move |value| (key.clone(), value)));
@@ -147,25 +147,25 @@ fn invented(state: &State, written: &Written) -> Option<Violation> {
     Some(Violation { property: "nothing invented", what, ..Violation::default() })
 }
 
-fn other_keys(run: &Run, nodes: &[usize], hashes: &[String]) -> Violation {
-    let told =
+fn other_keys(run: &CheckRun, nodes: &[usize], hashes: &[String]) -> Violation {
+    let described =
         nodes.iter().zip(hashes).map(|(node, hash)| format!("{} {hash}", run.nodes[*node].name));
     let what = format!(
         "the nodes still differ, in keys outside {}: {}",
         run.prefix,
-        told.collect::<Vec<_>>().join(", "),
+        described.collect::<Vec<_>>().join(", "),
     );
     Violation { property: "one state", what, ..Violation::default() }
 }
 
 /// A line for each key and node.
-pub(super) fn difference(run: &Run, nodes: &[usize], states: &[State]) -> Violation {
+pub(super) fn difference(run: &CheckRun, nodes: &[usize], states: &[NodeContents]) -> Violation {
     let keys: BTreeSet<&Key> = states.iter().flat_map(BTreeMap::keys).collect();
-    let mut what = format!("after {} s nodes still differ\n", run.patience.as_secs());
+    let mut what = format!("after {} s nodes still differ\n", run.settle_timeout.as_secs());
     for key in keys {
         let is_one = states.windows(2).all(|pair| pair[0].get(key) == pair[1].get(key));
         for (node, state) in nodes.iter().zip(states).filter(|_| !is_one) {
-            let held = state.get(key).map_or("nothing".to_owned(), told);
+            let held = state.get(key).map_or("nothing".to_owned(), describe);
             what += &format!("{key} at {}: {held}\n", run.nodes[*node].name);
         }
     }
@@ -175,7 +175,7 @@ pub(super) fn difference(run: &Run, nodes: &[usize], states: &[State]) -> Violat
     Violation { property: "convergence", what, ..Violation::default() }
 }
 
-fn told(json: &Value) -> String {
+fn describe(json: &Value) -> String {
     format!("{} @{}", values(json).join(" | "), json["mod_revision"])
 }
 

@@ -11,7 +11,7 @@ const VALUE_CHARS: usize = 20;
 
 /// An operation that is shown.
 #[derive(Debug, Clone, Serialize)]
-pub(super) struct Shown {
+pub(super) struct DiagramOperation {
     pub(super) client: usize,
     pub(super) node: String,
     pub(super) key: String,
@@ -27,7 +27,7 @@ pub(super) struct Shown {
     pub(super) contradicts: bool,
 }
 
-impl Shown {
+impl DiagramOperation {
     pub(super) fn new(operation: &Operation, node: &str, contradicts: bool) -> Self {
         let asked = match &operation.action {
             Action::Put(value) => format!("put {value:.VALUE_CHARS$}"),
@@ -65,21 +65,21 @@ pub(super) fn ms(time: Duration) -> f64 {
 }
 
 /// A moment of an operation: its invocation, or its return.
-struct Moment<'a> {
+struct DiagramPoint<'a> {
     at_ms: f64,
     is_return: bool,
-    shown: &'a Shown,
+    shown: &'a DiagramOperation,
 }
 
 /// Draws them.
-pub(super) fn draw(operations: &[Shown]) -> String {
+pub(super) fn draw(operations: &[DiagramOperation]) -> String {
     let clients: BTreeSet<usize> = operations.iter().map(|shown| shown.client).collect();
     let clients: Vec<usize> = clients.into_iter().collect();
     let mut moments = Vec::new();
     for shown in operations {
-        moments.push(Moment { at_ms: shown.invoked_ms, is_return: false, shown });
+        moments.push(DiagramPoint { at_ms: shown.invoked_ms, is_return: false, shown });
         let returned = shown.returned_ms;
-        moments.extend(returned.map(|at_ms| Moment { at_ms, is_return: true, shown }));
+        moments.extend(returned.map(|at_ms| DiagramPoint { at_ms, is_return: true, shown }));
     }
     // At one time, invocations first: what touches is concurrent.
     moments.sort_by(|one, other| {
@@ -88,20 +88,20 @@ pub(super) fn draw(operations: &[Shown]) -> String {
     let mut header = vec!["ms".to_owned()];
     header.extend(clients.iter().map(|client| format!("client {client}")));
     let mut lines = vec![header];
-    let mut under_way = vec![""; clients.len()];
+    let mut in_flight = vec![""; clients.len()];
     for moment in moments {
         let shown = moment.shown;
         let at = clients.iter().position(|client| *client == shown.client);
         let at = at.expect("all that are shown have a column");
         let mut line = vec![format!("{:.3}", moment.at_ms)];
-        line.extend(under_way.iter().map(|sign| (*sign).to_owned()));
+        line.extend(in_flight.iter().map(|sign| (*sign).to_owned()));
         let mark = if shown.contradicts { "*" } else { " " };
         line[at + 1] = if moment.is_return {
-            under_way[at] = "";
+            in_flight[at] = "";
             format!("└{mark}{}", shown.result)
         } else {
             // What was never answered may take effect at any time.
-            under_way[at] = if shown.returned_ms.is_some() { "│" } else { "┆ ?" };
+            in_flight[at] = if shown.returned_ms.is_some() { "│" } else { "┆ ?" };
             format!("┌ {} at {}", shown.asked, shown.node)
         };
         lines.push(line);
@@ -129,8 +129,14 @@ fn aligned(lines: &[Vec<String>]) -> String {
 mod tests {
     use super::*;
 
-    fn shown(client: usize, asked: &str, from: f64, to: Option<f64>, result: &str) -> Shown {
-        Shown {
+    fn shown(
+        client: usize,
+        asked: &str,
+        from: f64,
+        to: Option<f64>,
+        result: &str,
+    ) -> DiagramOperation {
+        DiagramOperation {
             client,
             node: format!("node{client}"),
             key: "k".to_owned(),

@@ -13,8 +13,8 @@ use nix::unistd::Pid;
 use rand::random_range;
 
 use crate::term::error::CliError;
-use crate::tools::check::flags::Kind;
-use crate::tools::check::nodes::{Node, Wire};
+use crate::tools::check::flags::InjectedFaultKind;
+use crate::tools::check::nodes::{CheckedNode, NodeClients};
 
 /// How long a fault lasts, in milliseconds: some are over before anybody notices, some take an
 /// election and more.
@@ -24,20 +24,20 @@ const LASTS_MS: (u64, u64) = (300, 3_000);
 const REST_MS: (u64, u64) = (200, 800);
 
 /// How often to check whether the run is over.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long healing is tried at a node: one that died needs none.
 const HEAL_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The faults that were injected.
 #[derive(Debug, Default)]
-pub(super) struct Made {
+pub(super) struct InjectedFaults {
     /// How often, by kind.
     pub(super) counts: BTreeMap<&'static str, u64>,
     killed: BTreeSet<usize>,
 }
 
-impl Made {
+impl InjectedFaults {
     /// Whether the node was killed.
     pub(super) fn has_killed(&self, node: usize) -> bool {
         self.killed.contains(&node)
@@ -45,7 +45,10 @@ impl Made {
 }
 
 /// Fails if the nodes don't allow these faults.
-pub(super) fn may_be_made(kinds: &[Kind], nodes: &[Node]) -> Result<(), CliError> {
+pub(super) fn ensure_allowed(
+    kinds: &[InjectedFaultKind],
+    nodes: &[CheckedNode],
+) -> Result<(), CliError> {
     let Some(node) = nodes.iter().find(|node| !kinds.is_empty() && !node.has_faults) else {
         return Ok(());
     };
@@ -55,18 +58,25 @@ pub(super) fn may_be_made(kinds: &[Kind], nodes: &[Node]) -> Result<(), CliError
 }
 
 /// Makes one fault after the other until `is_over`. `timeout` is that of a request.
-pub(super) fn make(
-    kinds: &[Kind],
-    nodes: &[Node],
+pub(super) fn inject(
+    kinds: &[InjectedFaultKind],
+    nodes: &[CheckedNode],
     timeout: Duration,
     is_over: &dyn Fn() -> bool,
-) -> Made {
-    let wire = Wire::new(nodes, timeout);
-    let mut harm = Harm { kinds, nodes, timeout, wire, stopped: Vec::new(), made: Made::default() };
+) -> InjectedFaults {
+    let wire = NodeClients::new(nodes, timeout);
+    let mut injector = FaultInjector {
+        kinds,
+        nodes,
+        timeout,
+        wire,
+        stopped: Vec::new(),
+        injected: InjectedFaults::default(),
+    };
     let rest = |(least, most): (u64, u64)| {
         let until = Instant::now() + Duration::from_millis(random_range(least..most));
         while Instant::now() < until && !is_over() {
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
     };
     let mut due = Vec::new();
@@ -77,58 +87,60 @@ pub(super) fn make(
             due.extend_from_slice(kinds);
         }
         let kind = due.swap_remove(random_range(0..due.len()));
-        if !is_over() && harm.make(kind).is_some() {
-            *harm.made.counts.entry(kind.as_str()).or_default() += 1;
+        if !is_over() && injector.inject(kind).is_some() {
+            *injector.injected.counts.entry(kind.as_str()).or_default() += 1;
             rest(LASTS_MS);
-            harm.heal();
+            injector.heal();
         }
     }
-    std::mem::take(&mut harm.made)
+    std::mem::take(&mut injector.injected)
 }
 
 /// What is broken at the moment. Heals it when it is dropped.
-struct Harm<'a> {
-    kinds: &'a [Kind],
-    nodes: &'a [Node],
+struct FaultInjector<'a> {
+    kinds: &'a [InjectedFaultKind],
+    nodes: &'a [CheckedNode],
     timeout: Duration,
-    wire: Wire,
+    wire: NodeClients,
     stopped: Vec<Pid>,
-    made: Made,
+    injected: InjectedFaults,
 }
 
-impl Harm<'_> {
+impl FaultInjector<'_> {
     /// Breaks something; none if that can't be done at the moment.
-    fn make(&mut self, kind: Kind) -> Option<()> {
+    fn inject(&mut self, kind: InjectedFaultKind) -> Option<()> {
         let victim = self.victim();
         let other = self.other_than(victim);
         let both = Direction::Both;
         match kind {
-            Kind::Isolate => self.set(victim, FaultKind::Isolate, None, both),
-            Kind::Partition => self.set(victim, FaultKind::Partition, Some(other?), both),
-            Kind::OneWay => {
-                let way = if rand::random() { Direction::In } else { Direction::Out };
-                self.set(victim, FaultKind::Isolate, None, way)
+            InjectedFaultKind::Isolate => self.set(victim, FaultKind::Isolate, None, both),
+            InjectedFaultKind::Partition => {
+                self.set(victim, FaultKind::Partition, Some(other?), both)
             }
-            Kind::Delay => {
+            InjectedFaultKind::OneWay => {
+                let direction = if rand::random() { Direction::In } else { Direction::Out };
+                self.set(victim, FaultKind::Isolate, None, direction)
+            }
+            InjectedFaultKind::Delay => {
                 let delay = Duration::from_millis(random_range(10..210));
                 self.set(victim, FaultKind::Delay(delay), None, both)
             }
-            Kind::Drop => self.set(victim, FaultKind::Drop(0.3), None, both),
-            Kind::Pause => {
+            InjectedFaultKind::Drop => self.set(victim, FaultKind::Drop(0.3), None, both),
+            InjectedFaultKind::Pause => {
                 let pid = self.nodes[victim].pid(self.timeout)?;
                 kill(pid, Signal::SIGSTOP).ok()?;
                 self.stopped.push(pid);
                 Some(())
             }
-            Kind::Kill => {
+            InjectedFaultKind::Kill => {
                 // A majority must stay, and a node that came back may be killed again.
-                let is_enough = 2 * (self.made.killed.len() + 1) < self.nodes.len();
-                if !is_enough && !self.made.has_killed(victim) {
+                let is_enough = 2 * (self.injected.killed.len() + 1) < self.nodes.len();
+                if !is_enough && !self.injected.has_killed(victim) {
                     return None;
                 }
                 let pid = self.nodes[victim].pid(self.timeout)?;
                 kill(pid, Signal::SIGKILL).ok()?;
-                self.made.killed.insert(victim);
+                self.injected.killed.insert(victim);
                 Some(())
             }
         }
@@ -137,9 +149,9 @@ impl Harm<'_> {
     /// Picks the leader half of the time, if there is one: that hurts most.
     fn victim(&mut self) -> usize {
         let node = random_range(0..self.nodes.len());
-        let status: Option<Status> = self.wire.ask(node, Request::Status).answered();
+        let status: Option<Status> = self.wire.send(node, Request::Status).answered();
         let leader = status.and_then(|status| status.leader).filter(|_| rand::random());
-        let leads = |node: &Node| Some(&node.name) == leader.as_ref();
+        let leads = |node: &CheckedNode| Some(&node.name) == leader.as_ref();
         self.nodes.iter().position(leads).unwrap_or(node)
     }
 
@@ -157,7 +169,7 @@ impl Harm<'_> {
     ) -> Option<()> {
         let peers = peer.map(|peer| self.nodes[peer].name.to_string());
         let fault = Fault { kind, peers: peers.into_iter().collect(), direction };
-        self.wire.ask::<Faults>(node, Request::Fault(Some(fault))).answered().map(|_| ())
+        self.wire.send::<Faults>(node, Request::Fault(Some(fault))).answered().map(|_| ())
     }
 
     /// Heals all faults. Killed nodes stay dead.
@@ -171,13 +183,13 @@ impl Harm<'_> {
                 && self.nodes[node].pid(self.timeout).is_some()
                 && Instant::now() < deadline
             {
-                thread::sleep(LOOK);
+                thread::sleep(POLL_INTERVAL);
             }
         }
     }
 }
 
-impl Drop for Harm<'_> {
+impl Drop for FaultInjector<'_> {
     fn drop(&mut self) {
         // What nobody has broken needs no healing, and may be somebody else's.
         if !self.kinds.is_empty() {

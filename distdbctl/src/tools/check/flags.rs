@@ -11,11 +11,11 @@ use crate::term::flags::Freshness;
 /// `check`.
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
-pub(crate) enum Check {
+pub(crate) enum CheckCommand {
     /// Check that all responses are linearizable (raft mode)
     Linearizable {
         #[command(flatten)]
-        load: Load,
+        load: CheckLoadArgs,
         #[command(flatten)]
         freshness: Freshness,
     },
@@ -23,23 +23,23 @@ pub(crate) enum Check {
     /// (causal mode)
     Causal {
         #[command(flatten)]
-        load: Load,
+        load: CheckLoadArgs,
     },
     /// Check whether all nodes end up with the same keys
     Converge {
         #[command(flatten)]
-        load: Load,
+        load: CheckLoadArgs,
     },
     /// Check whether watches report each change once, and in order (raft mode)
     Watch {
         #[command(flatten)]
-        load: Load,
+        load: CheckLoadArgs,
     },
 }
 
 // What clients do meanwhile.
 #[derive(Debug, Clone, ClapArgs)]
-pub(crate) struct Load {
+pub(crate) struct CheckLoadArgs {
     /// The number of keys that the clients share
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=1_000))]
     pub(crate) keys: u16,
@@ -58,12 +58,12 @@ pub(crate) struct Load {
     /// Inject faults during the run (daemons with --enable-faults): all kinds except kill, or the
     /// given ones
     #[arg(long, value_name = "KIND", value_enum, value_delimiter = ',', num_args = 0..=1, default_missing_value = "isolate,partition,one-way,delay,drop,pause")]
-    pub(crate) faults: Vec<Kind>,
+    pub(crate) faults: Vec<InjectedFaultKind>,
 }
 
 /// What fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-pub(crate) enum Kind {
+pub(crate) enum InjectedFaultKind {
     /// One node loses all links
     Isolate,
     /// The link between two nodes is cut
@@ -80,7 +80,7 @@ pub(crate) enum Kind {
     Kill,
 }
 
-impl Kind {
+impl InjectedFaultKind {
     /// The kind as the command line spells it.
     pub(crate) fn as_str(self) -> &'static str {
         match self {

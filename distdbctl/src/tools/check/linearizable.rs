@@ -18,41 +18,46 @@ use serde::de::DeserializeOwned;
 
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::tools::check::diagram::Shown;
-use crate::tools::check::nodes::{Asked, Wire};
-use crate::tools::check::report::{Findings, Verdict, Violation};
-use crate::tools::check::run::{self, Counts, Run, below};
+use crate::tools::check::diagram::DiagramOperation;
+use crate::tools::check::nodes::{NodeClients, RequestOutcome};
+use crate::tools::check::report::{CheckFindings, Verdict, Violation};
+use crate::tools::check::run::{self, CheckRun, OutcomeCounts, below};
 
 /// The percentages of puts, gets and swaps; the rest are deletes.
 const PUTS: usize = 30;
 const GETS: usize = 45;
 const SWAPS: usize = 15;
 
-pub(super) fn check(run: &Run, read: Option<Read>) -> Result<Findings, CliError> {
+pub(super) fn check(run: &CheckRun, read: Option<Read>) -> Result<CheckFindings, CliError> {
     run.require(Mode::Raft)?;
-    let log = Log::start();
-    let (made, ran) = run.load(|number, pace| {
-        let mut caller = Caller::new(run, read, number, &log);
+    let log = HistoryRecorder::start();
+    let (injected, ran) = run.load(|number, pace| {
+        let mut caller = HistoryClient::new(run, read, number, &log);
         while pace.next() {
             caller.operate();
         }
     });
-    let settled = run.settle(&made);
+    let settled = run.settle(&injected);
     if settled.is_ok() {
         // What was lost shows at the latest here.
-        let mut caller = Caller::new(run, read, run.clients, &log);
+        let mut caller = HistoryClient::new(run, read, run.clients, &log);
         for key in &run.keys {
-            (0..run.nodes.len()).for_each(|node| caller.ask(node, key, Action::Get));
+            (0..run.nodes.len()).for_each(|node| caller.perform(node, key, Action::Get));
         }
     }
-    let Recorded { history, nodes } = log.into_recorded();
+    let RecordedHistory { history, nodes } = log.into_recorded();
     let counts = counts(&history);
     let began = Instant::now();
     let verdict = judge(&history, &nodes, read, run).given(counts);
-    Ok(Findings { counts, made, ran, judged: began.elapsed(), verdict })
+    Ok(CheckFindings { counts, injected, ran, judged: began.elapsed(), verdict })
 }
 
-fn judge(history: &History, nodes: &Asker, read: Option<Read>, run: &Run) -> Verdict {
+fn judge(
+    history: &History,
+    nodes: &NodeByInvocation,
+    read: Option<Read>,
+    run: &CheckRun,
+) -> Verdict {
     match linearizability::check(history, STEPS_MAX) {
         linearizability::Verdict::Linearizable => {}
         linearizability::Verdict::Violated(explanation) => {
@@ -76,7 +81,7 @@ fn judge(history: &History, nodes: &Asker, read: Option<Read>, run: &Run) -> Ver
     }
 }
 
-fn violation(explanation: &Explanation, nodes: &Asker, run: &Run) -> Violation {
+fn violation(explanation: &Explanation, nodes: &NodeByInvocation, run: &CheckRun) -> Violation {
     let (client, returned) = explanation.last;
     let mut what = format!(
         "key {}: the answer to client {client} at {:.3} ms fits no order of the operations\n",
@@ -91,13 +96,13 @@ fn violation(explanation: &Explanation, nodes: &Asker, run: &Run) -> Violation {
     let operations = needed.map(|row| {
         let node = nodes.get(&(row.operation.client, row.operation.invoked));
         let node = node.map_or("?", |node| run.nodes[*node].name.as_str());
-        Shown::new(&row.operation, node, row.is_core)
+        DiagramOperation::new(&row.operation, node, row.is_core)
     });
     Violation { property: "linearizable", what, operations: operations.collect() }
 }
 
-fn counts(history: &History) -> Counts {
-    let mut counts = Counts::default();
+fn counts(history: &History) -> OutcomeCounts {
+    let mut counts = OutcomeCounts::default();
     for operation in history.operations() {
         match operation.outcome {
             Outcome::Known(_) => counts.answered += 1,
@@ -109,54 +114,54 @@ fn counts(history: &History) -> Counts {
 }
 
 /// Which node a client has asked at that time.
-type Asker = BTreeMap<(usize, Duration), usize>;
+type NodeByInvocation = BTreeMap<(usize, Duration), usize>;
 
 /// The recorded history.
 #[derive(Debug, Default)]
-struct Recorded {
+struct RecordedHistory {
     history: History,
-    nodes: Asker,
+    nodes: NodeByInvocation,
 }
 
 /// A history being recorded. The clock is read before sending and after the answer, so a recorded
 /// interval always contains the real one.
 #[derive(Debug)]
-struct Log {
+struct HistoryRecorder {
     began: Instant,
-    recorded: Mutex<Recorded>,
+    recorded: Mutex<RecordedHistory>,
 }
 
-impl Log {
+impl HistoryRecorder {
     fn start() -> Self {
         Self { began: Instant::now(), recorded: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Recorded> {
+    fn lock(&self) -> MutexGuard<'_, RecordedHistory> {
         self.recorded.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn into_recorded(self) -> Recorded {
+    fn into_recorded(self) -> RecordedHistory {
         self.recorded.into_inner().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A client.
-struct Caller<'a> {
-    run: &'a Run,
+struct HistoryClient<'a> {
+    run: &'a CheckRun,
     read: Option<Read>,
     number: usize,
-    wire: Wire,
-    log: &'a Log,
+    wire: NodeClients,
+    log: &'a HistoryRecorder,
     writes: u64,
     /// What each key held when this client last saw it.
     seen: BTreeMap<Key, String>,
 }
 
 /// What an operation saw, and at which revision.
-type Seen = (Observed, Option<u64>);
+type ObservedAtRevision = (Observed, Option<u64>);
 
-impl<'a> Caller<'a> {
-    fn new(run: &'a Run, read: Option<Read>, number: usize, log: &'a Log) -> Self {
+impl<'a> HistoryClient<'a> {
+    fn new(run: &'a CheckRun, read: Option<Read>, number: usize, log: &'a HistoryRecorder) -> Self {
         let (wire, seen) = (run.wire(), BTreeMap::new());
         Self { run, read, number, wire, log, writes: 0, seen }
     }
@@ -171,7 +176,7 @@ impl<'a> Caller<'a> {
             None | Some(_) if dice < PUTS + SWAPS + GETS => Action::Get,
             None | Some(_) => Action::Delete,
         };
-        self.ask(below(self.run.nodes.len()), key, action);
+        self.perform(below(self.run.nodes.len()), key, action);
     }
 
     /// A value that nobody has stored.
@@ -181,7 +186,7 @@ impl<'a> Caller<'a> {
     }
 
     /// Sends a request and records the outcome.
-    fn ask(&mut self, node: usize, key: &Key, action: Action) {
+    fn perform(&mut self, node: usize, key: &Key, action: Action) {
         let request = request(key, &action, self.read);
         let invoked = self.log.began.elapsed();
         let ticket = {
@@ -189,7 +194,7 @@ impl<'a> Caller<'a> {
             recorded.nodes.insert((self.number, invoked), node);
             recorded.history.invoke(self.number, key.as_str(), action.clone(), invoked)
         };
-        let asked = match &action {
+        let reply = match &action {
             Action::Put(_) | Action::Swap { .. } => {
                 self.answer(node, request, |put: reply::Written| {
                     (Observed::Stored, Some(put.revision))
@@ -206,8 +211,8 @@ impl<'a> Caller<'a> {
             }),
         };
         let returned = self.log.began.elapsed();
-        let outcome = match asked {
-            Asked::Answered(_, (observed, revision)) => {
+        let outcome = match reply {
+            RequestOutcome::Answered(_, (observed, revision)) => {
                 let value = match &observed {
                     Observed::Got(value) => value.clone(),
                     Observed::Stored => action.value().map(str::to_owned),
@@ -219,14 +224,14 @@ impl<'a> Caller<'a> {
                 };
                 Outcome::Known(Answer { returned, observed, revision })
             }
-            Asked::Refused(problem) => {
+            RequestOutcome::Refused(error) => {
                 // What was seen there is not there any more, or the node is not well.
-                if self.seen.remove(key).is_none() || problem.exit() != Exit::CONDITION_FAILED {
+                if self.seen.remove(key).is_none() || error.exit() != Exit::CONDITION_FAILED {
                     run::pause();
                 }
                 Outcome::Failed
             }
-            Asked::Unknown => Outcome::Unknown,
+            RequestOutcome::Unknown => Outcome::Unknown,
         };
         self.log.lock().history.finish(ticket, outcome);
     }
@@ -235,9 +240,9 @@ impl<'a> Caller<'a> {
         &mut self,
         node: usize,
         request: Request,
-        see: impl FnOnce(R) -> Seen,
-    ) -> Asked<Seen> {
-        self.wire.ask(node, request).map(see)
+        see: impl FnOnce(R) -> ObservedAtRevision,
+    ) -> RequestOutcome<ObservedAtRevision> {
+        self.wire.send(node, request).map(see)
     }
 }
 

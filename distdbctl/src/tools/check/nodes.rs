@@ -21,7 +21,7 @@ use crate::term::output::Output;
 
 /// A node that is asked.
 #[derive(Debug)]
-pub(super) struct Node {
+pub(super) struct CheckedNode {
     pub(super) name: NodeName,
     pub(super) path: PathBuf,
     /// The flags with which it is reached.
@@ -31,26 +31,26 @@ pub(super) struct Node {
 }
 
 /// Those that are named, or else all that answer in the runtime directory.
-pub(super) fn find(globals: &Globals, output: &Output) -> Result<Vec<Node>, CliError> {
+pub(super) fn find(globals: &Globals, output: &Output) -> Result<Vec<CheckedNode>, CliError> {
     let mut nodes = Vec::new();
     let mut clusters = Vec::new();
     let mut silent = None;
     for path in sockets::named_or_all(globals)? {
         let hello: Hello = match Client::at(globals, &path, globals.timeout).ask(&Request::Hello) {
             Ok(hello) => hello,
-            Err(problem) => {
-                output.note(&format!("skipping a node: {problem}"));
-                silent = Some(problem);
+            Err(error) => {
+                output.note(&format!("skipping a node: {error}"));
+                silent = Some(error);
                 continue;
             }
         };
         let has_faults = hello.features.iter().any(|feature| feature == "faults");
         clusters.push(hello.cluster);
-        nodes.push(Node { name: hello.node, path, globals: globals.clone(), has_faults });
+        nodes.push(CheckedNode { name: hello.node, path, globals: globals.clone(), has_faults });
     }
     clusters.dedup();
     match silent {
-        Some(problem) if nodes.is_empty() => Err(problem),
+        Some(error) if nodes.is_empty() => Err(error),
         Some(_) | None if clusters.len() > 1 => {
             let hint = "select the nodes of one cluster: --node node1,node2";
             Err(CliError::usage("the nodes belong to several clusters").with_hint(hint))
@@ -59,7 +59,7 @@ pub(super) fn find(globals: &Globals, output: &Output) -> Result<Vec<Node>, CliE
     }
 }
 
-impl Node {
+impl CheckedNode {
     pub(super) fn client(&self, timeout: Duration) -> Client {
         Client::at(&self.globals, &self.path, timeout)
     }
@@ -78,7 +78,7 @@ impl Node {
 
 /// What is known of a request.
 #[derive(Debug)]
-pub(super) enum Asked<R> {
+pub(super) enum RequestOutcome<R> {
     /// It was answered.
     Answered(Header, R),
     /// It surely took no effect.
@@ -87,13 +87,13 @@ pub(super) enum Asked<R> {
     Unknown,
 }
 
-impl<R> Asked<R> {
+impl<R> RequestOutcome<R> {
     /// Converts the answer, if there is one.
-    pub(super) fn map<S>(self, see: impl FnOnce(R) -> S) -> Asked<S> {
+    pub(super) fn map<S>(self, see: impl FnOnce(R) -> S) -> RequestOutcome<S> {
         match self {
-            Self::Answered(header, result) => Asked::Answered(header, see(result)),
-            Self::Refused(problem) => Asked::Refused(problem),
-            Self::Unknown => Asked::Unknown,
+            Self::Answered(header, result) => RequestOutcome::Answered(header, see(result)),
+            Self::Refused(error) => RequestOutcome::Refused(error),
+            Self::Unknown => RequestOutcome::Unknown,
         }
     }
 
@@ -108,34 +108,41 @@ impl<R> Asked<R> {
 
 /// A client for each node. Nothing is asked twice.
 #[derive(Debug)]
-pub(super) struct Wire {
+pub(super) struct NodeClients {
     clients: Vec<Client>,
 }
 
-impl Wire {
-    pub(super) fn new(nodes: &[Node], timeout: Duration) -> Self {
+impl NodeClients {
+    pub(super) fn new(nodes: &[CheckedNode], timeout: Duration) -> Self {
         Self { clients: nodes.iter().map(|node| node.client(timeout)).collect() }
     }
 
     /// Asks one node.
-    pub(super) fn ask<R: DeserializeOwned>(&mut self, node: usize, request: Request) -> Asked<R> {
+    pub(super) fn send<R: DeserializeOwned>(
+        &mut self,
+        node: usize,
+        request: Request,
+    ) -> RequestOutcome<R> {
         let (client, is_write) = (&mut self.clients[node], request.is_write());
         let line = client.ask_once(&Call::new(request), client.deadline());
-        understood(line, is_write)
+        classify(line, is_write)
     }
 }
 
-fn understood<R: DeserializeOwned>(line: Result<Vec<u8>, CliError>, is_write: bool) -> Asked<R> {
+fn classify<R: DeserializeOwned>(
+    line: Result<Vec<u8>, CliError>,
+    is_write: bool,
+) -> RequestOutcome<R> {
     match line.and_then(|line| decode::reply(&line)) {
-        Ok(reply) => Asked::Answered(reply.header, reply.result.expect("it is good news")),
-        Err(problem) if is_write && !is_surely_not_applied(&problem) => Asked::Unknown,
-        Err(problem) => Asked::Refused(problem),
+        Ok(reply) => RequestOutcome::Answered(reply.header, reply.result.expect("it is good news")),
+        Err(error) if is_write && !is_surely_not_applied(&error) => RequestOutcome::Unknown,
+        Err(error) => RequestOutcome::Refused(error),
     }
 }
 
 /// Without `applied`, only a failed condition or a request that was never sent is sure.
-fn is_surely_not_applied(problem: &CliError) -> bool {
-    match (problem.applied, problem.code) {
+fn is_surely_not_applied(error: &CliError) -> bool {
+    match (error.applied, error.code) {
         (Some(applied), _) => applied == Applied::No,
         (None, Code::Node(code)) => code == ErrorCode::ConditionFailed,
         (None, Code::Own(code)) => code != OwnCode::Protocol,
@@ -148,12 +155,12 @@ mod tests {
 
     use super::*;
 
-    fn fate(error: &str, is_write: bool) -> &'static str {
+    fn outcome_of(error: &str, is_write: bool) -> &'static str {
         let line = format!(r#"{{"ok":false,"header":{{"node":"n"}},"error":{error}}}"#);
-        match understood::<reply::Written>(Ok(line.into_bytes()), is_write) {
-            Asked::Answered(..) => "answered",
-            Asked::Refused(_) => "refused",
-            Asked::Unknown => "unknown",
+        match classify::<reply::Written>(Ok(line.into_bytes()), is_write) {
+            RequestOutcome::Answered(..) => "answered",
+            RequestOutcome::Refused(_) => "refused",
+            RequestOutcome::Unknown => "unknown",
         }
     }
 
@@ -161,11 +168,11 @@ mod tests {
     #[test]
     fn a_write_has_failed_only_where_the_node_says_so() {
         let error = |rest: &str| format!(r#"{{"code":"timeout","message":"late"{rest}}}"#);
-        assert_eq!(fate(&error(r#","applied":"no""#), true), "refused");
-        assert_eq!(fate(&error(r#","applied":"unknown""#), true), "unknown");
-        assert_eq!(fate(&error(r#","applied":"yes""#), true), "unknown");
-        assert_eq!(fate(&error(""), true), "unknown");
-        assert_eq!(fate(&error(""), false), "refused");
-        assert_eq!(fate("7", true), "unknown");
+        assert_eq!(outcome_of(&error(r#","applied":"no""#), true), "refused");
+        assert_eq!(outcome_of(&error(r#","applied":"unknown""#), true), "unknown");
+        assert_eq!(outcome_of(&error(r#","applied":"yes""#), true), "unknown");
+        assert_eq!(outcome_of(&error(""), true), "unknown");
+        assert_eq!(outcome_of(&error(""), false), "refused");
+        assert_eq!(outcome_of("7", true), "unknown");
     }
 }

@@ -9,15 +9,15 @@ use serde::Serialize;
 use crate::term::answer::{Answer, Text};
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::tools::check::diagram::{self, Shown};
-use crate::tools::check::faults::Made;
-use crate::tools::check::run::{Counts, Run};
+use crate::tools::check::diagram::{self, DiagramOperation};
+use crate::tools::check::faults::InjectedFaults;
+use crate::tools::check::run::{CheckRun, OutcomeCounts};
 
 /// What a check has found.
 #[derive(Debug)]
-pub(super) struct Findings {
-    pub(super) counts: Counts,
-    pub(super) made: Made,
+pub(super) struct CheckFindings {
+    pub(super) counts: OutcomeCounts,
+    pub(super) injected: InjectedFaults,
     pub(super) ran: Duration,
     pub(super) judged: Duration,
     pub(super) verdict: Verdict,
@@ -37,7 +37,7 @@ pub(super) enum Verdict {
 
 impl Verdict {
     /// Turns a pass into inconclusive if there were too few answers.
-    pub(super) fn given(self, counts: Counts) -> Self {
+    pub(super) fn given(self, counts: OutcomeCounts) -> Self {
         match self {
             Self::Pass if counts.answered < ANSWERS_MIN => {
                 Self::Inconclusive(format!("only {} operations were answered", counts.answered))
@@ -56,12 +56,12 @@ pub(super) struct Violation {
     pub(super) what: String,
     /// The operations that demonstrate it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) operations: Vec<Shown>,
+    pub(super) operations: Vec<DiagramOperation>,
 }
 
 /// All of it, as JSON has it.
 #[derive(Debug, Serialize)]
-pub(super) struct Report<'a> {
+pub(super) struct CheckReport<'a> {
     check: &'static str,
     verdict: &'static str,
     nodes: Vec<&'a str>,
@@ -69,7 +69,7 @@ pub(super) struct Report<'a> {
     prefix: &'a str,
     keys: usize,
     clients: usize,
-    operations: Counts,
+    operations: OutcomeCounts,
     faults: &'a BTreeMap<&'static str, u64>,
     run_ms: u64,
     judged_ms: u64,
@@ -79,8 +79,8 @@ pub(super) struct Report<'a> {
     reason: Option<&'a str>,
 }
 
-impl<'a> Report<'a> {
-    pub(super) fn new(check: &'static str, run: &'a Run, findings: &'a Findings) -> Self {
+impl<'a> CheckReport<'a> {
+    pub(super) fn new(check: &'static str, run: &'a CheckRun, findings: &'a CheckFindings) -> Self {
         let (verdict, violation, reason) = match &findings.verdict {
             Verdict::Pass => ("pass", None, None),
             Verdict::Violation(violation) => ("violation", Some(violation), None),
@@ -95,7 +95,7 @@ impl<'a> Report<'a> {
             keys: run.keys.len(),
             clients: run.clients,
             operations: findings.counts,
-            faults: &findings.made.counts,
+            faults: &findings.injected.counts,
             run_ms: millis(findings.ran),
             judged_ms: millis(findings.judged),
             violation,
@@ -104,14 +104,14 @@ impl<'a> Report<'a> {
     }
 }
 
-impl Answer for Report<'_> {
+impl Answer for CheckReport<'_> {
     fn text(&self) -> Result<Text, CliError> {
         let Self { check, keys, clients, operations, .. } = self;
-        let mut told = format!("{} {check}", self.verdict.to_uppercase());
+        let mut text = format!("{} {check}", self.verdict.to_uppercase());
         if let Some(reason) = self.reason {
-            told += &format!(": {reason}");
+            text += &format!(": {reason}");
         }
-        told += &format!(
+        text += &format!(
             "\n{} operations: {} answered, {} refused, {} of unknown outcome\n\
              {clients} clients, {keys} keys in {} mode, over {}\n",
             operations.all(),
@@ -123,17 +123,17 @@ impl Answer for Report<'_> {
         );
         if !self.faults.is_empty() {
             let faults = self.faults.iter().map(|(kind, count)| format!("{count} {kind}"));
-            told += &format!("faults: {}\n", faults.collect::<Vec<_>>().join(", "));
+            text += &format!("faults: {}\n", faults.collect::<Vec<_>>().join(", "));
         }
-        told +=
+        text +=
             &format!("ran for {}, judged in {}\n", seconds(self.run_ms), seconds(self.judged_ms));
         if let Some(Violation { property, what, operations }) = self.violation {
-            told += &format!("\n{property}: {}\n", what.trim_end());
+            text += &format!("\n{property}: {}\n", what.trim_end());
             if !operations.is_empty() {
-                told += &format!("\n{}", diagram::draw(operations));
+                text += &format!("\n{}", diagram::draw(operations));
             }
         }
-        Ok(Text::Plain(told))
+        Ok(Text::Plain(text))
     }
 
     /// The exit code for the verdict.

@@ -23,9 +23,9 @@ use crate::process::waiting;
 use crate::term::arguments;
 use crate::term::error::CliError;
 use crate::term::flags::Globals;
-use crate::tools::check::faults::{self, Made};
-use crate::tools::check::flags::{Kind, Load};
-use crate::tools::check::nodes::{Node, Wire};
+use crate::tools::check::faults::{self, InjectedFaults};
+use crate::tools::check::flags::{CheckLoadArgs, InjectedFaultKind};
+use crate::tools::check::nodes::{CheckedNode, NodeClients};
 
 /// The default number of operations.
 const OPERATIONS: u64 = 10_000;
@@ -40,18 +40,18 @@ const FAULTY: Duration = Duration::from_secs(15);
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// How long a cluster may take to recover after healing, as a multiple of `--timeout`.
-const PATIENCE: u32 = 6;
+const SETTLE_TIMEOUT_FACTOR: u32 = 6;
 
 /// The polling interval.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A client's pause after a refusal, so that it does not spin.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// A run: where, with which keys, by how many, how fast.
 #[derive(Debug)]
-pub(super) struct Run {
-    pub(super) nodes: Vec<Node>,
+pub(super) struct CheckRun {
+    pub(super) nodes: Vec<CheckedNode>,
     /// Unique to this run.
     pub(super) prefix: String,
     pub(super) keys: Vec<Key>,
@@ -60,16 +60,20 @@ pub(super) struct Run {
     /// Of a request.
     pub(super) timeout: Duration,
     /// How long nodes are waited for once all is healed.
-    pub(super) patience: Duration,
-    pub(super) kinds: Vec<Kind>,
-    pub(super) stop: Stop,
+    pub(super) settle_timeout: Duration,
+    pub(super) kinds: Vec<InjectedFaultKind>,
+    pub(super) stop: StopSignal,
     operations: u64,
     duration: Option<Duration>,
 }
 
-impl Run {
+impl CheckRun {
     /// Nothing is written yet.
-    pub(super) fn new(globals: &Globals, load: &Load, nodes: Vec<Node>) -> Result<Self, CliError> {
+    pub(super) fn new(
+        globals: &Globals,
+        load: &CheckLoadArgs,
+        nodes: Vec<CheckedNode>,
+    ) -> Result<Self, CliError> {
         let prefix = format!("{}{:08x}/", arguments::prefix(&load.prefix)?, rand::random::<u32>());
         let key = |number| {
             let key = Key::try_from(format!("{prefix}{number}").as_str());
@@ -79,7 +83,7 @@ impl Run {
         let mut kinds = load.faults.clone();
         kinds.sort_unstable();
         kinds.dedup();
-        faults::may_be_made(&kinds, &nodes)?;
+        faults::ensure_allowed(&kinds, &nodes)?;
         let duration = load.duration.or((!kinds.is_empty()).then_some(FAULTY));
         let is_bounded_by_time = load.operations.is_none() && load.duration.is_some();
         let default = if is_bounded_by_time { OPERATIONS_MAX } else { OPERATIONS };
@@ -90,9 +94,9 @@ impl Run {
             keys,
             clients: usize::from(load.clients),
             timeout: globals.timeout.min(REQUEST_TIME_MAX),
-            patience: globals.timeout * PATIENCE,
+            settle_timeout: globals.timeout * SETTLE_TIMEOUT_FACTOR,
             kinds,
-            stop: Stop::new()?,
+            stop: StopSignal::new()?,
             operations: load.operations.unwrap_or(default),
             duration,
         })
@@ -117,71 +121,74 @@ impl Run {
     }
 
     /// Connections of one client.
-    pub(super) fn wire(&self) -> Wire {
-        Wire::new(&self.nodes, self.timeout)
+    pub(super) fn wire(&self) -> NodeClients {
+        NodeClients::new(&self.nodes, self.timeout)
     }
 
     /// Runs `client` in numbered threads until all operations are done, injecting faults meanwhile.
     /// Returns the faults and the elapsed time.
-    pub(super) fn load(&self, client: impl Fn(usize, &Pace) + Sync) -> (Made, Duration) {
-        let pace = Pace::new(self);
+    pub(super) fn load(
+        &self,
+        client: impl Fn(usize, &RequestPacer) + Sync,
+    ) -> (InjectedFaults, Duration) {
+        let pace = RequestPacer::new(self);
         let is_done = AtomicBool::new(false);
         let is_over = || is_done.load(Ordering::Relaxed) || self.stop.is_over();
         let (client, pace) = (&client, &pace);
         thread::scope(|scope| {
-            let harm =
-                scope.spawn(|| faults::make(&self.kinds, &self.nodes, self.timeout, &is_over));
+            let injector =
+                scope.spawn(|| faults::inject(&self.kinds, &self.nodes, self.timeout, &is_over));
             let clients = 0..self.clients;
             let clients: Vec<_> =
                 clients.map(|number| scope.spawn(move || client(number, pace))).collect();
             while clients.iter().any(|client| !client.is_finished()) {
-                self.stop.look(LOOK);
+                self.stop.wait(POLL_INTERVAL);
             }
             let took = pace.began.elapsed();
             is_done.store(true, Ordering::Relaxed);
-            (harm.join().expect("faults are healed"), took)
+            (injector.join().expect("faults are healed"), took)
         })
     }
 
     /// Like `load`, and collects the clients' counts and records.
     pub(super) fn gather<T: Send>(
         &self,
-        client: impl Fn(usize, &Pace) -> (Counts, Vec<T>) + Sync,
-    ) -> Gathered<T> {
-        let total = Mutex::new((Counts::default(), Vec::new()));
-        let (made, ran) = self.load(|number, pace| {
+        client: impl Fn(usize, &RequestPacer) -> (OutcomeCounts, Vec<T>) + Sync,
+    ) -> ClientResults<T> {
+        let total = Mutex::new((OutcomeCounts::default(), Vec::new()));
+        let (injected, ran) = self.load(|number, pace| {
             let (counts, mut noted) = client(number, pace);
             let mut total = total.lock().unwrap_or_else(PoisonError::into_inner);
             total.0.add(counts);
             total.1.append(&mut noted);
         });
         let (counts, noted) = total.into_inner().unwrap_or_else(PoisonError::into_inner);
-        Gathered { counts, noted, made, ran }
+        ClientResults { counts, noted, injected, ran }
     }
 
     /// Those nodes that nobody has killed.
-    pub(super) fn spared(&self, made: &Made) -> Vec<usize> {
-        (0..self.nodes.len()).filter(|node| !made.has_killed(*node)).collect()
+    pub(super) fn spared(&self, injected: &InjectedFaults) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|node| !injected.has_killed(*node)).collect()
     }
 
     /// Waits until all nodes that still run are ready and see one another.
-    pub(super) fn settle(&self, made: &Made) -> Result<(), String> {
-        let deadline = Instant::now() + self.patience;
+    pub(super) fn settle(&self, injected: &InjectedFaults) -> Result<(), String> {
+        let deadline = Instant::now() + self.settle_timeout;
         loop {
-            let Err(why) = self.is_settled(made) else { return Ok(()) };
-            if Instant::now() >= deadline || self.stop.look(LOOK) {
+            let Err(why) = self.is_settled(injected) else { return Ok(()) };
+            if Instant::now() >= deadline || self.stop.wait(POLL_INTERVAL) {
                 return Err(why);
             }
         }
     }
 
-    fn is_settled(&self, made: &Made) -> Result<(), String> {
+    fn is_settled(&self, injected: &InjectedFaults) -> Result<(), String> {
         let mut wire = self.wire();
         for (at, node) in self.nodes.iter().enumerate() {
-            let status: Option<Status> = wire.ask(at, Request::Status).answered();
+            let status: Option<Status> = wire.send(at, Request::Status).answered();
             let name = &node.name;
             let Some(status) = status else {
-                if made.has_killed(at) {
+                if injected.has_killed(at) {
                     continue;
                 }
                 return Err(format!("{name} does not answer"));
@@ -194,7 +201,7 @@ impl Run {
             }
             let awaited = |name: &NodeName| {
                 let at = self.nodes.iter().position(|node| node.name == *name);
-                at.is_some_and(|at| !made.has_killed(at))
+                at.is_some_and(|at| !injected.has_killed(at))
             };
             let mut peers = status.peers.iter().filter(|peer| awaited(&peer.name));
             if let Some(peer) = peers.find(|peer| peer.state != PeerState::Up) {
@@ -207,14 +214,14 @@ impl Run {
     /// Deletes the run's keys. Returns whether that succeeded.
     pub(super) fn clean_up(&self) -> bool {
         let mut wire = self.wire();
-        let deadline = Instant::now() + self.patience;
+        let deadline = Instant::now() + self.settle_timeout;
         let mut nodes = (0..self.nodes.len()).cycle();
         while let Some(node) = nodes.next().filter(|_| Instant::now() < deadline) {
             let delete = Request::delete(Selection::Prefix(self.prefix.clone()));
-            if wire.ask::<Delete>(node, delete).answered().is_some() {
+            if wire.send::<Delete>(node, delete).answered().is_some() {
                 return true;
             }
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
         false
     }
@@ -222,13 +229,13 @@ impl Run {
 
 /// The number of operations by outcome.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
-pub(super) struct Counts {
+pub(super) struct OutcomeCounts {
     pub(super) answered: u64,
     pub(super) refused: u64,
     pub(super) unknown: u64,
 }
 
-impl Counts {
+impl OutcomeCounts {
     pub(super) fn add(&mut self, other: Self) {
         self.answered += other.answered;
         self.refused += other.refused;
@@ -242,16 +249,16 @@ impl Counts {
 
 /// What the clients of a run leave.
 #[derive(Debug)]
-pub(super) struct Gathered<T> {
-    pub(super) counts: Counts,
+pub(super) struct ClientResults<T> {
+    pub(super) counts: OutcomeCounts,
     /// In the order of each client's own.
     pub(super) noted: Vec<T>,
-    pub(super) made: Made,
+    pub(super) injected: InjectedFaults,
     pub(super) ran: Duration,
 }
 
 /// The mode of all keys with a prefix.
-fn rule_of(prefix: &str, nodes: &[Node], timeout: Duration) -> Result<Rule, CliError> {
+fn rule_of(prefix: &str, nodes: &[CheckedNode], timeout: Duration) -> Result<Rule, CliError> {
     let status: Status = nodes[0].client(timeout).ask(&Request::Status)?;
     let known = retry::modes_of(&status).map(|table| table.rule_of(prefix));
     known.ok_or_else(|| Failure::new(ErrorCode::NotReady, status.reason).into())
@@ -274,27 +281,27 @@ pub(super) fn pause() {
 
 /// When the next operation is due.
 #[derive(Debug)]
-pub(super) struct Pace<'a> {
-    run: &'a Run,
+pub(super) struct RequestPacer<'a> {
+    run: &'a CheckRun,
     pub(super) began: Instant,
     begun: AtomicU64,
 }
 
-impl<'a> Pace<'a> {
-    fn new(run: &'a Run) -> Self {
+impl<'a> RequestPacer<'a> {
+    fn new(run: &'a CheckRun) -> Self {
         Self { run, began: Instant::now(), begun: AtomicU64::new(0) }
     }
 
     /// Waits until one more is due; `false` once there are none.
     pub(super) fn next(&self) -> bool {
         let number = self.begun.fetch_add(1, Ordering::Relaxed);
-        let Run { operations, duration, stop, .. } = self.run;
+        let CheckRun { operations, duration, stop, .. } = self.run;
         let is_spread = *operations < OPERATIONS_MAX;
         let due = duration.filter(|_| is_spread).map_or(Duration::ZERO, |duration| {
             duration.mul_f64(number as f64 / *operations as f64)
         });
         while due > self.began.elapsed() && !stop.is_over() {
-            thread::sleep(LOOK.min(due.saturating_sub(self.began.elapsed())));
+            thread::sleep(POLL_INTERVAL.min(due.saturating_sub(self.began.elapsed())));
         }
         let is_late = duration.is_some_and(|duration| self.began.elapsed() >= duration);
         number < *operations && !is_late && !stop.is_over()
@@ -303,12 +310,12 @@ impl<'a> Pace<'a> {
 
 /// Ctrl-C and its like, which must not end a run before it has healed what it broke.
 #[derive(Debug)]
-pub(super) struct Stop {
+pub(super) struct StopSignal {
     signals: &'static Signals,
     is_over: AtomicBool,
 }
 
-impl Stop {
+impl StopSignal {
     fn new() -> Result<Self, CliError> {
         Ok(Self { signals: Signals::catch()?, is_over: AtomicBool::new(false) })
     }
@@ -318,9 +325,9 @@ impl Stop {
         self.is_over.load(Ordering::Relaxed)
     }
 
-    /// Waits up to `patience` for a signal.
-    pub(super) fn look(&self, patience: Duration) -> bool {
-        waiting::until_readable_by([self.signals.as_fd()], Some(Instant::now() + patience));
+    /// Waits up to `timeout` for a signal.
+    pub(super) fn wait(&self, timeout: Duration) -> bool {
+        waiting::until_readable_by([self.signals.as_fd()], Some(Instant::now() + timeout));
         if self.signals.ending().is_some() {
             self.is_over.store(true, Ordering::Relaxed);
         }

@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use checker::Known;
+use checker::KnownWrites;
 use common::client::watch::{Event, Watches};
 use common::key::Key;
 use common::modes::Mode;
@@ -23,10 +23,10 @@ use distdb_client::raw::Clock;
 use crate::process::waiting;
 use crate::term::client::Client;
 use crate::term::error::CliError;
-use crate::tools::check::nodes::Asked;
-use crate::tools::check::report::{Findings, Verdict};
-use crate::tools::check::run::{self, Gathered, Run};
-use crate::tools::check::writer::{self, Write};
+use crate::tools::check::nodes::RequestOutcome;
+use crate::tools::check::report::{CheckFindings, Verdict};
+use crate::tools::check::run::{self, CheckRun, ClientResults};
+use crate::tools::check::writer::{self, RecordedWrite};
 
 /// How often a quiet watch says how far it is.
 const PROGRESS: Duration = Duration::from_millis(200);
@@ -34,77 +34,77 @@ const PROGRESS: Duration = Duration::from_millis(200);
 /// Between two attempts, and between two looks at whether the run is over.
 const PAUSE: Duration = Duration::from_millis(50);
 
-pub(super) fn check(run: &Run) -> Result<Findings, CliError> {
+pub(super) fn check(run: &CheckRun) -> Result<CheckFindings, CliError> {
     run.require(Mode::Raft)?;
     let Some(from) = revision(run) else {
         return Ok(nothing("no node serves reads; there may be no quorum"));
     };
     let end = Mutex::new(None);
-    let (told, written, settled) = thread::scope(|scope| {
+    let (delivered, written, settled) = thread::scope(|scope| {
         let watch = |node| {
             let end = &end;
             scope.spawn(move || follow(run, from, node, end))
         };
         let watches: Vec<_> = (0..run.nodes.len()).map(watch).collect();
         let mut written = writer::write(run);
-        let settled = run.settle(&written.made).and_then(|()| mark(run, &mut written.noted));
+        let settled = run.settle(&written.injected).and_then(|()| mark(run, &mut written.noted));
         let last = settled.as_ref().map_or(0, |revision| *revision);
-        let deadline = Instant::now() + run.patience;
-        *end.lock().unwrap_or_else(PoisonError::into_inner) = Some(End { last, deadline });
-        let told = watches.into_iter().map(|watch| watch.join().expect("a watch ends"));
-        (told.collect::<Vec<Told>>(), written, settled)
+        let deadline = Instant::now() + run.settle_timeout;
+        *end.lock().unwrap_or_else(PoisonError::into_inner) = Some(WatchEnd { last, deadline });
+        let delivered = watches.into_iter().map(|watch| watch.join().expect("a watch ends"));
+        (delivered.collect::<Vec<DeliveredEvents>>(), written, settled)
     });
-    let Gathered { counts, noted: writes, made, ran } = written;
+    let ClientResults { counts, noted: writes, injected, ran } = written;
     let began = Instant::now();
     let verdict = match settled {
         Err(why) => Verdict::Inconclusive(format!("the cluster did not settle: {why}")),
         Ok(last) => {
-            let known = Known::of(&writes);
-            checker::judge(&run.names(), &known, &told, last)
+            let known = KnownWrites::of(&writes);
+            checker::judge(&run.names(), &known, &delivered, last)
                 .map_or_else(Verdict::Violation, |()| Verdict::Pass)
         }
     };
     let verdict = verdict.given(counts);
-    Ok(Findings { counts, made, ran, judged: began.elapsed(), verdict })
+    Ok(CheckFindings { counts, injected, ran, judged: began.elapsed(), verdict })
 }
 
-fn nothing(why: &str) -> Findings {
-    let (counts, made, ran, judged) = Default::default();
-    Findings { counts, made, ran, judged, verdict: Verdict::Inconclusive(why.to_owned()) }
+fn nothing(why: &str) -> CheckFindings {
+    let (counts, injected, ran, judged) = Default::default();
+    CheckFindings { counts, injected, ran, judged, verdict: Verdict::Inconclusive(why.to_owned()) }
 }
 
 /// The first revision that is not there yet, or an earlier one.
-fn revision(run: &Run) -> Option<u64> {
+fn revision(run: &CheckRun) -> Option<u64> {
     let mut wire = run.wire();
     (0..run.nodes.len()).find_map(|node| {
-        match wire.ask::<Get>(node, Request::get(run.keys[0].clone(), None)) {
-            Asked::Answered(header, _) => header.revision.map(|revision| revision + 1),
-            Asked::Refused(_) | Asked::Unknown => None,
+        match wire.send::<Get>(node, Request::get(run.keys[0].clone(), None)) {
+            RequestOutcome::Answered(header, _) => header.revision.map(|revision| revision + 1),
+            RequestOutcome::Refused(_) | RequestOutcome::Unknown => None,
         }
     })
 }
 
 /// Writes the last change, at whichever node takes it. Returns its revision.
-fn mark(run: &Run, writes: &mut Vec<Write>) -> Result<u64, String> {
+fn mark(run: &CheckRun, writes: &mut Vec<RecordedWrite>) -> Result<u64, String> {
     let mut wire = run.wire();
-    let (key, deadline) = (&run.keys[0], Instant::now() + run.patience);
+    let (key, deadline) = (&run.keys[0], Instant::now() + run.settle_timeout);
     let mut attempt = 0;
     loop {
         let value = format!("end.{attempt}");
         let put = Request::put(key.clone(), run::value(&value));
-        let write = |revision| Write { revision, key: key.clone(), value: Some(value) };
-        let why = match wire.ask::<reply::Written>(attempt % run.nodes.len(), put) {
-            Asked::Answered(_, put) => {
+        let write = |revision| RecordedWrite { revision, key: key.clone(), value: Some(value) };
+        let why = match wire.send::<reply::Written>(attempt % run.nodes.len(), put) {
+            RequestOutcome::Answered(_, put) => {
                 writes.push(write(Some(put.revision)));
                 return Ok(put.revision);
             }
-            Asked::Refused(problem) => problem.message,
-            Asked::Unknown => {
+            RequestOutcome::Refused(error) => error.message,
+            RequestOutcome::Unknown => {
                 writes.push(write(None));
                 "a write was not answered".to_owned()
             }
         };
-        if Instant::now() >= deadline || run.stop.look(PAUSE) {
+        if Instant::now() >= deadline || run.stop.wait(PAUSE) {
             return Err(why);
         }
         attempt += 1;
@@ -113,26 +113,31 @@ fn mark(run: &Run, writes: &mut Vec<Write>) -> Result<u64, String> {
 
 /// The revision at which the watches stop.
 #[derive(Debug, Clone, Copy)]
-struct End {
+struct WatchEnd {
     last: u64,
     deadline: Instant,
 }
 
 /// What a watch has delivered, in order.
 #[derive(Debug, Default)]
-struct Told {
-    lines: Vec<Line>,
+struct DeliveredEvents {
+    lines: Vec<DeliveredLine>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Line {
+enum DeliveredLine {
     Change { revision: u64, node: usize, key: Key, value: Option<String> },
     Progress { revision: u64, node: usize },
 }
 
 /// Watches `from` a revision on, at first at `node`, until the end. The library delivers what the
 /// nodes send, without removing a duplicate, so the judge sees their faults.
-fn follow(run: &Run, from: u64, node: usize, end: &Mutex<Option<End>>) -> Told {
+fn follow(
+    run: &CheckRun,
+    from: u64,
+    node: usize,
+    end: &Mutex<Option<WatchEnd>>,
+) -> DeliveredEvents {
     let sockets = run.nodes.iter().map(|node| node.path.clone()).collect();
     let mut client = Client::among(&run.nodes[node].globals, sockets, run.timeout);
     (0..node).for_each(|_| client.leave());
@@ -143,11 +148,11 @@ fn follow(run: &Run, from: u64, node: usize, end: &Mutex<Option<End>>) -> Told {
         Watches::new(Clock::Monotonic.now() + after, vec![Request::Watch(watch)], policy)
     };
     let (mut watches, mut from) = (begin(from, Duration::ZERO), from);
-    let mut told = Told::default();
+    let mut delivered = DeliveredEvents::default();
     loop {
         let end = *end.lock().unwrap_or_else(PoisonError::into_inner);
         match client.turn(&mut watches, Clock::Monotonic) {
-            Ok(Some(event)) => told.take(client.node(), event),
+            Ok(Some(event)) => delivered.take(client.node(), event),
             Ok(None) => waiting::until_readable_by(client.as_fd(), Some(Instant::now() + PAUSE)),
             // Another node may serve what this one refuses.
             Err(_) => {
@@ -157,28 +162,29 @@ fn follow(run: &Run, from: u64, node: usize, end: &Mutex<Option<End>>) -> Told {
             }
         }
         if run.stop.is_over()
-            || end.is_some_and(|end| told.reaches(end.last) || Instant::now() >= end.deadline)
+            || end.is_some_and(|end| delivered.reaches(end.last) || Instant::now() >= end.deadline)
         {
-            return told;
+            return delivered;
         }
     }
 }
 
-impl Told {
+impl DeliveredEvents {
     fn take(&mut self, node: usize, event: Event) {
         if let Event::Progress(_, revision) = event {
-            self.lines.push(Line::Progress { revision, node });
+            self.lines.push(DeliveredLine::Progress { revision, node });
         } else if let Event::Changes(_, changes) = event {
             self.lines.extend(changes.events.into_iter().map(|event| {
                 let value = event.value.map(|text| text.as_str().to_owned());
-                Line::Change { revision: event.revision, node, key: event.key, value }
+                DeliveredLine::Change { revision: event.revision, node, key: event.key, value }
             }));
         }
     }
 
     fn reaches(&self, last: u64) -> bool {
         let revision =
-            |(Line::Change { revision, .. } | Line::Progress { revision, .. }): &Line| *revision;
+            |(DeliveredLine::Change { revision, .. }
+             | DeliveredLine::Progress { revision, .. }): &DeliveredLine| *revision;
         self.lines.last().map_or(0, revision) >= last
     }
 }

@@ -5,15 +5,15 @@ use common::ops::keys::Selection;
 use common::ops::reply::{self, Delete};
 use common::ops::request::Request;
 
-use crate::tools::check::nodes::{Asked, Wire};
-use crate::tools::check::run::{self, Counts, Gathered, Run, below};
+use crate::tools::check::nodes::{NodeClients, RequestOutcome};
+use crate::tools::check::run::{self, CheckRun, ClientResults, OutcomeCounts, below};
 
 /// The percentage of puts; the rest are deletes.
 const PUTS: usize = 85;
 
 /// A change that was asked for.
 #[derive(Debug, Clone)]
-pub(super) struct Write {
+pub(super) struct RecordedWrite {
     /// None where nobody knows whether it was made.
     pub(super) revision: Option<u64>,
     pub(super) key: Key,
@@ -22,10 +22,15 @@ pub(super) struct Write {
 }
 
 /// All that was not refused, once the clients are done.
-pub(super) fn write(run: &Run) -> Gathered<Write> {
+pub(super) fn write(run: &CheckRun) -> ClientResults<RecordedWrite> {
     run.gather(|number, pace| {
-        let mut writer =
-            Writer { run, wire: run.wire(), number, counts: Counts::default(), writes: Vec::new() };
+        let mut writer = WritingClient {
+            run,
+            wire: run.wire(),
+            number,
+            counts: OutcomeCounts::default(),
+            writes: Vec::new(),
+        };
         while pace.next() {
             writer.write();
         }
@@ -33,39 +38,40 @@ pub(super) fn write(run: &Run) -> Gathered<Write> {
     })
 }
 
-struct Writer<'a> {
-    run: &'a Run,
-    wire: Wire,
+struct WritingClient<'a> {
+    run: &'a CheckRun,
+    wire: NodeClients,
     number: usize,
-    counts: Counts,
-    writes: Vec<Write>,
+    counts: OutcomeCounts,
+    writes: Vec<RecordedWrite>,
 }
 
-impl Writer<'_> {
+impl WritingClient<'_> {
     fn write(&mut self) {
         let (node, key) = (below(self.run.nodes.len()), below(self.run.keys.len()));
         let key = self.run.keys[key].clone();
         let value = format!("{}.{}", self.number, self.writes.len());
         let value = (below(100) < PUTS).then_some(value);
-        let asked = if let Some(value) = &value {
+        let outcome = if let Some(value) = &value {
             let put = Request::put(key.clone(), run::value(value));
-            self.wire.ask::<reply::Written>(node, put).map(|put| Some(put.revision))
+            self.wire.send::<reply::Written>(node, put).map(|put| Some(put.revision))
         } else {
             let delete = Request::delete(Selection::Key(key.clone()));
-            let asked = self.wire.ask::<Delete>(node, delete);
-            asked.map(|delete| (delete.deleted > 0).then_some(delete.written.revision))
+            let outcome = self.wire.send::<Delete>(node, delete);
+            outcome.map(|delete| (delete.deleted > 0).then_some(delete.written.revision))
         };
-        match asked {
-            Asked::Answered(_, revision) => {
+        match outcome {
+            RequestOutcome::Answered(_, revision) => {
                 self.counts.answered += 1;
-                let write = revision.map(|revision| Write { revision: Some(revision), key, value });
+                let write =
+                    revision.map(|revision| RecordedWrite { revision: Some(revision), key, value });
                 self.writes.extend(write);
             }
-            Asked::Unknown => {
+            RequestOutcome::Unknown => {
                 self.counts.unknown += 1;
-                self.writes.push(Write { revision: None, key, value });
+                self.writes.push(RecordedWrite { revision: None, key, value });
             }
-            Asked::Refused(_) => {
+            RequestOutcome::Refused(_) => {
                 self.counts.refused += 1;
                 run::pause();
             }

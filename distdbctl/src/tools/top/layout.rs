@@ -10,8 +10,8 @@ use serde::Serialize;
 use textwrap::core::display_width;
 
 use crate::term::answer::or_dash;
-use crate::tools::top::{Cluster, Report};
-use crate::tools::trace::event::{Event, Names};
+use crate::tools::top::{ClusterSample, NodeReport};
+use crate::tools::trace::event::{NodeNames, TraceEvent};
 
 /// The columns of a member, and the widths of those with numbers.
 const HEADER: &str = "NODE ROLE STATE WRITES/S AVG 99% READS/S AVG 99% LAG DISK";
@@ -25,7 +25,7 @@ const OTHER_LINES: usize = 5;
 
 /// A member. Figures are those of its own clients, since the update before.
 #[derive(Debug, Serialize)]
-pub(super) struct Row {
+pub(super) struct MemberRow {
     node: NodeName,
     role: String,
     state: &'static str,
@@ -33,25 +33,25 @@ pub(super) struct Row {
     /// The members that heard this one, although it did not hear them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     does_not_hear: Vec<NodeName>,
-    writes: Option<Rate>,
-    reads: Option<Rate>,
+    writes: Option<RequestRate>,
+    reads: Option<RequestRate>,
     lag: Option<u64>,
     disk_used_percent: Option<f64>,
 }
 
 #[derive(Debug, Clone, Copy, Serialize)]
-struct Rate {
+struct RequestRate {
     per_second: f64,
     mean_ms: Option<f64>,
     /// Rounded up to the bound of a bucket; `None` if it is above all.
     p99_ms: Option<f64>,
 }
 
-pub(super) fn rows(cluster: &Cluster) -> Vec<Row> {
+pub(super) fn rows(cluster: &ClusterSample) -> Vec<MemberRow> {
     cluster.own.members.members.iter().map(|member| row(cluster, member)).collect()
 }
 
-fn row(cluster: &Cluster, member: &MemberStatus) -> Row {
+fn row(cluster: &ClusterSample, member: &MemberStatus) -> MemberRow {
     let (report, before) = (cluster.reports.get(&member.name), cluster.before.get(&member.name));
     let rate = |of: fn(&Activity) -> Histogram| {
         let (now, before) = (&report?.activity, &before?.activity);
@@ -59,7 +59,7 @@ fn row(cluster: &Cluster, member: &MemberStatus) -> Row {
         let us = now.now_us.checked_sub(before.now_us).filter(|us| *us > 0)?;
         let new = of(now).since(&of(before));
         let (count, is_any) = (new.count() as f64, new.count() > 0);
-        Some(Rate {
+        Some(RequestRate {
             per_second: count * 1e6 / us as f64,
             mean_ms: is_any.then(|| new.sum_us as f64 / 1e3 / count),
             p99_ms: new.p99_us().filter(|_| is_any).map(|us| us as f64 / 1e3),
@@ -83,7 +83,7 @@ fn row(cluster: &Cluster, member: &MemberStatus) -> Row {
         }
         (state, _) => state.as_str(),
     };
-    Row {
+    MemberRow {
         node: member.name.clone(),
         role: member.role.clone(),
         state,
@@ -96,7 +96,7 @@ fn row(cluster: &Cluster, member: &MemberStatus) -> Row {
     }
 }
 
-pub(super) fn lines(cluster: &Cluster, (width, height): (usize, usize)) -> Vec<String> {
+pub(super) fn lines(cluster: &ClusterSample, (width, height): (usize, usize)) -> Vec<String> {
     let Status { node, leader, term, keys, revision, raft, .. } = &cluster.own.status;
     let leader = match leader {
         Some(name) => format!("leader {name}, term {term}"),
@@ -105,7 +105,7 @@ pub(super) fn lines(cluster: &Cluster, (width, height): (usize, usize)) -> Vec<S
     };
     let rows = rows(cluster);
     let (up, all) = (rows.iter().filter(|row| row.state != "down").count(), rows.len());
-    let add = |sum, rate: Rate| sum + rate.per_second;
+    let add = |sum, rate: RequestRate| sum + rate.per_second;
     let writes = rows.iter().filter_map(|row| row.writes).fold(0.0, add);
     let reads = rows.iter().filter_map(|row| row.reads).fold(0.0, add);
     let mut lines = vec![
@@ -123,7 +123,7 @@ pub(super) fn lines(cluster: &Cluster, (width, height): (usize, usize)) -> Vec<S
     lines.iter().map(|line| cut(line.trim_end(), width)).collect()
 }
 
-fn members(rows: &[Row], width: usize) -> Vec<String> {
+fn members(rows: &[MemberRow], width: usize) -> Vec<String> {
     let longest = rows.iter().map(|row| row.node.as_str().len()).fold("NODE".len(), usize::max);
     let name_width = longest.min(width.saturating_sub(ROW_WIDTH).max(8));
     let line = |cells: Vec<String>| {
@@ -155,7 +155,7 @@ fn members(rows: &[Row], width: usize) -> Vec<String> {
 }
 
 /// Each disk and each link once, although several nodes may report it.
-fn findings(cluster: &Cluster) -> Vec<String> {
+fn findings(cluster: &ClusterSample) -> Vec<String> {
     let mut lines = BTreeMap::new();
     for Fact { what, is, .. } in cluster.reports.values().flat_map(|report| &report.findings) {
         let measured = is.rsplit_once(" takes ").or_else(|| is.rsplit_once(" has been "));
@@ -166,7 +166,7 @@ fn findings(cluster: &Cluster) -> Vec<String> {
     lines.into_values().collect()
 }
 
-fn cells(rate: Option<Rate>) -> [String; 3] {
+fn cells(rate: Option<RequestRate>) -> [String; 3] {
     let time = |ms: f64| match ms {
         ..9.95 => format!("{ms:.1}ms"),
         ..999.5 => format!("{ms:.0}ms"),
@@ -178,7 +178,7 @@ fn cells(rate: Option<Rate>) -> [String; 3] {
 }
 
 /// Side by side.
-fn prefixes_and_locks(cluster: &Cluster, width: usize, rows_max: usize) -> Vec<String> {
+fn prefixes_and_locks(cluster: &ClusterSample, width: usize, rows_max: usize) -> Vec<String> {
     let mut rates = BTreeMap::<&str, f64>::new();
     for (prefix, rate) in cluster.reports.values().flat_map(|report| &report.activity.prefixes) {
         *rates.entry(if prefix.is_empty() { "(all keys)" } else { prefix }).or_default() += rate;
@@ -203,16 +203,16 @@ fn prefixes_and_locks(cluster: &Cluster, width: usize, rows_max: usize) -> Vec<S
 }
 
 /// The newest first.
-fn events(cluster: &Cluster, rows_max: usize) -> Vec<String> {
+fn events(cluster: &ClusterSample, rows_max: usize) -> Vec<String> {
     let mut events = Vec::new();
-    for Report { news, activity, .. } in cluster.reports.values() {
-        let read = |line: &serde_json::Value| Event::read(line.clone(), Some(activity.now_us));
+    for NodeReport { news, activity, .. } in cluster.reports.values() {
+        let read = |line: &serde_json::Value| TraceEvent::read(line.clone(), Some(activity.now_us));
         events.extend(news.iter().rev().filter_map(read));
     }
     events.sort_by_key(|event| event.age_us);
-    let mut names = Names::of(&events);
+    let mut names = NodeNames::of(&events);
     names.add(&cluster.own.members);
-    let line = |event: &Event| {
+    let line = |event: &TraceEvent| {
         let age = match event.age_us? / 1_000_000 {
             seconds @ ..120 => format!("{seconds}s"),
             seconds @ ..7_200 => format!("{}m", seconds / 60),

@@ -8,18 +8,22 @@
 //!   13 -1.203s ├──────────┼─────────▶●          voted for node1 in term 2
 //! ```
 
-use super::event::{Event, Names};
+use super::event::{NodeNames, TraceEvent};
 
 /// The least width of a column.
 const WIDTH_MIN: usize = 11;
 
 /// An event, and how many follow that are like it.
-struct Row<'a> {
-    event: &'a Event,
+struct DiagramRow<'a> {
+    event: &'a TraceEvent,
     more: usize,
 }
 
-pub(super) fn draw(events: &[Event], names: &Names, say: impl Fn(&Event) -> String) -> Vec<String> {
+pub(super) fn draw(
+    events: &[TraceEvent],
+    names: &NodeNames,
+    say: impl Fn(&TraceEvent) -> String,
+) -> Vec<String> {
     let mut nodes: Vec<&str> = events.iter().map(|event| event.node.as_str()).collect();
     nodes.extend(events.iter().filter_map(|event| Some(names.name(event.sender()?))));
     nodes.sort_unstable();
@@ -30,7 +34,7 @@ pub(super) fn draw(events: &[Event], names: &Names, say: impl Fn(&Event) -> Stri
     let age = rows.iter().map(|row| row.event.age().len()).max().unwrap_or(0);
     let head: String = nodes.iter().map(|node| format!("{node:width$}")).collect();
     let mut lines = vec![format!("{:clock$} {:age$} {}", "", "", head.trim_end())];
-    lines.extend(rows.iter().map(|Row { event, more }| {
+    lines.extend(rows.iter().map(|DiagramRow { event, more }| {
         let picture = picture(event, &nodes, names, width);
         let times = if *more > 0 { format!(" ×{}", more + 1) } else { String::new() };
         let what = say(event);
@@ -41,23 +45,23 @@ pub(super) fn draw(events: &[Event], names: &Names, say: impl Fn(&Event) -> Stri
 
 /// Events that follow each other on a node, of the same kind and from the same node, are one row,
 /// that of the last.
-fn rows(events: &[Event]) -> Vec<Row<'_>> {
-    let mut rows: Vec<Row<'_>> = Vec::new();
+fn rows(events: &[TraceEvent]) -> Vec<DiagramRow<'_>> {
+    let mut rows: Vec<DiagramRow<'_>> = Vec::new();
     for event in events {
-        let kind = |event: &Event| {
+        let kind = |event: &TraceEvent| {
             (event.node.clone(), event.name.clone(), event.sender().map(str::to_owned))
         };
         match rows.last_mut() {
             Some(row) if kind(row.event) == kind(event) => {
-                *row = Row { event, more: row.more + 1 };
+                *row = DiagramRow { event, more: row.more + 1 };
             }
-            Some(_) | None => rows.push(Row { event, more: 0 }),
+            Some(_) | None => rows.push(DiagramRow { event, more: 0 }),
         }
     }
     rows
 }
 
-fn picture(event: &Event, nodes: &[&str], names: &Names, width: usize) -> String {
+fn picture(event: &TraceEvent, nodes: &[&str], names: &NodeNames, width: usize) -> String {
     let column = |name: &str| nodes.iter().position(|node| *node == name);
     let mut cells: Vec<char> = Vec::new();
     for _ in nodes {
@@ -83,14 +87,14 @@ mod tests {
 
     use super::*;
 
-    fn event(lc: u64, node: u64, ev: &str, from: Option<u64>) -> Event {
+    fn event(lc: u64, node: u64, ev: &str, from: Option<u64>) -> TraceEvent {
         let mut line = json!({"v": 2, "lab": 3, "lc": lc, "seq": lc, "node": format!("n{node}"),
             "node_id": format!("0{node}"), "at_us": lc * 1_000, "ev": ev});
         if let Some(from) = from {
             line["from"] = json!(format!("0{from}"));
             line["prev"] = json!({"term": 1, "index": lc});
         }
-        Event::read(line, Some(1_500_000)).expect("an event")
+        TraceEvent::read(line, Some(1_500_000)).expect("an event")
     }
 
     #[test]
@@ -102,7 +106,7 @@ mod tests {
             event(4, 1, "Propose", None),
             event(5, 2, "HandleAppend", Some(3)),
         ];
-        let names = Names::of(&[&events[..], &[event(0, 2, "Start", None)]].concat());
+        let names = NodeNames::of(&[&events[..], &[event(0, 2, "Start", None)]].concat());
         assert_eq!(
             draw(&events, &names, |event| format!("{} {}", event.name, names.members(event))),
             [

@@ -9,7 +9,7 @@ use super::descriptions;
 
 /// One that a node has observed.
 #[derive(Debug, Clone)]
-pub(crate) struct Event {
+pub(crate) struct TraceEvent {
     /// By Lamport's clock.
     pub(super) lc: u64,
     pub(crate) node: String,
@@ -25,7 +25,7 @@ pub(crate) struct Event {
 /// What each line has, and is told elsewhere.
 const COMMON: [&str; 8] = ["v", "lab", "lc", "seq", "node", "node_id", "at_us", "ev"];
 
-impl Event {
+impl TraceEvent {
     /// None where the line is no event. `now_us` is the node's time when it told it.
     pub(crate) fn read(line: Value, now_us: Option<u64>) -> Option<Self> {
         let text = |name: &str| Some(line.get(name)?.as_str()?.to_owned());
@@ -54,7 +54,7 @@ impl Event {
 }
 
 /// Leaves out heartbeats, their answers, and what is only for checkers of traces.
-pub(super) fn leave_out_routine(events: &mut Vec<Event>) {
+pub(super) fn leave_out_routine(events: &mut Vec<TraceEvent>) {
     let mut appended = BTreeMap::new();
     events.retain(|event| {
         let number = |name: &str| event.line.get(name).and_then(Value::as_u64);
@@ -70,7 +70,7 @@ pub(super) fn leave_out_routine(events: &mut Vec<Event>) {
 }
 
 /// Of the replication between two other events, leaves only how far each node has got.
-pub(super) fn sum_up_replication(events: &mut Vec<Event>) {
+pub(super) fn sum_up_replication(events: &mut Vec<TraceEvent>) {
     let mut applied_later = BTreeSet::new();
     events.reverse();
     events.retain(|event| match event.name.as_str() {
@@ -87,10 +87,10 @@ pub(super) fn sum_up_replication(events: &mut Vec<Event>) {
 
 /// What the ids are called.
 #[derive(Debug, Default)]
-pub(crate) struct Names(BTreeMap<String, String>);
+pub(crate) struct NodeNames(BTreeMap<String, String>);
 
-impl Names {
-    pub(crate) fn of(events: &[Event]) -> Self {
+impl NodeNames {
+    pub(crate) fn of(events: &[TraceEvent]) -> Self {
         let mut names = BTreeMap::new();
         for event in events {
             names.insert(event.id.clone(), event.node.clone());
@@ -113,7 +113,7 @@ impl Names {
     }
 
     /// What happened, in an operator's words.
-    pub(crate) fn sentence(&self, event: &Event) -> Option<String> {
+    pub(crate) fn sentence(&self, event: &TraceEvent) -> Option<String> {
         let parts = descriptions::sentence(&event.name, &event.line)?.split(['{', '}']).enumerate();
         let filled = |(at, part): (usize, &str)| match at % 2 {
             0 => part.to_owned(),
@@ -123,9 +123,9 @@ impl Names {
     }
 
     /// What there is to say of an event beside its name.
-    pub(super) fn members(&self, event: &Event) -> String {
-        let told = event.members().map(|(name, value)| format!("{name}={}", self.value(value)));
-        told.collect::<Vec<_>>().join(" ")
+    pub(super) fn members(&self, event: &TraceEvent) -> String {
+        let fields = event.members().map(|(name, value)| format!("{name}={}", self.value(value)));
+        fields.collect::<Vec<_>>().join(" ")
     }
 
     fn value(&self, value: &Value) -> String {

@@ -9,8 +9,8 @@ use nix::sys::signal::Signal;
 use serde::Serialize;
 
 use crate::cmd::data::watch::flags::{Deliver, OnError, Watch};
-use crate::process::child::Runner;
-use crate::process::signals::{End, Signals};
+use crate::process::child::CommandRunner;
+use crate::process::signals::{Signals, Termination};
 use crate::process::waiting;
 use crate::term::answer::{self, Answer, CommandOutput, Text};
 use crate::term::error::CliError;
@@ -59,13 +59,13 @@ pub(super) struct Taken {
     /// All up to this revision is handled, and the next up to a key.
     pub(super) handled: Option<(u64, Option<Key>)>,
     /// How we end, if this was the last one.
-    pub(super) end: Option<End>,
+    pub(super) end: Option<Termination>,
 }
 
 /// Takes changes, and knows how many more are wanted.
 pub(super) struct Hand<'a> {
     watch: &'a Watch,
-    runner: Option<Runner<'a>>,
+    runner: Option<CommandRunner<'a>>,
     left: Option<u64>,
     /// What comes is taken as a whole, even if it is more than is wanted.
     pub(super) is_whole: bool,
@@ -75,7 +75,7 @@ impl<'a> Hand<'a> {
     pub(super) fn new(watch: &'a Watch, output: &Output) -> Result<Self, CliError> {
         let words = watch.command.as_slice();
         let is_run = !words.is_empty();
-        let runner = is_run.then(|| Runner::new(words, output.voice())).transpose()?;
+        let runner = is_run.then(|| CommandRunner::new(words, output.voice())).transpose()?;
         Ok(Self { watch, runner, left: watch.count, is_whole: false })
     }
 
@@ -116,7 +116,7 @@ impl<'a> Hand<'a> {
             }
             None => {
                 let is_over = self.is_done() && !self.is_whole;
-                let end = is_over.then_some(End::With(Exit::DONE));
+                let end = is_over.then_some(Termination::With(Exit::DONE));
                 Taken { handled: Some((handed.revision, handed.last)), end }
             }
         })
@@ -125,7 +125,7 @@ impl<'a> Hand<'a> {
 
 /// No more is to be handed out.
 struct Stop {
-    end: End,
+    end: Termination,
     /// Whether the change was handled before stopping.
     is_handled: bool,
 }
@@ -133,13 +133,13 @@ struct Stop {
 /// Runs a command for one batch.
 struct Handler<'a> {
     watch: &'a Watch,
-    runner: &'a Runner<'a>,
+    runner: &'a CommandRunner<'a>,
     output: &'a Output,
 }
 
 impl Handler<'_> {
     /// If the watch must stop, returns how, and how many changes were handled.
-    fn handle(&self, batch: Batch) -> Result<Option<(End, usize)>, CliError> {
+    fn handle(&self, batch: Batch) -> Result<Option<(Termination, usize)>, CliError> {
         let revisions: Vec<u64> = batch.events.iter().map(|event| event.revision).collect();
         let all = revisions.len();
         let events = match self.watch.deliver {
@@ -202,14 +202,14 @@ impl Handler<'_> {
             let signal = self.runner.signals.ending();
             let is_done = exit == Exit::DONE;
             if let Some(signal) = signal {
-                let end = if is_done { End::By(signal) } else { End::With(exit) };
+                let end = if is_done { Termination::By(signal) } else { Termination::With(exit) };
                 return Ok(Some(Stop { end, is_handled: is_done }));
             }
             let code = exit.code();
             match self.watch.on_error {
                 OnError::Retry | OnError::Skip | OnError::Stop if is_done => return Ok(None),
                 OnError::Stop => {
-                    return Ok(Some(Stop { end: End::With(exit), is_handled: false }));
+                    return Ok(Some(Stop { end: Termination::With(exit), is_handled: false }));
                 }
                 OnError::Skip => {
                     self.output.note(&format!("the command exited with {code}; skipped"));
@@ -220,7 +220,7 @@ impl Handler<'_> {
                     self.output
                         .note(&format!("the command exited with {code}; retrying in {shown}"));
                     if let Some(signal) = self.rest(pause) {
-                        return Ok(Some(Stop { end: End::By(signal), is_handled: false }));
+                        return Ok(Some(Stop { end: Termination::By(signal), is_handled: false }));
                     }
                     pause = PAUSE_MAX.min(pause * 2);
                 }

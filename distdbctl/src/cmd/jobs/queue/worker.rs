@@ -14,7 +14,7 @@ use crate::cmd::jobs::queue::flags::Take;
 use crate::cmd::jobs::queue::idle_worker::Idle;
 use crate::cmd::jobs::queue::job::Job;
 use crate::cmd::jobs::queue::position::Plan;
-use crate::process::signals::{End, Signals};
+use crate::process::signals::{Signals, Termination};
 use crate::process::{child, waiting};
 use crate::support::change_watcher::Woke;
 use crate::support::locking;
@@ -39,7 +39,7 @@ pub(super) fn take(globals: &Globals, take: &Take, output: &Output) -> Result<Ex
     let end = worker.serve();
     worker.release();
     worker.idle.leave(&mut worker.client);
-    end.map(End::reach)
+    end.map(Termination::reach)
 }
 
 struct Worker<'a> {
@@ -61,7 +61,7 @@ enum Step<'a> {
 }
 
 impl<'a> Worker<'a> {
-    fn serve(&mut self) -> Result<End, CliError> {
+    fn serve(&mut self) -> Result<Termination, CliError> {
         let (take, output, mut when_empty) = (self.take, self.output, None);
         loop {
             let claimed = self.claim();
@@ -71,7 +71,7 @@ impl<'a> Worker<'a> {
                 self.abandon();
             }
             match claimed {
-                Ok(Some(job)) if !take.repeats => return self.work(&job).map(End::With),
+                Ok(Some(job)) if !take.repeats => return self.work(&job).map(Termination::With),
                 Ok(Some(job)) => {
                     let fail = |problem| Output::speaking(output.voice()).fail(&problem);
                     let exit = self.work(&job).unwrap_or_else(fail);
@@ -79,14 +79,14 @@ impl<'a> Worker<'a> {
                     continue;
                 }
                 Ok(None) if take.nonblock && self.signals.ending().is_none() => {
-                    return Ok(End::With(when_empty.unwrap_or(Exit::NO)));
+                    return Ok(Termination::With(when_empty.unwrap_or(Exit::NO)));
                 }
                 Ok(None) => {}
                 Err(problem) if take.nonblock => return Err(problem),
                 Err(problem) => self.idle.bear(problem, output)?,
             }
             if let Woke::Interrupted(signal) = self.idle.wait(self.signals, output)? {
-                return Ok(End::By(signal));
+                return Ok(Termination::By(signal));
             }
         }
     }

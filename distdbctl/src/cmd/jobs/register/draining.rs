@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 
 use crate::cmd::jobs::register::entry::News;
-use crate::process::signals::{Received, Signals};
+use crate::process::signals::{ReceivedSignal, Signals};
 use crate::process::waiting;
 use crate::support::locking::supervised_child::{Charge, Ending};
 
@@ -27,8 +27,8 @@ pub(super) struct Departure {
 enum Stage {
     Serving,
     /// Each with the signal that is held back, and the time at which the stage ends.
-    Leaving(Received, Instant),
-    Draining(Received, Instant),
+    Leaving(ReceivedSignal, Instant),
+    Draining(ReceivedSignal, Instant),
     Stopping,
 }
 
@@ -59,7 +59,7 @@ impl Departure {
     }
 
     /// The next signal that the service is to get now.
-    fn next(&mut self, signals: &Signals) -> Option<Received> {
+    fn next(&mut self, signals: &Signals) -> Option<ReceivedSignal> {
         while let Some(received) = signals.next() {
             let is_reload = received.signal == Signal::SIGHUP && !received.is_from_terminal;
             if !received.is_ending || is_reload || !self.holds_back(received) {
@@ -79,7 +79,7 @@ impl Departure {
     }
 
     /// Takes note of a signal that asks to stop.
-    fn holds_back(&mut self, received: Received) -> bool {
+    fn holds_back(&mut self, received: ReceivedSignal) -> bool {
         let _ = self.tell.send(News::Leaving);
         self.stage = match self.stage {
             // The service has got it, too.

@@ -9,8 +9,8 @@ use std::{io, thread};
 use crate::cmd::jobs::register::entry::News;
 use crate::process::boottime::BootTime;
 use crate::process::child;
-use crate::process::helper::Setup;
-use crate::process::helper::guard::{Deadlines, Settings};
+use crate::process::helper::ChildSetup;
+use crate::process::helper::guard::{GuardSettings, KillDeadlines};
 use crate::term::exit::Exit;
 use crate::term::output::{MessageStyle, Output};
 
@@ -44,9 +44,12 @@ impl Check {
     fn run(&self) -> Result<(), String> {
         let (kill_at, (stdin, stdout)) =
             (BootTime::now() + self.timeout, (io::stdin(), io::stdout()));
-        let deadlines = Deadlines { term_at: kill_at, kill_at };
-        let settings =
-            Settings::new((stdin.as_fd(), stdout.as_fd()), deadlines, Setup::apart(self.voice));
+        let deadlines = KillDeadlines { term_at: kill_at, kill_at };
+        let settings = GuardSettings::new(
+            (stdin.as_fd(), stdout.as_fd()),
+            deadlines,
+            ChildSetup::apart(self.voice),
+        );
         let mut command = settings.command(&child::shell(&self.line));
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         let mut guard = command.spawn().map_err(|error| error.to_string())?;

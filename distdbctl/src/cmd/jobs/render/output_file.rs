@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{self, Path, PathBuf};
 
 use crate::cmd::jobs::render::flags::Render;
-use crate::process::child::{self, Runner};
+use crate::process::child::{self, CommandRunner};
 use crate::term::atomic_file::destination::Destination;
 use crate::term::atomic_file::permissions::{Owner, Rights};
 use crate::term::atomic_file::{Replacement, sync_name, unwritable};
@@ -88,7 +88,7 @@ impl<'a> Target<'a> {
         &mut self,
         text: Vec<u8>,
         mode: u32,
-        runner: &Runner<'_>,
+        runner: &CommandRunner<'_>,
         output: &mut Output,
     ) -> Result<Outcome, CliError> {
         let verdict = match self.kind {
@@ -136,7 +136,7 @@ impl<'a> Target<'a> {
     }
 
     /// Returns the exit code of the reload, if there was one.
-    pub(super) fn reload_if_due(&mut self, runner: &Runner<'_>) -> Result<Exit, CliError> {
+    pub(super) fn reload_if_due(&mut self, runner: &CommandRunner<'_>) -> Result<Exit, CliError> {
         let mark = (self.kind == Kind::File).then(|| mark_of(&self.asked.file));
         let is_due = mark.as_deref().map_or(self.is_reload_due, Path::exists);
         let (Some(line), true) = (&self.asked.reload, is_due) else { return Ok(Exit::DONE) };
@@ -149,7 +149,12 @@ impl<'a> Target<'a> {
     }
 
     /// Returns the exit code of the check.
-    fn replace(&self, text: &[u8], mode: u32, runner: &Runner<'_>) -> Result<Exit, CliError> {
+    fn replace(
+        &self,
+        text: &[u8],
+        mode: u32,
+        runner: &CommandRunner<'_>,
+    ) -> Result<Exit, CliError> {
         let path = &self.asked.file;
         let fits = path.metadata().is_ok_and(|it| it.is_file() && self.asked.rights().hold(&it));
         if fits && fs::read(path).is_ok_and(|old| old == text) {
@@ -167,7 +172,7 @@ impl<'a> Target<'a> {
     fn print(
         &mut self,
         text: &[u8],
-        runner: &Runner<'_>,
+        runner: &CommandRunner<'_>,
         output: &mut Output,
     ) -> Result<Exit, CliError> {
         if self.written.as_deref() == Some(text) {
@@ -202,7 +207,7 @@ impl<'a> Target<'a> {
         Ok(file)
     }
 
-    fn check(&self, new: &mut Replacement, runner: &Runner<'_>) -> Result<Exit, CliError> {
+    fn check(&self, new: &mut Replacement, runner: &CommandRunner<'_>) -> Result<Exit, CliError> {
         let Some(line) = &self.asked.check else { return Ok(Exit::DONE) };
         let Render { template, file, .. } = self.asked;
         let endings = ["j2", "jinja", "jinja2", "tmpl", "tpl", "template", "hbs", "in"];
@@ -229,7 +234,7 @@ impl<'a> Target<'a> {
 }
 
 /// Runs a line of the shell with `DISTDB_FILE`.
-fn run(line: &str, file: &Path, runner: &Runner<'_>) -> Result<Exit, CliError> {
+fn run(line: &str, file: &Path, runner: &CommandRunner<'_>) -> Result<Exit, CliError> {
     // To nginx, for one, a relative path begins in its own directory.
     let absolute = path::absolute(file).ok().filter(|_| file != Path::new("-"));
     let variables = [("DISTDB_FILE", absolute.as_deref().unwrap_or(file))];

@@ -5,7 +5,7 @@ use std::thread;
 
 use super::*;
 use crate::term::flags::Freshness;
-use crate::tools::bench::flags::{Bench, Operation};
+use crate::tools::bench::flags::{BenchArgs, BenchOperation};
 
 /// Answers so many lines, and is gone.
 fn mortal(path: &Path, answers: usize, answer: &'static str) {
@@ -28,15 +28,15 @@ fn mortal(path: &Path, answers: usize, answer: &'static str) {
     });
 }
 
-fn run(sockets: Vec<PathBuf>, duration: Duration) -> Tally {
-    let mut engine = Engine::connect(
+fn run(sockets: Vec<PathBuf>, duration: Duration) -> BenchStats {
+    let mut engine = BenchEngine::connect(
         sockets,
         1,
         &Globals { timeout: Duration::from_secs(5), ..Globals::default() },
     )
     .unwrap();
-    let bench = Bench {
-        op: Operation::Put,
+    let bench = BenchArgs {
+        op: BenchOperation::Put,
         clients: 1,
         duration,
         value_size: 5,
@@ -50,8 +50,8 @@ fn run(sockets: Vec<PathBuf>, duration: Duration) -> Tally {
     };
     let timeout = Duration::from_secs(5);
     let end = Some(Instant::now() + duration);
-    let limits = Limits { end, timeout, applied: Applied::Unknown };
-    engine.run(&mut Load::random(&bench), &limits, |_, _| ()).unwrap()
+    let limits = BenchLimits { end, timeout, applied: Applied::Unknown };
+    engine.run(&mut BenchWorkload::random(&bench), &limits, |_, _| ()).unwrap()
 }
 
 /// Long enough for a few requests on a busy machine.
@@ -67,11 +67,11 @@ fn a_client_whose_node_dies_goes_to_the_next() {
     let sockets = ["a", "b"].map(|name| dir.path().join(name)).to_vec();
     mortal(&sockets[0], 3, YES);
     mortal(&sockets[1], usize::MAX, YES);
-    let tally = run(sockets, RUN_TIME);
-    assert!(tally.successes > 3, "{tally:?}");
-    assert_eq!(tally.failures.get("disconnected"), Some(&1));
-    assert_eq!(tally.unknown, 1);
-    assert!(tally.longest_gap >= REST);
+    let stats = run(sockets, RUN_TIME);
+    assert!(stats.successes > 3, "{stats:?}");
+    assert_eq!(stats.failures.get("disconnected"), Some(&1));
+    assert_eq!(stats.unknown, 1);
+    assert!(stats.longest_gap >= REST);
 }
 
 #[test]
@@ -79,9 +79,9 @@ fn a_run_without_any_node_left_ends_in_time() {
     let dir = tempfile::tempdir().unwrap();
     let sockets = vec![dir.path().join("a")];
     mortal(&sockets[0], 3, YES);
-    let tally = run(sockets, RUN_TIME);
-    assert_eq!(tally.successes, 3);
-    assert!(tally.longest_gap >= Duration::from_millis(100), "{tally:?}");
+    let stats = run(sockets, RUN_TIME);
+    assert_eq!(stats.successes, 3);
+    assert!(stats.longest_gap >= Duration::from_millis(100), "{stats:?}");
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn a_failure_is_counted_and_does_not_end_the_run() {
     let dir = tempfile::tempdir().unwrap();
     let sockets = vec![dir.path().join("a")];
     mortal(&sockets[0], usize::MAX, NO_LEADER);
-    let tally = run(sockets, RUN_TIME);
-    assert_eq!((tally.successes, tally.unknown), (0, 0));
-    assert!(tally.failures["no_leader"] > 1, "{tally:?}");
+    let stats = run(sockets, RUN_TIME);
+    assert_eq!((stats.successes, stats.unknown), (0, 0));
+    assert!(stats.failures["no_leader"] > 1, "{stats:?}");
 }

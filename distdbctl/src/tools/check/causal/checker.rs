@@ -16,23 +16,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use common::key::Key;
 
-use crate::tools::check::converge::{self, State};
+use crate::tools::check::converge::{self, NodeContents};
 use crate::tools::check::report::Violation;
 
-use super::{Deed, Event};
+use super::{SessionEvent, SessionOperation};
 
 /// How many events of each client are in a past, counted from its first.
-type Past = Vec<usize>;
+type CausalPast = Vec<usize>;
 
 /// Events are identified by their index in `events`.
-pub(super) struct Judge<'a> {
+pub(super) struct CausalChecker<'a> {
     names: &'a [String],
     /// In the order in which they can be judged: writes when they were asked for, reads when they
     /// were answered.
-    events: Vec<Event>,
+    events: Vec<SessionEvent>,
     /// Each event's position among those of its client.
     numbers: Vec<usize>,
-    pasts: Vec<Past>,
+    pasts: Vec<CausalPast>,
     /// Who wrote a value of a key.
     writers: BTreeMap<(Key, String), usize>,
     /// The acknowledged writes of each key and client.
@@ -41,12 +41,15 @@ pub(super) struct Judge<'a> {
     successors: BTreeMap<usize, Vec<usize>>,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> CausalChecker<'a> {
     /// Judges all reads.
-    pub(super) fn of(names: &'a [String], mut events: Vec<Event>) -> Result<Self, Violation> {
-        events.sort_by_key(|event| match event.deed {
-            Deed::Read(_) => (event.returned.unwrap_or_default(), 1),
-            Deed::Write { .. } => (event.invoked, 0),
+    pub(super) fn of(
+        names: &'a [String],
+        mut events: Vec<SessionEvent>,
+    ) -> Result<Self, Violation> {
+        events.sort_by_key(|event| match event.operation {
+            SessionOperation::Read(_) => (event.returned.unwrap_or_default(), 1),
+            SessionOperation::Write { .. } => (event.invoked, 0),
         });
         let mut judge = Self {
             names,
@@ -73,13 +76,13 @@ impl<'a> Judge<'a> {
 
     fn note_writes(&mut self) {
         for (at, event) in self.events.iter().enumerate() {
-            if let Deed::Write { value: Some(value), .. } = &event.deed {
+            if let SessionOperation::Write { value: Some(value), .. } = &event.operation {
                 self.writers.insert((event.key.clone(), value.clone()), at);
             }
         }
         let clients = self.events.iter().map(|event| event.client + 1).max().unwrap_or(0);
         for (at, event) in self.events.iter().enumerate() {
-            let Deed::Write { seen, .. } = &event.deed else { continue };
+            let SessionOperation::Write { seen, .. } = &event.operation else { continue };
             for value in seen {
                 if let Some(writer) = self.writers.get(&(event.key.clone(), value.clone())) {
                     self.successors.entry(*writer).or_default().push(at);
@@ -93,7 +96,7 @@ impl<'a> Judge<'a> {
     }
 
     /// What its session knows once an event is over. What was not acknowledged may not be there.
-    fn past_after(&self, at: usize) -> Past {
+    fn past_after(&self, at: usize) -> CausalPast {
         let event = &self.events[at];
         let mut past = self.pasts[at].clone();
         past[event.client] = self.numbers[at];
@@ -109,7 +112,8 @@ impl<'a> Judge<'a> {
 
     /// Who wrote what a read shows.
     fn shown(&self, at: usize) -> Vec<usize> {
-        let Event { key, deed: Deed::Read(values), .. } = &self.events[at] else {
+        let SessionEvent { key, operation: SessionOperation::Read(values), .. } = &self.events[at]
+        else {
             return Vec::new();
         };
         let writer = |value: &String| self.writers.get(&(key.clone(), value.clone())).copied();
@@ -118,7 +122,7 @@ impl<'a> Judge<'a> {
 
     fn judge(&self, at: usize) -> Result<(), Violation> {
         let event = &self.events[at];
-        let Deed::Read(values) = &event.deed else { return Ok(()) };
+        let SessionOperation::Read(values) = &event.operation else { return Ok(()) };
         let shown: BTreeSet<usize> = self.shown(at).into_iter().collect();
         if shown.len() < values.len() || shown.iter().any(|writer| *writer >= at) {
             let what = format!("{} saw a value that nobody had written", self.who(at));
@@ -148,7 +152,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Judges what all nodes hold in the end.
-    pub(super) fn judge_last(&self, state: &State) -> Result<(), Violation> {
+    pub(super) fn judge_last(&self, state: &NodeContents) -> Result<(), Violation> {
         for key in self.acknowledged.keys() {
             let values = state.get(key).map(converge::values).unwrap_or_default();
             let writer = |value: &String| self.writers.get(&(key.clone(), value.clone()));
@@ -171,7 +175,12 @@ impl<'a> Judge<'a> {
     }
 
     /// An acknowledged write (in `past`, if given) that is neither shown nor replaced.
-    fn missing(&self, key: &Key, shown: &BTreeSet<usize>, past: Option<&Past>) -> Option<usize> {
+    fn missing(
+        &self,
+        key: &Key,
+        shown: &BTreeSet<usize>,
+        past: Option<&CausalPast>,
+    ) -> Option<usize> {
         let of_key = self.acknowledged.get(key)?;
         let mut due = of_key.iter().enumerate().flat_map(|(client, writes)| {
             // Earlier ones of a client are behind its latest, which has seen what became of them.
@@ -193,7 +202,8 @@ impl<'a> Judge<'a> {
     fn is_accounted(&self, write: usize, shown: &BTreeSet<usize>) -> bool {
         let (mut open, mut met) = (vec![write], BTreeSet::new());
         while let Some(write) = open.pop() {
-            let is_removal = matches!(self.events[write].deed, Deed::Write { value: None, .. });
+            let is_removal =
+                matches!(self.events[write].operation, SessionOperation::Write { value: None, .. });
             if is_removal || shown.contains(&write) {
                 return true;
             }
@@ -205,7 +215,7 @@ impl<'a> Judge<'a> {
     }
 
     /// A write of the past that took the place of `write`.
-    fn replaced_by(&self, write: usize, past: &Past) -> Option<usize> {
+    fn replaced_by(&self, write: usize, past: &CausalPast) -> Option<usize> {
         let successors = self.successors.get(&write).into_iter().flatten().copied();
         let mut past_ones = successors.filter(|after| {
             let event = &self.events[*after];
@@ -241,10 +251,12 @@ impl<'a> Judge<'a> {
 
     fn name(&self, at: usize) -> String {
         let event = &self.events[at];
-        match &event.deed {
-            Deed::Write { value: Some(value), .. } => value.clone(),
-            Deed::Write { value: None, .. } => format!("the deletion by client {}", event.client),
-            Deed::Read(_) => format!("a read by client {}", event.client),
+        match &event.operation {
+            SessionOperation::Write { value: Some(value), .. } => value.clone(),
+            SessionOperation::Write { value: None, .. } => {
+                format!("the deletion by client {}", event.client)
+            }
+            SessionOperation::Read(_) => format!("a read by client {}", event.client),
         }
     }
 
@@ -264,27 +276,34 @@ mod tests {
     use super::*;
 
     /// A client's deeds, one after the other; each has its moment for itself.
-    struct Story(Vec<Event>);
+    struct HistoryBuilder(Vec<SessionEvent>);
 
-    impl Story {
-        fn tell(mut self, client: usize, name: &str, deed: Deed) -> Self {
+    impl HistoryBuilder {
+        fn push(mut self, client: usize, name: &str, operation: SessionOperation) -> Self {
             let now = Duration::from_millis(10 * (self.0.len() as u64 + 1));
             let (key, returned) = (key(name), Some(now + Duration::from_millis(5)));
-            self.0.push(Event { client, node: client, key, invoked: now, returned, deed });
+            self.0.push(SessionEvent {
+                client,
+                node: client,
+                key,
+                invoked: now,
+                returned,
+                operation,
+            });
             self
         }
 
         fn get(self, client: usize, name: &str, values: &[&str]) -> Self {
-            self.tell(client, name, Deed::Read(owned(values)))
+            self.push(client, name, SessionOperation::Read(owned(values)))
         }
 
         fn put(self, client: usize, name: &str, value: &str, seen: &[&str]) -> Self {
             let (value, seen) = (Some(value.to_owned()), owned(seen));
-            self.tell(client, name, Deed::Write { value, seen })
+            self.push(client, name, SessionOperation::Write { value, seen })
         }
 
         fn delete(self, client: usize, name: &str, seen: &[&str]) -> Self {
-            self.tell(client, name, Deed::Write { value: None, seen: owned(seen) })
+            self.push(client, name, SessionOperation::Write { value: None, seen: owned(seen) })
         }
 
         fn unanswered(mut self) -> Self {
@@ -296,7 +315,8 @@ mod tests {
             let names: Vec<_> = (0..4).map(|node| format!("node{node}")).collect();
             let value = |value: &str| serde_json::json!({ "value": value });
             let state = last.iter().map(|(name, held)| (key(name), value(held))).collect();
-            let judged = Judge::of(&names, self.0).and_then(|judge| judge.judge_last(&state));
+            let judged =
+                CausalChecker::of(&names, self.0).and_then(|judge| judge.judge_last(&state));
             judged.map_err(|violation| violation.property)
         }
     }
@@ -313,7 +333,8 @@ mod tests {
 
     #[test]
     fn what_may_be_is_accepted() {
-        let story = Story(Vec::new()).put(0, "x", "a", &[]).get(1, "x", &[]).get(1, "x", &["a"]);
+        let story =
+            HistoryBuilder(Vec::new()).put(0, "x", "a", &[]).get(1, "x", &[]).get(1, "x", &["a"]);
         let story = story.put(1, "x", "b", &["a"]).put(2, "x", "c", &["a"]);
         let story = story.get(0, "x", &["b", "c"]).put(0, "x", "d", &["b", "c"]);
         assert_eq!(story.get(0, "x", &["d"]).judged(&[("x", "d")]), Ok(()));
@@ -321,13 +342,13 @@ mod tests {
 
     #[test]
     fn a_session_reads_its_own_writes() {
-        let story = Story(Vec::new()).put(0, "x", "a", &[]);
+        let story = HistoryBuilder(Vec::new()).put(0, "x", "a", &[]);
         assert_eq!(story.get(0, "x", &[]).judged(&[("x", "a")]), ORDER);
     }
 
     #[test]
     fn reads_of_a_session_do_not_go_back() {
-        let story = || Story(Vec::new()).put(0, "x", "a", &[]).put(0, "x", "b", &["a"]);
+        let story = || HistoryBuilder(Vec::new()).put(0, "x", "a", &[]).put(0, "x", "b", &["a"]);
         let back = story().get(1, "x", &["b"]).get(1, "x", &["a"]);
         assert_eq!(back.judged(&[("x", "b")]), ORDER);
         let forth = story().get(1, "x", &["a"]).get(1, "x", &["b"]);
@@ -337,7 +358,7 @@ mod tests {
     /// The effect is of another key, and the cause of another session.
     #[test]
     fn causes_are_seen_before_their_effects() {
-        let story = Story(Vec::new()).put(0, "x", "cause", &[]).get(1, "x", &["cause"]);
+        let story = HistoryBuilder(Vec::new()).put(0, "x", "cause", &[]).get(1, "x", &["cause"]);
         let story = story.put(1, "y", "effect", &[]).get(2, "y", &["effect"]);
         let last = [("x", "cause"), ("y", "effect")];
         assert_eq!(story.get(2, "x", &[]).judged(&last), ORDER);
@@ -345,15 +366,15 @@ mod tests {
 
     #[test]
     fn what_was_replaced_does_not_come_back() {
-        let story = Story(Vec::new()).put(0, "x", "a", &[]).delete(0, "x", &["a"]);
+        let story = HistoryBuilder(Vec::new()).put(0, "x", "a", &[]).delete(0, "x", &["a"]);
         assert_eq!(story.get(0, "x", &["a"]).judged(&[]), ORDER);
-        let story = Story(Vec::new()).put(0, "x", "a", &[]).put(0, "x", "b", &["a"]);
+        let story = HistoryBuilder(Vec::new()).put(0, "x", "a", &[]).put(0, "x", "b", &["a"]);
         assert_eq!(story.get(0, "x", &["a", "b"]).judged(&[("x", "b")]), ORDER);
     }
 
     #[test]
     fn no_acknowledged_write_is_lost() {
-        let story = || Story(Vec::new()).put(0, "x", "a", &[]);
+        let story = || HistoryBuilder(Vec::new()).put(0, "x", "a", &[]);
         assert_eq!(story().judged(&[]), Err("no acknowledged write is lost"));
         assert_eq!(story().unanswered().judged(&[]), Ok(()));
         // It has not seen the other, so it can't have taken its place.
@@ -363,9 +384,9 @@ mod tests {
 
     #[test]
     fn nothing_is_invented() {
-        let story = Story(Vec::new()).get(0, "x", &["a"]);
+        let story = HistoryBuilder(Vec::new()).get(0, "x", &["a"]);
         assert_eq!(story.judged(&[]), Err("nothing invented"));
-        let story = Story(Vec::new()).get(0, "x", &["a"]).put(1, "x", "a", &[]);
+        let story = HistoryBuilder(Vec::new()).get(0, "x", &["a"]).put(1, "x", "a", &[]);
         assert_eq!(story.judged(&[]), Err("nothing invented"));
     }
 }

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::key::Key;
 
 use crate::tools::check::report::Violation;
-use crate::tools::check::writer::Write;
+use crate::tools::check::writer::RecordedWrite;
 
-use super::{Line, Told};
+use super::{DeliveredEvents, DeliveredLine};
 
 /// What watches may and must deliver.
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(super) struct KnownWrites {
     /// By revision, those that were answered.
     made: BTreeMap<u64, (Key, Option<String>)>,
     /// Values that may have been stored.
@@ -20,10 +20,10 @@ pub(super) struct Known {
     unknown_deletes: BTreeSet<Key>,
 }
 
-impl Known {
-    pub(super) fn of(writes: &[Write]) -> Self {
+impl KnownWrites {
+    pub(super) fn of(writes: &[RecordedWrite]) -> Self {
         let mut known = Self::default();
-        for Write { revision, key, value } in writes {
+        for RecordedWrite { revision, key, value } in writes {
             match (revision, value) {
                 (Some(revision), value) => {
                     known.made.insert(*revision, (key.clone(), value.clone()));
@@ -53,27 +53,27 @@ impl Known {
 
 pub(super) fn judge(
     names: &[String],
-    known: &Known,
-    told: &[Told],
+    known: &KnownWrites,
+    delivered: &[DeliveredEvents],
     last: u64,
 ) -> Result<(), Violation> {
-    for (watch, told) in told.iter().enumerate() {
+    for (watch, delivered) in delivered.iter().enumerate() {
         let wrong = |what: String| Violation {
             property: "watches",
             what: format!("the watch started on {} {what}", names[watch]),
             ..Violation::default()
         };
-        judge_one(names, known, &told.lines, last).map_err(wrong)?;
+        judge_one(names, known, &delivered.lines, last).map_err(wrong)?;
     }
     // What one tells of an unknown outcome, all must tell.
-    let changes = |told: &Told| -> BTreeSet<u64> {
-        let changes = told.lines.iter().filter_map(|line| match line {
-            Line::Change { revision, .. } => Some(*revision),
-            Line::Progress { .. } => None,
+    let changes = |delivered: &DeliveredEvents| -> BTreeSet<u64> {
+        let changes = delivered.lines.iter().filter_map(|line| match line {
+            DeliveredLine::Change { revision, .. } => Some(*revision),
+            DeliveredLine::Progress { .. } => None,
         });
         changes.collect()
     };
-    let sets: Vec<_> = told.iter().map(changes).collect();
+    let sets: Vec<_> = delivered.iter().map(changes).collect();
     for (watch, set) in sets.iter().enumerate().skip(1) {
         if let Some(revision) = set.symmetric_difference(&sets[0]).next() {
             let (one, other) = (&names[0], &names[watch]);
@@ -87,13 +87,18 @@ pub(super) fn judge(
     Ok(())
 }
 
-fn judge_one(names: &[String], known: &Known, lines: &[Line], last: u64) -> Result<(), String> {
+fn judge_one(
+    names: &[String],
+    known: &KnownWrites,
+    lines: &[DeliveredLine],
+    last: u64,
+) -> Result<(), String> {
     let name = |node: &usize| &names[*node];
     let mut due = known.made.keys().copied().peekable();
     let (mut before, mut promised) = (0, 0);
     for line in lines {
         match line {
-            Line::Change { revision, node, key, value } => {
+            DeliveredLine::Change { revision, node, key, value } => {
                 let shown = value.as_deref().unwrap_or("deleted");
                 let at = format!("revision {revision} ({key} {shown}), at {}", name(node));
                 if *revision <= before {
@@ -111,7 +116,7 @@ fn judge_one(names: &[String], known: &Known, lines: &[Line], last: u64) -> Resu
                 due.next_if_eq(revision);
                 before = *revision;
             }
-            Line::Progress { revision, node } => {
+            DeliveredLine::Progress { revision, node } => {
                 if let Some(missed) = due.next_if(|due| due <= revision) {
                     let at = format!("progress mark {revision} at {}", name(node));
                     return Err(format!("delivered the {at} before revision {missed}"));
@@ -136,32 +141,35 @@ mod tests {
         Key::try_from("k").expect("a key")
     }
 
-    fn change(revision: u64, value: &str) -> Line {
-        Line::Change { revision, node: 0, key: key(), value: Some(value.to_owned()) }
+    fn change(revision: u64, value: &str) -> DeliveredLine {
+        DeliveredLine::Change { revision, node: 0, key: key(), value: Some(value.to_owned()) }
     }
 
-    fn mark(revision: u64) -> Line {
-        Line::Progress { revision, node: 0 }
+    fn mark(revision: u64) -> DeliveredLine {
+        DeliveredLine::Progress { revision, node: 0 }
     }
 
     /// Three puts, and one between them of which nobody knows, as two watches tell them.
-    fn judged(one: Vec<Line>, other: Vec<Line>) -> Result<(), String> {
-        let write =
-            |revision, value: &str| Write { revision, key: key(), value: Some(value.to_owned()) };
+    fn judged(one: Vec<DeliveredLine>, other: Vec<DeliveredLine>) -> Result<(), String> {
+        let write = |revision, value: &str| RecordedWrite {
+            revision,
+            key: key(),
+            value: Some(value.to_owned()),
+        };
         let writes =
             [write(Some(1), "a"), write(Some(2), "b"), write(None, "x"), write(Some(4), "c")];
-        let told = [one, other].map(|lines| Told { lines });
+        let delivered = [one, other].map(|lines| DeliveredEvents { lines });
         let names = ["node1".to_owned(), "node2".to_owned()];
-        judge(&names, &Known::of(&writes), &told, 4).map_err(|violation| violation.what)
+        judge(&names, &KnownWrites::of(&writes), &delivered, 4).map_err(|violation| violation.what)
     }
 
-    fn all() -> Vec<Line> {
+    fn all() -> Vec<DeliveredLine> {
         vec![change(1, "a"), mark(1), change(2, "b"), mark(2), change(4, "c"), mark(9)]
     }
 
-    fn refused(lines: Vec<Line>, why: &str) {
-        let told = judged(all(), lines).expect_err(why);
-        assert!(told.contains(why), "{told}");
+    fn refused(lines: Vec<DeliveredLine>, why: &str) {
+        let delivered = judged(all(), lines).expect_err(why);
+        assert!(delivered.contains(why), "{delivered}");
     }
 
     #[test]
