@@ -70,7 +70,7 @@ impl<'a> CommandRunner<'a> {
         self.run_instead(self.words, variables, input)
     }
 
-    /// The same for another command, with the same signals.
+    /// Runs another command once, with this runner's signals.
     pub(crate) fn run_instead(
         &self,
         words: &[OsString],

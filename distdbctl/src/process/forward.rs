@@ -24,7 +24,7 @@ impl ForwardedSignal {
     /// What to forward, if anything. `running` is the command, unless the signal may be older.
     pub(crate) fn of(received: ReceivedSignal, running: Option<Pid>) -> Option<Self> {
         let ReceivedSignal { signal, is_from_terminal, .. } = received;
-        // Of a hangup, the terminal tells only the leader of its session.
+        // The terminal sends SIGHUP only to the leader of its session.
         let is_only_ours = signal == Signal::SIGHUP && getsid(None) == Ok(getpid());
         let is_beside_us = running.is_some_and(|it| getpgid(Some(it)) == Ok(getpgrp()));
         if signal == Signal::SIGCHLD || is_from_terminal && is_beside_us && !is_only_ours {

@@ -123,7 +123,7 @@ impl LaunchSpec {
             take_over(gate, OpenOptions::new().read(true))?.read_to_end(&mut Vec::new())?;
         }
         if getppid() != Pid::from_raw(self.parent) {
-            // It died before it could be told.
+            // The parent died before the death signal was set.
             return Err(Errno::ESRCH.into());
         }
         let unblocked = self.setup.unblocked.iter().map(|number| Signal::try_from(*number));

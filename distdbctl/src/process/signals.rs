@@ -30,7 +30,7 @@ static INHERITED: LazyLock<SigSet> =
 #[derive(Debug)]
 pub(crate) struct Signals {
     fd: SignalFd,
-    /// Those that our caller has ignored or blocked, as nohup(1) does. They don't end us.
+    /// The signals that our caller has ignored or blocked, as nohup(1) does. They don't end us.
     muted: SigSet,
     seen: Mutex<SeenSignals>,
 }
@@ -49,7 +49,7 @@ struct SeenSignals {
 }
 
 impl SeenSignals {
-    /// Whether a SIGHUP from `sender` is the shell's, which tells its jobs of a closed terminal.
+    /// Whether a SIGHUP from `sender` is the shell's, which notifies its jobs of a closed terminal.
     fn is_relayed_hangup(&self, sender: u32) -> bool {
         let is_leader = getsid(None).is_ok_and(|it| u32::try_from(it.as_raw()) == Ok(sender));
         is_leader && self.had_terminal && !terminal::exists()
@@ -62,7 +62,7 @@ pub(crate) struct ReceivedSignal {
     pub(crate) signal: Signal,
     /// Whether it is a key such as Ctrl-C, or a hangup of the terminal, and not from a process.
     pub(crate) is_from_terminal: bool,
-    /// Whether it asks us to end.
+    /// Whether the signal terminates this process.
     pub(crate) is_ending: bool,
 }
 
@@ -110,7 +110,7 @@ impl Signals {
         self.seen().ending.first().copied()
     }
 
-    /// From now on, SIGHUP from a process neither terminates nor is forwarded. It asks to read a
+    /// From now on, SIGHUP from a process neither terminates nor is forwarded. It means to read a
     /// file again, unless the shell sends it because the terminal is gone.
     pub(crate) fn keep_hangups(&self) {
         let mut seen = self.seen();

@@ -15,7 +15,7 @@ pub(crate) fn until_readable<'a>(fds: impl IntoIterator<Item = BorrowedFd<'a>>) 
     until_readable_by(fds, None);
 }
 
-/// The same, until `deadline` at the latest.
+/// Waits until one of `fds` can be read or has ended, but not beyond `deadline`.
 pub(crate) fn until_readable_by<'a>(
     fds: impl IntoIterator<Item = BorrowedFd<'a>>,
     deadline: Option<Instant>,
@@ -25,13 +25,13 @@ pub(crate) fn until_readable_by<'a>(
     let _ = poll(&mut watched, poll_timeout(deadline));
 }
 
-/// The same, for as long as somebody reads our output.
+/// Waits as [`until_readable_by`] does, but fails once nobody reads our output.
 pub(crate) fn for_reader(
     fds: &[BorrowedFd<'_>],
     deadline: Option<Instant>,
 ) -> Result<(), CliError> {
     let stdout = io::stdout();
-    // Without a wish, `poll` still tells that the other end of a pipe is gone.
+    // Even without requested events, `poll` reports that the other end of a pipe is gone.
     let output = PollFd::new(stdout.as_fd(), PollFlags::empty());
     let others = fds.iter().copied().map(readable);
     let mut watched: Vec<PollFd<'_>> = [output].into_iter().chain(others).collect();

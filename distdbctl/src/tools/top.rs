@@ -193,7 +193,7 @@ struct InspectReply {
 struct ClusterSample {
     /// The report of the node that we are connected to.
     own: NodeReport,
-    /// Those of all members that answered, now and the time before.
+    /// The reports of all members that answered, now and the time before.
     reports: BTreeMap<NodeName, NodeReport>,
     before: BTreeMap<NodeName, NodeReport>,
 }
@@ -201,7 +201,7 @@ struct ClusterSample {
 /// Where the reports come from.
 struct ReportFetcher {
     client: Client,
-    /// A connection for each other member, so that all are asked at once.
+    /// A connection for each other member, so that all are queried at once.
     others: BTreeMap<NodeName, Client>,
     before: BTreeMap<NodeName, NodeReport>,
 }

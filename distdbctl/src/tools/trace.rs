@@ -88,7 +88,7 @@ fn cells(event: &TraceEvent, what: Vec<String>) -> Vec<Vec<u8>> {
     when.into_iter().chain(what).map(String::into_bytes).collect()
 }
 
-/// Those that nodes tell. Tells as well whether all have answered.
+/// The events that the nodes report, and whether all nodes have answered.
 fn of_nodes(
     globals: &Globals,
     trace: &TraceArgs,
@@ -121,7 +121,7 @@ fn unreadable() -> CliError {
     CliError::new(OwnCode::Protocol, "the node sent an event that this distdbctl can't parse")
 }
 
-/// Those that `distdbd --trace` has written, or this command with `--output json`.
+/// The events that `distdbd --trace` has written, or this command with `--output json`.
 fn of_files(files: &[PathBuf]) -> Result<Vec<TraceEvent>, CliError> {
     let mut events = Vec::new();
     for file in files {

@@ -31,7 +31,7 @@ pub(crate) fn end(kill_at: BootTime) {
     kill_except(&[]);
 }
 
-/// Those that exist now. Without children, this does not read /proc.
+/// The descendants that exist now. Without children, this does not read /proc.
 pub(crate) fn present() -> Vec<Pid> {
     let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
     if waitid(Id::All, flags) == Err(Errno::ECHILD) { Vec::new() } else { of(getpid()) }

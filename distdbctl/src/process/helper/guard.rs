@@ -59,9 +59,9 @@ const GRACE: Duration = Duration::from_secs(1);
 /// Until when a command may run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KillDeadlines {
-    /// Then it is asked to end.
+    /// When the command gets SIGTERM.
     pub(crate) term_at: BootTime,
-    /// Then it is killed.
+    /// When the command gets SIGKILL.
     pub(crate) kill_at: BootTime,
 }
 
@@ -92,7 +92,7 @@ impl GuardSettings {
     }
 }
 
-/// What the holder says, a line each.
+/// A message from the holder to the guard, on one line.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum GuardOrder {
@@ -103,15 +103,15 @@ pub(crate) enum GuardOrder {
     Begin,
 }
 
-/// What the guard says, a line each.
+/// A message from the guard to the holder, on one line.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum GuardReport {
     /// The process of the command exists, with this pid.
     Started(i32),
-    /// It has ended, and all that descend from it.
+    /// The command and all its descendants have ended.
     Ended {
-        /// Its exit code.
+        /// The command's exit code.
         code: u8,
         /// Whether the guard has ended it.
         is_late: bool,
@@ -144,7 +144,7 @@ struct CommandGuard {
     command: LaunchedChild,
     may_begin: bool,
     style: MessageStyle,
-    /// Whether the command was asked to end because its time was over.
+    /// Whether the command was terminated because its time was over.
     is_late: bool,
 }
 
@@ -295,7 +295,7 @@ impl CommandGuard {
     fn report(&mut self, report: &GuardReport) {
         let mut line = serde_json::to_vec(report).expect("numbers serialize");
         line.push(b'\n');
-        // Where nobody reads it, the end of the orders tells soon.
+        // If nobody reads it, the pipe of the orders will end soon, too.
         let _ = self.reports.write_all(&line);
     }
 }

@@ -47,7 +47,7 @@ pub(super) struct BenchEngine {
 /// A client, which has one request outstanding.
 #[derive(Debug)]
 struct BenchClient {
-    /// Which of the sockets it is connected to, or tries next.
+    /// The index of the socket that the client is connected to, or tries next.
     socket: usize,
     connection: Option<Counting>,
     request: Vec<u8>,
@@ -162,7 +162,7 @@ impl BenchEngine {
         }
     }
 
-    /// Lets a client ask what comes next, or end.
+    /// Lets a client send its next request, or end.
     fn begin(&mut self, at: usize, now: Instant, run: &mut BenchRun<'_>) -> Result<(), CliError> {
         let client = &mut self.clients[at];
         if run.is_over(now) || !run.load.next(&mut client.request) {

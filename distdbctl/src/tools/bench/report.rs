@@ -21,7 +21,7 @@ pub(super) struct BenchReport {
     /// With those that failed.
     requests: u64,
     failures: u64,
-    /// The same by code.
+    /// The failures by error code.
     failed: BTreeMap<String, u64>,
     /// Writes among them that may have been applied.
     unknown: u64,

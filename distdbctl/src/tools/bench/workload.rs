@@ -102,7 +102,7 @@ impl BenchWorkload {
     }
 }
 
-/// What a client of the benchmark asks of a key, or from it on.
+/// The benchmark's request for a key, or for the range that begins there.
 fn request(op: BenchOperation, bench: &BenchArgs, key: Key) -> Request {
     let read = bench.freshness.read();
     match op {

@@ -15,7 +15,7 @@ pub(super) struct DiagramOperation {
     pub(super) client: usize,
     pub(super) node: String,
     pub(super) key: String,
-    /// What was asked.
+    /// The request, in words.
     pub(super) asked: String,
     pub(super) invoked_ms: f64,
     /// None where nothing was heard.
@@ -81,7 +81,7 @@ pub(super) fn draw(operations: &[DiagramOperation]) -> String {
         let returned = shown.returned_ms;
         moments.extend(returned.map(|at_ms| DiagramPoint { at_ms, is_return: true, shown }));
     }
-    // At one time, invocations first: what touches is concurrent.
+    // At one time, invocations first: operations that share a moment are concurrent.
     moments.sort_by(|one, other| {
         one.at_ms.total_cmp(&other.at_ms).then(one.is_return.cmp(&other.is_return))
     });

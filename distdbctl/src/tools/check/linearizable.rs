@@ -113,7 +113,7 @@ fn counts(history: &History) -> OutcomeCounts {
     counts
 }
 
-/// Which node a client has asked at that time.
+/// The node that got each request, by client and time of invocation.
 type NodeByInvocation = BTreeMap<(usize, Duration), usize>;
 
 /// The recorded history.

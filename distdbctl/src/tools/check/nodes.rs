@@ -19,7 +19,7 @@ use crate::term::error::{CliError, Code, OwnCode};
 use crate::term::flags::Globals;
 use crate::term::output::Output;
 
-/// A node that is asked.
+/// A node of the cluster under test.
 #[derive(Debug)]
 pub(super) struct CheckedNode {
     pub(super) name: NodeName,
@@ -30,7 +30,7 @@ pub(super) struct CheckedNode {
     pub(super) has_faults: bool,
 }
 
-/// Those that are named, or else all that answer in the runtime directory.
+/// The nodes that are named, or else all that answer in the runtime directory.
 pub(super) fn find(globals: &Globals, output: &Output) -> Result<Vec<CheckedNode>, CliError> {
     let mut nodes = Vec::new();
     let mut clusters = Vec::new();
@@ -79,11 +79,10 @@ impl CheckedNode {
 /// What is known of a request.
 #[derive(Debug)]
 pub(super) enum RequestOutcome<R> {
-    /// It was answered.
     Answered(Header, R),
-    /// It surely took no effect.
+    /// The request surely took no effect.
     Refused(CliError),
-    /// It may have taken effect, or may still do so.
+    /// The request may have taken effect, or may still do so.
     Unknown,
 }
 
@@ -106,7 +105,7 @@ impl<R> RequestOutcome<R> {
     }
 }
 
-/// A client for each node. Nothing is asked twice.
+/// A client for each node. No request is retried.
 #[derive(Debug)]
 pub(super) struct NodeClients {
     clients: Vec<Client>,
@@ -117,7 +116,7 @@ impl NodeClients {
         Self { clients: nodes.iter().map(|node| node.client(timeout)).collect() }
     }
 
-    /// Asks one node.
+    /// Sends a request to one node.
     pub(super) fn send<R: DeserializeOwned>(
         &mut self,
         node: usize,
@@ -134,7 +133,7 @@ fn classify<R: DeserializeOwned>(
     is_write: bool,
 ) -> RequestOutcome<R> {
     match line.and_then(|line| decode::reply(&line)) {
-        Ok(reply) => RequestOutcome::Answered(reply.header, reply.result.expect("it is good news")),
+        Ok(reply) => RequestOutcome::Answered(reply.header, reply.result.expect("a successful reply has a result")),
         Err(error) if is_write && !is_surely_not_applied(&error) => RequestOutcome::Unknown,
         Err(error) => RequestOutcome::Refused(error),
     }

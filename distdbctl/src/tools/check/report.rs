@@ -26,7 +26,7 @@ pub(super) struct CheckFindings {
 /// A run with fewer answers is inconclusive.
 const ANSWERS_MIN: u64 = 20;
 
-/// What is to be said of the cluster.
+/// The result of a check.
 #[derive(Debug)]
 pub(super) enum Verdict {
     Pass,
@@ -50,7 +50,7 @@ impl Verdict {
 /// What is not as it should be.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Violation {
-    /// Which promise is broken.
+    /// The guarantee that is violated.
     pub(super) property: &'static str,
     /// How, in some lines.
     pub(super) what: String,

@@ -166,7 +166,7 @@ impl CheckRun {
         ClientResults { counts, noted, injected, ran }
     }
 
-    /// Those nodes that nobody has killed.
+    /// The nodes that were not killed.
     pub(super) fn spared(&self, injected: &InjectedFaults) -> Vec<usize> {
         (0..self.nodes.len()).filter(|node| !injected.has_killed(*node)).collect()
     }

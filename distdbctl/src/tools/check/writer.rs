@@ -11,7 +11,7 @@ use crate::tools::check::run::{self, CheckRun, ClientResults, OutcomeCounts, bel
 /// The percentage of puts; the rest are deletes.
 const PUTS: usize = 85;
 
-/// A change that was asked for.
+/// A change that a client has requested.
 #[derive(Debug, Clone)]
 pub(super) struct RecordedWrite {
     /// None where nobody knows whether it was made.

@@ -232,7 +232,7 @@ pub(super) fn cut(text: &str, width: usize) -> String {
     text
 }
 
-/// The same with the end kept, in which names tend to differ.
+/// Shortens a text to `width`, but keeps its end, in which names tend to differ.
 fn cut_inside(text: &str, width: usize) -> String {
     let Some(excess) = text.chars().count().checked_sub(width + 1) else { return text.to_owned() };
     let end: String = text.chars().skip(width / 2 + excess + 2).collect();

@@ -15,18 +15,18 @@ pub(crate) struct TraceEvent {
     pub(crate) node: String,
     /// What happened.
     pub(super) name: String,
-    /// As the node told it.
+    /// As the node reported it.
     pub(super) line: Value,
     id: String,
     /// How long ago, in microseconds.
     pub(crate) age_us: Option<u64>,
 }
 
-/// What each line has, and is told elsewhere.
+/// The fields that each line has, which are printed separately.
 const COMMON: [&str; 8] = ["v", "lab", "lc", "seq", "node", "node_id", "at_us", "ev"];
 
 impl TraceEvent {
-    /// None where the line is no event. `now_us` is the node's time when it told it.
+    /// None where the line is no event. `now_us` is the node's time when it reported it.
     pub(crate) fn read(line: Value, now_us: Option<u64>) -> Option<Self> {
         let text = |name: &str| Some(line.get(name)?.as_str()?.to_owned());
         let (node, id, name) = (text("node")?, text("node_id")?, text("ev")?);
@@ -94,7 +94,7 @@ impl NodeNames {
         let mut names = BTreeMap::new();
         for event in events {
             names.insert(event.id.clone(), event.node.clone());
-            // Of a peer that was not asked at least its peers tell the name.
+            // The name of a peer that was not queried is in the events of its peers.
             let text = |name: &str| event.line.get(name).and_then(Value::as_str);
             if let (Some(peer), Some(name)) = (text("peer"), text("name")) {
                 names.entry(peer.to_owned()).or_insert_with(|| name.to_owned());

@@ -27,7 +27,7 @@ type CausalPast = Vec<usize>;
 /// Events are identified by their index in `events`.
 pub(super) struct CausalChecker<'a> {
     names: &'a [String],
-    /// In the order in which they can be judged: writes when they were asked for, reads when they
+    /// In the order in which they can be judged: writes when they were invoked, reads when they
     /// were answered.
     events: Vec<SessionEvent>,
     /// Each event's position among those of its client.
@@ -275,7 +275,7 @@ mod tests {
 
     use super::*;
 
-    /// A client's deeds, one after the other; each has its moment for itself.
+    /// Builds a history in which no two operations overlap.
     struct HistoryBuilder(Vec<SessionEvent>);
 
     impl HistoryBuilder {
@@ -307,7 +307,7 @@ mod tests {
         }
 
         fn unanswered(mut self) -> Self {
-            self.0.last_mut().expect("a deed").returned = None;
+            self.0.last_mut().expect("an operation").returned = None;
             self
         }
 

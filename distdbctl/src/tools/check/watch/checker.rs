@@ -39,7 +39,7 @@ impl KnownWrites {
         known
     }
 
-    /// Whether somebody has asked for such a change.
+    /// Whether a client has requested such a change.
     fn explains(&self, revision: u64, key: &Key, value: Option<&String>) -> bool {
         if let Some((made, stored)) = self.made.get(&revision) {
             return made == key && stored.as_ref() == value;
@@ -65,7 +65,7 @@ pub(super) fn judge(
         };
         judge_one(names, known, &delivered.lines, last).map_err(wrong)?;
     }
-    // What one tells of an unknown outcome, all must tell.
+    // If one watch delivers a write of unknown outcome, all must deliver it.
     let changes = |delivered: &DeliveredEvents| -> BTreeSet<u64> {
         let changes = delivered.lines.iter().filter_map(|line| match line {
             DeliveredLine::Change { revision, .. } => Some(*revision),
@@ -149,7 +149,7 @@ mod tests {
         DeliveredLine::Progress { revision, node: 0 }
     }
 
-    /// Three puts, and one between them of which nobody knows, as two watches tell them.
+    /// Three puts, and one between them of which nobody knows, as two watches deliver them.
     fn judged(one: Vec<DeliveredLine>, other: Vec<DeliveredLine>) -> Result<(), String> {
         let write = |revision, value: &str| RecordedWrite {
             revision,
