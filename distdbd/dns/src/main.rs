@@ -9,7 +9,7 @@
 mod answer;
 mod args;
 mod catalog;
-mod follow;
+mod catalog_watch;
 mod server;
 mod transport;
 mod zone;
@@ -95,7 +95,7 @@ async fn serve(args: &Args) -> anyhow::Result<()> {
             tracing::warn!("anyone who can reach {bound} can look up the addresses of services");
         }
     }
-    tasks.spawn_blocking(move || follow::run(&client, &server));
+    tasks.spawn_blocking(move || catalog_watch::run(&client, &server));
     notify(&[NotifyState::Ready]);
     tokio::select! {
         signal = signals.next() => tracing::info!(signal, "stopping"),

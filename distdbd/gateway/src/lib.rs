@@ -24,6 +24,7 @@ pub mod args;
 pub mod client;
 mod daemon;
 mod lifecycle;
+mod log_throttle;
 mod metrics;
 pub mod migrate;
 mod node;
@@ -34,7 +35,6 @@ mod prompt;
 pub mod proto;
 mod server;
 pub mod status;
-mod throttle;
 mod tls;
 mod wire;
 

@@ -2,9 +2,9 @@
 
 pub(crate) mod batching;
 pub(crate) mod caller;
-pub(crate) mod feed;
-pub(crate) mod inbox;
 mod text_only;
+pub(crate) mod watch_feed;
+pub(crate) mod watch_inbox;
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -29,10 +29,10 @@ use tokio_util::sync::CancellationToken;
 use crate::metrics::{self, Held};
 use crate::node::batching::Batches;
 use crate::node::caller::Caller;
-use crate::node::feed::Hub;
+use crate::node::watch_feed::Hub;
 use crate::proto::ResponseHeader;
 use crate::status::{Code, Status};
-use crate::wire::budget::ReadBudget;
+use crate::wire::read_budget::ReadBudget;
 
 /// How long a request is retried if its client names no deadline. It is etcd's default.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(7);

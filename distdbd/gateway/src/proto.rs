@@ -19,7 +19,7 @@ macro_rules! messages {
             use prost::bytes::{Buf, BufMut};
             use prost::encoding::{DecodeContext, WireType, skip_field};
 
-            use crate::proto::{field, json, pieces};
+            use crate::proto::{chunked, field, json};
 
             impl prost::Message for $name {
                 fn encode_raw(&self, to: &mut impl BufMut) {
@@ -67,14 +67,14 @@ macro_rules! messages {
                 }
             }
 
-            impl pieces::Split for $name {
+            impl chunked::Split for $name {
                 #[inline]
                 fn long_length(&self) -> Option<usize> {
-                    Some(prost::Message::encoded_len(self)).filter(|it| *it > pieces::PIECE_BYTES)
+                    Some(prost::Message::encoded_len(self)).filter(|it| *it > chunked::PIECE_BYTES)
                 }
 
                 #[inline] // So it is compiled only for answers.
-                fn split(self, to: &mut pieces::Pieces) -> pieces::Writing<'_> {
+                fn split(self, to: &mut chunked::Pieces) -> chunked::Writing<'_> {
                     Box::pin(async move {
                         $(to.field(self.$field, $tag, json_name!($field $($json)?)).await;)*
                     })
@@ -117,7 +117,7 @@ macro_rules! enumerations {
             }
         }
 
-        impl crate::proto::pieces::Split for $name {}
+        impl crate::proto::chunked::Split for $name {}
 
         element!(int32: $name, .0);
     )*};
@@ -150,6 +150,7 @@ macro_rules! element {
 }
 
 mod auth;
+pub(crate) mod chunked;
 mod cluster;
 mod concurrency;
 mod field;
@@ -157,7 +158,6 @@ mod health;
 mod json;
 mod kv;
 mod lease;
-pub(crate) mod pieces;
 mod watch;
 
 pub use auth::*;

@@ -3,10 +3,10 @@
 //! [`methods`] routes a request, and a [`call`] runs its handler. [`probes`] answers plain GETs.
 
 mod call;
+mod http2_repair;
 mod identity;
 mod methods;
 mod probes;
-mod repair;
 mod scrape;
 mod transport;
 
@@ -33,16 +33,16 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::log_throttle::Warning;
 use crate::metrics;
 use crate::node::Node;
 use crate::node::caller::Identity;
+use crate::server::http2_repair::Repaired;
 use crate::server::identity::Tokens;
-use crate::server::repair::Repaired;
 use crate::server::transport::Transport;
-use crate::throttle::Warning;
 use crate::tls::Tls;
 use crate::wire::backlog::Backlog;
-use crate::wire::budget::ReadBudget;
+use crate::wire::read_budget::ReadBudget;
 use crate::wire::response::Response;
 
 /// The most connections, if there are enough file descriptors.

@@ -2,8 +2,8 @@
 //! at once.
 
 pub(crate) mod certificate;
-pub(crate) mod defects;
-mod presented;
+mod client_certificate;
+pub(crate) mod handshake_errors;
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,11 +19,11 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use crate::log_throttle::Warning;
 use crate::metrics;
-use crate::throttle::Warning;
 use crate::tls::certificate::{File, Summary, identity, provider};
-use crate::tls::defects::NEW_KEY;
-use crate::tls::presented::Noting;
+use crate::tls::client_certificate::Noting;
+use crate::tls::handshake_errors::NEW_KEY;
 
 /// How often the files are read without a connection, so that the metrics follow a renewal.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
@@ -80,11 +80,13 @@ impl Tls {
         client: SocketAddr,
     ) -> io::Result<TlsStream<TcpStream>> {
         let handshake = TlsAcceptor::from(self.reload()).accept(stream);
-        let (outcome, presented) = presented::during(handshake).await;
+        let (outcome, presented) = client_certificate::during(handshake).await;
         let stream = outcome.map_err(|error| {
-            let Some(defect) = defects::of(&error) else { return error };
+            let Some(defect) = handshake_errors::of(&error) else { return error };
             let name = presented.as_ref().map(|it| format!("{:?}: ", it.subject));
-            io::Error::other(name.unwrap_or_default() + &defects::explain(defect, "--client-ca"))
+            io::Error::other(
+                name.unwrap_or_default() + &handshake_errors::explain(defect, "--client-ca"),
+            )
         })?;
         if let Some(warning) =
             presented.filter(Summary::is_due_for_renewal).and_then(|it| it.expiry_warning())

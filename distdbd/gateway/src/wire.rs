@@ -4,6 +4,6 @@
 //! unread.
 
 pub(crate) mod backlog;
-pub(crate) mod budget;
+pub(crate) mod read_budget;
 pub(crate) mod requests;
 pub(crate) mod response;

@@ -1,14 +1,14 @@
 //! Fuzzes the gateway's repair of HTTP/2.
 
-#[path = "../../../distdbd/gateway/src/server/repair.rs"]
-mod repair;
+#[path = "../../../distdbd/gateway/src/server/http2_repair.rs"]
+mod http2_repair;
 
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 use tokio::io::{AsyncRead, ReadBuf};
 
-use crate::http2::repair::Repaired;
+use crate::http2::http2_repair::Repaired;
 
 /// The first byte chooses the size of the reads. The others are what a client sends.
 pub fn run(bytes: &[u8]) {

@@ -1,6 +1,6 @@
 //! etcd's Auth service. The users and roles are in the daemon, which checks each request.
 
-mod attempts;
+mod login_limits;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -11,7 +11,7 @@ use common::ops::etcd_auth::{
 use common::ops::keys::Read;
 use common::ops::request::Request;
 
-use crate::api::auth::attempts::{Attempt, off_the_loop};
+use crate::api::auth::login_limits::{Attempt, off_the_loop};
 use crate::node::caller::Caller;
 use crate::node::{Context, LAG_MAX};
 use crate::password;

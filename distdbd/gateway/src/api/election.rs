@@ -2,7 +2,7 @@
 
 use common::ops::span::Span;
 
-use crate::api::queue::{Claim, first_of, next_change, without_code};
+use crate::api::lock_queue::{Claim, first_of, next_change, without_code};
 use crate::api::{keys, kv};
 use crate::node::Context;
 use crate::proto::{CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse};

@@ -10,8 +10,8 @@ use common::ops::scan::{DeleteRange, Page, RangeDeleted, Scan};
 use common::ops::transaction::{Assign, Step, StepDone, Transacted, Transaction};
 use common::value::Value;
 
+use crate::api::paged_scan::Reader;
 use crate::api::range;
-use crate::api::reader::Reader;
 use crate::api::validation::{Op, check_size};
 use crate::api::{keys, lease};
 use crate::node::{Context, LAG_MAX, batching};

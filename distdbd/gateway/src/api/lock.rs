@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::api::kv;
-use crate::api::queue::{Claim, without_code};
+use crate::api::lock_queue::{Claim, without_code};
 use crate::node::Context;
 use crate::proto::{DeleteRangeRequest, LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use crate::status::{Code, Status};

@@ -5,8 +5,8 @@ use common::ops::request::Request;
 use common::ops::transaction::{Comparison, Step, StepDone, Transacted, Transaction};
 use common::value::Value;
 
+use crate::api::paged_scan::Reader;
 use crate::api::range;
-use crate::api::reader::Reader;
 use crate::api::validation::{Op, check_size};
 use crate::api::{keys, kv};
 use crate::node::Context;

@@ -34,7 +34,7 @@ use crate::api::watch::feeds::Feeds;
 use crate::api::watch::watcher::Watcher;
 use crate::metrics;
 use crate::node::caller::Caller;
-use crate::node::inbox::{FeedId, News, Ticket};
+use crate::node::watch_inbox::{FeedId, News, Ticket};
 use crate::node::{Context, Node};
 use crate::proto::{WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::status::{Code, Status};

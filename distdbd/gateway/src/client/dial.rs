@@ -15,7 +15,7 @@ use tokio_util::either::Either;
 
 use crate::client::TlsFiles;
 use crate::tls::certificate::{File, identity, provider};
-use crate::tls::defects;
+use crate::tls::handshake_errors;
 
 /// Where Debian and Fedora keep the certificates of public authorities.
 const SYSTEM_ROOTS: [&str; 2] =
@@ -86,8 +86,8 @@ impl Endpoint {
         let Some(tls) = tls else { return Ok(Either::Left(socket)) };
         let handshake = tls.connect(ServerName::try_from(host.to_owned())?, socket).await;
         handshake.map(Either::Right).map_err(|error| {
-            let Some(defect) = defects::of(&error) else { return error.into() };
-            let text = defects::explain(defect, "--cacert");
+            let Some(defect) = handshake_errors::of(&error) else { return error.into() };
+            let text = handshake_errors::explain(defect, "--cacert");
             if security.skips_verification || matches!(defect, Error::InvalidMessage(_)) {
                 return anyhow!(text);
             }

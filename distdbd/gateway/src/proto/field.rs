@@ -4,7 +4,7 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, merge_loop};
 
-use crate::proto::pieces::Split;
+use crate::proto::chunked::Split;
 use crate::proto::{DeleteRangeRequest, Json, PutRequest, RangeRequest, TxnRequest};
 use crate::proto::{DeleteRangeResponse, PutResponse, RangeResponse, TxnResponse};
 

@@ -11,7 +11,7 @@ use crate::api::auth::{self, Rule};
 use crate::metrics::{self, Held};
 use crate::node::caller::Caller;
 use crate::node::{Context, Leadership, Node, TIMEOUT};
-use crate::proto::pieces::Split;
+use crate::proto::chunked::Split;
 use crate::proto::{Json, Message};
 use crate::server::identity::token_of;
 use crate::server::{CALLS_MAX, Connection};

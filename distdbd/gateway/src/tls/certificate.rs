@@ -17,7 +17,7 @@ use x509_cert::der::{Decode, Encode};
 use x509_cert::name::Name;
 use x509_cert::time::Time;
 
-use crate::tls::defects::NEW_KEY;
+use crate::tls::handshake_errors::NEW_KEY;
 
 /// The log warns this long before a certificate expires.
 const NOTICE: Duration = Duration::from_hours(30 * 24);

@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::metrics;
-use crate::proto::pieces::{Pieces, Split};
+use crate::proto::chunked::{Pieces, Split};
 use crate::proto::{Json, Message};
 use crate::status::{Code, Status};
 use crate::wire::backlog::{ACCOUNT_BYTES_MAX, Account, Chunk};

@@ -7,8 +7,8 @@ use common::ops::Id;
 use common::ops::range_watch::Progress;
 use common::ops::request::Request;
 
-use crate::node::feed::{Feed, Hub};
-use crate::node::inbox::{FeedId, Inbox, Ticket};
+use crate::node::watch_feed::{Feed, Hub};
+use crate::node::watch_inbox::{FeedId, Inbox, Ticket};
 use crate::status::Status;
 
 /// A stream with so many subscriptions does not share its further feeds, or it would spread over all.

@@ -5,10 +5,10 @@ use common::ops::range_watch::{KeyMeta, RangeEvent, WatchRange};
 use common::ops::watching::{EventKind, WatchEvent};
 
 use crate::api::keys::{self, ZERO};
-use crate::api::reader::ANSWER_BYTES_MAX;
+use crate::api::paged_scan::ANSWER_BYTES_MAX;
 use crate::metrics::{self, Held};
 use crate::node::Node;
-use crate::node::inbox::Ticket;
+use crate::node::watch_inbox::Ticket;
 use crate::proto::{Event, EventType, FilterType, KeyValue, Message};
 use crate::proto::{WatchCreateRequest, WatchResponse};
 use crate::status::{Code, Status};

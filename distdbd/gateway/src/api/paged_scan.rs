@@ -11,7 +11,7 @@ use crate::api::keys;
 use crate::node::Context;
 use crate::proto::{KeyValue, Message, RangeResponse};
 use crate::status::{Code, Status};
-use crate::wire::budget::{ReadBudget, Reservation};
+use crate::wire::read_budget::{ReadBudget, Reservation};
 
 /// The most pairs that one call reads, in bytes. They are in memory until they are sent.
 pub(super) const ANSWER_BYTES_MAX: usize = 1024 * 1024 * 1024;

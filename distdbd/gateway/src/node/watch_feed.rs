@@ -27,7 +27,7 @@ use tokio::sync::Notify;
 use tokio::task::{AbortHandle, yield_now};
 use tokio::time::sleep;
 
-use crate::node::inbox::{FeedId, Inbox, News, Ticket};
+use crate::node::watch_inbox::{FeedId, Inbox, News, Ticket};
 
 /// With so many open requests, a feed takes no subscription: the daemon must still read others.
 const REQUESTS_MAX: usize = OUTSTANDING_MAX - 24;
