@@ -19,11 +19,11 @@ use domain::rdata::{A, Aaaa, Ns, Soa, Srv};
 use rand::seq::SliceRandom;
 
 use crate::catalog;
-use crate::server::Server;
+use crate::server::DnsServer;
 use crate::zone::{self, Zone};
 
-type Buffer = StaticCompressor<BytesMut>;
-type Question<'a> = domain::base::Question<ParsedName<&'a [u8]>>;
+type ResponseBuffer = StaticCompressor<BytesMut>;
+type ParsedQuestion<'a> = domain::base::Question<ParsedName<&'a [u8]>>;
 
 /// Far more than a name and the usual options take.
 pub(crate) const QUERY_BYTES_MAX: usize = 4_096;
@@ -42,13 +42,13 @@ const OPT_BYTES: usize = 11;
 
 /// How a response travels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Route {
+pub(crate) enum DnsTransport {
     Udp,
     LocalUdp,
     Tcp,
 }
 
-impl Route {
+impl DnsTransport {
     fn bytes_max(self, edns: Option<&OptRecord<&[u8]>>) -> usize {
         let offered = edns.map_or(0, OptRecord::udp_payload_size);
         usize::from(match self {
@@ -60,7 +60,7 @@ impl Route {
 }
 
 /// `None` for less than a header, and for a response: two servers would answer each other for ever.
-pub(crate) fn respond(server: &Server, query: &[u8], route: Route) -> Option<BytesMut> {
+pub(crate) fn respond(server: &DnsServer, query: &[u8], route: DnsTransport) -> Option<BytesMut> {
     let query = Message::from_slice(query).ok().filter(|it| !it.header().qr())?;
     let (question, edns) = (query.sole_question().ok(), read_edns(query));
     let found = match (&question, &edns) {
@@ -68,7 +68,7 @@ pub(crate) fn respond(server: &Server, query: &[u8], route: Route) -> Option<Byt
         (_, Err(code)) => Err(*code),
         (_, Ok(Some(edns))) if edns.version() > 0 => Err(OptRcode::BADVERS),
         (None, _) => Err(OptRcode::FORMERR),
-        (Some(question), _) => Found::look_up(server, question),
+        (Some(question), _) => ZoneLookup::look_up(server, question),
     };
     let code = found.as_ref().map_or_else(|code| *code, |found| found.code);
     let edns = edns.ok().flatten();
@@ -107,25 +107,25 @@ fn read_edns(query: &Message<[u8]>) -> Result<Option<OptRecord<&[u8]>>, OptRcode
 /// The header and the question. `start_answer` would copy any number of questions.
 fn begin(
     query: &Message<[u8]>,
-    question: Option<&Question<'_>>,
+    question: Option<&ParsedQuestion<'_>>,
     code: Rcode,
-) -> Option<AnswerBuilder<Buffer>> {
+) -> Option<AnswerBuilder<ResponseBuffer>> {
     let buffer = StaticCompressor::new(BytesMut::with_capacity(UDP_BYTES_MIN.into()));
     let mut response = MessageBuilder::from_target(buffer).ok()?.question();
-    let (header, asked) = (response.header_mut(), query.header());
-    header.set_id(asked.id());
+    let (header, query_header) = (response.header_mut(), query.header());
+    header.set_id(query_header.id());
     header.set_qr(true);
-    header.set_opcode(asked.opcode());
-    header.set_rd(asked.rd());
-    header.set_cd(asked.cd());
+    header.set_opcode(query_header.opcode());
+    header.set_rd(query_header.rd());
+    header.set_cd(query_header.cd());
     header.set_rcode(code);
     question.map_or(Ok(()), |question| response.push(question)).ok()?;
     Some(response.answer())
 }
 
 /// What a zone has for a question.
-struct Found<'a> {
-    question: &'a Question<'a>,
+struct ZoneLookup<'a> {
+    question: &'a ParsedQuestion<'a>,
     zone: &'a Zone,
     ttl: Ttl,
     code: OptRcode,
@@ -134,8 +134,8 @@ struct Found<'a> {
     addresses: Vec<SocketAddr>,
 }
 
-impl<'a> Found<'a> {
-    fn look_up(server: &'a Server, question: &'a Question<'a>) -> Result<Self, OptRcode> {
+impl<'a> ZoneLookup<'a> {
+    fn look_up(server: &'a DnsServer, question: &'a ParsedQuestion<'a>) -> Result<Self, OptRcode> {
         let labels: Vec<_> = question.qname().iter().map(Label::as_slice).collect();
         let path = catalog::path(labels.into_iter().filter(|it| !it.is_empty()));
         let path = path.ok_or(OptRcode::FORMERR)?;
@@ -152,7 +152,11 @@ impl<'a> Found<'a> {
         Ok(Self { question, zone, ttl: server.ttl, code, is_apex: below.is_empty(), addresses })
     }
 
-    fn write(&self, mut answer: AnswerBuilder<Buffer>, route: Route) -> AdditionalBuilder<Buffer> {
+    fn write(
+        &self,
+        mut answer: AnswerBuilder<ResponseBuffer>,
+        route: DnsTransport,
+    ) -> AdditionalBuilder<ResponseBuffer> {
         let mut written = self.write_answers(&mut answer);
         let mut authority = answer.authority();
         if authority.counts().ancount() == 0 {
@@ -162,7 +166,7 @@ impl<'a> Found<'a> {
         let mut response = authority.additional();
         response.header_mut().set_aa(true);
         // Over TCP there is no larger response to ask for, and a sample is better than a failure.
-        response.header_mut().set_tc(written.is_err() && route != Route::Tcp);
+        response.header_mut().set_tc(written.is_err() && route != DnsTransport::Tcp);
         if written.is_ok() && self.question.qtype() == Rtype::SRV {
             // Those that don't fit are left out without notice (RFC 2181 §9).
             let _ = select(self.addresses.clone(), Rtype::ANY).iter().try_for_each(|it| {
@@ -172,7 +176,7 @@ impl<'a> Found<'a> {
         response
     }
 
-    fn write_answers(&self, answer: &mut AnswerBuilder<Buffer>) -> Result<(), PushError> {
+    fn write_answers(&self, answer: &mut AnswerBuilder<ResponseBuffer>) -> Result<(), PushError> {
         let (name, mut addresses) = (self.question.qname(), self.addresses.iter());
         match self.question.qtype() {
             Rtype::SOA | Rtype::ANY if self.is_apex => answer.push(self.soa()),
@@ -186,7 +190,7 @@ impl<'a> Found<'a> {
 
     fn write_address(
         &self,
-        section: &mut impl RecordSectionBuilder<Buffer>,
+        section: &mut impl RecordSectionBuilder<ResponseBuffer>,
         name: impl ToName,
         ip: IpAddr,
     ) -> Result<(), PushError> {

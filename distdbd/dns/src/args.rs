@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, Parser)]
 #[command(name = "distdb-dns", version, max_term_width = 100)]
 #[command(after_help = "The manual: distdbctl help dns")]
-pub(crate) struct Args {
+pub(crate) struct DnsArgs {
     /// The daemon's control socket; by default the only one in the runtime directory
     #[arg(long, env = "DISTDB_SOCKET", value_name = "PATH")]
     pub(crate) socket: Option<PathBuf>,
@@ -68,7 +68,7 @@ pub(crate) struct Args {
     pub(crate) log_level: tracing::Level,
 }
 
-impl Args {
+impl DnsArgs {
     /// The way to the daemon.
     pub(crate) fn config(&self) -> anyhow::Result<Config> {
         let find = || discovery::socket_of(self.node.as_ref(), self.runtime_dir.clone());

@@ -11,14 +11,14 @@ pub(crate) const PREFIX: &str = "services/";
 ///
 /// Invariant: no service is empty.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Catalog {
+pub(crate) struct ServiceCatalog {
     /// For the [`path`] of each service, its keys and their addresses.
     services: BTreeMap<Vec<u8>, BTreeMap<String, SocketAddr>>,
     /// The keys that are no instances.
     skipped: BTreeSet<String>,
 }
 
-impl Catalog {
+impl ServiceCatalog {
     /// Stores or removes a key. Returns why it is skipped, unless it was skipped before.
     pub(crate) fn set(&mut self, key: &str, value: Option<&[u8]>) -> Option<&'static str> {
         let (service, was_skipped) = (service_of(key), self.skipped.remove(key));

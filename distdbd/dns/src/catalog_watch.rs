@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use distdb_client::{Client, Error, ErrorCode, Event, Range, Watch};
 
-use crate::catalog::{Catalog, PREFIX};
-use crate::server::Server;
+use crate::catalog::{PREFIX, ServiceCatalog};
+use crate::server::DnsServer;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
@@ -18,7 +18,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a user who may read only some services looks whether these are still the same.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
-pub(crate) fn run(client: &Client, server: &Server) {
+pub(crate) fn run(client: &Client, server: &DnsServer) {
     let mut reported = None;
     loop {
         let Err(error) = follow(client, server);
@@ -31,7 +31,7 @@ pub(crate) fn run(client: &Client, server: &Server) {
 }
 
 /// Watches outlast restarts of the daemon. They fail after a compaction or a restore.
-fn follow(client: &Client, server: &Server) -> Result<Infallible, Error> {
+fn follow(client: &Client, server: &DnsServer) -> Result<Infallible, Error> {
     if server.catalog().is_none() {
         load(client, server)?; // Only this needs no majority.
     }
@@ -53,7 +53,7 @@ fn follow(client: &Client, server: &Server) -> Result<Infallible, Error> {
 
 fn follow_while(
     client: &Client,
-    server: &Server,
+    server: &DnsServer,
     mut goes_on: impl FnMut() -> bool,
 ) -> Result<(), Error> {
     let revision = load(client, server)?;
@@ -74,7 +74,7 @@ fn follow_while(
 }
 
 /// Replaces the catalog, and returns its revision.
-fn load(client: &Client, server: &Server) -> Result<u64, Error> {
+fn load(client: &Client, server: &DnsServer) -> Result<u64, Error> {
     let list = match client.list(PREFIX) {
         // The node's own copy is better than nothing, but may be older than our last state.
         Err(error) if error.code().is_some() && server.catalog().is_none() => {
@@ -82,11 +82,11 @@ fn load(client: &Client, server: &Server) -> Result<u64, Error> {
         }
         list => list?,
     };
-    let (revision, mut catalog) = (list.revision(), Catalog::default());
+    let (revision, mut catalog) = (list.revision(), ServiceCatalog::default());
     for entry in list {
         let entry = entry?;
-        let is_news = || server.catalog().as_ref().is_none_or(|old| !old.skips(&entry.key));
-        report(&entry.key, catalog.set(&entry.key, Some(&entry.value)).filter(|_| is_news()));
+        let is_new = || server.catalog().as_ref().is_none_or(|old| !old.skips(&entry.key));
+        report(&entry.key, catalog.set(&entry.key, Some(&entry.value)).filter(|_| is_new()));
     }
     if server.catalog().as_ref() == Some(&catalog) {
         return Ok(revision);
@@ -98,7 +98,7 @@ fn load(client: &Client, server: &Server) -> Result<u64, Error> {
 }
 
 /// Queries see all changes of a revision at once, and don't wait for the log.
-fn apply(server: &Server, events: &[Event]) {
+fn apply(server: &DnsServer, events: &[Event]) {
     let mut guard = server.catalog_mut();
     let catalog = guard.as_mut().expect("it is loaded before it is watched");
     let reasons: Vec<_> =

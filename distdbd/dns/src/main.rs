@@ -29,8 +29,8 @@ use sd_notify::NotifyState;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-use crate::args::Args;
-use crate::server::Server;
+use crate::args::DnsArgs;
+use crate::server::DnsServer;
 
 /// The exit codes are those of `distdbd`. After this one, systemd tries again.
 const UNREADY: u8 = 71;
@@ -45,10 +45,10 @@ fn main() -> ExitCode {
 
 fn start() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
-    let (args, doubts, variables) = flags::read::<Args>(&words, |args, matches| {
+    let (args, warnings, variables) = flags::read::<DnsArgs>(&words, |args, matches| {
         args.socket.take_if(|_| flags::is_socket_overridden(matches));
     });
-    doubts.iter().for_each(|doubt| logging::last_words(&format!("warning: {doubt}\n")));
+    warnings.iter().for_each(|warning| logging::last_words(&format!("warning: {warning}\n")));
     let args = match args {
         Ok(args) => args,
         Err(error) if error.use_stderr() => {
@@ -67,7 +67,7 @@ fn start() -> ExitCode {
     if error.downcast_ref().is_some_and(is_early) { UNREADY } else { MISCONFIGURED }.into()
 }
 
-fn run(args: &Args) -> anyhow::Result<()> {
+fn run(args: &DnsArgs) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let outcome = runtime.block_on(serve(args));
     // The blocking tasks never end, and have nothing to save.
@@ -75,10 +75,10 @@ fn run(args: &Args) -> anyhow::Result<()> {
     outcome
 }
 
-async fn serve(args: &Args) -> anyhow::Result<()> {
+async fn serve(args: &DnsArgs) -> anyhow::Result<()> {
     let mut signals = EndSignals::listen().context("can't handle signals")?;
     let client = Client::new(args.config()?);
-    let server = Arc::new(Server::new(args.domain.clone(), args.ttl));
+    let server = Arc::new(DnsServer::new(args.domain.clone(), args.ttl));
     let mut tasks = JoinSet::new();
     if let Some(address) = args.metrics {
         let listener = TcpListener::bind(address).await;

@@ -9,7 +9,7 @@ use distdb_process::probes::{self, Probe};
 use domain::base::Ttl;
 use domain::base::iana::OptRcode;
 
-use crate::catalog::Catalog;
+use crate::catalog::ServiceCatalog;
 use crate::zone::Zone;
 
 const CODES: [OptRcode; 7] = [
@@ -22,28 +22,28 @@ const CODES: [OptRcode; 7] = [
     OptRcode::BADVERS,
 ];
 
-pub(crate) struct Server {
+pub(crate) struct DnsServer {
     pub(crate) zones: Vec<Zone>,
     pub(crate) ttl: Ttl,
     /// Whether changes reach the catalog.
     pub(crate) is_current: AtomicBool,
-    catalog: RwLock<Option<Catalog>>,
+    catalog: RwLock<Option<ServiceCatalog>>,
     responses: [AtomicU64; CODES.len()],
     truncated: AtomicU64,
 }
 
-impl Server {
+impl DnsServer {
     pub(crate) fn new(zones: Vec<Zone>, ttl: Ttl) -> Self {
         let (is_current, catalog, responses, truncated) = Default::default();
         Self { zones, ttl, is_current, catalog, responses, truncated }
     }
 
     /// `None` before the first load.
-    pub(crate) fn catalog(&self) -> RwLockReadGuard<'_, Option<Catalog>> {
+    pub(crate) fn catalog(&self) -> RwLockReadGuard<'_, Option<ServiceCatalog>> {
         self.catalog.read().expect("a panic ends the process")
     }
 
-    pub(crate) fn catalog_mut(&self) -> RwLockWriteGuard<'_, Option<Catalog>> {
+    pub(crate) fn catalog_mut(&self) -> RwLockWriteGuard<'_, Option<ServiceCatalog>> {
         self.catalog.write().expect("a panic ends the process")
     }
 
@@ -73,7 +73,7 @@ impl Server {
             }
         };
         let one = |value: u64| [(String::new(), value)];
-        let counts = self.catalog().as_ref().map(Catalog::counts).unwrap_or_default();
+        let counts = self.catalog().as_ref().map(ServiceCatalog::counts).unwrap_or_default();
         let [services, instances, skipped] = counts.map(|it| one(it as u64));
         let help = "Whether changes arrive. If 0, answers may be outdated; see the log.";
         family("current", help, &one(self.is_current.load(Relaxed).into()));

@@ -10,8 +10,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use crate::answer::{self, Route};
-use crate::server::Server;
+use crate::answer::{self, DnsTransport};
+use crate::server::DnsServer;
 
 /// For each address; well below the usual limit of 1,024 descriptors.
 const CONNECTIONS_MAX: usize = 256;
@@ -25,7 +25,7 @@ const FREE_PORT_TRIES: usize = 16;
 /// Adds the tasks for one address, and returns it with its actual port.
 pub(crate) async fn listen(
     address: SocketAddr,
-    server: &Arc<Server>,
+    server: &Arc<DnsServer>,
     tasks: &mut JoinSet<()>,
 ) -> io::Result<SocketAddr> {
     let (listener, socket) = bind(address).await?;
@@ -48,12 +48,12 @@ async fn bind(address: SocketAddr) -> io::Result<(TcpListener, UdpSocket)> {
 }
 
 /// With a blocking socket, a query takes only two system calls.
-fn serve_datagrams(socket: &UdpSocket, server: &Server) {
+fn serve_datagrams(socket: &UdpSocket, server: &DnsServer) {
     let mut query = [0; answer::QUERY_BYTES_MAX];
     loop {
         let Ok((length, peer)) = socket.recv_from(&mut query) else { continue };
         let is_local = peer.ip().to_canonical().is_loopback();
-        let route = if is_local { Route::LocalUdp } else { Route::Udp };
+        let route = if is_local { DnsTransport::LocalUdp } else { DnsTransport::Udp };
         if let Some(response) = answer::respond(server, &query[..length], route) {
             // The resolver asks again.
             let _ = socket.send_to(&response, peer);
@@ -61,7 +61,7 @@ fn serve_datagrams(socket: &UdpSocket, server: &Server) {
     }
 }
 
-async fn serve_stream(mut stream: TcpStream, server: Arc<Server>) -> Option<()> {
+async fn serve_stream(mut stream: TcpStream, server: Arc<DnsServer>) -> Option<()> {
     stream.set_nodelay(true).ok()?;
     loop {
         tokio::time::timeout(EXCHANGE_TIME_MAX, exchange(&mut stream, &server)).await.ok()??;
@@ -69,11 +69,11 @@ async fn serve_stream(mut stream: TcpStream, server: Arc<Server>) -> Option<()> 
 }
 
 /// `None` ends the connection.
-async fn exchange(stream: &mut TcpStream, server: &Server) -> Option<()> {
+async fn exchange(stream: &mut TcpStream, server: &DnsServer) -> Option<()> {
     let length = usize::from(stream.read_u16().await.ok()?);
     let mut query = (length <= answer::QUERY_BYTES_MAX).then(|| vec![0; length])?;
     stream.read_exact(&mut query).await.ok()?;
-    let response = answer::respond(server, &query, Route::Tcp)?;
+    let response = answer::respond(server, &query, DnsTransport::Tcp)?;
     let length = u16::try_from(response.len()).expect("the route limits it").to_be_bytes();
     stream.write_all(&[&length, &response[..]].concat()).await.ok()
 }

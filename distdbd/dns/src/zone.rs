@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use bytes::Bytes;
 use domain::base::{Name, NameBuilder};
 
-use crate::catalog::{self, Catalog};
+use crate::catalog::{self, ServiceCatalog};
 
 /// This leaves space for the target of an IPv6 address within the 255 bytes of a name.
 const DOMAIN_BYTES_MAX: usize = 200;
@@ -45,7 +45,7 @@ impl Zone {
 
 /// The addresses at a path below the domain; `None` if the name does not exist. One that has only
 /// names below it does exist, or resolvers would not ask for those (RFC 8020 §2).
-pub(crate) fn find(catalog: &Catalog, path: &[u8]) -> Option<Vec<SocketAddr>> {
+pub(crate) fn find(catalog: &ServiceCatalog, path: &[u8]) -> Option<Vec<SocketAddr>> {
     match split(path) {
         None | Some((b"service" | b"addr", [])) => Some(Vec::new()),
         Some((b"service", rest)) => catalog.find(rest).or_else(|| find_underscored(catalog, rest)),
@@ -55,7 +55,7 @@ pub(crate) fn find(catalog: &Catalog, path: &[u8]) -> Option<Vec<SocketAddr>> {
 }
 
 /// `_NAME._tcp` or `_NAME._udp` (RFC 2782), or Consul's `_NAME._TAG` for the service `TAG.NAME`.
-fn find_underscored(catalog: &Catalog, path: &[u8]) -> Option<Vec<SocketAddr>> {
+fn find_underscored(catalog: &ServiceCatalog, path: &[u8]) -> Option<Vec<SocketAddr>> {
     let ([b'_', tag @ ..], rest) = split(path)? else { return None };
     let tag = Some(tag).filter(|it| !matches!(*it, b"tcp" | b"udp"));
     match split(rest) {

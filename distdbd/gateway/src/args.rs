@@ -19,7 +19,7 @@ use distdb_process::logging::level;
 use hyper::Uri;
 
 use crate::logging::LogFormat;
-use crate::tls::Files;
+use crate::tls::TlsFileSet;
 
 /// The value of `--advertise` that leaves the member's client URLs as they are.
 pub(crate) const NO_URL: &str = "none";
@@ -135,7 +135,7 @@ pub struct Args {
 pub struct Reading {
     pub args: Result<Args, clap::Error>,
     /// Warnings about what may be meant otherwise.
-    pub doubts: Vec<String>,
+    pub warnings: Vec<String>,
     pub variables: Variables,
     /// Whether the error is a host name that could not be looked up. That may work later.
     pub is_unresolved: bool,
@@ -143,13 +143,13 @@ pub struct Reading {
 
 /// Reads a command line, and the variables of the flags that it lacks.
 pub fn read(words: &[OsString]) -> Reading {
-    let (args, doubts, variables) = flags::read::<Args>(words, |args, matches| {
+    let (args, warnings, variables) = flags::read::<Args>(words, |args, matches| {
         args.socket.take_if(|_| flags::is_socket_overridden(matches));
         let listen = matches.get_raw("listen").and_then(|mut values| values.next()?.to_str());
         args.listen_name = listen.and_then(host_name).map(str::to_owned);
     });
     let is_unresolved = args.as_ref().is_err_and(Unresolved::has_caused);
-    Reading { args, doubts, variables, is_unresolved }
+    Reading { args, warnings, variables, is_unresolved }
 }
 
 impl Args {
@@ -184,9 +184,9 @@ impl Args {
         self.client_ca.is_none() && !self.listen.ip().to_canonical().is_loopback()
     }
 
-    pub(crate) fn tls_files(&self) -> Option<Files> {
+    pub(crate) fn tls_files(&self) -> Option<TlsFileSet> {
         let (cert, key) = self.cert.clone().zip(self.key.clone())?;
-        Some(Files {
+        Some(TlsFileSet {
             cert,
             key,
             client_ca: self.client_ca.clone(),

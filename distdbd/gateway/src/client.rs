@@ -13,8 +13,8 @@ use hyper::http::{HeaderMap, Request};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
-use crate::client::dial::Endpoint;
-pub(crate) use crate::client::dial::Security;
+use crate::client::dial::EtcdEndpoint;
+pub(crate) use crate::client::dial::TlsSettings;
 use crate::proto::{AuthenticateRequest, AuthenticateResponse, Message};
 
 /// The longest wait for a connection, and for the next bytes of an answer.
@@ -50,22 +50,26 @@ pub struct Refusal {
 pub struct Client {
     sender: SendRequest<Bytes>,
     origin: String,
-    patience: Duration,
+    idle_timeout: Duration,
     token: Option<String>,
 }
 
 impl Client {
     /// Connects to `http://HOST:PORT` or `https://HOST:PORT`. The default port is 2379.
     pub async fn connect(url: &str, files: &TlsFiles) -> Result<Self> {
-        let security = Security { files: files.clone(), ..Security::default() };
+        let security = TlsSettings { files: files.clone(), ..TlsSettings::default() };
         in_time(SILENCE_MAX, Self::dial(url, &security, SILENCE_MAX)).await?
     }
 
-    /// The same without a time limit. Its calls fail if the server is silent for `patience`.
-    pub(crate) async fn dial(url: &str, security: &Security, patience: Duration) -> Result<Self> {
-        let endpoint = Endpoint::parse(url.trim(), security)?;
+    /// The same without a time limit. Its calls fail if the server is silent for `idle_timeout`.
+    pub(crate) async fn dial(
+        url: &str,
+        security: &TlsSettings,
+        idle_timeout: Duration,
+    ) -> Result<Self> {
+        let endpoint = EtcdEndpoint::parse(url.trim(), security)?;
         let sender = handshake(endpoint.open(security).await?).await?;
-        Ok(Self { sender, origin: endpoint.origin(), token: None, patience })
+        Ok(Self { sender, origin: endpoint.origin(), token: None, idle_timeout })
     }
 
     /// Logs in. A server without authentication accepts any user.
@@ -101,9 +105,15 @@ impl Client {
         if let Some(token) = &self.token {
             request = request.header("token", token);
         }
-        let mut sender = in_time(self.patience, self.sender.clone().ready()).await??;
+        let mut sender = in_time(self.idle_timeout, self.sender.clone().ready()).await??;
         let (head, requests) = sender.send_request(request.body(())?, false)?;
-        Ok(Call { requests, head, body: None, buffer: BytesMut::new(), patience: self.patience })
+        Ok(Call {
+            requests,
+            head,
+            body: None,
+            buffer: BytesMut::new(),
+            idle_timeout: self.idle_timeout,
+        })
     }
 }
 
@@ -115,7 +125,7 @@ pub struct Call {
     /// `None` until the head has come.
     body: Option<RecvStream>,
     buffer: BytesMut,
-    patience: Duration,
+    idle_timeout: Duration,
 }
 
 impl Call {
@@ -133,7 +143,7 @@ impl Call {
         let body = match &mut self.body {
             Some(body) => body,
             None => {
-                let (head, body) = in_time(self.patience, &mut self.head).await??.into_parts();
+                let (head, body) = in_time(self.idle_timeout, &mut self.head).await??.into_parts();
                 ensure!(head.status.is_success(), "the server answered with HTTP {}", head.status);
                 if head.headers.contains_key("grpc-status") {
                     return outcome(&head.headers).map(|()| None);
@@ -150,9 +160,9 @@ impl Call {
                     return Ok(Some(R::decode(self.buffer.split_to(length).freeze())?));
                 }
             }
-            let Some(data) = in_time(self.patience, body.data()).await?.transpose()? else {
+            let Some(data) = in_time(self.idle_timeout, body.data()).await?.transpose()? else {
                 return outcome(
-                    &in_time(self.patience, body.trailers()).await??.unwrap_or_default(),
+                    &in_time(self.idle_timeout, body.trailers()).await??.unwrap_or_default(),
                 )
                 .map(|()| None);
             };
@@ -170,9 +180,9 @@ fn outcome(trailers: &HeaderMap) -> Result<()> {
     }
 }
 
-async fn in_time<T>(patience: Duration, future: impl Future<Output = T>) -> Result<T> {
-    let late = |_| anyhow!("no answer within {} s", patience.as_secs());
-    timeout(patience, future).await.map_err(late)
+async fn in_time<T>(idle_timeout: Duration, future: impl Future<Output = T>) -> Result<T> {
+    let late = |_| anyhow!("no answer within {} s", idle_timeout.as_secs());
+    timeout(idle_timeout, future).await.map_err(late)
 }
 
 async fn handshake(

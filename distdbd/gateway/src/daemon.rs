@@ -23,7 +23,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::node::{Context, Leadership, Node, TIMEOUT, stopping};
+use crate::node::{CallContext, Leadership, NodeHandle, TIMEOUT, stopping};
 
 /// How often a daemon with a leader is asked for its status. Its end shows at once, without that.
 const POLL: Duration = Duration::from_millis(500);
@@ -51,7 +51,7 @@ const STOP_NOTICE: u64 = 1;
 
 /// A connection to a daemon that serves. One that is told to stop waits until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Daemon {
+pub(crate) struct DaemonConnection {
     lines: Lines,
     writer: OwnedWriteHalf,
     is_stopping: bool,
@@ -66,7 +66,7 @@ pub(crate) struct Daemon {
     returned_at: Option<Instant>,
 }
 
-impl Daemon {
+impl DaemonConnection {
     /// Makes one attempt to connect to a daemon that is ready, and so has a leader.
     pub(crate) async fn connect(config: &Config) -> Result<(Self, Status), Error> {
         let (lines, writer) = Lines::open(config, &mut 0)?;
@@ -82,12 +82,12 @@ impl Daemon {
         };
         let wait = Call::new(Request::Wait(Condition::Stopping));
         daemon.send(&Call { id: Some(Id::Unsigned(STOP_NOTICE)), ..wait }).await;
-        let mut status = if_ready(daemon.ask(Request::Status).await?)?;
+        let mut status = if_ready(daemon.request(Request::Status).await?)?;
         if status.progress.is_none() {
             daemon.catch_up().await?;
-            status = if_ready(daemon.ask(Request::Status).await?)?;
+            status = if_ready(daemon.request(Request::Status).await?)?;
         }
-        let hello: Hello = daemon.ask(Request::Hello).await?;
+        let hello: Hello = daemon.request(Request::Hello).await?;
         daemon.has_frames = hello.features.iter().any(|feature| feature == frame::FEATURE);
         daemon.has_binary_keys = hello.features.iter().any(|it| it == common::key::FEATURE);
         daemon.is_agent = status.role == AGENT;
@@ -107,7 +107,7 @@ impl Daemon {
     }
 
     /// Waits until the daemon has ended. Tells `node` if it announces that.
-    pub(crate) async fn ended(&mut self, node: &Node) {
+    pub(crate) async fn ended(&mut self, node: &NodeHandle) {
         loop {
             if self.is_stopping {
                 node.writes_until.get_or_init(|| Instant::now() + WRITES_AFTER_NOTICE);
@@ -125,7 +125,7 @@ impl Daemon {
     }
 
     /// Keeps `node` up to date. Returns why the daemon no longer serves.
-    pub(crate) async fn follow(&mut self, node: &Node) -> Error {
+    pub(crate) async fn follow(&mut self, node: &NodeHandle) -> Error {
         let mut led_at = Instant::now();
         loop {
             let status = match self.status().await {
@@ -158,7 +158,7 @@ impl Daemon {
     /// The status of a daemon that still serves. One without a leader does, if it answers local
     /// reads; one that was removed from its cluster does not.
     async fn status(&mut self) -> Result<Status, Error> {
-        let status: Status = self.ask(Request::Status).await?;
+        let status: Status = self.request(Request::Status).await?;
         let is_returning = is_unfit(&status) && status.progress == Some(MemberProgress::CatchingUp);
         self.returned_at = is_returning.then(|| self.returned_at.unwrap_or_else(Instant::now));
         if self.returned_at.is_some_and(|at| at.elapsed() < RETURN_GRACE) {
@@ -177,7 +177,7 @@ impl Daemon {
     async fn read(&mut self, read: Read) -> Result<(), Error> {
         let mut scan = Scan::new(Span::Range { start: String::new(), end: Some(String::new()) });
         scan.read = Some(read);
-        self.ask::<Page>(Request::Scan(scan)).await.map(drop)
+        self.request::<Page>(Request::Scan(scan)).await.map(drop)
     }
 
     async fn send(&mut self, call: &Call) {
@@ -195,7 +195,7 @@ impl Daemon {
         Ok(None)
     }
 
-    async fn ask<R: DeserializeOwned>(&mut self, request: Request) -> Result<R, Error> {
+    async fn request<R: DeserializeOwned>(&mut self, request: Request) -> Result<R, Error> {
         let call = Call { timeout: Some(SILENCE_MAX / 2), ..Call::new(request) };
         let exchange = async {
             self.send(&call).await;
@@ -241,16 +241,16 @@ fn closed() -> Error {
 
 /// Tells the cluster where clients reach this gateway. It tries until that is done, since a
 /// missing permission may be granted later.
-pub(crate) async fn publish_urls(node: &Arc<Node>, is_agent: bool) -> Infallible {
+pub(crate) async fn publish_urls(node: &Arc<NodeHandle>, is_agent: bool) -> Infallible {
     if is_agent {
         tracing::warn!("the daemon is an agent, so no other gateway lists this one; use a member");
     }
     if is_agent || node.settings.client_urls.is_empty() {
         return std::future::pending().await;
     }
-    let (context, mut reported) = (Context::new(node, TIMEOUT), None);
+    let (context, mut reported) = (CallContext::new(node, TIMEOUT), None);
     let request = Request::MemberUrls(MemberUrls::new(node.settings.client_urls.clone()));
-    while let Err(error) = context.ask::<UrlsSet>(request.clone()).await {
+    while let Err(error) = context.request::<UrlsSet>(request.clone()).await {
         if reported.replace(error.kind()) != Some(error.kind()) {
             tracing::warn!("other gateways can't list this one's URL yet: {error}");
         }

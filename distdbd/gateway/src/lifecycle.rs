@@ -23,11 +23,11 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::{Args, NO_URL};
-use crate::daemon::{self, Daemon, POLL_EAGER, check_version};
+use crate::daemon::{self, DaemonConnection, POLL_EAGER, check_version};
 use crate::metrics;
-use crate::node::{Node, Settings};
-use crate::server::{self, Server};
-use crate::tls::Tls;
+use crate::node::{GatewaySettings, NodeHandle};
+use crate::server::{self, SharedServerState};
+use crate::tls::ReloadingTls;
 
 /// After a signal to the gateway or its daemon, calls get this long to finish.
 const STOP_GRACE: Duration = Duration::from_secs(5);
@@ -91,12 +91,13 @@ pub async fn serve(args: &Args) -> Result<(), Failure> {
 async fn serve_until(args: &Args, stop: &CancellationToken) -> Result<(), Failure> {
     args.check().map_err(Failure::Configuration)?;
     let config = args.config().map_err(Failure::Configuration)?;
-    let tls = args.tls_files().map(Tls::load).transpose().map_err(Failure::Configuration)?;
-    let mut port = Port::reserve(args.listen)?;
-    let server = Arc::new(Server::new(tls, raise_file_limit()));
+    let tls =
+        args.tls_files().map(ReloadingTls::load).transpose().map_err(Failure::Configuration)?;
+    let mut port = ReservedPort::reserve(args.listen)?;
+    let server = Arc::new(SharedServerState::new(tls, raise_file_limit()));
     let current = watch::Sender::new(None);
     if let Some(address) = args.metrics {
-        let mut port = Port::reserve(address)?;
+        let mut port = ReservedPort::reserve(address)?;
         let daemon = Client::new(config.clone());
         tokio::spawn(server::serve_probes(port.open().await, daemon, current.subscribe()));
         tracing::info!(metrics = %port.address, "serving metrics");
@@ -118,7 +119,7 @@ async fn serve_until(args: &Args, stop: &CancellationToken) -> Result<(), Failur
         let urls = settings.client_urls.join(",");
         tracing::info!(node = %status.node, listen = %port.address, %urls, "serving etcd clients");
         notify(&[NotifyState::Ready, NotifyState::Status(&format!("serving {urls}"))]);
-        let node = Arc::new(Node::new(settings, &status, server.read_budget()));
+        let node = Arc::new(NodeHandle::new(settings, &status, server.read_budget()));
         current.send_replace(Some(Arc::clone(&node)));
         serve_node(&server, listener, daemon, &node, stop).await;
         current.send_replace(None);
@@ -132,10 +133,10 @@ async fn serve_until(args: &Args, stop: &CancellationToken) -> Result<(), Failur
 
 /// Serves until the daemon no longer does, or until `stop`. Then it drains the connections.
 async fn serve_node(
-    server: &Arc<Server>,
+    server: &Arc<SharedServerState>,
     listener: TcpListener,
-    mut daemon: Daemon,
-    node: &Arc<Node>,
+    mut daemon: DaemonConnection,
+    node: &Arc<NodeHandle>,
     stop: &CancellationToken,
 ) {
     let mut connections = JoinSet::new();
@@ -170,10 +171,13 @@ fn report_loss(error: &Error) -> Duration {
 }
 
 /// Waits for a daemon that is ready. At the start, a way that can't lead to one is an error.
-async fn await_daemon(config: &Config, is_first: bool) -> Result<(Daemon, Status), Failure> {
+async fn await_daemon(
+    config: &Config,
+    is_first: bool,
+) -> Result<(DaemonConnection, Status), Failure> {
     let mut reported = None;
     loop {
-        let error = match Daemon::connect(config).await {
+        let error = match DaemonConnection::connect(config).await {
             Ok(found) => return Ok(found),
             Err(error) => error,
         };
@@ -208,9 +212,9 @@ fn settings(
     args: &Args,
     config: Config,
     address: SocketAddr,
-    daemon: &Daemon,
+    daemon: &DaemonConnection,
     status: &Status,
-) -> Settings {
+) -> GatewaySettings {
     let mut client_urls = args.advertise.clone();
     if client_urls.is_empty() {
         let scheme = if args.cert.is_some() { "https" } else { "http" };
@@ -226,7 +230,7 @@ fn settings(
         let default = if is_exempt { WATCHES_MAX } else { WATCHES_OF_USER_MAX };
         args.max_watches.map_or(default, usize::from)
     };
-    Settings {
+    GatewaySettings {
         config: if daemon.has_frames { config.frames() } else { config },
         client_urls,
         may_continue: daemon.has_frames,
@@ -260,12 +264,12 @@ fn raise_file_limit() -> u64 {
 
 /// A TCP port. While it is closed it stays bound, so that no outgoing connection takes its number.
 #[derive(Debug)]
-struct Port {
+struct ReservedPort {
     address: SocketAddr,
     bound: Option<TcpSocket>,
 }
 
-impl Port {
+impl ReservedPort {
     fn reserve(address: SocketAddr) -> Result<Self, Failure> {
         let bound = bind(address).and_then(|socket| Ok((socket.local_addr()?, socket)));
         bound.map(|(address, socket)| Self { address, bound: Some(socket) }).map_err(|error| {

@@ -10,9 +10,9 @@ const LINES_MAX: u64 = 16;
 const PERIOD: Duration = Duration::from_mins(10);
 
 /// One kind of warning, with the start of its period and its count since then.
-pub(crate) struct Warning(&'static str, Mutex<Option<(Instant, u64)>>);
+pub(crate) struct ThrottledWarning(&'static str, Mutex<Option<(Instant, u64)>>);
 
-impl Warning {
+impl ThrottledWarning {
     pub(crate) const fn new(text: &'static str) -> Self {
         Self(text, Mutex::new(None))
     }

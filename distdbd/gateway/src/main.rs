@@ -27,8 +27,8 @@ fn main() -> ExitCode {
 }
 
 fn serve(words: &[OsString]) -> ExitCode {
-    let Reading { args, doubts, variables, is_unresolved, .. } = args::read(words);
-    doubts.iter().for_each(|doubt| logging::last_words(&format!("warning: {doubt}\n")));
+    let Reading { args, warnings, variables, is_unresolved, .. } = args::read(words);
+    warnings.iter().for_each(|warning| logging::last_words(&format!("warning: {warning}\n")));
     let args = match args {
         Ok(args) => args,
         Err(error) if error.use_stderr() => {

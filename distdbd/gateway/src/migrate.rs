@@ -16,8 +16,8 @@ use common::backup::Contents;
 use tempfile::NamedTempFile;
 
 use crate::client::Refusal;
-use crate::migrate::endpoints::Endpoints;
-use crate::migrate::source::Copy;
+use crate::migrate::endpoints::EndpointArgs;
+use crate::migrate::source::EtcdContents;
 use crate::prompt;
 
 /// The exit codes, from the table in the manual.
@@ -33,7 +33,7 @@ const NOT_PERMITTED: u8 = 77;
 #[command(name = "distdb-etcd migrate", bin_name = "distdb-etcd migrate")]
 pub struct Migrate {
     #[command(flatten)]
-    endpoints: Endpoints,
+    endpoints: EndpointArgs,
     /// A user of etcd who can read all keys; to copy the users and roles, one with the role root
     #[arg(long, value_name = "NAME[:PASSWORD]", env = "ETCDCTL_USER", hide_env_values = true)]
     user: Option<String>,
@@ -49,7 +49,7 @@ pub struct Migrate {
 }
 
 /// Where the backup goes. A file appears complete or not at all, and only its owner can read it.
-enum Target {
+enum BackupTarget {
     File(NamedTempFile, PathBuf),
     Stream(Box<dyn Write>),
 }
@@ -70,7 +70,7 @@ impl Migrate {
             return Err((USAGE, anyhow::anyhow!("a backup is not written to a terminal")));
         }
         if self.user.is_some() && self.credentials().is_none() {
-            self.password = Some(ask_for_password().map_err(|error| (USAGE, error))?);
+            self.password = Some(prompt_for_password().map_err(|error| (USAGE, error))?);
         }
         self.endpoints.check().map_err(|error| (USAGE, error))?;
         let unwritable = |error: io::Error| {
@@ -79,9 +79,9 @@ impl Migrate {
                 anyhow::Error::from(error).context(format!("can't write {}", self.file.display())),
             )
         };
-        let target = Target::open(&self.file).map_err(unwritable)?;
+        let target = BackupTarget::open(&self.file).map_err(unwritable)?;
         let (copy, users) = self.read().await.map_err(|error| (code_of(&error), error))?;
-        let Copy { builder, revision, latest, keys, leases, shortened, refused } = copy;
+        let EtcdContents { builder, revision, latest, keys, leases, shortened, refused } = copy;
         refused.report().map_err(|error| (BAD_DATA, error))?;
         let mut contents = builder.finish().map_err(|error| (BAD_DATA, error.into()))?;
         contents.state.accounts = users.accounts;
@@ -100,7 +100,7 @@ impl Migrate {
         Ok(())
     }
 
-    async fn read(&self) -> Result<(Copy, accounts::Copied)> {
+    async fn read(&self) -> Result<(EtcdContents, accounts::CopiedAccounts)> {
         let (url, mut client) = self.endpoints.connect().await?;
         if let Some((name, password)) = self.credentials() {
             let login = client.authenticate(name.to_owned(), password.to_owned()).await;
@@ -126,10 +126,10 @@ impl Migrate {
     }
 }
 
-fn ask_for_password() -> Result<String> {
+fn prompt_for_password() -> Result<String> {
     let has_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
     anyhow::ensure!(has_terminal, "--user needs NAME:PASSWORD, or --password");
-    let [password] = prompt::ask(["Password"])?;
+    let [password] = prompt::read_passwords(["Password"])?;
     password
 }
 
@@ -145,7 +145,7 @@ fn code_of(error: &anyhow::Error) -> u8 {
     if error.downcast_ref().is_some_and(is_denied) { NOT_PERMITTED } else { UNAVAILABLE }
 }
 
-impl Target {
+impl BackupTarget {
     fn open(path: &Path) -> io::Result<Self> {
         if path == Path::new("-") {
             return Ok(Self::Stream(Box::new(io::stdout())));

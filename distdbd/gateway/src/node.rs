@@ -27,9 +27,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::metrics::{self, Held};
-use crate::node::batching::Batches;
-use crate::node::caller::Caller;
-use crate::node::watch_feed::Hub;
+use crate::node::batching::PendingBatches;
+use crate::node::caller::CallPrincipal;
+use crate::node::watch_feed::FeedPool;
 use crate::proto::ResponseHeader;
 use crate::status::{Code, Status};
 use crate::wire::read_budget::ReadBudget;
@@ -42,7 +42,7 @@ pub(crate) const LAG_MAX: Duration = Duration::from_millis(500);
 
 /// What the gateway's flags say about its work.
 #[derive(Debug, Clone)]
-pub(crate) struct Settings {
+pub(crate) struct GatewaySettings {
     pub(crate) config: Config,
     pub(crate) client_urls: Vec<String>,
     /// Whether the daemon checks the permissions of etcd users. If not, the cluster has none.
@@ -60,8 +60,8 @@ pub(crate) struct Settings {
 
 /// Invariant: term and revision only grow. They are the latest that any answer has shown.
 #[derive(Debug)]
-pub(crate) struct Node {
-    pub(crate) settings: Settings,
+pub(crate) struct NodeHandle {
+    pub(crate) settings: GatewaySettings,
     pub(crate) id: u64,
     cluster: u64,
     term: AtomicU64,
@@ -72,9 +72,9 @@ pub(crate) struct Node {
     /// The daemon stops reading a connection while many long answers are due on it. So each kind of
     /// request has its own: see [`lane_of`].
     lanes: [Client; 6],
-    puts: Batches<PlainPut>,
-    reads: Batches<Scan>,
-    pub(crate) hub: Hub,
+    puts: PendingBatches<PlainPut>,
+    reads: PendingBatches<Scan>,
+    pub(crate) hub: FeedPool,
     pub(crate) budget: ReadBudget,
     pub(crate) leadership: watch::Sender<Leadership>,
     /// Cancelled when the port closes.
@@ -92,8 +92,8 @@ pub(crate) enum Leadership {
     Lost,
 }
 
-impl Node {
-    pub(crate) fn new(settings: Settings, status: &NodeStatus, budget: ReadBudget) -> Self {
+impl NodeHandle {
+    pub(crate) fn new(settings: GatewaySettings, status: &NodeStatus, budget: ReadBudget) -> Self {
         Self {
             id: status.id.0,
             cluster: status.cluster.map_or(0, |cluster| cluster.0),
@@ -102,9 +102,9 @@ impl Node {
             cluster_version: version_of(status).into(),
             was_refused: AtomicBool::new(false),
             lanes: std::array::from_fn(|_| Client::new(settings.config.clone())),
-            puts: Batches::default(),
-            reads: Batches::default(),
-            hub: Hub::new(settings.config.clone(), settings.progress_interval),
+            puts: PendingBatches::default(),
+            reads: PendingBatches::default(),
+            hub: FeedPool::new(settings.config.clone(), settings.progress_interval),
             budget,
             leadership: watch::Sender::new(Leadership::Known),
             stopping: CancellationToken::new(),
@@ -198,17 +198,17 @@ impl Node {
 
 /// The way from one call to the node.
 #[derive(Debug, Clone)]
-pub(crate) struct Context {
-    pub(crate) node: Arc<Node>,
+pub(crate) struct CallContext {
+    pub(crate) node: Arc<NodeHandle>,
     /// For each request to the daemon.
     pub(crate) timeout: Duration,
-    pub(crate) caller: Caller,
+    pub(crate) caller: CallPrincipal,
 }
 
-impl Context {
+impl CallContext {
     /// For the gateway's own requests.
-    pub(crate) fn new(node: &Arc<Node>, timeout: Duration) -> Self {
-        Self { node: Arc::clone(node), timeout, caller: Caller::Gateway }
+    pub(crate) fn new(node: &Arc<NodeHandle>, timeout: Duration) -> Self {
+        Self { node: Arc::clone(node), timeout, caller: CallPrincipal::Gateway }
     }
 
     pub(crate) fn with_timeout(&self, timeout: Duration) -> Self {
@@ -221,23 +221,23 @@ impl Context {
     }
 
     /// Sends a request, with retries.
-    pub(crate) async fn ask<R: DeserializeOwned>(&self, request: Request) -> Result<R, Error> {
-        self.ask_at(request).await.map(|(result, _)| result)
+    pub(crate) async fn request<R: DeserializeOwned>(&self, request: Request) -> Result<R, Error> {
+        self.request_at(request).await.map(|(result, _)| result)
     }
 
     /// The same, with the revision of the state that has answered.
-    pub(crate) async fn ask_at<R: DeserializeOwned>(
+    pub(crate) async fn request_at<R: DeserializeOwned>(
         &self,
         request: Request,
     ) -> Result<(R, u64), Error> {
         if self.node.cluster_version.load(Ordering::Relaxed) <= text_only::VERSION_MAX {
-            return Box::pin(self.ask_old_cluster(request)).await;
+            return Box::pin(self.request_of_old_cluster(request)).await;
         }
         self.send(request).await
     }
 
     /// Only the leader knows whether the cluster still has no binary keys, so it is asked first.
-    async fn ask_old_cluster<R: DeserializeOwned>(
+    async fn request_of_old_cluster<R: DeserializeOwned>(
         &self,
         request: Request,
     ) -> Result<(R, u64), Error> {
@@ -287,7 +287,7 @@ fn lane_of(request: &Request) -> usize {
         _ if request.lists() => 1,
         Request::LeaseKeepAlive(_) | Request::LeaseKeepAliveUnlogged(_) => 2,
         _ if !request.may_change() => 3,
-        _ if request.view().any(|touch| touch.copies()) => 4,
+        _ if request.view().any(|access| access.copies()) => 4,
         _ => 5,
     }
 }

@@ -51,7 +51,7 @@ impl Passwd {
         let Self { socket, node, runtime_dir, user } = self;
         let args = Args { socket, node, runtime_dir, ..Args::try_parse_from(["distdb-etcd"])? };
         let client = Client::new(args.config()?);
-        let password = if stdin().is_terminal() { ask_twice()? } else { prompt::read_line()? };
+        let password = if stdin().is_terminal() { prompt_twice()? } else { prompt::read_line()? };
         ensure!(!password.is_empty(), "the password is empty");
         let (hash, failed) =
             (password::hash(&password)?, format!("can't set the password of {user}"));
@@ -72,8 +72,8 @@ fn exit_code(error: Option<&Error>) -> u8 {
     }
 }
 
-fn ask_twice() -> Result<String> {
-    let [first, second] = prompt::ask(["New password", "Repeat it"])?;
+fn prompt_twice() -> Result<String> {
+    let [first, second] = prompt::read_passwords(["New password", "Repeat it"])?;
     let password = first?;
     ensure!(password == second?, "the passwords differ");
     Ok(password)

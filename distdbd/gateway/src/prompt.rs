@@ -11,7 +11,7 @@ use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 const LINE_BYTES_MAX: u64 = 4_096;
 
 /// Reads a line for each prompt from the terminal, without an echo.
-pub(crate) fn ask<const N: usize>(prompts: [&str; N]) -> Result<[Result<String>; N]> {
+pub(crate) fn read_passwords<const N: usize>(prompts: [&str; N]) -> Result<[Result<String>; N]> {
     let before = tcgetattr(stdin())?;
     let mut silent = before.clone();
     silent.local_flags = silent.local_flags.difference(LocalFlags::ECHO) | LocalFlags::ECHONL;

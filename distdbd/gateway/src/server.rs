@@ -33,17 +33,17 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::log_throttle::Warning;
+use crate::log_throttle::ThrottledWarning;
 use crate::metrics;
-use crate::node::Node;
-use crate::node::caller::Identity;
-use crate::server::http2_repair::Repaired;
-use crate::server::identity::Tokens;
-use crate::server::transport::Transport;
-use crate::tls::Tls;
-use crate::wire::backlog::Backlog;
+use crate::node::NodeHandle;
+use crate::node::caller::ClientIdentity;
+use crate::server::http2_repair::RepairedStream;
+use crate::server::identity::TokenCache;
+use crate::server::transport::ClientTransport;
+use crate::tls::ReloadingTls;
+use crate::wire::backlog::SendBacklog;
 use crate::wire::read_budget::ReadBudget;
-use crate::wire::response::Response;
+use crate::wire::response::HttpResponse;
 
 /// The most connections, if there are enough file descriptors.
 const CONNECTIONS_MAX: usize = 16_384;
@@ -63,11 +63,11 @@ const CONNECTION_WINDOW_BYTES: u32 = 256 * STREAM_WINDOW_BYTES;
 
 /// Above this, no stream gets further messages, and those that are not read lose their connection.
 const STREAM_BYTES_MAX: usize = 128 * 1024 * 1024;
-const STREAM_PATIENCE: Duration = Duration::from_secs(1);
+const STREAM_STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Above this, clients that don't read their long answers lose their connection.
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
-const ANSWER_PATIENCE: Duration = Duration::from_secs(5);
+const ANSWER_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
 
@@ -86,36 +86,36 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const PROBES_MAX: usize = 32;
 const PROBE_TIME_MAX: Duration = Duration::from_secs(10);
 
-static REFUSED: Warning = Warning::new("refusing a connection");
-static HANDSHAKE_FAILED: Warning = Warning::new("a TLS handshake has failed");
-static CLOSED: Warning = Warning::new("closing a connection");
+static REFUSED: ThrottledWarning = ThrottledWarning::new("refusing a connection");
+static HANDSHAKE_FAILED: ThrottledWarning = ThrottledWarning::new("a TLS handshake has failed");
+static CLOSED: ThrottledWarning = ThrottledWarning::new("closing a connection");
 
 /// What all connections share.
-pub(crate) struct Server {
+pub(crate) struct SharedServerState {
     http: Builder<TokioExecutor>,
-    tls: Option<Arc<Tls>>,
+    tls: Option<Arc<ReloadingTls>>,
     connections_max: usize,
-    tokens: Tokens,
-    streams: Arc<Backlog>,
-    answers: Arc<Backlog>,
+    tokens: TokenCache,
+    streams: Arc<SendBacklog>,
+    answers: Arc<SendBacklog>,
 }
 
 /// One client's connection, as its calls see it.
-struct Connection {
-    server: Arc<Server>,
-    node: Arc<Node>,
+struct ClientConnection {
+    server: Arc<SharedServerState>,
+    node: Arc<NodeHandle>,
     client: SocketAddr,
     /// The user whom its certificate names.
-    certified: OnceLock<Arc<Identity>>,
+    certified: OnceLock<Arc<ClientIdentity>>,
     /// Closes it at once.
     evicted: Arc<CancellationToken>,
     /// Notified by each request of HTTP/2.
     uses_http2: Notify,
 }
 
-impl Server {
+impl SharedServerState {
     /// For a process that may open so many files.
-    pub(crate) fn new(tls: Option<Arc<Tls>>, files_max: u64) -> Self {
+    pub(crate) fn new(tls: Option<Arc<ReloadingTls>>, files_max: u64) -> Self {
         let mut http = Builder::new(TokioExecutor::new());
         // Without `writev`, hyper would copy answers out of the backlog's sight.
         http.http1().writev(true).max_buf_size(64 * 1024);
@@ -131,10 +131,18 @@ impl Server {
         Self {
             http,
             tls,
-            tokens: Tokens::default(),
+            tokens: TokenCache::default(),
             connections_max: pairs.map_or(CONNECTIONS_MAX, |pairs| pairs.min(CONNECTIONS_MAX)),
-            streams: Backlog::spawn(&metrics::STREAM_BYTES, STREAM_BYTES_MAX, STREAM_PATIENCE),
-            answers: Backlog::spawn(&metrics::ANSWER_BYTES, ANSWER_BYTES_MAX, ANSWER_PATIENCE),
+            streams: SendBacklog::spawn(
+                &metrics::STREAM_BYTES,
+                STREAM_BYTES_MAX,
+                STREAM_STALL_TIMEOUT,
+            ),
+            answers: SendBacklog::spawn(
+                &metrics::ANSWER_BYTES,
+                ANSWER_BYTES_MAX,
+                ANSWER_STALL_TIMEOUT,
+            ),
         }
     }
 
@@ -147,7 +155,7 @@ impl Server {
     pub(crate) async fn accept(
         self: &Arc<Self>,
         listener: &TcpListener,
-        node: &Arc<Node>,
+        node: &Arc<NodeHandle>,
         connections: &mut JoinSet<()>,
     ) -> Infallible {
         loop {
@@ -159,7 +167,7 @@ impl Server {
     pub(crate) fn close(
         self: &Arc<Self>,
         listener: TcpListener,
-        node: &Arc<Node>,
+        node: &Arc<NodeHandle>,
         connections: &mut JoinSet<()>,
     ) {
         let Ok(listener) = listener.into_std() else { return };
@@ -174,7 +182,7 @@ impl Server {
     fn admit(
         self: &Arc<Self>,
         (stream, client): (TcpStream, SocketAddr),
-        node: &Arc<Node>,
+        node: &Arc<NodeHandle>,
         connections: &mut JoinSet<()>,
     ) {
         while connections.try_join_next().is_some() {}
@@ -186,7 +194,7 @@ impl Server {
             return REFUSED.log(client, format_args!("the limit of {max} is reached{advice}"));
         };
         let (server, node, evicted) = (Arc::clone(self), Arc::clone(node), Arc::default());
-        let connection = Connection {
+        let connection = ClientConnection {
             server,
             node,
             client,
@@ -204,27 +212,30 @@ impl Server {
         &self,
         stream: TcpStream,
         client: SocketAddr,
-        certified: &OnceLock<Arc<Identity>>,
-    ) -> io::Result<Transport> {
+        certified: &OnceLock<Arc<ClientIdentity>>,
+    ) -> io::Result<ClientTransport> {
         stream.set_nodelay(true)?;
         SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE)?;
-        let Some(tls) = &self.tls else { return Ok(Transport::new(stream)) };
+        let Some(tls) = &self.tls else { return Ok(ClientTransport::new(stream)) };
         let stream = timeout(HANDSHAKE_TIME_MAX, tls.accept(stream, client)).await??;
         if let Some(identity) = identity::of_certificate(stream.get_ref().1) {
             certified.get_or_init(|| identity);
         }
-        Ok(Transport::new(stream))
+        Ok(ClientTransport::new(stream))
     }
 }
 
-impl Connection {
+impl ClientConnection {
     async fn serve(self: Arc<Self>, stream: TcpStream, client: SocketAddr) {
         let transport = match self.server.secure(stream, client, &self.certified).await {
             Ok(transport) => transport,
             Err(error) => return report_handshake(client, &error),
         };
         let service = service_fn(|request| self.respond(request));
-        let io = TokioIo::new(tokio::io::join(Repaired::new(transport.clone()), transport.clone()));
+        let io = TokioIo::new(tokio::io::join(
+            RepairedStream::new(transport.clone()),
+            transport.clone(),
+        ));
         let mut http = pin!(self.server.http.serve_connection(io, service));
         let outcome = tokio::select! {
             biased;
@@ -241,14 +252,14 @@ impl Connection {
         if let Err(error) = outcome {
             report_end(client, &*error);
             // After an error, hyper does not shut the connection down, which would flush it.
-            let _ = timeout(ANSWER_PATIENCE, transport.flushed()).await;
+            let _ = timeout(ANSWER_STALL_TIMEOUT, transport.flushed()).await;
         }
     }
 
     fn respond(
         self: &Arc<Self>,
         request: hyper::Request<Incoming>,
-    ) -> impl Future<Output = Result<Response, Infallible>> + use<> {
+    ) -> impl Future<Output = Result<HttpResponse, Infallible>> + use<> {
         let is_http2 = request.version() == Version::HTTP_2;
         if is_http2 {
             self.uses_http2.notify_one();
@@ -314,7 +325,7 @@ async fn next_client(listener: &TcpListener) -> (TcpStream, SocketAddr) {
 pub(crate) async fn serve_probes(
     listener: TcpListener,
     daemon: Client,
-    node: watch::Receiver<Option<Arc<Node>>>,
+    node: watch::Receiver<Option<Arc<NodeHandle>>>,
 ) {
     let mut connections = JoinSet::new();
     loop {

@@ -19,10 +19,10 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::log_throttle::Warning;
+use crate::log_throttle::ThrottledWarning;
 use crate::metrics;
-use crate::tls::certificate::{File, Summary, identity, provider};
-use crate::tls::client_certificate::Noting;
+use crate::tls::certificate::{CertificateSummary, PemFile, identity, provider};
+use crate::tls::client_certificate::RecordingVerifier;
 use crate::tls::handshake_errors::NEW_KEY;
 
 /// How often the files are read without a connection, so that the metrics follow a renewal.
@@ -31,11 +31,11 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the log repeats that a certificate expires.
 const REMINDER_INTERVAL: Duration = Duration::from_hours(24);
 
-static EXPIRING: Warning = Warning::new("a client will soon be refused");
+static EXPIRING: ThrottledWarning = ThrottledWarning::new("a client will soon be refused");
 
 /// The files of `--cert`, `--key`, `--client-ca` and `--client-crl`: their paths, or contents.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Files<F = PathBuf> {
+pub(crate) struct TlsFileSet<F = PathBuf> {
     pub(crate) cert: F,
     pub(crate) key: F,
     pub(crate) client_ca: Option<F>,
@@ -43,22 +43,22 @@ pub(crate) struct Files<F = PathBuf> {
 }
 
 /// The last configuration that was valid.
-pub(crate) struct Tls {
-    files: Files,
+pub(crate) struct ReloadingTls {
+    files: TlsFileSet,
     /// With what the files held when they were last read; `None` if that failed.
-    current: Mutex<(Loaded, Option<Files<File>>)>,
+    current: Mutex<(LoadedTlsConfig, Option<TlsFileSet<PemFile>>)>,
 }
 
-struct Loaded {
+struct LoadedTlsConfig {
     config: Arc<ServerConfig>,
     /// For each flag: its file, and the certificate there that expires first.
-    expiries: Vec<(&'static str, String, Summary)>,
+    expiries: Vec<(&'static str, String, CertificateSummary)>,
     reported_at: Option<Instant>,
 }
 
-impl Tls {
+impl ReloadingTls {
     /// Also starts the task that reloads the files.
-    pub(crate) fn load(files: Files) -> Result<Arc<Self>> {
+    pub(crate) fn load(files: TlsFileSet) -> Result<Arc<Self>> {
         let contents = files.read()?;
         let mut loaded = contents.load()?;
         loaded.report_expiries();
@@ -88,8 +88,9 @@ impl Tls {
                 name.unwrap_or_default() + &handshake_errors::explain(defect, "--client-ca"),
             )
         })?;
-        if let Some(warning) =
-            presented.filter(Summary::is_due_for_renewal).and_then(|it| it.expiry_warning())
+        if let Some(warning) = presented
+            .filter(CertificateSummary::is_due_for_renewal)
+            .and_then(|it| it.expiry_warning())
         {
             EXPIRING.log(client, warning);
         }
@@ -115,7 +116,7 @@ impl Tls {
     }
 }
 
-impl Loaded {
+impl LoadedTlsConfig {
     fn report_expiries(&mut self) {
         if self.reported_at.is_some_and(|at| at.elapsed() < REMINDER_INTERVAL) {
             return;
@@ -131,19 +132,19 @@ impl Loaded {
     }
 }
 
-impl Files {
-    fn read(&self) -> Result<Files<File>> {
-        Ok(Files {
-            cert: File::read(&self.cert)?,
-            key: File::read(&self.key)?,
-            client_ca: self.client_ca.as_deref().map(File::read).transpose()?,
-            client_crl: self.client_crl.as_deref().map(File::read).transpose()?,
+impl TlsFileSet {
+    fn read(&self) -> Result<TlsFileSet<PemFile>> {
+        Ok(TlsFileSet {
+            cert: PemFile::read(&self.cert)?,
+            key: PemFile::read(&self.key)?,
+            client_ca: self.client_ca.as_deref().map(PemFile::read).transpose()?,
+            client_crl: self.client_crl.as_deref().map(PemFile::read).transpose()?,
         })
     }
 }
 
-impl Files<File> {
-    fn load(&self) -> Result<Loaded> {
+impl TlsFileSet<PemFile> {
+    fn load(&self) -> Result<LoadedTlsConfig> {
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?
             .with_client_cert_verifier(self.verifier()?)
@@ -153,13 +154,19 @@ impl Files<File> {
         let expiries = files
             .into_iter()
             .filter_map(|(flag, file)| Some((flag, file?.name.clone(), file?.first_to_expire()?)));
-        Ok(Loaded { config: Arc::new(config), expiries: expiries.collect(), reported_at: None })
+        Ok(LoadedTlsConfig {
+            config: Arc::new(config),
+            expiries: expiries.collect(),
+            reported_at: None,
+        })
     }
 
     fn verifier(&self) -> Result<Arc<dyn ClientCertVerifier>> {
         let Some(ca) = &self.client_ca else { return Ok(WebPkiClientVerifier::no_client_auth()) };
         let builder = WebPkiClientVerifier::builder_with_provider(roots(ca)?.into(), provider());
-        let Some(crl) = &self.client_crl else { return Ok(Arc::new(Noting(builder.build()?))) };
+        let Some(crl) = &self.client_crl else {
+            return Ok(Arc::new(RecordingVerifier(builder.build()?)));
+        };
         let (builder, name) = (builder.with_crls(crl.revocation_lists(ca)), &crl.name);
         // As in etcd, an authority needs no list, and an outdated list still applies.
         let verifier = builder.allow_unknown_revocation_status().build().map_err(|_| {
@@ -168,14 +175,16 @@ impl Files<File> {
                  'openssl ca -gencrl', with crlnumber in its configuration"
             )
         })?;
-        Ok(Arc::new(Noting(verifier)))
+        Ok(Arc::new(RecordingVerifier(verifier)))
     }
 }
 
-fn roots(file: &File) -> Result<RootCertStore> {
+fn roots(file: &PemFile) -> Result<RootCertStore> {
     let (mut roots, name) = (RootCertStore::empty(), &file.name);
     for certificate in file.certificates()? {
-        if let Some(Summary { subject, is_p521: true, .. }) = Summary::of(&certificate) {
+        if let Some(CertificateSummary { subject, is_p521: true, .. }) =
+            CertificateSummary::of(&certificate)
+        {
             tracing::warn!(
                 "{name}: the authority {subject:?} has the unsupported curve P-521, so its clients \
                  will be refused; {NEW_KEY}"

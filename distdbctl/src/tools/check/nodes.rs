@@ -133,7 +133,10 @@ fn classify<R: DeserializeOwned>(
     is_write: bool,
 ) -> RequestOutcome<R> {
     match line.and_then(|line| decode::reply(&line)) {
-        Ok(reply) => RequestOutcome::Answered(reply.header, reply.result.expect("a successful reply has a result")),
+        Ok(reply) => RequestOutcome::Answered(
+            reply.header,
+            reply.result.expect("a successful reply has a result"),
+        ),
         Err(error) if is_write && !is_surely_not_applied(&error) => RequestOutcome::Unknown,
         Err(error) => RequestOutcome::Refused(error),
     }

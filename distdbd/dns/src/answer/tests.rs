@@ -1,7 +1,7 @@
 //! What `dig` can't send. `tests/bats/dns.bats` has the rest.
 
 use super::*;
-use crate::catalog::Catalog;
+use crate::catalog::ServiceCatalog;
 
 #[test]
 fn a_query_with_any_wrong_byte_gets_a_readable_response_or_none() {
@@ -9,7 +9,7 @@ fn a_query_with_any_wrong_byte_gets_a_readable_response_or_none() {
     for (at, byte) in (0..sound.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
         let mut query = sound.clone();
         query[at] = byte;
-        let response = ask(&server, &query, Route::Udp);
+        let response = response_to(&server, &query, DnsTransport::Udp);
         assert_eq!(response.is_none(), at == 2 && byte >= 0x80, "{byte} at {at}");
         assert!(response.is_none_or(|it| it.iter().all(|record| record.is_ok())), "{byte} at {at}");
     }
@@ -23,7 +23,7 @@ fn a_malformed_query_gets_formerr_if_it_has_a_header() {
     let looping_name = [&sound[..12], b"\x01a\xc0\x0c\0\x01\0\x01"].concat();
     let cut = (0..sound.len()).map(|length| sound[..length].to_vec());
     for query in cut.chain([two_opts, looping_name]) {
-        let code = ask(&server, &query, Route::Udp).map(|it| it.header().rcode());
+        let code = response_to(&server, &query, DnsTransport::Udp).map(|it| it.header().rcode());
         assert_eq!(code, (query.len() >= 12).then_some(Rcode::FORMERR), "{query:?}");
     }
 }
@@ -31,7 +31,8 @@ fn a_malformed_query_gets_formerr_if_it_has_a_header() {
 #[test]
 fn a_response_is_truncated_only_if_it_exceeds_the_offered_size() {
     let server = server(40);
-    let of = |size| ask(&server, &query(Rtype::A, size), Route::Udp).expect("a response");
+    let of =
+        |size| response_to(&server, &query(Rtype::A, size), DnsTransport::Udp).expect("a response");
     let exact = u16::try_from(of(1_232).as_slice().len()).expect("a datagram");
     let outline = |it: Message<_>| (it.header().tc(), it.header_counts().ancount());
     assert_eq!([of(exact), of(exact - 1)].map(outline), [(false, 40), (true, 39)]);
@@ -41,24 +42,28 @@ fn a_response_is_truncated_only_if_it_exceeds_the_offered_size() {
 fn a_large_service_fills_what_its_route_takes() {
     let server = server(5_000);
     for (route, offered, limit) in [
-        (Route::Udp, 0, 512),
-        (Route::Udp, u16::MAX, 1_232),
-        (Route::LocalUdp, u16::MAX, 8_192),
-        (Route::Tcp, 512, 65_535),
+        (DnsTransport::Udp, 0, 512),
+        (DnsTransport::Udp, u16::MAX, 1_232),
+        (DnsTransport::LocalUdp, u16::MAX, 8_192),
+        (DnsTransport::Tcp, 512, 65_535),
     ] {
-        let response = ask(&server, &query(Rtype::SRV, offered), route).expect("a response");
+        let response =
+            response_to(&server, &query(Rtype::SRV, offered), route).expect("a response");
         assert!((limit - 40..=limit).contains(&response.as_slice().len()), "{route:?}");
-        assert_eq!((response.header().tc(), response.opt().is_some()), (route != Route::Tcp, true));
+        assert_eq!(
+            (response.header().tc(), response.opt().is_some()),
+            (route != DnsTransport::Tcp, true)
+        );
     }
 }
 
-fn server(instances: u16) -> Server {
-    let mut catalog = Catalog::default();
+fn server(instances: u16) -> DnsServer {
+    let mut catalog = ServiceCatalog::default();
     for [high, low] in (0..instances).map(u16::to_be_bytes) {
         let address = format!("10.0.{high}.{low}:80");
         catalog.set(&format!("services/web/{address}"), Some(address.as_bytes()));
     }
-    let server = Server::new(vec![Zone::new("distdb").expect("a domain")], Ttl::SECOND);
+    let server = DnsServer::new(vec![Zone::new("distdb").expect("a domain")], Ttl::SECOND);
     *server.catalog_mut() = Some(catalog);
     server
 }
@@ -69,6 +74,10 @@ fn query(kind: Rtype, size: u16) -> Vec<u8> {
     [start, &kind.to_int().to_be_bytes(), b"\0\x01\0\0\x29", &size.to_be_bytes(), &[0; 6]].concat()
 }
 
-fn ask(server: &Server, query: &[u8], route: Route) -> Option<Message<bytes::Bytes>> {
+fn response_to(
+    server: &DnsServer,
+    query: &[u8],
+    route: DnsTransport,
+) -> Option<Message<bytes::Bytes>> {
     respond(server, query, route).map(|it| Message::from_octets(it.freeze()).expect("a header"))
 }

@@ -6,7 +6,7 @@ use distdb_etcd::client::Client;
 use distdb_etcd::proto::*;
 use serde_json::Value;
 
-use crate::{Pair, Stream, assert_alike, json_of};
+use crate::{ComparedServers, ComparedWatchStream, assert_alike, json_of};
 
 /// The first three log in, with their names as passwords.
 const USERS: [&str; 5] = ["root", "ann", "bob", "ghost", ""];
@@ -28,13 +28,13 @@ const RANGES: [(&[u8], &[u8]); 10] = [
 ];
 
 /// Sends the requests for which etcd would overlook a missing permission.
-pub(crate) struct Root {
+pub(crate) struct RootClients {
     pub(crate) servers: [Client; 2],
     /// Whether etcd lacks the checks of later patch releases, as Debian's 3.5.16 does.
     is_lax: bool,
 }
 
-impl Root {
+impl RootClients {
     pub(crate) fn must_send(&self, method: &str, request: &impl Json) -> bool {
         if has_reversed_range(&json_of(request)) && method.starts_with("KV/") {
             return true;
@@ -56,7 +56,7 @@ fn has_reversed_range(json: &Value) -> bool {
         || members.chain(json.as_array().into_iter().flatten()).any(has_reversed_range)
 }
 
-impl Pair {
+impl ComparedServers {
     /// Enables authentication for so many requests.
     pub(crate) async fn steps_with_users(&mut self, count: usize) -> Result<()> {
         for name in &USERS[..3] {
@@ -71,11 +71,11 @@ impl Pair {
         }
         let leases = self.servers[0].unary("Lease/LeaseLeases", &LeaseLeasesRequest {}).await;
         let is_lax = matches!(leases, Ok(LeaseLeasesResponse { .. }));
-        self.root = Some(Root { servers: logins[0].clone(), is_lax });
+        self.root = Some(RootClients { servers: logins[0].clone(), is_lax });
         for _ in 0..count {
-            let who = self.dice.pick(&[0, 0, 0, 1, 1, 1, 2, 2, 2, 3]);
+            let who = self.generator.pick(&[0, 0, 0, 1, 1, 1, 2, 2, 2, 3]);
             self.servers = logins[who].clone();
-            match self.dice.below(1_000) {
+            match self.generator.below(1_000) {
                 0..4 if who < 3 => log_in(&mut logins[who], USERS[who]).await?,
                 0..20 => self.create_watch().await?,
                 20..300 => self.manage().await?,
@@ -90,10 +90,11 @@ impl Pair {
 
     /// One call of the Auth service. Those that hash a password are rare, since they are slow.
     pub(crate) async fn manage(&mut self) -> Result<()> {
-        let (name, role) = (self.dice.pick(&USERS).to_owned(), self.dice.pick(&ROLES).to_owned());
-        let (key, range_end) = self.dice.pick(&RANGES);
+        let (name, role) =
+            (self.generator.pick(&USERS).to_owned(), self.generator.pick(&ROLES).to_owned());
+        let (key, range_end) = self.generator.pick(&RANGES);
         let (key, range_end) = (Bytes::from(key), Bytes::from(range_end));
-        match self.dice.below(200) {
+        match self.generator.below(200) {
             0..2 => self.add_user(&name).await,
             2 => self.change("UserDelete", &AuthNameRequest { name }).await,
             3 if name != "root" => {
@@ -104,16 +105,19 @@ impl Pair {
             }
             3..7 => self.change("RoleDelete", &AuthRoleRequest { role }).await,
             7..22 => self.change("RoleAdd", &AuthNameRequest { name: role }).await,
-            22..60 if role != "root" || self.dice.below(10) == 0 => {
+            22..60 if role != "root" || self.generator.below(10) == 0 => {
                 self.change("UserGrantRole", &AuthUserGrantRoleRequest { user: name, role }).await
             }
             22..70 => {
                 self.change("UserRevokeRole", &AuthUserRevokeRoleRequest { name, role }).await
             }
             70..130 => {
-                let perm_type = PermissionType(self.dice.pick(&[0, 1, 2, 2]));
-                let perm =
-                    (self.dice.below(30) > 0).then_some(Permission { perm_type, key, range_end });
+                let perm_type = PermissionType(self.generator.pick(&[0, 1, 2, 2]));
+                let perm = (self.generator.below(30) > 0).then_some(Permission {
+                    perm_type,
+                    key,
+                    range_end,
+                });
                 let request = AuthRoleGrantPermissionRequest { name: role, perm };
                 self.change("RoleGrantPermission", &request).await
             }
@@ -126,29 +130,35 @@ impl Pair {
     }
 
     async fn inquire(&mut self, name: String, role: String) -> Result<bool> {
-        match self.dice.below(7) {
-            0 => self.ask::<AuthStatusResponse>("Auth/AuthStatus", &AuthRequest {}).await,
-            1 => self.ask::<AuthUserListResponse>("Auth/UserList", &AuthRequest {}).await,
-            2 => self.ask::<AuthRolesResponse>("Auth/RoleList", &AuthRequest {}).await,
+        match self.generator.below(7) {
+            0 => self.compare_call::<AuthStatusResponse>("Auth/AuthStatus", &AuthRequest {}).await,
+            1 => self.compare_call::<AuthUserListResponse>("Auth/UserList", &AuthRequest {}).await,
+            2 => self.compare_call::<AuthRolesResponse>("Auth/RoleList", &AuthRequest {}).await,
             // etcd takes an anonymous client for the user without a name.
             3..5 if !name.is_empty() => {
-                self.ask::<AuthRolesResponse>("Auth/UserGet", &AuthNameRequest { name }).await
+                self.compare_call::<AuthRolesResponse>("Auth/UserGet", &AuthNameRequest { name })
+                    .await
             }
-            _ => self.ask::<AuthRoleGetResponse>("Auth/RoleGet", &AuthRoleRequest { role }).await,
+            _ => {
+                self.compare_call::<AuthRoleGetResponse>("Auth/RoleGet", &AuthRoleRequest { role })
+                    .await
+            }
         }
     }
 
     /// For a range without an end, etcd 3.5.30 checks only the first key. An empty one has two faults.
     async fn create_watch(&mut self) -> Result<()> {
-        let (watch, [etcd, gateway]) = ([self.dice.watch(false)], &self.servers);
+        let (watch, [etcd, gateway]) = ([self.generator.watch(false)], &self.servers);
         if !watch[0].range_end.is_empty()
             && watch[0].range_end[..] <= *Ord::max(&watch[0].key[..], b"\0")
         {
             return Ok(());
         }
-        let (theirs, ours) =
-            tokio::try_join!(Stream::open(etcd, &watch), Stream::open(gateway, &watch))?;
-        assert_alike(&watch, &theirs.told, &ours.told)
+        let (theirs, ours) = tokio::try_join!(
+            ComparedWatchStream::open(etcd, &watch),
+            ComparedWatchStream::open(gateway, &watch)
+        )?;
+        assert_alike(&watch, &theirs.delivered, &ours.delivered)
     }
 
     async fn add_user(&mut self, name: &str) -> Result<()> {
@@ -158,7 +168,7 @@ impl Pair {
     }
 
     async fn change(&mut self, method: &str, request: &(impl Message + Json)) -> Result<()> {
-        self.ask::<AuthResponse>(&format!("Auth/{method}"), request).await.map(drop)
+        self.compare_call::<AuthResponse>(&format!("Auth/{method}"), request).await.map(drop)
     }
 }
 

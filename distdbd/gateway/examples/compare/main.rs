@@ -14,7 +14,7 @@ use distdb_etcd::client::{Client, Refusal, TlsFiles};
 use distdb_etcd::proto::*;
 use serde_json::{Value, json};
 
-use crate::requests::Dice;
+use crate::requests::RequestGenerator;
 
 /// The requests of a round. Watches that follow it are compared at its end.
 const ROUND: usize = 2_000;
@@ -22,11 +22,11 @@ const ROUND: usize = 2_000;
 /// How many watches follow a round, and how many replay its history afterwards.
 const WATCHES: usize = 8;
 
-struct Pair {
+struct ComparedServers {
     servers: [Client; 2],
-    dice: Dice,
+    generator: RequestGenerator,
     /// While authentication is enabled.
-    root: Option<accounts::Root>,
+    root: Option<accounts::RootClients>,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -37,7 +37,8 @@ async fn main() -> Result<()> {
     };
     let (files, count) = (TlsFiles::default(), count.parse::<usize>()?);
     let servers = [Client::connect(etcd, &files).await?, Client::connect(gateway, &files).await?];
-    let mut pair = Pair { servers, root: None, dice: Dice::new(seed.parse()?) };
+    let mut pair =
+        ComparedServers { servers, root: None, generator: RequestGenerator::new(seed.parse()?) };
     for done in (0..count).step_by(ROUND) {
         let round = pair.round(ROUND.min(count - done)).await;
         round.with_context(|| format!("seed {seed}, after at least {done} requests"))?;
@@ -46,59 +47,67 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-impl Pair {
+impl ComparedServers {
     async fn round(&mut self, count: usize) -> Result<()> {
-        self.dice.begin_round();
-        let live: Vec<_> = (0..WATCHES).map(|_| self.dice.watch(false)).collect();
+        self.generator.begin_round();
+        let live: Vec<_> = (0..WATCHES).map(|_| self.generator.watch(false)).collect();
         let [etcd, gateway] = &self.servers;
-        let streams = tokio::try_join!(Stream::open(etcd, &live), Stream::open(gateway, &live))?;
+        let streams = tokio::try_join!(
+            ComparedWatchStream::open(etcd, &live),
+            ComparedWatchStream::open(gateway, &live)
+        )?;
         self.steps_with_users(count / 2).await?;
         for _ in count / 2..count {
-            match self.dice.below(20) {
+            match self.generator.below(20) {
                 0 => self.manage().await?,
                 _ => self.step().await?,
             }
         }
-        let (revision, [etcd, gateway]) = (self.dice.revision, &self.servers);
+        let (revision, [etcd, gateway]) = (self.generator.revision, &self.servers);
         let (theirs, ours) =
             tokio::try_join!(streams.0.finish(revision), streams.1.finish(revision))?;
         assert_alike(&live, &theirs, &ours)?;
-        let past: Vec<_> = (0..WATCHES).map(|_| self.dice.watch(true)).collect();
-        let replay = async |server| Stream::open(server, &past).await?.finish(revision).await;
+        let past: Vec<_> = (0..WATCHES).map(|_| self.generator.watch(true)).collect();
+        let replay =
+            async |server| ComparedWatchStream::open(server, &past).await?.finish(revision).await;
         let (theirs, ours) = tokio::try_join!(replay(etcd), replay(gateway))?;
         assert_alike(&past, &theirs, &ours)
     }
 
     async fn step(&mut self) -> Result<()> {
-        let dice = &mut self.dice;
-        macro_rules! ask {
+        let generator = &mut self.generator;
+        macro_rules! compare_call {
             ($method:literal, $request:expr, $response:ty) => {{
                 let request = $request;
-                self.ask::<$response>($method, &request).await.map(drop)
+                self.compare_call::<$response>($method, &request).await.map(drop)
             }};
         }
-        match dice.below(100) {
-            0..30 => ask!("KV/Range", dice.range(), RangeResponse),
-            30..55 => ask!("KV/Put", dice.put(), PutResponse),
-            55..62 => ask!("KV/DeleteRange", dice.delete(), DeleteRangeResponse),
-            62..90 => ask!("KV/Txn", dice.txn(), TxnResponse),
-            90..93 => ask!("Lease/LeaseGrant", dice.grant(), LeaseGrantResponse),
-            93 => ask!(
+        match generator.below(100) {
+            0..30 => compare_call!("KV/Range", generator.range(), RangeResponse),
+            30..55 => compare_call!("KV/Put", generator.put(), PutResponse),
+            55..62 => compare_call!("KV/DeleteRange", generator.delete(), DeleteRangeResponse),
+            62..90 => compare_call!("KV/Txn", generator.txn(), TxnResponse),
+            90..93 => compare_call!("Lease/LeaseGrant", generator.grant(), LeaseGrantResponse),
+            93 => compare_call!(
                 "Lease/LeaseRevoke",
-                LeaseRevokeRequest { id: dice.lease() },
+                LeaseRevokeRequest { id: generator.lease() },
                 LeaseRevokeResponse
             ),
-            94 => ask!(
+            94 => compare_call!(
                 "Lease/LeaseKeepAlive",
-                LeaseKeepAliveRequest { id: dice.lease() },
+                LeaseKeepAliveRequest { id: generator.lease() },
                 LeaseKeepAliveResponse
             ),
-            95..98 => ask!("Lease/LeaseTimeToLive", dice.time_to_live(), LeaseTimeToLiveResponse),
-            98 => ask!("Lease/LeaseLeases", LeaseLeasesRequest {}, LeaseLeasesResponse),
+            95..98 => compare_call!(
+                "Lease/LeaseTimeToLive",
+                generator.time_to_live(),
+                LeaseTimeToLiveResponse
+            ),
+            98 => compare_call!("Lease/LeaseLeases", LeaseLeasesRequest {}, LeaseLeasesResponse),
             _ => {
-                let request = dice.compaction();
-                if self.ask::<CompactionResponse>("KV/Compact", &request).await? {
-                    self.dice.floor = request.revision;
+                let request = generator.compaction();
+                if self.compare_call::<CompactionResponse>("KV/Compact", &request).await? {
+                    self.generator.floor = request.revision;
                 }
                 Ok(())
             }
@@ -106,35 +115,36 @@ impl Pair {
     }
 
     /// Returns whether both have accepted the request.
-    async fn ask<R: Message + Json + Default>(
+    async fn compare_call<R: Message + Json + Default>(
         &mut self,
         method: &str,
         request: &(impl Message + Json),
     ) -> Result<bool> {
-        let ask = async |server: &Client| match server.unary::<R>(method, request).await {
+        let call = async |server: &Client| match server.unary::<R>(method, request).await {
             Ok(response) => Ok(comparable(json_of(&response))),
             Err(error) => error.downcast().map(|it: Refusal| json!([it.code, it.message])),
         };
         let root = self.root.as_ref().filter(|it| it.must_send(method, request));
         let [etcd, gateway] = root.map_or(&self.servers, |it| &it.servers);
-        let (theirs, ours) = tokio::try_join!(ask(etcd), ask(gateway))?;
+        let (theirs, ours) = tokio::try_join!(call(etcd), call(gateway))?;
         let is_alike = theirs == ours || may_have_two_faults(method, [&theirs, &ours]);
         ensure!(is_alike, "{method} {}\netcd:   {theirs}\ndistdb: {ours}", json_of(request));
         let revision = theirs["header"]["revision"].as_str().and_then(|it| it.parse().ok());
-        self.dice.revision = revision.unwrap_or(0).max(self.dice.revision);
+        self.generator.revision = revision.unwrap_or(0).max(self.generator.revision);
         Ok(theirs.is_object())
     }
 }
 
 /// A stream of watches, and what each has delivered, by its id.
-struct Stream {
+struct ComparedWatchStream {
     call: distdb_etcd::client::Call,
-    told: BTreeMap<i64, Vec<Value>>,
+    delivered: BTreeMap<i64, Vec<Value>>,
 }
 
-impl Stream {
+impl ComparedWatchStream {
     async fn open(server: &Client, watches: &[WatchCreateRequest]) -> Result<Self> {
-        let mut stream = Self { call: server.open("Watch/Watch").await?, told: BTreeMap::new() };
+        let mut stream =
+            Self { call: server.open("Watch/Watch").await?, delivered: BTreeMap::new() };
         for watch in watches {
             let request =
                 WatchRequest { create_request: Some(watch.clone()), ..Default::default() };
@@ -155,7 +165,7 @@ impl Stream {
             {
                 let WatchResponse { watch_id, header, created, .. } = response?;
                 if watch_id == -1 && !created && header.is_some_and(|it| it.revision == revision) {
-                    return Ok(self.told);
+                    return Ok(self.delivered);
                 }
             }
         }
@@ -174,8 +184,8 @@ impl Stream {
         }
         let end = (*created || *canceled)
             .then(|| json!([created, canceled, compact_revision, cancel_reason]));
-        for told in response.events.iter().map(json_of).chain(end) {
-            self.told.entry(response.watch_id).or_default().push(told);
+        for delivered in response.events.iter().map(json_of).chain(end) {
+            self.delivered.entry(response.watch_id).or_default().push(delivered);
         }
         Ok(response)
     }
@@ -202,7 +212,8 @@ fn assert_alike(
 ) -> Result<()> {
     let watches = Value::from_iter(watches.iter().map(json_of));
     for id in theirs.keys().chain(ours.keys()) {
-        let [theirs, ours] = [theirs, ours].map(|told| told.get(id).map_or(&[][..], Vec::as_slice));
+        let [theirs, ours] =
+            [theirs, ours].map(|delivered| delivered.get(id).map_or(&[][..], Vec::as_slice));
         let differs = |at: &usize| theirs.get(*at) != ours.get(*at);
         if let Some(at) = (0..theirs.len().max(ours.len())).find(differs) {
             let (theirs, ours) = (json!(theirs.get(at)), json!(ours.get(at)));

@@ -28,7 +28,7 @@ const VALUES: [&[u8]; 5] = [b"", b"1", b"10", b"\"text\"\n", b"\xff\0"];
 
 const LEASES: [i64; 3] = [1, 0x7abc_0000_0000_0001, 7];
 
-pub(crate) struct Dice {
+pub(crate) struct RequestGenerator {
     rng: ChaCha8Rng,
     pub(crate) revision: i64,
     /// The revision up to which history was compacted.
@@ -39,7 +39,7 @@ pub(crate) struct Dice {
     has_negative_lease: bool,
 }
 
-impl Dice {
+impl RequestGenerator {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             rng: ChaCha8Rng::seed_from_u64(seed),

@@ -11,9 +11,9 @@ use common::ops::etcd_auth::{
 use common::ops::keys::Read;
 use common::ops::request::Request;
 
-use crate::api::auth::login_limits::{Attempt, off_the_loop};
-use crate::node::caller::Caller;
-use crate::node::{Context, LAG_MAX};
+use crate::api::auth::login_limits::{LoginAttempt, off_the_loop};
+use crate::node::caller::CallPrincipal;
+use crate::node::{CallContext, LAG_MAX};
 use crate::password;
 use crate::proto::{
     AuthNameRequest, AuthRequest, AuthResponse, AuthRoleGetResponse,
@@ -24,11 +24,11 @@ use crate::proto::{
 };
 use crate::status::{Code, Status};
 
-type Changed = Result<AuthResponse, Status>;
+type AuthChangeResult = Result<AuthResponse, Status>;
 
 /// What a method requires before its handler runs, while authentication is enabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Rule {
+pub(crate) enum AccessRule {
     /// Nothing, and the client stays anonymous.
     Open,
     /// Nothing, because the daemon checks all of its requests.
@@ -38,17 +38,17 @@ pub(crate) enum Rule {
 }
 
 /// As in etcd, this needs no majority.
-pub(crate) async fn require(context: &Context, rule: Rule) -> Result<(), Status> {
+pub(crate) async fn require(context: &CallContext, rule: AccessRule) -> Result<(), Status> {
     let question = match rule {
-        _ if matches!(context.caller, Caller::Gateway) => return Ok(()),
-        Rule::Open | Rule::Checked => return Ok(()),
-        Rule::Login => AuthQuestion::Identity,
-        Rule::Root => AuthQuestion::Status,
+        _ if matches!(context.caller, CallPrincipal::Gateway) => return Ok(()),
+        AccessRule::Open | AccessRule::Checked => return Ok(()),
+        AccessRule::Login => AuthQuestion::Identity,
+        AccessRule::Root => AuthQuestion::Status,
     };
-    match ask_locally(context, question.clone()).await {
+    match query_locally(context, question.clone()).await {
         // The node may have yet to apply the change that allows it.
         Err(refusal) if refusal.code != Code::Unavailable => {
-            ask(&context.with_timeout(LAG_MAX), question).await.map(drop).or(Err(refusal))
+            query(&context.with_timeout(LAG_MAX), question).await.map(drop).or(Err(refusal))
         }
         outcome => outcome.map(drop),
     }
@@ -57,15 +57,15 @@ pub(crate) async fn require(context: &Context, rule: Rule) -> Result<(), Status>
 /// Whose token it is. The node first catches up, so that its local checks know all that was granted
 /// before the login. Without a majority, it accepts the tokens that it can verify.
 pub(crate) async fn login_of(
-    context: &Context,
+    context: &CallContext,
     token: String,
 ) -> Result<Option<EtcdLogin>, Status> {
     let (context, question) = (context.as_gateway(), AuthQuestion::Token(token));
-    match ask(&context.with_timeout(LAG_MAX), question.clone()).await {
+    match query(&context.with_timeout(LAG_MAX), question.clone()).await {
         Ok(facts) => Ok(facts.login),
-        Err(_) => match ask_locally(&context, question.clone()).await? {
+        Err(_) => match query_locally(&context, question.clone()).await? {
             AuthFacts { enabled: true, login: None, .. } => {
-                Ok(ask(&context, question).await?.login)
+                Ok(query(&context, question).await?.login)
             }
             facts => Ok(facts.login),
         },
@@ -73,20 +73,22 @@ pub(crate) async fn login_of(
 }
 
 pub(crate) async fn authenticate(
-    context: Context,
+    context: CallContext,
     AuthenticateRequest { mut name, mut password }: AuthenticateRequest,
 ) -> Result<AuthenticateResponse, Status> {
-    let Caller::Anonymous(client) = context.caller else { return Err(Status::AUTH_NOT_ENABLED) };
+    let CallPrincipal::Anonymous(client) = context.caller else {
+        return Err(Status::AUTH_NOT_ENABLED);
+    };
     // The rest makes no difference, and must take no memory in the queue.
     for text in [&mut name, &mut password] {
         *text = text.chars().take(NAME_BYTES_MAX + 1).collect();
     }
     let context = context.as_gateway();
-    let salt = ask(&context, AuthQuestion::Salt(name.clone())).await?.salt;
-    let attempt = tokio::time::timeout(context.timeout, Attempt::begin(client, &name)).await;
+    let salt = query(&context, AuthQuestion::Salt(name.clone())).await?.salt;
+    let attempt = tokio::time::timeout(context.timeout, LoginAttempt::begin(client, &name)).await;
     let attempt = attempt.map_err(|_| Status::TOO_MANY_REQUESTS)??;
     let hash = off_the_loop(move || password::hash_like(&password, salt.as_deref())).await?;
-    let facts = ask_locally(&context, AuthQuestion::Login { user: name.clone(), hash }).await;
+    let facts = query_locally(&context, AuthQuestion::Login { user: name.clone(), hash }).await;
     let facts = facts
         .inspect_err(|error| tracing::warn!(%client, user = ?name, %error, "a login has failed"))?;
     let token = facts.login.ok_or(AuthRefusal::WrongPassword)?.token;
@@ -94,20 +96,26 @@ pub(crate) async fn authenticate(
     Ok(AuthenticateResponse { header: context.node.latest_header(), token })
 }
 
-pub(crate) async fn enable(context: Context, _: AuthRequest) -> Changed {
+pub(crate) async fn enable(context: CallContext, _: AuthRequest) -> AuthChangeResult {
     change(context, password::enabling()).await
 }
 
-pub(crate) async fn disable(context: Context, _: AuthRequest) -> Changed {
+pub(crate) async fn disable(context: CallContext, _: AuthRequest) -> AuthChangeResult {
     change(context, AuthChange::Disable).await
 }
 
-pub(crate) async fn status(context: Context, _: AuthRequest) -> Result<AuthStatusResponse, Status> {
-    let AuthFacts { enabled, auth_revision, .. } = ask(&context, AuthQuestion::Status).await?;
+pub(crate) async fn status(
+    context: CallContext,
+    _: AuthRequest,
+) -> Result<AuthStatusResponse, Status> {
+    let AuthFacts { enabled, auth_revision, .. } = query(&context, AuthQuestion::Status).await?;
     Ok(AuthStatusResponse { header: context.node.latest_header(), enabled, auth_revision })
 }
 
-pub(crate) async fn add_user(context: Context, request: AuthUserAddRequest) -> Changed {
+pub(crate) async fn add_user(
+    context: CallContext,
+    request: AuthUserAddRequest,
+) -> AuthChangeResult {
     let hash = match request.options.is_some_and(|it| it.no_password) {
         true => None,
         false => Some(hash(request.password).await?),
@@ -116,29 +124,32 @@ pub(crate) async fn add_user(context: Context, request: AuthUserAddRequest) -> C
 }
 
 pub(crate) async fn user(
-    context: Context,
+    context: CallContext,
     request: AuthNameRequest,
 ) -> Result<AuthRolesResponse, Status> {
-    let roles = ask(&context, AuthQuestion::User(request.name)).await?.names;
+    let roles = query(&context, AuthQuestion::User(request.name)).await?.names;
     Ok(AuthRolesResponse { header: context.node.latest_header(), roles })
 }
 
 pub(crate) async fn users(
-    context: Context,
+    context: CallContext,
     _: AuthRequest,
 ) -> Result<AuthUserListResponse, Status> {
-    let users = ask(&context, AuthQuestion::Users).await?.names;
+    let users = query(&context, AuthQuestion::Users).await?.names;
     Ok(AuthUserListResponse { header: context.node.latest_header(), users })
 }
 
-pub(crate) async fn delete_user(context: Context, request: AuthNameRequest) -> Changed {
+pub(crate) async fn delete_user(
+    context: CallContext,
+    request: AuthNameRequest,
+) -> AuthChangeResult {
     change(context, AuthChange::DeleteUser { user: request.name }).await
 }
 
 pub(crate) async fn set_password(
-    context: Context,
+    context: CallContext,
     request: AuthUserChangePasswordRequest,
-) -> Changed {
+) -> AuthChangeResult {
     let hash = match (&*request.password, &*request.hashed_password) {
         ("", "") => None,
         ("", hashed) => {
@@ -151,23 +162,29 @@ pub(crate) async fn set_password(
     change(context, AuthChange::SetPassword { user: request.name, hash, force: false }).await
 }
 
-pub(crate) async fn grant_role(context: Context, request: AuthUserGrantRoleRequest) -> Changed {
+pub(crate) async fn grant_role(
+    context: CallContext,
+    request: AuthUserGrantRoleRequest,
+) -> AuthChangeResult {
     change(context, AuthChange::GrantRole { user: request.user, role: request.role }).await
 }
 
-pub(crate) async fn revoke_role(context: Context, request: AuthUserRevokeRoleRequest) -> Changed {
+pub(crate) async fn revoke_role(
+    context: CallContext,
+    request: AuthUserRevokeRoleRequest,
+) -> AuthChangeResult {
     change(context, AuthChange::RevokeRole { user: request.name, role: request.role }).await
 }
 
-pub(crate) async fn add_role(context: Context, request: AuthNameRequest) -> Changed {
+pub(crate) async fn add_role(context: CallContext, request: AuthNameRequest) -> AuthChangeResult {
     change(context, AuthChange::AddRole { role: request.name }).await
 }
 
 pub(crate) async fn role(
-    context: Context,
+    context: CallContext,
     request: AuthRoleRequest,
 ) -> Result<AuthRoleGetResponse, Status> {
-    let all = ask(&context, AuthQuestion::Role(request.role)).await?.permissions;
+    let all = query(&context, AuthQuestion::Role(request.role)).await?.permissions;
     let perm = all.into_iter().map(|EtcdPermission { access, key, range_end }| {
         let perm_type = match access {
             EtcdAccess::Read => PermissionType::READ,
@@ -179,28 +196,34 @@ pub(crate) async fn role(
     Ok(AuthRoleGetResponse { header: context.node.latest_header(), perm: perm.collect() })
 }
 
-pub(crate) async fn roles(context: Context, _: AuthRequest) -> Result<AuthRolesResponse, Status> {
-    let roles = ask(&context, AuthQuestion::Roles).await?.names;
+pub(crate) async fn roles(
+    context: CallContext,
+    _: AuthRequest,
+) -> Result<AuthRolesResponse, Status> {
+    let roles = query(&context, AuthQuestion::Roles).await?.names;
     Ok(AuthRolesResponse { header: context.node.latest_header(), roles })
 }
 
-pub(crate) async fn delete_role(context: Context, request: AuthRoleRequest) -> Changed {
+pub(crate) async fn delete_role(
+    context: CallContext,
+    request: AuthRoleRequest,
+) -> AuthChangeResult {
     change(context, AuthChange::DeleteRole { role: request.role }).await
 }
 
 pub(crate) async fn grant_permission(
-    context: Context,
+    context: CallContext,
     request: AuthRoleGrantPermissionRequest,
-) -> Changed {
+) -> AuthChangeResult {
     let missing = || Status::new(Code::InvalidArgument, "etcdserver: permission not given");
     let permission = permission_of(request.perm.ok_or_else(missing)?)?;
     change(context, AuthChange::GrantPermission { role: request.name, permission }).await
 }
 
 pub(crate) async fn revoke_permission(
-    context: Context,
+    context: CallContext,
     request: AuthRoleRevokePermissionRequest,
-) -> Changed {
+) -> AuthChangeResult {
     let (key, range_end) = (Binary(request.key), Binary(request.range_end));
     change(context, AuthChange::RevokePermission { role: request.role, key, range_end }).await
 }
@@ -219,17 +242,19 @@ async fn hash(password: String) -> Result<String, Status> {
     off_the_loop(move || password::hash(&password)).await?
 }
 
-async fn change(context: Context, change: AuthChange) -> Changed {
-    context.ask::<AuthChanged>(Request::EtcdAuthChange(change)).await?;
+async fn change(context: CallContext, change: AuthChange) -> AuthChangeResult {
+    context.request::<AuthChanged>(Request::EtcdAuthChange(change)).await?;
     // A follower answers before it has applied the change, which its local checks need.
-    let _ = ask(&context.as_gateway(), AuthQuestion::Identity).await;
+    let _ = query(&context.as_gateway(), AuthQuestion::Identity).await;
     Ok(AuthResponse { header: context.node.latest_header() })
 }
 
-async fn ask(context: &Context, ask: AuthQuestion) -> Result<AuthFacts, Status> {
-    Ok(context.ask(Request::EtcdAuth(AuthQuery::new(ask))).await?)
+async fn query(context: &CallContext, question: AuthQuestion) -> Result<AuthFacts, Status> {
+    Ok(context.request(Request::EtcdAuth(AuthQuery::new(question))).await?)
 }
 
-async fn ask_locally(context: &Context, ask: AuthQuestion) -> Result<AuthFacts, Status> {
-    Ok(context.ask(Request::EtcdAuth(AuthQuery { ask, read: Some(Read::Stale) })).await?)
+async fn query_locally(context: &CallContext, question: AuthQuestion) -> Result<AuthFacts, Status> {
+    Ok(context
+        .request(Request::EtcdAuth(AuthQuery { ask: question, read: Some(Read::Stale) }))
+        .await?)
 }

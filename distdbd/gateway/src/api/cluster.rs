@@ -6,10 +6,10 @@ use common::ops::request::Request;
 use common::ops::status::Status as NodeStatus;
 use common::ops::urls::{ListedMember, MemberList};
 
-use crate::api::auth::{self, Rule};
+use crate::api::auth::{self, AccessRule};
 use crate::api::kv;
-use crate::api::version::Version;
-use crate::node::Context;
+use crate::api::version::EtcdVersion;
+use crate::node::CallContext;
 use crate::proto::{AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType};
 use crate::proto::{DefragmentRequest, DefragmentResponse, MoveLeaderRequest, MoveLeaderResponse};
 use crate::proto::{Member, MemberListRequest, MemberListResponse, StatusRequest, StatusResponse};
@@ -19,7 +19,7 @@ use crate::status::{Code, Status};
 const DB_BYTES_MIN: u64 = 4_096;
 
 pub(crate) async fn member_list(
-    context: Context,
+    context: CallContext,
     request: MemberListRequest,
 ) -> Result<MemberListResponse, Status> {
     if request.linearizable {
@@ -45,7 +45,10 @@ pub(crate) async fn member_list(
     Ok(MemberListResponse { header: node.header(0), members })
 }
 
-pub(crate) async fn status(context: Context, _: StatusRequest) -> Result<StatusResponse, Status> {
+pub(crate) async fn status(
+    context: CallContext,
+    _: StatusRequest,
+) -> Result<StatusResponse, Status> {
     let status = node_status(&context).await?;
     let members = members(&context).await?;
     let leader = members.iter().find(|it| Some(&it.member.name) == status.leader.as_ref());
@@ -53,7 +56,7 @@ pub(crate) async fn status(context: Context, _: StatusRequest) -> Result<StatusR
     let alarm = || format!("memberID:{} alarm:NOSPACE ", context.node.id);
     errors.extend(context.node.lacks_space(&status).then(alarm));
     let (db_size, raft) = (db_bytes(&status).cast_signed(), status.raft.as_ref());
-    let version = Version::of(context.node.cluster_version());
+    let version = EtcdVersion::of(context.node.cluster_version());
     let quota = raft.and_then(|raft| raft.quota_bytes?.try_into().ok()).unwrap_or(i64::MAX);
     Ok(StatusResponse {
         header: context.node.latest_header(),
@@ -67,8 +70,8 @@ pub(crate) async fn status(context: Context, _: StatusRequest) -> Result<StatusR
         db_size_in_use: db_size,
         is_learner: !votes(&status.role),
         storage_version: version.storage.unwrap_or_default().to_owned(),
-        db_size_quota: if version == Version::V3_6 { quota } else { 0 },
-        downgrade_info: (version == Version::V3_6).then(Default::default),
+        db_size_quota: if version == EtcdVersion::V3_6 { quota } else { 0 },
+        downgrade_info: (version == EtcdVersion::V3_6).then(Default::default),
     })
 }
 
@@ -79,11 +82,11 @@ pub(crate) fn db_bytes(status: &NodeStatus) -> u64 {
 
 /// The only alarm is NOSPACE. It ends with its cause, so there is no need to disarm it.
 pub(crate) async fn alarm(
-    context: Context,
+    context: CallContext,
     request: AlarmRequest,
 ) -> Result<AlarmResponse, Status> {
     if request.action != AlarmAction::GET {
-        auth::require(&context, Rule::Root).await?;
+        auth::require(&context, AccessRule::Root).await?;
     }
     let is_raised = match request.action {
         AlarmAction::GET => {
@@ -106,7 +109,7 @@ pub(crate) async fn alarm(
 
 /// There is no file to defragment. As in etcd, the answer has no header.
 pub(crate) async fn defragment(
-    _: Context,
+    _: CallContext,
     _: DefragmentRequest,
 ) -> Result<DefragmentResponse, Status> {
     Ok(DefragmentResponse::default())
@@ -114,7 +117,7 @@ pub(crate) async fn defragment(
 
 /// As in etcd, only the leader does it, and the answer has no header.
 pub(crate) async fn move_leader(
-    context: Context,
+    context: CallContext,
     request: MoveLeaderRequest,
 ) -> Result<MoveLeaderResponse, Status> {
     let members = members(&context).await?;
@@ -124,21 +127,21 @@ pub(crate) async fn move_leader(
         find(request.target_id).filter(|it| votes(&it.role)).ok_or(Status::BAD_TRANSFEREE)?;
     if target.id.0 != context.node.id {
         let transfer = TransferLeader { member: Some(target.name.to_string()) };
-        context.ask::<Transferred>(Request::TransferLeader(transfer)).await?;
+        context.request::<Transferred>(Request::TransferLeader(transfer)).await?;
     }
     Ok(MoveLeaderResponse::default())
 }
 
-pub(crate) async fn node_status(context: &Context) -> Result<NodeStatus, Status> {
-    let status: NodeStatus = context.ask(Request::Status).await?;
+pub(crate) async fn node_status(context: &CallContext) -> Result<NodeStatus, Status> {
+    let status: NodeStatus = context.request(Request::Status).await?;
     context.node.note_term(status.term, status.ready);
     context.node.note_version(&status);
     context.node.note_revision(status.revision);
     Ok(status)
 }
 
-async fn members(context: &Context) -> Result<Vec<ListedMember>, Status> {
-    Ok(context.ask::<MemberList>(Request::Members).await?.members)
+async fn members(context: &CallContext) -> Result<Vec<ListedMember>, Status> {
+    Ok(context.request::<MemberList>(Request::Members).await?.members)
 }
 
 pub(crate) fn votes(role: &str) -> bool {

@@ -2,29 +2,30 @@
 
 use common::ops::span::Span;
 
-use crate::api::lock_queue::{Claim, first_of, next_change, without_code};
+use crate::api::lock_queue::{LockClaim, first_of, next_change, without_code};
 use crate::api::{keys, kv};
-use crate::node::Context;
+use crate::node::CallContext;
 use crate::proto::{CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse};
 use crate::proto::{
     ProclaimRequest, ProclaimResponse, RangeRequest, ResignRequest, ResignResponse,
 };
 use crate::status::{Code, Status};
-use crate::wire::requests::Requests;
-use crate::wire::response::Sink;
+use crate::wire::requests::RequestReader;
+use crate::wire::response::ResponseSink;
 
 pub(crate) async fn campaign(
-    context: Context,
+    context: CallContext,
     CampaignRequest { name, lease, value }: CampaignRequest,
 ) -> Result<CampaignResponse, Status> {
-    let (claim, header) = Claim::make(&context, &name, lease, value).await.map_err(without_code)?;
+    let (claim, header) =
+        LockClaim::make(&context, &name, lease, value).await.map_err(without_code)?;
     claim.wait(&context, &name).await.map_err(without_code)?.ok_or_else(not_leader)?;
     let leader = LeaderKey { name, key: claim.key, rev: claim.revision, lease: claim.lease };
     Ok(CampaignResponse { header, leader: Some(leader) })
 }
 
 pub(crate) async fn proclaim(
-    context: Context,
+    context: CallContext,
     request: ProclaimRequest,
 ) -> Result<ProclaimResponse, Status> {
     let claim = claim_of(request.leader)?;
@@ -33,7 +34,7 @@ pub(crate) async fn proclaim(
 }
 
 pub(crate) async fn resign(
-    context: Context,
+    context: CallContext,
     request: ResignRequest,
 ) -> Result<ResignResponse, Status> {
     let done = claim_of(request.leader)?.withdraw(&context).await.map_err(without_code)?;
@@ -41,7 +42,7 @@ pub(crate) async fn resign(
 }
 
 pub(crate) async fn leader(
-    context: Context,
+    context: CallContext,
     request: LeaderRequest,
 ) -> Result<LeaderResponse, Status> {
     let found = leader_at(&context, &request.name, 0).await.map_err(without_code)?;
@@ -51,13 +52,13 @@ pub(crate) async fn leader(
 
 /// Sends the leader, and then each new leader and each new value.
 pub(crate) async fn observe(
-    context: Context,
-    mut requests: Requests,
-    mut sink: Sink,
+    context: CallContext,
+    mut requests: RequestReader,
+    mut sink: ResponseSink,
 ) -> Result<(), Status> {
     let LeaderRequest { name } = requests.only().await?;
     let prefix = keys::key(&[&name[..], b"/"].concat())?;
-    let (mut revision, mut told) = (0, None);
+    let (mut revision, mut last_sent) = (0, None);
     loop {
         let found = match leader_at(&context, &name, std::mem::take(&mut revision)).await {
             Err(status) if status == Status::COMPACTED => continue,
@@ -65,7 +66,7 @@ pub(crate) async fn observe(
         };
         let span = match &found.kv {
             Some(pair) => {
-                if told.replace(pair.clone()).as_ref() != Some(pair) {
+                if last_sent.replace(pair.clone()).as_ref() != Some(pair) {
                     sink.send(&found).await;
                 }
                 keys::key(&pair.key)?.into()
@@ -78,7 +79,7 @@ pub(crate) async fn observe(
 
 /// The leader at a revision, which its header has; 0 means the latest.
 async fn leader_at(
-    context: &Context,
+    context: &CallContext,
     name: &[u8],
     revision: i64,
 ) -> Result<LeaderResponse, Status> {
@@ -89,10 +90,10 @@ async fn leader_at(
     Ok(LeaderResponse { header: found.header, kv: found.kvs.pop() })
 }
 
-fn claim_of(leader: Option<LeaderKey>) -> Result<Claim, Status> {
+fn claim_of(leader: Option<LeaderKey>) -> Result<LockClaim, Status> {
     let missing = || Status::new(Code::Unknown, r#""leader" field must be provided"#);
     let LeaderKey { key, rev, lease, .. } = leader.ok_or_else(missing)?;
-    Ok(Claim { key, revision: rev, lease, is_new: false })
+    Ok(LockClaim { key, revision: rev, lease, is_new: false })
 }
 
 fn not_leader() -> Status {

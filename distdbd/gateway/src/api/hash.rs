@@ -1,9 +1,9 @@
 //! etcd's Hash and HashKV calls: a checksum of this member's own copy of the keys.
 
 use crate::api::keys::{self, ZERO};
-use crate::api::version::Version;
+use crate::api::version::EtcdVersion;
 use crate::api::{cluster, kv};
-use crate::node::Context;
+use crate::node::CallContext;
 use crate::proto::{HashKvRequest, HashKvResponse, HashRequest, HashResponse};
 use crate::proto::{Message, RangeRequest};
 use crate::status::Status;
@@ -11,14 +11,14 @@ use crate::status::Status;
 /// The compaction revision of a store that was never compacted.
 const NEVER: i64 = -1;
 
-pub(crate) async fn hash(context: Context, _: HashRequest) -> Result<HashResponse, Status> {
+pub(crate) async fn hash(context: CallContext, _: HashRequest) -> Result<HashResponse, Status> {
     let HashKvResponse { header, hash, .. } = hash_kv(context, HashKvRequest::default()).await?;
     Ok(HashResponse { header, hash })
 }
 
 /// Hashes the pairs at one revision, a page at a time.
 pub(crate) async fn hash_kv(
-    context: Context,
+    context: CallContext,
     HashKvRequest { revision }: HashKvRequest,
 ) -> Result<HashKvResponse, Status> {
     let all = RangeRequest { key: ZERO.into(), range_end: ZERO.into(), ..RangeRequest::default() };
@@ -37,7 +37,7 @@ pub(crate) async fn hash_kv(
         (page, _) = kv::first_page(&context, &rest).await?;
     }
     let floor = cluster::node_status(&context).await?.raft.map(|raft| raft.floor);
-    let is_3_6 = Version::of(context.node.cluster_version()) == Version::V3_6;
+    let is_3_6 = EtcdVersion::of(context.node.cluster_version()) == EtcdVersion::V3_6;
     Ok(HashKvResponse {
         header: context.node.header(latest),
         hash: hasher.finalize(),

@@ -1,13 +1,13 @@
 //! gRPC's health service. As in etcd, it knows only the server as a whole, and needs no majority.
 
-use crate::node::Context;
+use crate::node::CallContext;
 use crate::proto::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
 use crate::status::{Code, Status};
-use crate::wire::requests::Requests;
-use crate::wire::response::Sink;
+use crate::wire::requests::RequestReader;
+use crate::wire::response::ResponseSink;
 
 pub(crate) async fn check(
-    context: Context,
+    context: CallContext,
     request: HealthCheckRequest,
 ) -> Result<HealthCheckResponse, Status> {
     let known = request.service.is_empty().then(|| response(&context, &request));
@@ -15,9 +15,9 @@ pub(crate) async fn check(
 }
 
 pub(crate) async fn watch(
-    context: Context,
-    mut requests: Requests,
-    mut sink: Sink,
+    context: CallContext,
+    mut requests: RequestReader,
+    mut sink: ResponseSink,
 ) -> Result<(), Status> {
     let request = requests.only().await?;
     let first = response(&context, &request);
@@ -29,7 +29,7 @@ pub(crate) async fn watch(
     Err(Status::STOPPED)
 }
 
-fn response(context: &Context, request: &HealthCheckRequest) -> HealthCheckResponse {
+fn response(context: &CallContext, request: &HealthCheckRequest) -> HealthCheckResponse {
     let status = match (request.service.is_empty(), context.node.stopping.is_cancelled()) {
         (false, _) => ServingStatus::SERVICE_UNKNOWN,
         (true, false) => ServingStatus::SERVING,

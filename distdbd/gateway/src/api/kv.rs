@@ -10,11 +10,11 @@ use common::ops::scan::{DeleteRange, Page, RangeDeleted, Scan};
 use common::ops::transaction::{Assign, Step, StepDone, Transacted, Transaction};
 use common::value::Value;
 
-use crate::api::paged_scan::Reader;
+use crate::api::paged_scan::PagedReader;
 use crate::api::range;
-use crate::api::validation::{Op, check_size};
+use crate::api::validation::{TxnOperation, check_size};
 use crate::api::{keys, lease};
-use crate::node::{Context, LAG_MAX, batching};
+use crate::node::{CallContext, LAG_MAX, batching};
 use crate::proto::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse,
 };
@@ -27,12 +27,12 @@ use crate::status::Status;
 const RESTARTS_MAX: usize = 3;
 
 pub(crate) async fn range(
-    context: Context,
+    context: CallContext,
     request: RangeRequest,
 ) -> Result<RangeResponse, Status> {
-    Op::Range(&request).check()?;
+    TxnOperation::Range(&request).check()?;
     let mut restarts = if request.revision > 0 { 0 } else { RESTARTS_MAX };
-    let mut reader = Reader::new(&context);
+    let mut reader = PagedReader::new(&context);
     loop {
         let (page, revision) = first_page(&context, &request).await?;
         if page.cut
@@ -62,7 +62,7 @@ fn scan_of(request: &RangeRequest) -> Result<Scan, Status> {
 /// With the revision of the state that has answered. The rare ways are boxed, because each call's
 /// future is copied several times.
 pub(super) async fn first_page(
-    context: &Context,
+    context: &CallContext,
     request: &RangeRequest,
 ) -> Result<(Page, u64), Status> {
     let scan = scan_of(request)?;
@@ -77,14 +77,14 @@ pub(super) async fn first_page(
     {
         return Ok(outcome?);
     }
-    let alone = Box::pin(context.ask_at(Request::Scan(scan_of(request)?)));
+    let alone = Box::pin(context.request_at(Request::Scan(scan_of(request)?)));
     Ok(alone.await?)
 }
 
 /// Reads without a majority. As in etcd, it sees the writes that this member has answered.
-async fn read_locally(context: &Context, mut scan: Scan) -> Result<(Page, u64), Error> {
+async fn read_locally(context: &CallContext, mut scan: Scan) -> Result<(Page, u64), Error> {
     let known = context.node.revision();
-    let stale = context.ask_at(Request::Scan(scan.clone())).await;
+    let stale = context.request_at(Request::Scan(scan.clone())).await;
     let is_behind = match &stale {
         Ok((_, revision)) => *revision < known,
         Err(error) => error.code() == Some(ErrorCode::Future) && scan.revision <= Some(known),
@@ -93,20 +93,20 @@ async fn read_locally(context: &Context, mut scan: Scan) -> Result<(Page, u64), 
         return stale;
     }
     (scan.read, scan.min_revision) = (Some(Read::Session), Some(known));
-    context.with_timeout(LAG_MAX).ask_at(Request::Scan(scan)).await.or(stale)
+    context.with_timeout(LAG_MAX).request_at(Request::Scan(scan)).await.or(stale)
 }
 
 /// Waits until the node has applied all that is committed. That takes a majority.
-pub(crate) async fn catch_up(context: &Context) -> Result<(), Status> {
-    match context.as_gateway().ask::<Page>(Request::Scan(Scan::new(keys::nothing()))).await {
+pub(crate) async fn catch_up(context: &CallContext) -> Result<(), Status> {
+    match context.as_gateway().request::<Page>(Request::Scan(Scan::new(keys::nothing()))).await {
         // A user who may read nothing has no way to ask.
         Err(error) if error.code() != Some(ErrorCode::Denied) => Err(error.into()),
         Ok(_) | Err(_) => Ok(()),
     }
 }
 
-pub(crate) async fn put(context: Context, request: PutRequest) -> Result<PutResponse, Status> {
-    Op::Put(&request).check().and(check_size(&request))?;
+pub(crate) async fn put(context: CallContext, request: PutRequest) -> Result<PutResponse, Status> {
+    TxnOperation::Put(&request).check().and(check_size(&request))?;
     if let Some(put) = plain_put(&request)?
         && let Some(revision) = batching::join(&context, put).await
     {
@@ -127,16 +127,16 @@ fn plain_put(request: &PutRequest) -> Result<Option<PlainPut>, Status> {
     Ok(Some(put))
 }
 
-async fn put_alone(context: Context, request: PutRequest) -> Result<PutResponse, Status> {
+async fn put_alone(context: CallContext, request: PutRequest) -> Result<PutResponse, Status> {
     // The operation `put` would also write to keys that are not in raft mode.
     let transaction = Transaction::of([put_step(&request)?]);
-    let mut done: Transacted = match context.ask(Request::Transact(transaction)).await {
+    let mut done: Transacted = match context.request(Request::Transact(transaction)).await {
         Ok(done) => done,
         Err(error) => return Err(Box::pin(refusal_of_put(&context, &request, error.into())).await),
     };
     let prev_kv = match done.results.pop() {
         Some(StepDone::Put { previous: page @ Some(_) }) => {
-            let mut reader = Reader::new(&context);
+            let mut reader = PagedReader::new(&context);
             previous(&mut reader, page, &request.key, b"").await.map_err(after_write)?.pop()
         }
         _ => None,
@@ -145,7 +145,7 @@ async fn put_alone(context: Context, request: PutRequest) -> Result<PutResponse,
 }
 
 /// If both the key and the lease are missing, etcd names the lease; in a transaction, the key.
-async fn refusal_of_put(context: &Context, request: &PutRequest, status: Status) -> Status {
+async fn refusal_of_put(context: &CallContext, request: &PutRequest, status: Status) -> Status {
     if status != Status::KEY_NOT_FOUND || request.lease == 0 {
         return status;
     }
@@ -164,12 +164,12 @@ pub(super) fn put_step(request: &PutRequest) -> Result<Step, Status> {
 }
 
 pub(crate) async fn delete_range(
-    context: Context,
+    context: CallContext,
     request: DeleteRangeRequest,
 ) -> Result<DeleteRangeResponse, Status> {
-    Op::Delete(&request).check().and(check_size(&request))?;
-    let done: RangeDeleted = context.ask(Request::DeleteRange(deletion(&request)?)).await?;
-    let mut reader = Reader::new(&context);
+    TxnOperation::Delete(&request).check().and(check_size(&request))?;
+    let done: RangeDeleted = context.request(Request::DeleteRange(deletion(&request)?)).await?;
+    let mut reader = PagedReader::new(&context);
     let prev_kvs = previous(&mut reader, done.previous, &request.key, &request.range_end).await;
     Ok(DeleteRangeResponse {
         header: context.node.header(done.revision),
@@ -186,7 +186,7 @@ pub(super) fn deletion(request: &DeleteRangeRequest) -> Result<DeleteRange, Stat
 
 /// All pairs that a write has replaced, from their first page on.
 pub(super) async fn previous(
-    reader: &mut Reader<'_>,
+    reader: &mut PagedReader<'_>,
     page: Option<Page>,
     key: &[u8],
     range_end: &[u8],
@@ -203,19 +203,19 @@ pub(super) fn after_write(status: Status) -> Status {
 }
 
 pub(crate) async fn compact(
-    context: Context,
+    context: CallContext,
     request: CompactionRequest,
 ) -> Result<CompactionResponse, Status> {
     let revision = u64::try_from(request.revision).map_err(|_| Status::COMPACTED)?;
     // The daemon accepts a compaction that removes nothing, so check the revision before it.
     let mut probe = Scan::new(keys::nothing());
     probe.revision = Some(revision.saturating_sub(1).max(1));
-    let (_, latest) = context.ask_at::<Page>(Request::Scan(probe)).await?;
+    let (_, latest) = context.request_at::<Page>(Request::Scan(probe)).await?;
     if revision > latest {
         return Err(Status::FUTURE_REVISION);
     }
-    context.ask::<Compacted>(Request::Compact(Compact::To(revision.max(1)))).await?;
+    context.request::<Compacted>(Request::Compact(Compact::To(revision.max(1)))).await?;
     // A follower answers before it has applied the compaction. That is done even if this fails.
-    let _ = catch_up(&Context::new(&context.node, LAG_MAX)).await;
+    let _ = catch_up(&CallContext::new(&context.node, LAG_MAX)).await;
     Ok(CompactionResponse { header: context.node.latest_header() })
 }

@@ -9,9 +9,9 @@ use common::ops::reply::{Lease, Leases, Revoked};
 use common::ops::request::Request;
 use tokio::task::JoinHandle;
 
-use crate::api::auth::{self, Rule};
+use crate::api::auth::{self, AccessRule};
 use crate::api::keys;
-use crate::node::{Context, TIMEOUT};
+use crate::node::{CallContext, TIMEOUT};
 use crate::proto::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest, LeaseRevokeResponse,
 };
@@ -19,8 +19,8 @@ use crate::proto::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseStatus};
 use crate::proto::{LeaseLeasesRequest, LeaseLeasesResponse};
 use crate::proto::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use crate::status::{Code, Status};
-use crate::wire::requests::Requests;
-use crate::wire::response::Sink;
+use crate::wire::requests::RequestReader;
+use crate::wire::response::ResponseSink;
 
 /// A shorter lease is raised to this many seconds, as by an etcd with its default timeouts.
 const TTL_MIN: i64 = 2;
@@ -32,7 +32,7 @@ const TTL_MAX: i64 = 366 * 24 * 3_600;
 const RENEWALS_MAX: usize = 256;
 
 pub(crate) async fn grant(
-    context: Context,
+    context: CallContext,
     request: LeaseGrantRequest,
 ) -> Result<LeaseGrantResponse, Status> {
     if request.ttl > TTL_MAX {
@@ -44,28 +44,28 @@ pub(crate) async fn grant(
     let lease = Some(keys::lease(request.id).unwrap_or_else(drawn));
     let grant = LeaseGrant { lease, ..LeaseGrant::new(ttl.cast_unsigned() * 1_000) };
     let grant = unlogged(&context, Request::LeaseGrant(grant));
-    let (_, revision) = context.ask_at::<Lease>(grant).await?;
+    let (_, revision) = context.request_at::<Lease>(grant).await?;
     let (header, id) = (context.node.header(revision), keys::lease_id(lease));
     Ok(LeaseGrantResponse { header, id, ttl, error: String::new() })
 }
 
 pub(crate) async fn revoke(
-    context: Context,
+    context: CallContext,
     request: LeaseRevokeRequest,
 ) -> Result<LeaseRevokeResponse, Status> {
     let Some(lease) = keys::lease(request.id).map(NamedLease::new) else {
-        return auth::require(&context, Rule::Login).await.and(Err(Status::LEASE_NOT_FOUND));
+        return auth::require(&context, AccessRule::Login).await.and(Err(Status::LEASE_NOT_FOUND));
     };
-    let revoked = if_alive(context.ask::<Revoked>(Request::LeaseRevoke(lease)).await)?;
+    let revoked = if_alive(context.request::<Revoked>(Request::LeaseRevoke(lease)).await)?;
     let revision = revoked.ok_or(Status::LEASE_NOT_FOUND)?.revision;
     Ok(LeaseRevokeResponse { header: context.node.header(revision) })
 }
 
 /// Answers the renewals of a stream in their order.
 pub(crate) async fn keep_alive(
-    context: Context,
-    mut requests: Requests,
-    mut sink: Sink,
+    context: CallContext,
+    mut requests: RequestReader,
+    mut sink: ResponseSink,
 ) -> Result<(), Status> {
     let (mut renewals, mut is_open) = (VecDeque::new(), true);
     while is_open || !renewals.is_empty() {
@@ -92,22 +92,22 @@ pub(crate) async fn keep_alive(
 }
 
 async fn renew(
-    context: Context,
+    context: CallContext,
     LeaseKeepAliveRequest { id }: LeaseKeepAliveRequest,
 ) -> Result<LeaseKeepAliveResponse, Status> {
     // Taken before, so that it never has a revision at which the lease was gone.
     let header = context.node.latest_header();
     let renewed: Option<Lease> = match keys::lease(id).map(NamedLease::new) {
         Some(lease) => {
-            if_alive(context.ask(unlogged(&context, Request::LeaseKeepAlive(lease))).await)?
+            if_alive(context.request(unlogged(&context, Request::LeaseKeepAlive(lease))).await)?
         }
-        None => Box::pin(auth::require(&context, Rule::Login)).await.map(|()| None)?,
+        None => Box::pin(auth::require(&context, AccessRule::Login)).await.map(|()| None)?,
     };
     Ok(LeaseKeepAliveResponse { header, id, ttl: renewed.as_ref().map_or(0, granted) })
 }
 
 pub(crate) async fn time_to_live(
-    context: Context,
+    context: CallContext,
     request: LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, Status> {
     // Any user may see the time.
@@ -117,7 +117,8 @@ pub(crate) async fn time_to_live(
     let start = if request.keys { "" } else { "\u{10ffff}" }.as_bytes();
     let mut next = keys::lease(request.id).map(|lease| LeaseShow::from_bytes(lease, start));
     while let Some(show) = next {
-        let Some(lease) = if_alive::<Lease>(context.ask(Request::LeaseShow(show)).await)? else {
+        let Some(lease) = if_alive::<Lease>(context.request(Request::LeaseShow(show)).await)?
+        else {
             response = gone;
             break;
         };
@@ -134,12 +135,12 @@ pub(crate) async fn time_to_live(
 
 /// Lists the leases; as in etcd, those that end first come first.
 pub(crate) async fn leases(
-    context: Context,
+    context: CallContext,
     _: LeaseLeasesRequest,
 ) -> Result<LeaseLeasesResponse, Status> {
     let (mut all, mut next) = (Vec::new(), Some(LeaseList::new()));
     while let Some(list) = next {
-        let page: Leases = context.ask(Request::LeaseList(list)).await?;
+        let page: Leases = context.request(Request::LeaseList(list)).await?;
         all.extend(page.leases.iter().map(|it| (it.remaining_ms, it.lease)));
         next = page.next.map(|start| LeaseList { start: Some(start), ..LeaseList::new() });
     }
@@ -149,7 +150,7 @@ pub(crate) async fn leases(
 }
 
 /// As in etcd, a renewal writes nothing to the disks, once the cluster's version allows that.
-fn unlogged(context: &Context, request: Request) -> Request {
+fn unlogged(context: &CallContext, request: Request) -> Request {
     request.to_unlogged().filter(|it| context.node.supports(it)).unwrap_or(request)
 }
 

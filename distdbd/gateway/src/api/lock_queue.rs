@@ -10,7 +10,7 @@ use common::ops::span::Span;
 use distdb_client::Watch;
 
 use crate::api::{keys, kv, lease, txn};
-use crate::node::{Context, TIMEOUT};
+use crate::node::{CallContext, TIMEOUT};
 use crate::proto::{Compare, CompareTarget, DeleteRangeRequest, KeyValue, LeaseGrantRequest};
 use crate::proto::{PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader};
 use crate::proto::{SortOrder, SortTarget, TxnRequest, TxnResponse};
@@ -21,7 +21,7 @@ const TTL_DEFAULT: i64 = 60;
 
 /// A key in a queue.
 #[derive(Debug, Clone)]
-pub(super) struct Claim {
+pub(super) struct LockClaim {
     pub(super) key: Bytes,
     /// The revision that created the key.
     pub(super) revision: i64,
@@ -30,10 +30,10 @@ pub(super) struct Claim {
     pub(super) is_new: bool,
 }
 
-impl Claim {
+impl LockClaim {
     /// Joins the queue, unless the lease is in it. Returns the header of that step, too.
     pub(super) async fn make(
-        context: &Context,
+        context: &CallContext,
         name: &[u8],
         mut lease: i64,
         value: Bytes,
@@ -66,11 +66,11 @@ impl Claim {
     /// or `None` if the claim itself is gone by then. Dropping the future withdraws the claim.
     pub(super) async fn wait(
         &self,
-        context: &Context,
+        context: &CallContext,
         name: &[u8],
     ) -> Result<Option<ResponseHeader>, Status> {
-        let arm = || (Context::new(&context.node, TIMEOUT), self.clone());
-        let mut waiting = Waiting(self.is_new.then(arm));
+        let arm = || (CallContext::new(&context.node, TIMEOUT), self.clone());
+        let mut waiting = ClaimGuard(self.is_new.then(arm));
         loop {
             let last = RangeRequest {
                 sort_order: SortOrder::DESCEND,
@@ -94,14 +94,14 @@ impl Claim {
     /// Replaces its value, if it still exists.
     pub(super) async fn publish(
         &self,
-        context: &Context,
+        context: &CallContext,
         value: Bytes,
     ) -> Result<TxnResponse, Status> {
         self.guarded(context, self.put(value), None).await
     }
 
     /// Deletes it, if it still exists.
-    pub(super) async fn withdraw(&self, context: &Context) -> Result<TxnResponse, Status> {
+    pub(super) async fn withdraw(&self, context: &CallContext) -> Result<TxnResponse, Status> {
         let delete = DeleteRangeRequest { key: self.key.clone(), ..DeleteRangeRequest::default() };
         let delete =
             RequestOp { request_delete_range: Some(delete.into()), ..RequestOp::default() };
@@ -117,7 +117,7 @@ impl Claim {
     /// Does `then` if the key has the claim's revision.
     async fn guarded(
         &self,
-        context: &Context,
+        context: &CallContext,
         then: RequestOp,
         otherwise: Option<RequestOp>,
     ) -> Result<TxnResponse, Status> {
@@ -134,9 +134,9 @@ impl Claim {
 }
 
 /// Withdraws a claim that nobody waits for any more.
-struct Waiting(Option<(Context, Claim)>);
+struct ClaimGuard(Option<(CallContext, LockClaim)>);
 
-impl Drop for Waiting {
+impl Drop for ClaimGuard {
     fn drop(&mut self) {
         // When the port closes, the client asks another member for the same claim.
         let Some((context, claim)) = self.0.take().filter(|it| !it.0.node.stopping.is_cancelled())
@@ -162,7 +162,7 @@ pub(super) fn first_of(name: &[u8]) -> RangeRequest {
 
 /// Waits for the first change after a read, and returns its revision; 0 if it was compacted.
 pub(super) async fn next_change(
-    context: &Context,
+    context: &CallContext,
     span: Span,
     read: &Option<ResponseHeader>,
 ) -> Result<i64, Status> {

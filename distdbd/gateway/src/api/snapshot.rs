@@ -15,12 +15,12 @@ use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::api::version::Version;
-use crate::node::Context;
+use crate::api::version::EtcdVersion;
+use crate::node::CallContext;
 use crate::proto::{SnapshotRequest, SnapshotResponse};
 use crate::status::{Code, Status};
-use crate::wire::requests::Requests;
-use crate::wire::response::Sink;
+use crate::wire::requests::RequestReader;
+use crate::wire::response::ResponseSink;
 
 /// The daemon makes four backups at a time, and a continuous backup must not wait for ours.
 static RUNNING: Semaphore = Semaphore::const_new(2);
@@ -32,17 +32,17 @@ const PIECE_TIME_MAX: Duration = Duration::from_secs(60);
 const MAJORITY_TIME_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) async fn snapshot(
-    context: Context,
-    mut requests: Requests,
-    mut sink: Sink,
+    context: CallContext,
+    mut requests: RequestReader,
+    mut sink: ResponseSink,
 ) -> Result<(), Status> {
     let SnapshotRequest {} = requests.only().await?;
     let _running = RUNNING.acquire().await.expect("it is never closed");
     let (lines, writer) = Lines::open(&context.node.settings.config, &mut 0)?;
-    let mut source = Source { lines, writer };
+    let mut source = BackupSource { lines, writer };
     let (mut piece, is_current) = source.begin().await?;
     let header = context.node.header(piece.revision);
-    let version = Version::of(context.node.cluster_version()).storage.unwrap_or_default();
+    let version = EtcdVersion::of(context.node.cluster_version()).storage.unwrap_or_default();
     // The length is not known in advance. Clients stop at 0, so this is a lower bound.
     let response = |blob: &[u8], remaining_bytes: usize| SnapshotResponse {
         header: header.clone(),
@@ -60,33 +60,33 @@ pub(crate) async fn snapshot(
         if !piece.more {
             break;
         }
-        piece = source.ask(Call::new(Request::BackupMore(BackupMore::new()))).await?;
+        piece = source.fetch(Call::new(Request::BackupMore(BackupMore::new()))).await?;
     }
     let padding = etcd_padding(length);
     hash.update(padding);
     if is_current {
         // This only resets the age of the last backup.
-        let context = Context::new(&context.node, MAJORITY_TIME_MAX);
-        let _ = context.ask::<BackedUp>(Request::BackupDone).await;
+        let context = CallContext::new(&context.node, MAJORITY_TIME_MAX);
+        let _ = context.request::<BackedUp>(Request::BackupDone).await;
     }
     sink.push(&response(&[padding, hash.finish().as_ref()].concat(), 0));
     Ok(())
 }
 
 /// A backup belongs to one connection. Nothing is retried, because that could skip a piece.
-struct Source {
+struct BackupSource {
     lines: Lines,
     writer: OwnedWriteHalf,
 }
 
-impl Source {
+impl BackupSource {
     /// The first piece, and whether the backup has all that is committed. As in etcd, the last
     /// member of a cluster still gives what it has.
     async fn begin(&mut self) -> Result<(BackupPiece, bool), Status> {
         let backup = |read| Call::new(Request::Backup(Backup { read, ..Backup::new() }));
-        match self.ask(Call { timeout: Some(MAJORITY_TIME_MAX), ..backup(None) }).await {
+        match self.fetch(Call { timeout: Some(MAJORITY_TIME_MAX), ..backup(None) }).await {
             Err(status) if status.code == Code::Unavailable => {
-                let piece = self.ask(backup(Some(Read::Stale))).await?;
+                let piece = self.fetch(backup(Some(Read::Stale))).await?;
                 tracing::warn!("no majority answers, so a snapshot may lack the latest writes");
                 Ok((piece, false))
             }
@@ -94,7 +94,7 @@ impl Source {
         }
     }
 
-    async fn ask(&mut self, call: Call) -> Result<BackupPiece, Status> {
+    async fn fetch(&mut self, call: Call) -> Result<BackupPiece, Status> {
         // If this fails, there may still be a line that says why.
         let _ = self.writer.write_all(&call.to_line()).await;
         let hangs = |_| Status::own(Code::DeadlineExceeded, "the daemon is not responding");

@@ -5,27 +5,27 @@ use common::ops::request::Request;
 use common::ops::transaction::{Comparison, Step, StepDone, Transacted, Transaction};
 use common::value::Value;
 
-use crate::api::paged_scan::Reader;
+use crate::api::paged_scan::PagedReader;
 use crate::api::range;
-use crate::api::validation::{Op, check_size};
+use crate::api::validation::{TxnOperation, check_size};
 use crate::api::{keys, kv};
-use crate::node::Context;
+use crate::node::CallContext;
 use crate::proto::{Compare, CompareResult, CompareTarget, DeleteRangeResponse, PutResponse};
 use crate::proto::{RangeResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse};
 use crate::status::{Code, Status};
 
-pub(crate) async fn txn(context: Context, request: TxnRequest) -> Result<TxnResponse, Status> {
-    Op::Txn(&request).check()?;
+pub(crate) async fn txn(context: CallContext, request: TxnRequest) -> Result<TxnResponse, Status> {
+    TxnOperation::Txn(&request).check()?;
     let transaction = transaction_of(&request)?;
     // All else that this checks was checked before.
     transaction.check().map_err(|_| Status::TOO_MANY_OPS)?;
     if transaction.writes() {
         check_size(&request)?;
     }
-    let done: Transacted = context.ask(Request::Transact(transaction)).await?;
+    let done: Transacted = context.request(Request::Transact(transaction)).await?;
     let has_written = done.results.iter().any(has_written);
-    let mut answers = Answers {
-        reader: Reader::new(&context),
+    let mut answers = TxnResponses {
+        reader: PagedReader::new(&context),
         revision: done.revision - u64::from(has_written),
         last: done.revision,
     };
@@ -45,16 +45,16 @@ fn transaction_of(request: &TxnRequest) -> Result<Transaction, Status> {
 }
 
 fn step_of(op: &RequestOp) -> Result<Step, Status> {
-    match Op::of(op)? {
-        Op::Range(request) => {
+    match TxnOperation::of(op)? {
+        TxnOperation::Range(request) => {
             let mut scan = range::scan_of(request)?;
             // In a transaction, etcd finds a negative revision compacted. So is revision 0 here.
             scan.revision = scan.revision.or((request.revision < 0).then_some(0));
             Ok(Step::Scan(scan))
         }
-        Op::Put(request) => kv::put_step(request),
-        Op::Delete(request) => kv::deletion(request).map(Step::DeleteRange),
-        Op::Txn(request) => transaction_of(request).map(Step::Transact),
+        TxnOperation::Put(request) => kv::put_step(request),
+        TxnOperation::Delete(request) => kv::deletion(request).map(Step::DeleteRange),
+        TxnOperation::Txn(request) => transaction_of(request).map(Step::Transact),
     }
 }
 
@@ -99,14 +99,14 @@ fn has_written(result: &StepDone) -> bool {
 }
 
 /// Turns the results of steps into etcd's, in their order.
-struct Answers<'a> {
-    reader: Reader<'a>,
+struct TxnResponses<'a> {
+    reader: PagedReader<'a>,
     /// What the header of an operation has: the revision before the transaction, until it writes.
     revision: u64,
     last: u64,
 }
 
-impl Answers<'_> {
+impl TxnResponses<'_> {
     async fn of_branch(
         &mut self,
         request: &TxnRequest,
@@ -116,35 +116,39 @@ impl Answers<'_> {
         let ops = if succeeded { &request.success } else { &request.failure };
         let mut responses = Vec::with_capacity(results.len());
         for (op, result) in ops.iter().zip(results) {
-            responses.push(self.of_step(Op::of(op)?, result).await?);
+            responses.push(self.of_step(TxnOperation::of(op)?, result).await?);
         }
         Ok(TxnResponse { header: Some(ResponseHeader::default()), succeeded, responses })
     }
 
-    async fn of_step(&mut self, op: Op<'_>, result: StepDone) -> Result<ResponseOp, Status> {
-        if !matches!(op, Op::Txn(_)) && has_written(&result) {
+    async fn of_step(
+        &mut self,
+        op: TxnOperation<'_>,
+        result: StepDone,
+    ) -> Result<ResponseOp, Status> {
+        if !matches!(op, TxnOperation::Txn(_)) && has_written(&result) {
             self.revision = self.last;
         }
         let revision = self.revision.cast_signed();
         let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
         let (reader, mut answer) = (&mut self.reader, ResponseOp::default());
         match (op, result) {
-            (Op::Range(request), StepDone::Scan(page)) => {
+            (TxnOperation::Range(request), StepDone::Scan(page)) => {
                 let found = reader.complete(page, || range::scan_of(request)).await?;
                 let response = RangeResponse { header, ..range::response_of(request, found) };
                 answer.response_range = Some(response.into());
             }
-            (Op::Put(request), StepDone::Put { previous }) => {
+            (TxnOperation::Put(request), StepDone::Put { previous }) => {
                 let prev_kv = kv::previous(reader, previous, &request.key, b"").await?.pop();
                 answer.response_put = Some(PutResponse { header, prev_kv }.into());
             }
-            (Op::Delete(it), StepDone::DeleteRange { deleted, previous }) => {
+            (TxnOperation::Delete(it), StepDone::DeleteRange { deleted, previous }) => {
                 let prev_kvs = kv::previous(reader, previous, &it.key, &it.range_end).await?;
                 let response =
                     DeleteRangeResponse { header, deleted: deleted.cast_signed(), prev_kvs };
                 answer.response_delete_range = Some(response.into());
             }
-            (Op::Txn(request), StepDone::Transact { succeeded, results }) => {
+            (TxnOperation::Txn(request), StepDone::Transact { succeeded, results }) => {
                 let response = Box::pin(self.of_branch(request, succeeded, results)).await?;
                 answer.response_txn = Some(response.into());
             }

@@ -17,14 +17,14 @@ const ENVELOPE_BYTES: usize = 17;
 
 /// The operation in a [`RequestOp`].
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Op<'a> {
+pub(super) enum TxnOperation<'a> {
     Range(&'a RangeRequest),
     Put(&'a PutRequest),
     Delete(&'a DeleteRangeRequest),
     Txn(&'a TxnRequest),
 }
 
-impl<'a> Op<'a> {
+impl<'a> TxnOperation<'a> {
     pub(super) fn of(op: &'a RequestOp) -> Result<Self, Status> {
         (op.request_txn.as_deref().map(Self::Txn))
             .or(op.request_delete_range.as_deref().map(Self::Delete))
@@ -37,7 +37,7 @@ impl<'a> Op<'a> {
     pub(super) fn check(self) -> Result<(), Status> {
         self.check_within(OPS_MAX, 1)?;
         let Self::Txn(txn) = self else { return Ok(()) };
-        Writes::of(&txn.success).and(Writes::of(&txn.failure)).map(drop)
+        BranchWrites::of(&txn.success).and(BranchWrites::of(&txn.failure)).map(drop)
     }
 
     fn check_within(self, ops_max: usize, depth: usize) -> Result<(), Status> {
@@ -75,7 +75,7 @@ fn check_txn(txn: &TxnRequest, ops_max: usize, depth: usize) -> Result<(), Statu
         return Err(Status::EMPTY_KEY);
     }
     let mut ops = txn.success.iter().chain(&txn.failure);
-    ops.try_for_each(|op| Op::of(op)?.check_within(left, depth + 1))
+    ops.try_for_each(|op| TxnOperation::of(op)?.check_within(left, depth + 1))
 }
 
 /// Checks the size of a request that writes.
@@ -86,27 +86,28 @@ pub(super) fn check_size(request: &impl Message) -> Result<(), Status> {
 
 /// What a branch may write, whichever way its nested transactions go.
 #[derive(Debug, Default)]
-struct Writes<'a> {
+struct BranchWrites<'a> {
     puts: BTreeSet<&'a [u8]>,
     deletes: Vec<&'a DeleteRangeRequest>,
 }
 
-impl<'a> Writes<'a> {
+impl<'a> BranchWrites<'a> {
     /// Fails if a key is put twice, or put and deleted. As in etcd, a nested put is not compared
     /// with the deletions of later nested transactions.
     fn of(branch: &'a [RequestOp]) -> Result<Self, Status> {
-        let ops = branch.iter().map(Op::of).collect::<Result<Vec<_>, _>>()?;
-        let deletes =
-            ops.iter().filter_map(|op| if let Op::Delete(it) = op { Some(*it) } else { None });
+        let ops = branch.iter().map(TxnOperation::of).collect::<Result<Vec<_>, _>>()?;
+        let deletes = ops
+            .iter()
+            .filter_map(|op| if let TxnOperation::Delete(it) = op { Some(*it) } else { None });
         let mut writes = Self { puts: BTreeSet::new(), deletes: deletes.collect() };
         for op in &ops {
-            let Op::Txn(inner) = op else { continue };
+            let TxnOperation::Txn(inner) = op else { continue };
             let (success, failure) = (Self::of(&inner.success)?, Self::of(&inner.failure)?);
             success.puts.union(&failure.puts).try_for_each(|key| writes.put(key))?;
             writes.deletes.extend(success.deletes.into_iter().chain(failure.deletes));
         }
         for op in ops {
-            if let Op::Put(put) = op {
+            if let TxnOperation::Put(put) = op {
                 writes.put(&put.key)?;
             }
         }
@@ -155,7 +156,7 @@ mod tests {
     }
 
     fn check(success: Vec<RequestOp>) -> Result<(), Status> {
-        Op::Txn(&TxnRequest { success, ..TxnRequest::default() }).check()
+        TxnOperation::Txn(&TxnRequest { success, ..TxnRequest::default() }).check()
     }
 
     fn put(key: &'static str) -> RequestOp {

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 /// In the form of `/version`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub(crate) struct Version {
+pub(crate) struct EtcdVersion {
     #[serde(rename = "etcdserver")]
     pub(crate) server: &'static str,
     #[serde(rename = "etcdcluster")]
@@ -13,7 +13,7 @@ pub(crate) struct Version {
     pub(crate) storage: Option<&'static str>,
 }
 
-impl Version {
+impl EtcdVersion {
     /// Kubernetes trusts progress requests from 3.5.13 on.
     const V3_5: Self = Self { server: "3.5.30", cluster: "3.5.0", storage: None };
     pub(crate) const V3_6: Self =

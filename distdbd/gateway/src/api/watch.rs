@@ -30,16 +30,16 @@ use common::ops::range_watch::{Progressed, RangeEvent};
 use common::ops::request::Request;
 use tokio::time::{Instant, sleep_until};
 
-use crate::api::watch::feeds::Feeds;
+use crate::api::watch::feeds::StreamFeeds;
 use crate::api::watch::watcher::Watcher;
 use crate::metrics;
-use crate::node::caller::Caller;
-use crate::node::watch_inbox::{FeedId, News, Ticket};
-use crate::node::{Context, Node};
+use crate::node::caller::CallPrincipal;
+use crate::node::watch_inbox::{FeedId, FeedRequestId, WatchUpdate};
+use crate::node::{CallContext, NodeHandle};
 use crate::proto::{WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::status::{Code, Status};
-use crate::wire::requests::Requests;
-use crate::wire::response::Sink;
+use crate::wire::requests::RequestReader;
+use crate::wire::response::ResponseSink;
 
 /// The id in an answer that concerns no single watch.
 const NO_ID: i64 = -1;
@@ -54,11 +54,11 @@ const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(3);
 const PROGRESS_REQUESTS_MAX: usize = 64;
 
 pub(crate) async fn watch(
-    context: Context,
-    mut requests: Requests,
-    sink: Sink,
+    context: CallContext,
+    mut requests: RequestReader,
+    sink: ResponseSink,
 ) -> Result<(), Status> {
-    let mut stream = Stream::new(context, sink);
+    let mut stream = WatchStream::new(context, sink);
     let (account, inbox) = (Arc::clone(&stream.sink.account), Arc::clone(&stream.feeds.inbox));
     // A stream goes on after the client's last request.
     let mut is_open = true;
@@ -80,7 +80,7 @@ pub(crate) async fn watch(
             }
         };
         tokio::select! {
-            has_capacity = has_capacity => stream.on_news(has_capacity).await?,
+            has_capacity = has_capacity => stream.on_update(has_capacity).await?,
             request = request, if is_open && stream.creating.is_none() => match request? {
                 Some(request) => stream.on_request(request)?,
                 None => is_open = false,
@@ -93,15 +93,15 @@ pub(crate) async fn watch(
     }
 }
 
-struct Stream {
-    node: Arc<Node>,
-    caller: Caller,
-    sink: Sink,
-    feeds: Feeds,
+struct WatchStream {
+    node: Arc<NodeHandle>,
+    caller: CallPrincipal,
+    sink: ResponseSink,
+    feeds: StreamFeeds,
     watchers: BTreeMap<i64, Box<Watcher>>,
     paused: BTreeSet<i64>,
     /// The watch whose create was not answered yet.
-    creating: Option<Creating>,
+    creating: Option<PendingWatch>,
     /// Where the search for a free id begins.
     next_id: i64,
     owed: Option<OwedProgress>,
@@ -109,7 +109,7 @@ struct Stream {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Creating {
+struct PendingWatch {
     id: i64,
     /// The stream's `next_id` if the watch is created.
     next_id: i64,
@@ -128,10 +128,10 @@ struct OwedProgress {
     reached: BTreeMap<FeedId, u64>,
 }
 
-impl Stream {
-    fn new(Context { node, caller, .. }: Context, sink: Sink) -> Self {
+impl WatchStream {
+    fn new(CallContext { node, caller, .. }: CallContext, sink: ResponseSink) -> Self {
         Self {
-            feeds: Feeds::default(),
+            feeds: StreamFeeds::default(),
             node,
             caller,
             sink,
@@ -164,7 +164,7 @@ impl Stream {
                 reached: BTreeMap::new(),
             });
             self.retry_soon();
-            self.feeds.ask_for_progress();
+            self.feeds.request_progress();
         }
         Ok(())
     }
@@ -183,7 +183,7 @@ impl Stream {
         }
         self.watchers.insert(id, Box::new(watcher));
         let next_id = chosen.map_or(self.next_id, |id| id + 1);
-        self.creating = Some(Creating { id, next_id, known: self.node.revision() });
+        self.creating = Some(PendingWatch { id, next_id, known: self.node.revision() });
         Ok(id)
     }
 
@@ -222,28 +222,31 @@ impl Stream {
         self.owed.take_if(|owed| owed.until < Instant::now());
         if self.owed.is_some() {
             self.retry_soon();
-            self.feeds.ask_for_progress();
+            self.feeds.request_progress();
         }
         Ok(())
     }
 
     /// Handles the next item of the inbox. Without capacity, the client has stalled.
-    async fn on_news(&mut self, has_capacity: bool) -> Result<(), Status> {
-        let Some((ticket, news)) = self.feeds.inbox.pop() else { return Ok(()) };
-        match (news, self.feeds.watch_of(ticket)) {
-            (News::Begun(revision), Some(id)) => self.on_begun(id, revision),
-            (News::Events { events, revision, more }, Some(id)) if has_capacity => {
+    async fn on_update(&mut self, has_capacity: bool) -> Result<(), Status> {
+        let Some((ticket, update)) = self.feeds.inbox.pop() else { return Ok(()) };
+        match (update, self.feeds.watch_of(ticket)) {
+            (WatchUpdate::Begun(revision), Some(id)) => self.on_begun(id, revision),
+            (WatchUpdate::Events { events, revision, more }, Some(id)) if has_capacity => {
                 self.on_events(id, events, (revision, more)).await?;
             }
-            (News::Events { revision, .. } | News::Missed(revision), Some(id)) => {
+            (WatchUpdate::Events { revision, .. } | WatchUpdate::Missed(revision), Some(id)) => {
                 self.watchers.entry(id).and_modify(|watcher| watcher.on_missed(revision));
                 self.pause(id);
             }
-            (News::Ended(failure), Some(id)) => self.on_ended(id, failure)?,
-            (News::Ended(_), None) => self.feeds.on_answered(ticket),
-            (News::Progress(progress), _) => self.on_progress(ticket, &progress, has_capacity),
-            (News::Tick(progress), _) => self.on_tick(ticket, &progress, has_capacity),
-            (News::Begun(_) | News::Events { .. } | News::Missed(_), None) => {}
+            (WatchUpdate::Ended(failure), Some(id)) => self.on_ended(id, failure)?,
+            (WatchUpdate::Ended(_), None) => self.feeds.on_answered(ticket),
+            (WatchUpdate::Progress(progress), _) => {
+                self.on_progress(ticket, &progress, has_capacity)
+            }
+            (WatchUpdate::Tick(progress), _) => self.on_tick(ticket, &progress, has_capacity),
+            (WatchUpdate::Begun(_) | WatchUpdate::Events { .. } | WatchUpdate::Missed(_), None) => {
+            }
         }
         Ok(())
     }
@@ -309,34 +312,34 @@ impl Stream {
         Ok(())
     }
 
-    fn on_tick(&mut self, ticket: Ticket, progress: &Progressed, has_capacity: bool) {
+    fn on_tick(&mut self, ticket: FeedRequestId, progress: &Progressed, has_capacity: bool) {
         for id in self.feeds.watches_before(ticket) {
             self.watchers.entry(*id).and_modify(|watcher| watcher.on_tick());
         }
         self.on_progress(ticket, progress, has_capacity);
         // The watch that is catching up may belong to another stream.
         if progress.revision < progress.latest {
-            self.feeds.ask_for_progress();
+            self.feeds.request_progress();
         }
     }
 
     /// Progress also moves the positions of quiet watchers, so that they can resume.
-    fn on_progress(&mut self, ticket: Ticket, progress: &Progressed, has_capacity: bool) {
+    fn on_progress(&mut self, ticket: FeedRequestId, progress: &Progressed, has_capacity: bool) {
         let (revision, latest) = (progress.revision, progress.latest);
         self.node.note_revision(latest);
         self.feeds.on_answered(ticket);
         // While one watcher catches up, the others are ahead of `revision`.
-        let may_tell = has_capacity && revision == latest;
+        let may_report = has_capacity && revision == latest;
         for id in self.feeds.watches_before(ticket) {
             let Some(watcher) = self.watchers.get_mut(id).filter(|it| it.is_running()) else {
                 continue;
             };
             watcher.advance(revision);
-            if may_tell && watcher.is_at(latest) && watcher.is_due() {
+            if may_report && watcher.is_at(latest) && watcher.is_due() {
                 watcher.report_progress(&self.node, &mut self.sink);
             }
         }
-        if let Some(owed) = self.owed.as_mut().filter(|it| may_tell && latest >= it.revision) {
+        if let Some(owed) = self.owed.as_mut().filter(|it| may_report && latest >= it.revision) {
             owed.reached.insert(ticket.feed, latest);
             self.answer_progress();
         }

@@ -14,18 +14,18 @@ use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
 use crate::client::TlsFiles;
-use crate::tls::certificate::{File, identity, provider};
+use crate::tls::certificate::{PemFile, identity, provider};
 use crate::tls::handshake_errors;
 
 /// Where Debian and Fedora keep the certificates of public authorities.
 const SYSTEM_ROOTS: [&str; 2] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
 
-type Socket = Either<TcpStream, UnixStream>;
+type ClientSocket = Either<TcpStream, UnixStream>;
 
 /// How to secure a connection.
 #[derive(Debug, Default)]
-pub(crate) struct Security {
+pub(crate) struct TlsSettings {
     pub(crate) files: TlsFiles,
     /// Whether an endpoint without a scheme has TLS, even without files.
     pub(crate) is_default: bool,
@@ -33,16 +33,16 @@ pub(crate) struct Security {
 }
 
 #[derive(Debug)]
-pub(super) struct Endpoint {
+pub(super) struct EtcdEndpoint {
     host: String,
     port: u16,
     socket: Option<PathBuf>,
     has_tls: bool,
 }
 
-impl Endpoint {
-    pub(super) fn parse(url: &str, security: &Security) -> Result<Self> {
-        let Security { files, is_default, skips_verification } = security;
+impl EtcdEndpoint {
+    pub(super) fn parse(url: &str, security: &TlsSettings) -> Result<Self> {
+        let TlsSettings { files, is_default, skips_verification } = security;
         let has_files = files.authority.is_some() || files.identity.is_some();
         let prefers_tls = has_files || *is_default || *skips_verification;
         if let Some((scheme @ ("unix" | "unixs"), path)) = url.split_once(':') {
@@ -72,8 +72,8 @@ impl Endpoint {
 
     pub(super) async fn open(
         &self,
-        security: &Security,
-    ) -> Result<Either<Socket, TlsStream<Socket>>> {
+        security: &TlsSettings,
+    ) -> Result<Either<ClientSocket, TlsStream<ClientSocket>>> {
         let tls = self.has_tls.then(|| security.connector()).transpose()?;
         let host = self.host.trim_matches(['[', ']']);
         let socket = if let Some(path) = &self.socket {
@@ -103,18 +103,19 @@ fn host_and_port(uri: &Uri) -> (String, u16) {
     (host.to_owned(), uri.port_u16().unwrap_or(2379))
 }
 
-impl Security {
+impl TlsSettings {
     fn connector(&self) -> Result<TlsConnector> {
         let builder = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?;
         let builder = match self.skips_verification {
-            true => builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyServer)),
+            true => {
+                builder.dangerous().with_custom_certificate_verifier(Arc::new(InsecureVerifier))
+            }
             false => builder.with_root_certificates(self.roots()?),
         };
         let mut config = match &self.files.identity {
-            Some((cert, key)) => {
-                builder.with_client_cert_resolver(identity(&File::read(cert)?, &File::read(key)?)?)
-            }
+            Some((cert, key)) => builder
+                .with_client_cert_resolver(identity(&PemFile::read(cert)?, &PemFile::read(key)?)?),
             None => builder.with_no_client_auth(),
         };
         config.alpn_protocols = vec![b"h2".to_vec()];
@@ -125,7 +126,7 @@ impl Security {
         let chosen = std::env::var("SSL_CERT_FILE").ok();
         let mut system = chosen.as_deref().into_iter().chain(SYSTEM_ROOTS).map(Path::new);
         let path = self.files.authority.as_deref().or_else(|| system.find(|path| path.exists()));
-        let file = File::read(path.context("https needs --cacert")?)?;
+        let file = PemFile::read(path.context("https needs --cacert")?)?;
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(file.certificates()?);
         Ok(roots)
@@ -135,9 +136,9 @@ impl Security {
 /// For `--insecure-skip-tls-verify`. A signature by an unknown key proves nothing, so it is not
 /// checked either. That admits P-521, which `etcd --auto-tls` uses.
 #[derive(Debug)]
-struct AnyServer;
+struct InsecureVerifier;
 
-impl ServerCertVerifier for AnyServer {
+impl ServerCertVerifier for InsecureVerifier {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

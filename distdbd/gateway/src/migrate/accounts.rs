@@ -14,15 +14,15 @@ use crate::status::Code;
 
 /// Invariant: authentication is enabled if it is in etcd, however little else could be read.
 #[derive(Default)]
-pub(super) struct Copied {
+pub(super) struct CopiedAccounts {
     pub(super) accounts: Accounts,
     /// For the administrator.
     pub(super) notices: Vec<String>,
 }
 
 /// `login` has the name and the password with which `client` has logged in.
-pub(super) async fn copy(client: &Client, login: Option<(&str, &str)>) -> Result<Copied> {
-    let (mut copied, is_enabled) = (Copied::default(), is_enabled(client).await?);
+pub(super) async fn copy(client: &Client, login: Option<(&str, &str)>) -> Result<CopiedAccounts> {
+    let (mut copied, is_enabled) = (CopiedAccounts::default(), is_enabled(client).await?);
     // Otherwise etcd has not checked it.
     let login = login.filter(|_| is_enabled);
     let (mut users, roles) = copied.names(client, login.map(|(name, _)| name)).await?;
@@ -60,15 +60,15 @@ pub(super) async fn copy(client: &Client, login: Option<(&str, &str)>) -> Result
 }
 
 /// A user's name and roles.
-type User = (String, Vec<String>);
+type UserRoles = (String, Vec<String>);
 
-impl Copied {
+impl CopiedAccounts {
     /// The users and the roles that the client may see.
     async fn names(
         &mut self,
         client: &Client,
         own: Option<&str>,
-    ) -> Result<(Vec<User>, Vec<String>)> {
+    ) -> Result<(Vec<UserRoles>, Vec<String>)> {
         let listed: AuthUserListResponse = match client
             .unary("Auth/UserList", &AuthRequest {})
             .await
@@ -144,7 +144,7 @@ impl Copied {
     }
 }
 
-async fn read_user(client: &Client, name: String) -> Result<User> {
+async fn read_user(client: &Client, name: String) -> Result<UserRoles> {
     let request = AuthNameRequest { name };
     let found: AuthRolesResponse = client.unary("Auth/UserGet", &request).await?;
     Ok((request.name, found.roles))

@@ -8,11 +8,11 @@ use clap::builder::BoolishValueParser;
 use distdb_input::duration;
 use tokio::time::timeout;
 
-use crate::client::{Client, Refusal, SILENCE_MAX, Security, TlsFiles};
+use crate::client::{Client, Refusal, SILENCE_MAX, TlsFiles, TlsSettings};
 use crate::proto::{StatusRequest, StatusResponse};
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Endpoints {
+pub(super) struct EndpointArgs {
     /// The URL of an etcd member; with a comma-separated list, the first working one is used
     #[arg(long, value_name = "URL", env = "ETCDCTL_ENDPOINTS", visible_alias = "endpoints")]
     #[arg(required_unless_present = "discovery_srv", value_delimiter = ',')]
@@ -51,7 +51,7 @@ pub(super) struct Endpoints {
     discovery_srv: Option<String>,
 }
 
-impl Endpoints {
+impl EndpointArgs {
     pub(super) fn check(&self) -> Result<()> {
         let Some(domain) = &self.discovery_srv else { return Ok(()) };
         ensure!(
@@ -80,7 +80,7 @@ impl Endpoints {
 
     async fn try_member(&self, url: &str) -> Result<Client> {
         let identity = self.cert.clone().zip(self.key.clone());
-        let security = Security {
+        let security = TlsSettings {
             files: TlsFiles { authority: self.cacert.clone(), identity },
             is_default: self.insecure_transport == Some(false),
             skips_verification: self.insecure_skip_tls_verify == Some(true),

@@ -39,7 +39,7 @@ const NAMED_MAX: usize = 1_000;
 const SHOWN_BYTES_MAX: usize = 256;
 
 /// What etcd has at one revision.
-pub(super) struct Copy {
+pub(super) struct EtcdContents {
     pub(super) builder: Builder,
     pub(super) revision: i64,
     /// etcd's revision after everything was read.
@@ -48,17 +48,17 @@ pub(super) struct Copy {
     pub(super) leases: usize,
     /// The leases that are longer than distdb allows, with their TTLs.
     pub(super) shortened: Vec<(i64, i64)>,
-    pub(super) refused: Refused,
+    pub(super) refused: RefusedKeys,
 }
 
 /// The keys that distdb can't hold.
 #[derive(Default)]
-pub(super) struct Refused {
+pub(super) struct RefusedKeys {
     lines: Vec<String>,
     count: usize,
 }
 
-impl Refused {
+impl RefusedKeys {
     fn add(&mut self, key: &[u8], why: &anyhow::Error) {
         self.count += 1;
         if self.lines.len() < NAMED_MAX {
@@ -82,7 +82,7 @@ impl Refused {
     }
 }
 
-pub(super) async fn copy(client: &Client, lease_owner: &str) -> Result<Copy> {
+pub(super) async fn copy(client: &Client, lease_owner: &str) -> Result<EtcdContents> {
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..RangeRequest::default() };
     let count = RangeRequest { count_only: true, ..all.clone() };
     let RangeResponse { header, count, .. } = client.unary("KV/Range", &count).await?;
@@ -93,8 +93,9 @@ pub(super) async fn copy(client: &Client, lease_owner: &str) -> Result<Copy> {
     let uid = User::from_name(lease_owner).ok().flatten().map_or(u32::MAX, |it| it.uid.as_raw());
     source.lease_owner = Some(Actor::new(uid, lease_owner, &source.node));
     source.revision = header.revision.try_into()?;
-    let (builder, revision, refused) = (Builder::new(source), header.revision, Refused::default());
-    let mut copy = Copy {
+    let (builder, revision, refused) =
+        (Builder::new(source), header.revision, RefusedKeys::default());
+    let mut copy = EtcdContents {
         builder,
         revision,
         latest: revision,
@@ -116,7 +117,7 @@ pub(super) async fn copy(client: &Client, lease_owner: &str) -> Result<Copy> {
     Ok(copy)
 }
 
-impl Copy {
+impl EtcdContents {
     async fn add_keys(
         &mut self,
         client: &Client,
@@ -151,8 +152,8 @@ impl Copy {
     async fn add_leases(&mut self, client: &Client, ids: BTreeSet<i64>) -> Result<()> {
         self.leases = ids.len();
         for ids in Vec::from_iter(ids).chunks(LEASES_AT_ONCE) {
-            let ask = |id: &i64| time_to_live(client.clone(), *id);
-            for found in ids.iter().map(ask).collect::<JoinSet<_>>().join_all().await {
+            let fetch_ttl = |id: &i64| time_to_live(client.clone(), *id);
+            for found in ids.iter().map(fetch_ttl).collect::<JoinSet<_>>().join_all().await {
                 let found = found?;
                 if found.granted_ttl > TTL_MAX {
                     self.shortened.push((found.id, found.granted_ttl));

@@ -20,7 +20,7 @@ use common::ops::scan::{Page, Scan};
 use common::ops::transaction::{Step, StepDone, Transacted, Transaction};
 use tokio::sync::oneshot;
 
-use crate::node::{Context, Node};
+use crate::node::{CallContext, NodeHandle};
 
 /// The most calls of a batch.
 const CALLS_MAX: usize = 64;
@@ -32,68 +32,68 @@ pub(crate) const VALUE_BYTES_MAX: usize = 4 * 1024;
 const TIMEOUT_STEP: Duration = Duration::from_millis(100);
 
 /// What the calls of a batch share: their timeout in steps, and their user.
-type Group = (u128, Option<EtcdUser>);
+type BatchKey = (u128, Option<EtcdUser>);
 
 /// The calls that wait for the end of the round.
 #[derive(Debug)]
-pub(crate) struct Batches<P: Part>(Mutex<BTreeMap<Group, Batch<P>>>);
+pub(crate) struct PendingBatches<P: BatchPart>(Mutex<BTreeMap<BatchKey, CallBatch<P>>>);
 
 #[derive(Debug)]
-struct Batch<P: Part> {
+struct CallBatch<P: BatchPart> {
     parts: Vec<P>,
-    callers: Vec<oneshot::Sender<Outcome<P>>>,
+    callers: Vec<oneshot::Sender<BatchOutcome<P>>>,
     timeout: Duration,
 }
 
 /// `None` if nothing was done, and the call has to ask by itself.
-type Outcome<P> = Option<Result<<P as Part>::Done, Error>>;
+type BatchOutcome<P> = Option<Result<<P as BatchPart>::Done, Error>>;
 
 /// What one call adds to a batch.
-pub(crate) trait Part: Sized + Send + 'static {
+pub(crate) trait BatchPart: Sized + Send + 'static {
     type Done: std::fmt::Debug + Send;
 
-    fn batches(node: &Node) -> &Batches<Self>;
+    fn batches(node: &NodeHandle) -> &PendingBatches<Self>;
 
     /// Makes the request. Returns the results in the order of the parts.
-    fn ask(
-        context: &Context,
+    fn request(
+        context: &CallContext,
         parts: Vec<Self>,
     ) -> impl Future<Output = Result<Vec<Self::Done>, Error>> + Send;
 }
 
-impl<P: Part> Default for Batches<P> {
+impl<P: BatchPart> Default for PendingBatches<P> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<P: Part> Default for Batch<P> {
+impl<P: BatchPart> Default for CallBatch<P> {
     fn default() -> Self {
         Self { parts: Vec::new(), callers: Vec::new(), timeout: Duration::ZERO }
     }
 }
 
-impl<P: Part> Batches<P> {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Group, Batch<P>>> {
+impl<P: BatchPart> PendingBatches<P> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<BatchKey, CallBatch<P>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Adds a call's part to the next batch, and waits for its result.
-pub(crate) async fn join<P: Part>(context: &Context, part: P) -> Outcome<P> {
+pub(crate) async fn join<P: BatchPart>(context: &CallContext, part: P) -> BatchOutcome<P> {
     // The sender is dropped only if the task has panicked, or the process ends.
     let lost = || Error::new(ErrorKind::Interrupted, "the gateway has dropped the request");
     add(context, part).await.unwrap_or_else(|_| Some(Err(lost().with_applied(Applied::Unknown))))
 }
 
-fn add<P: Part>(context: &Context, part: P) -> oneshot::Receiver<Outcome<P>> {
+fn add<P: BatchPart>(context: &CallContext, part: P) -> oneshot::Receiver<BatchOutcome<P>> {
     let (caller, outcome) = oneshot::channel();
     let step = context.timeout.as_millis() / TIMEOUT_STEP.as_millis();
     let mut batches = P::batches(&context.node).lock();
     let batch = batches.entry((step, context.caller.user())).or_insert_with_key(|group| {
         // A new task runs after those that are ready already.
         tokio::spawn(end_round::<P>(context.clone(), group.clone()));
-        Batch::default()
+        CallBatch::default()
     });
     batch.parts.push(part);
     batch.callers.push(caller);
@@ -104,7 +104,7 @@ fn add<P: Part>(context: &Context, part: P) -> oneshot::Receiver<Outcome<P>> {
     outcome
 }
 
-async fn end_round<P: Part>(context: Context, group: Group) {
+async fn end_round<P: BatchPart>(context: CallContext, group: BatchKey) {
     let batch = P::batches(&context.node).lock().remove(&group).expect("only this task removes it");
     if batch.parts.len() > 1 {
         return Box::pin(batch.send(context)).await;
@@ -112,10 +112,10 @@ async fn end_round<P: Part>(context: Context, group: Group) {
     batch.callers.into_iter().for_each(|caller| drop(caller.send(None)));
 }
 
-impl<P: Part> Batch<P> {
-    async fn send(self, context: Context) {
+impl<P: BatchPart> CallBatch<P> {
+    async fn send(self, context: CallContext) {
         let Self { parts, mut callers, timeout } = self;
-        let context = Context { timeout, ..context };
+        let context = CallContext { timeout, ..context };
         let all_have_left = async {
             for caller in &mut callers {
                 caller.closed().await;
@@ -124,7 +124,7 @@ impl<P: Part> Batch<P> {
         let outcome = tokio::select! {
             biased;
             () = all_have_left => return,
-            outcome = P::ask(&context, parts) => outcome,
+            outcome = P::request(&context, parts) => outcome,
         };
         let (mut results, error) = match outcome {
             Ok(results) => (results.into_iter(), None),
@@ -145,31 +145,31 @@ fn concerns_all(error: &Error) -> bool {
 }
 
 /// A put results in its revision.
-impl Part for PlainPut {
+impl BatchPart for PlainPut {
     type Done = u64;
 
-    fn batches(node: &Node) -> &Batches<Self> {
+    fn batches(node: &NodeHandle) -> &PendingBatches<Self> {
         &node.puts
     }
 
-    async fn ask(context: &Context, puts: Vec<Self>) -> Result<Vec<u64>, Error> {
+    async fn request(context: &CallContext, puts: Vec<Self>) -> Result<Vec<u64>, Error> {
         let earlier = puts.len() as u64 - 1;
-        let last = context.ask::<Written>(Request::PutMany(PutMany::new(puts))).await?.revision;
+        let last = context.request::<Written>(Request::PutMany(PutMany::new(puts))).await?.revision;
         Ok((last - earlier..=last).collect())
     }
 }
 
 /// A linearizable read results in its first page, and the revision of the state.
-impl Part for Scan {
+impl BatchPart for Scan {
     type Done = (Page, u64);
 
-    fn batches(node: &Node) -> &Batches<Self> {
+    fn batches(node: &NodeHandle) -> &PendingBatches<Self> {
         &node.reads
     }
 
-    async fn ask(context: &Context, scans: Vec<Self>) -> Result<Vec<(Page, u64)>, Error> {
+    async fn request(context: &CallContext, scans: Vec<Self>) -> Result<Vec<(Page, u64)>, Error> {
         let transaction = Transaction::of(scans.into_iter().map(Step::Scan));
-        let done: Transacted = context.ask(Request::Transact(transaction)).await?;
+        let done: Transacted = context.request(Request::Transact(transaction)).await?;
         let pages = done.results.into_iter().map_while(|result| {
             if let StepDone::Scan(page) = result { Some((page, done.revision)) } else { None }
         });

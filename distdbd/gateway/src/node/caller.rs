@@ -11,21 +11,21 @@ use common::ops::etcd_auth::EtcdUser;
 use common::ops::request::Request;
 
 #[derive(Debug, Clone)]
-pub(crate) enum Caller {
+pub(crate) enum CallPrincipal {
     /// The gateway itself, which only the access rules limit.
     Gateway,
     Anonymous(IpAddr),
-    Known(Arc<Identity>),
+    Known(Arc<ClientIdentity>),
 }
 
 /// What a token or a certificate has shown.
 #[derive(Debug)]
-pub(crate) struct Identity {
+pub(crate) struct ClientIdentity {
     user: EtcdUser,
     used_at: Mutex<Instant>,
 }
 
-impl Caller {
+impl CallPrincipal {
     /// This counts as a use of its token.
     pub(crate) fn user(&self) -> Option<EtcdUser> {
         match self {
@@ -50,7 +50,7 @@ impl Caller {
     }
 }
 
-impl Identity {
+impl ClientIdentity {
     pub(crate) fn new(user: EtcdUser) -> Arc<Self> {
         Arc::new(Self { user, used_at: Mutex::new(Instant::now()) })
     }

@@ -1,6 +1,6 @@
 //! The connections to the daemon that watch streams share, each with one progress timer.
 //!
-//! A feed never waits for a stream. It sorts its lines into their [`Inbox`]es, in order, and cancels
+//! A feed never waits for a stream. It sorts its lines into their [`WatchInbox`]es, in order, and cancels
 //! a subscription whose events don't fit. It closes when nobody holds it any more.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +27,7 @@ use tokio::sync::Notify;
 use tokio::task::{AbortHandle, yield_now};
 use tokio::time::sleep;
 
-use crate::node::watch_inbox::{FeedId, Inbox, News, Ticket};
+use crate::node::watch_inbox::{FeedId, FeedRequestId, WatchInbox, WatchUpdate};
 
 /// With so many open requests, a feed takes no subscription: the daemon must still read others.
 const REQUESTS_MAX: usize = OUTSTANDING_MAX - 24;
@@ -43,20 +43,20 @@ const CANCEL_ID: u64 = 0;
 
 /// Hands out feeds.
 #[derive(Debug)]
-pub(crate) struct Hub {
+pub(crate) struct FeedPool {
     config: Config,
     progress_interval: Duration,
     last_id: AtomicU64,
-    shared: Mutex<Vec<Weak<Feed>>>,
+    shared: Mutex<Vec<Weak<WatchFeed>>>,
 }
 
-impl Hub {
+impl FeedPool {
     pub(crate) fn new(config: Config, progress_interval: Duration) -> Self {
         Self { config, progress_interval, last_id: AtomicU64::new(0), shared: Mutex::default() }
     }
 
     /// A feed that other streams may use, too.
-    pub(crate) fn join(&self) -> Result<Arc<Feed>, Error> {
+    pub(crate) fn join(&self) -> Result<Arc<WatchFeed>, Error> {
         let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
         let mut open = shared.iter().rev().filter_map(Weak::upgrade);
         if let Some(feed) = open.find(|feed| feed.has_fewer_than(SHARED_MAX)) {
@@ -67,28 +67,28 @@ impl Hub {
     }
 
     /// A feed for one stream.
-    pub(crate) fn open(&self) -> Result<Arc<Feed>, Error> {
+    pub(crate) fn open(&self) -> Result<Arc<WatchFeed>, Error> {
         let (lines, writer) = Lines::open(&self.config, &mut 0)?;
         let id = FeedId(self.last_id.fetch_add(1, Ordering::Relaxed));
-        let router = Arc::new(Router {
+        let router = Arc::new(FeedRouter {
             id,
             config: self.config.clone(),
             state: Mutex::default(),
             has_unsent: Notify::new(),
         });
         let task = tokio::spawn(Arc::clone(&router).run(lines, writer, self.progress_interval));
-        Ok(Arc::new(Feed { router, task: task.abort_handle() }))
+        Ok(Arc::new(WatchFeed { router, task: task.abort_handle() }))
     }
 }
 
 /// A connection, and the task that serves it until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Feed {
-    router: Arc<Router>,
+pub(crate) struct WatchFeed {
+    router: Arc<FeedRouter>,
     task: AbortHandle,
 }
 
-impl Feed {
+impl WatchFeed {
     /// Whether it takes another subscription.
     pub(crate) fn has_space(&self) -> bool {
         self.has_fewer_than(REQUESTS_MAX)
@@ -100,9 +100,13 @@ impl Feed {
     }
 
     /// Sends a `watch_range` or a `progress`, whose news go to `inbox`.
-    pub(crate) fn ask(&self, request: Request, inbox: &Arc<Inbox>) -> Ticket {
-        let route = if request.is_watch() { Route::Subscription } else { Route::Progress };
-        self.router.ask(&mut self.router.state(), request, route(Arc::clone(inbox)))
+    pub(crate) fn submit(&self, request: Request, inbox: &Arc<WatchInbox>) -> FeedRequestId {
+        let route = if request.is_watch() {
+            LineDestination::Subscription
+        } else {
+            LineDestination::Progress
+        };
+        self.router.submit(&mut self.router.state(), request, route(Arc::clone(inbox)))
     }
 
     /// Ends a subscription, unless it has ended. Its further lines are ignored.
@@ -111,24 +115,24 @@ impl Feed {
     }
 }
 
-impl Drop for Feed {
+impl Drop for WatchFeed {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
 #[derive(Debug)]
-struct Router {
+struct FeedRouter {
     id: FeedId,
     config: Config,
-    state: Mutex<State>,
+    state: Mutex<RouterState>,
     has_unsent: Notify,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct RouterState {
     /// The requests whose last line has not come.
-    routes: BTreeMap<u64, Route>,
+    routes: BTreeMap<u64, LineDestination>,
     last_id: u64,
     /// At most two lines for each of them.
     unsent: Vec<u8>,
@@ -138,16 +142,16 @@ struct State {
 
 /// Where the lines of a request go.
 #[derive(Debug)]
-enum Route {
-    Subscription(Arc<Inbox>),
-    Progress(Arc<Inbox>),
+enum LineDestination {
+    Subscription(Arc<WatchInbox>),
+    Progress(Arc<WatchInbox>),
     Tick,
     Cancelled,
 }
 
 /// The fields of replies and of `WatchLine`. As untagged enums they would be parsed several times.
 #[derive(Deserialize)]
-struct Line<'a> {
+struct FeedLine<'a> {
     id: Option<u64>,
     #[serde(borrow)]
     result: Option<&'a RawValue>,
@@ -162,7 +166,7 @@ struct Line<'a> {
     resume: Option<u64>,
 }
 
-impl Router {
+impl FeedRouter {
     async fn run(self: Arc<Self>, lines: Lines, writer: OwnedWriteHalf, interval: Duration) {
         let failure = tokio::select! {
             failure = self.read(lines) => failure,
@@ -202,35 +206,36 @@ impl Router {
 
     /// Returns whether the line answers a request.
     fn on_line(&self, bytes: &[u8]) -> serde_json::Result<bool> {
-        let Line { id, result, error, events, revision, more, end, resume } =
+        let FeedLine { id, result, error, events, revision, more, end, resume } =
             frame::read(bytes, serde_json::from_slice).map_err(serde_json::Error::custom)??;
         let (Some(id), mut state) = (id, self.state()) else { return Ok(false) };
         let Some(route) = state.routes.get(&id) else { return Ok(true) };
-        let ticket = Ticket { feed: self.id, id };
-        let has_one_line = matches!(route, Route::Progress(_) | Route::Tick);
+        let ticket = FeedRequestId { feed: self.id, id };
+        let has_one_line = matches!(route, LineDestination::Progress(_) | LineDestination::Tick);
         let is_slow = error.as_ref().is_some_and(|it| it.code == ErrorCode::SlowConsumer);
-        if let (Route::Subscription(inbox), Some(resume), true) = (route, resume, is_slow) {
-            inbox.push(ticket, News::Missed(resume), 0);
+        if let (LineDestination::Subscription(inbox), Some(resume), true) = (route, resume, is_slow)
+        {
+            inbox.push(ticket, WatchUpdate::Missed(resume), 0);
         }
         error.iter().for_each(|failure| self.end(id, route, failure));
         match (route, result, events) {
-            (Route::Subscription(inbox), Some(result), _) => {
+            (LineDestination::Subscription(inbox), Some(result), _) => {
                 let begun: WatchBegun = serde_json::from_str(result.get())?;
-                inbox.push(ticket, News::Begun(begun.revision.unwrap_or(0)), 0);
+                inbox.push(ticket, WatchUpdate::Begun(begun.revision.unwrap_or(0)), 0);
             }
-            (Route::Subscription(inbox), None, Some(events)) => {
+            (LineDestination::Subscription(inbox), None, Some(events)) => {
                 let size = bytes.len() + events.capacity() * size_of::<RangeEvent>();
-                if !inbox.push(ticket, News::Events { events, revision, more }, size) {
+                if !inbox.push(ticket, WatchUpdate::Events { events, revision, more }, size) {
                     self.cancel(&mut state, id);
                 }
             }
-            (Route::Progress(inbox), Some(result), _) => {
-                inbox.push(ticket, News::Progress(serde_json::from_str(result.get())?), 0);
+            (LineDestination::Progress(inbox), Some(result), _) => {
+                inbox.push(ticket, WatchUpdate::Progress(serde_json::from_str(result.get())?), 0);
             }
-            (Route::Tick, Some(result), _) => {
+            (LineDestination::Tick, Some(result), _) => {
                 state.on_tick(ticket, &serde_json::from_str(result.get())?);
             }
-            (Route::Cancelled, ..) | (_, None, _) => {}
+            (LineDestination::Cancelled, ..) | (_, None, _) => {}
         }
         if end || has_one_line || error.is_some() {
             state.routes.remove(&id);
@@ -238,9 +243,9 @@ impl Router {
         Ok(true)
     }
 
-    fn end(&self, id: u64, route: &Route, failure: &Failure) {
-        if let Route::Subscription(inbox) | Route::Progress(inbox) = route {
-            inbox.push(Ticket { feed: self.id, id }, News::Ended(failure.clone()), 0);
+    fn end(&self, id: u64, route: &LineDestination, failure: &Failure) {
+        if let LineDestination::Subscription(inbox) | LineDestination::Progress(inbox) = route {
+            inbox.push(FeedRequestId { feed: self.id, id }, WatchUpdate::Ended(failure.clone()), 0);
         }
     }
 
@@ -260,12 +265,17 @@ impl Router {
             let mut state = self.state();
             if !state.routes.contains_key(&last) {
                 let request = Request::Progress(Progress::new());
-                last = self.ask(&mut state, request, Route::Tick).id;
+                last = self.submit(&mut state, request, LineDestination::Tick).id;
             }
         }
     }
 
-    fn ask(&self, state: &mut State, request: Request, route: Route) -> Ticket {
+    fn submit(
+        &self,
+        state: &mut RouterState,
+        request: Request,
+        route: LineDestination,
+    ) -> FeedRequestId {
         state.last_id += 1;
         let id = state.last_id;
         if let Some(failure) = &state.end {
@@ -274,35 +284,35 @@ impl Router {
             state.routes.insert(id, route);
             self.send(state, id, request);
         }
-        Ticket { feed: self.id, id }
+        FeedRequestId { feed: self.id, id }
     }
 
-    fn cancel(&self, state: &mut State, id: u64) {
-        if let Some(route @ Route::Subscription(_)) = state.routes.get_mut(&id) {
-            *route = Route::Cancelled;
+    fn cancel(&self, state: &mut RouterState, id: u64) {
+        if let Some(route @ LineDestination::Subscription(_)) = state.routes.get_mut(&id) {
+            *route = LineDestination::Cancelled;
             self.send(state, CANCEL_ID, Request::Cancel(Cancel::new(Id::Unsigned(id))));
         }
     }
 
-    fn send(&self, state: &mut State, id: u64, request: Request) {
+    fn send(&self, state: &mut RouterState, id: u64, request: Request) {
         let call = Call { id: Some(Id::Unsigned(id)), ..Call::new(request) };
         state.unsent.extend(self.config.encode(&call));
         self.has_unsent.notify_one();
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, RouterState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
-    fn on_tick(&self, ticket: Ticket, progress: &Progressed) {
+impl RouterState {
+    fn on_tick(&self, ticket: FeedRequestId, progress: &Progressed) {
         // While a watch catches up, the other streams must ask how far they are.
         let wakes_all = progress.revision < progress.latest;
-        let mut told = BTreeSet::new();
+        let mut notified = BTreeSet::new();
         for route in self.routes.values() {
-            if let Route::Subscription(inbox) = route
-                && told.insert(Arc::as_ptr(inbox))
+            if let LineDestination::Subscription(inbox) = route
+                && notified.insert(Arc::as_ptr(inbox))
             {
                 inbox.tick(ticket, progress.clone(), wakes_all);
             }

@@ -22,14 +22,14 @@ pub(crate) struct FeedId(pub(super) u64);
 
 /// A request on a feed. The ids grow, and are never used again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Ticket {
+pub(crate) struct FeedRequestId {
     pub(crate) feed: FeedId,
     pub(crate) id: u64,
 }
 
 /// What has become of a request.
 #[derive(Debug)]
-pub(crate) enum News {
+pub(crate) enum WatchUpdate {
     /// The subscription has begun, and the node is at this revision.
     Begun(u64),
     Events {
@@ -50,48 +50,50 @@ pub(crate) enum News {
 /// Invariant: it holds events up to its limits, a tick for each feed, and at most two other items
 /// for each request.
 #[derive(Debug, Default)]
-pub(crate) struct Inbox {
-    state: Mutex<State>,
+pub(crate) struct WatchInbox {
+    state: Mutex<InboxState>,
     filled: Notify,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    queue: VecDeque<Entry>,
+struct InboxState {
+    queue: VecDeque<InboxEntry>,
     bytes: usize,
     wants_ticks: bool,
 }
 
 #[derive(Debug)]
-struct Entry {
-    ticket: Ticket,
-    news: News,
+struct InboxEntry {
+    ticket: FeedRequestId,
+    update: WatchUpdate,
     bytes: usize,
     _counted: Option<Held>,
 }
 
-impl Inbox {
+impl WatchInbox {
     /// Waits for news, and returns whether the next may become a message that can wait.
     pub(crate) async fn ready(&self) -> bool {
         loop {
-            if let Some(Entry { news, .. }) = self.state().queue.front() {
+            if let Some(InboxEntry { update, .. }) = self.state().queue.front() {
                 return matches!(
-                    news,
-                    News::Events { more: false, .. } | News::Progress(_) | News::Tick(_)
+                    update,
+                    WatchUpdate::Events { more: false, .. }
+                        | WatchUpdate::Progress(_)
+                        | WatchUpdate::Tick(_)
                 );
             }
             self.filled.notified().await;
         }
     }
 
-    pub(crate) fn pop(&self) -> Option<(Ticket, News)> {
+    pub(crate) fn pop(&self) -> Option<(FeedRequestId, WatchUpdate)> {
         let mut state = self.state();
-        let Entry { ticket, news, bytes, .. } = state.queue.pop_front()?;
+        let InboxEntry { ticket, update, bytes, .. } = state.queue.pop_front()?;
         state.bytes -= bytes;
         if state.queue.is_empty() {
             state.queue.shrink_to(16);
         }
-        Some((ticket, news))
+        Some((ticket, update))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -103,17 +105,17 @@ impl Inbox {
         self.state().wants_ticks = true;
     }
 
-    /// Adds what a line of so many bytes says. Returns `false` if that became [`News::Missed`].
-    pub(super) fn push(&self, ticket: Ticket, news: News, bytes: usize) -> bool {
-        let (mut state, mut entry) = (self.state(), Entry::short(ticket, news));
+    /// Adds what a line of so many bytes says. Returns `false` if that became [`WatchUpdate::Missed`].
+    pub(super) fn push(&self, ticket: FeedRequestId, update: WatchUpdate, bytes: usize) -> bool {
+        let (mut state, mut entry) = (self.state(), InboxEntry::short(ticket, update));
         let mut fits = true;
-        if let News::Events { revision, .. } = entry.news {
+        if let WatchUpdate::Events { revision, .. } = entry.update {
             let all_max = if state.bytes < NEAR_BYTES { ALL_BYTES_MAX } else { ALL_BYTES_MAX / 2 };
             let counted = QUEUED_BYTES.hold(bytes, all_max).filter(|_| state.bytes < BYTES_MAX);
             fits = counted.is_some();
             entry = match fits {
-                true => Entry { bytes, _counted: counted, ..entry },
-                false => Entry::short(ticket, News::Missed(revision)),
+                true => InboxEntry { bytes, _counted: counted, ..entry },
+                false => InboxEntry::short(ticket, WatchUpdate::Missed(revision)),
             };
         }
         state.bytes += entry.bytes;
@@ -123,23 +125,25 @@ impl Inbox {
     }
 
     /// Replaces the feed's last tick. An idle stream sleeps on, and finds it before its next news.
-    pub(super) fn tick(&self, ticket: Ticket, progress: Progressed, wakes_all: bool) {
+    pub(super) fn tick(&self, ticket: FeedRequestId, progress: Progressed, wakes_all: bool) {
         let mut state = self.state();
-        state.queue.retain(|it| it.ticket.feed != ticket.feed || !matches!(it.news, News::Tick(_)));
-        state.queue.push_back(Entry::short(ticket, News::Tick(progress)));
+        state.queue.retain(|it| {
+            it.ticket.feed != ticket.feed || !matches!(it.update, WatchUpdate::Tick(_))
+        });
+        state.queue.push_back(InboxEntry::short(ticket, WatchUpdate::Tick(progress)));
         if wakes_all || state.wants_ticks {
             self.filled.notify_one();
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, InboxState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Entry {
-    fn short(ticket: Ticket, news: News) -> Self {
-        Self { ticket, news, bytes: 0, _counted: None }
+impl InboxEntry {
+    fn short(ticket: FeedRequestId, update: WatchUpdate) -> Self {
+        Self { ticket, update, bytes: 0, _counted: None }
     }
 }
 
@@ -150,24 +154,24 @@ mod tests {
 
     use super::*;
 
-    const TICKET: Ticket = Ticket { feed: FeedId(1), id: 1 };
+    const TICKET: FeedRequestId = FeedRequestId { feed: FeedId(1), id: 1 };
 
     #[test]
     fn streams_that_are_far_behind_miss_events_and_leave_space_for_the_others() {
-        let push = |to: &Inbox| {
-            let news = News::Events { events: Vec::new(), revision: 7, more: false };
-            to.push(TICKET, news, 1024 * 1024)
+        let push = |to: &WatchInbox| {
+            let update = WatchUpdate::Events { events: Vec::new(), revision: 7, more: false };
+            to.push(TICKET, update, 1024 * 1024)
         };
-        let inboxes: [Inbox; 10] = Default::default();
+        let inboxes: [WatchInbox; 10] = Default::default();
         let taken = inboxes.each_ref().map(|it| (0..99).take_while(|_| push(it)).count());
         assert_eq!(taken, [8, 8, 8, 8, 8, 8, 8, 8, 1, 1]);
         let last = std::iter::from_fn(|| inboxes[0].pop()).last();
-        assert!(matches!(last, Some((_, News::Missed(7)))));
+        assert!(matches!(last, Some((_, WatchUpdate::Missed(7)))));
     }
 
     #[test]
     fn ticks_neither_wake_an_idle_stream_nor_pile_up() {
-        let (inbox, mut context) = (Inbox::default(), Context::from_waker(Waker::noop()));
+        let (inbox, mut context) = (WatchInbox::default(), Context::from_waker(Waker::noop()));
         let mut ready = pin!(inbox.ready());
         for _ in 0..100 {
             assert!(ready.as_mut().poll(&mut context).is_pending());

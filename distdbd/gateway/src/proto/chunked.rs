@@ -6,62 +6,66 @@ use std::pin::Pin;
 use bytes::Bytes;
 use prost::encoding::{WireType, encode_key, encode_varint};
 
-use crate::proto::field::{Element, Field};
+use crate::proto::field::{Field, FieldElement};
 use crate::proto::{Message, json};
 
 /// The approximate size of a piece: less than a millisecond of work.
 pub(crate) const PIECE_BYTES: usize = 256 * 1024;
 
-pub(crate) type Writing<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
+pub(crate) type EncodeFuture<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
 /// A value of a field. Only messages can be split.
-pub(crate) trait Split: Sized + Send + 'static {
+pub(crate) trait ChunkedEncode: Sized + Send + 'static {
     /// Its length in protobuf, if it is a message of more than a piece.
     fn long_length(&self) -> Option<usize> {
         None
     }
 
     /// Appends the fields of a long message.
-    fn split(self, _to: &mut Pieces) -> Writing<'_> {
+    fn split(self, _to: &mut ChunkedEncoder) -> EncodeFuture<'_> {
         unreachable!("only a message is long")
     }
 }
 
-impl Split for bool {}
-impl Split for i64 {}
-impl Split for u32 {}
-impl Split for u64 {}
-impl Split for Bytes {}
-impl Split for String {}
+impl ChunkedEncode for bool {}
+impl ChunkedEncode for i64 {}
+impl ChunkedEncode for u32 {}
+impl ChunkedEncode for u64 {}
+impl ChunkedEncode for Bytes {}
+impl ChunkedEncode for String {}
 
-impl<T: Split + Message> Split for Box<T> {
+impl<T: ChunkedEncode + Message> ChunkedEncode for Box<T> {
     fn long_length(&self) -> Option<usize> {
         T::long_length(self)
     }
 
-    fn split(self, to: &mut Pieces) -> Writing<'_> {
+    fn split(self, to: &mut ChunkedEncoder) -> EncodeFuture<'_> {
         T::split(*self, to)
     }
 }
 
 /// A message while it is encoded.
 #[derive(Debug)]
-pub(crate) struct Pieces {
+pub(crate) struct ChunkedEncoder {
     is_json: bool,
     done: Vec<Vec<u8>>,
     current: Vec<u8>,
 }
 
-impl Pieces {
+impl ChunkedEncoder {
     /// The pieces of a long message, behind `prefix`. None is empty.
-    pub(crate) async fn of(message: impl Split, is_json: bool, prefix: Vec<u8>) -> Vec<Vec<u8>> {
+    pub(crate) async fn of(
+        message: impl ChunkedEncode,
+        is_json: bool,
+        prefix: Vec<u8>,
+    ) -> Vec<Vec<u8>> {
         let mut pieces = Self { is_json, done: Vec::new(), current: prefix };
         pieces.message(message).await;
         pieces.done.extend(Some(pieces.current).filter(|last| !last.is_empty()));
         pieces.done
     }
 
-    async fn message(&mut self, message: impl Split) {
+    async fn message(&mut self, message: impl ChunkedEncode) {
         self.current.extend(self.is_json.then_some(b'{'));
         message.split(self).await;
         self.current.extend(self.is_json.then_some(b'}'));
@@ -81,7 +85,7 @@ impl Pieces {
         self.current.extend((self.is_json && F::IS_LIST).then_some(b']'));
     }
 
-    async fn element(&mut self, element: impl Element, tag: u32) {
+    async fn element(&mut self, element: impl FieldElement, tag: u32) {
         match (element.long_length(), self.is_json) {
             (None, true) => element.write_json(&mut self.current),
             (None, false) => element.encode_as(tag, &mut self.current),
@@ -118,7 +122,7 @@ mod tests {
         let (message, mut json) = (TxnResponse { responses, ..Default::default() }, Vec::new());
         message.write_json(&mut json);
         for (is_json, whole) in [(true, json), (false, message.encode_to_vec())] {
-            let mut writing = pin!(Pieces::of(message.clone(), is_json, Vec::new()));
+            let mut writing = pin!(ChunkedEncoder::of(message.clone(), is_json, Vec::new()));
             let mut steps = 1;
             let pieces = loop {
                 match writing.as_mut().poll(&mut Context::from_waker(Waker::noop())) {

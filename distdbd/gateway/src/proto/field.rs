@@ -4,12 +4,12 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, merge_loop};
 
-use crate::proto::chunked::Split;
+use crate::proto::chunked::ChunkedEncode;
 use crate::proto::{DeleteRangeRequest, Json, PutRequest, RangeRequest, TxnRequest};
 use crate::proto::{DeleteRangeResponse, PutResponse, RangeResponse, TxnResponse};
 
 /// One value of a field.
-pub(super) trait Element: Default + PartialEq + Json + Split {
+pub(super) trait FieldElement: Default + PartialEq + Json + ChunkedEncode {
     /// Whether a list of them may arrive as one field.
     const IS_PACKED: bool;
 
@@ -42,7 +42,7 @@ element!(message: Box<TxnResponse>);
 
 /// A plain, an optional or a repeated field.
 pub(super) trait Field {
-    type Element: Element;
+    type Element: FieldElement;
     const IS_LIST: bool = false;
 
     /// The values that are written.
@@ -55,7 +55,7 @@ pub(super) trait Field {
     fn slot(&mut self) -> &mut Self::Element;
 }
 
-impl<E: Element> Field for E {
+impl<E: FieldElement> Field for E {
     type Element = E;
 
     fn elements(&self) -> &[E] {
@@ -71,7 +71,7 @@ impl<E: Element> Field for E {
     }
 }
 
-impl<E: Element> Field for Option<E> {
+impl<E: FieldElement> Field for Option<E> {
     type Element = E;
 
     fn elements(&self) -> &[E] {
@@ -87,7 +87,7 @@ impl<E: Element> Field for Option<E> {
     }
 }
 
-impl<E: Element> Field for Vec<E> {
+impl<E: FieldElement> Field for Vec<E> {
     type Element = E;
     const IS_LIST: bool = true;
 

@@ -7,18 +7,18 @@ use hyper::HeaderMap;
 use hyper::body::Incoming;
 use tokio::sync::mpsc;
 
-use crate::api::auth::{self, Rule};
+use crate::api::auth::{self, AccessRule};
 use crate::metrics::{self, Held};
-use crate::node::caller::Caller;
-use crate::node::{Context, Leadership, Node, TIMEOUT};
-use crate::proto::chunked::Split;
+use crate::node::caller::CallPrincipal;
+use crate::node::{CallContext, Leadership, NodeHandle, TIMEOUT};
+use crate::proto::chunked::ChunkedEncode;
 use crate::proto::{Json, Message};
 use crate::server::identity::token_of;
-use crate::server::{CALLS_MAX, Connection};
+use crate::server::{CALLS_MAX, ClientConnection};
 use crate::status::{Code, Status};
 use crate::wire::backlog::ACCOUNT_BYTES_MAX;
-use crate::wire::requests::Requests;
-use crate::wire::response::{self, Format, Response, Sink};
+use crate::wire::requests::RequestReader;
+use crate::wire::response::{self, HttpResponse, ResponseSink, WireFormat};
 
 /// The longest time for which a request is retried, whatever its client allows.
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
@@ -27,19 +27,19 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 const RENEWAL_GRACE: Duration = Duration::from_secs(1);
 
 /// A call that was admitted.
-pub(super) struct Call {
-    connection: Arc<Connection>,
-    context: Context,
-    format: Format,
-    requests: Requests,
+pub(super) struct AdmittedCall {
+    connection: Arc<ClientConnection>,
+    context: CallContext,
+    format: WireFormat,
+    requests: RequestReader,
     needs_leader: bool,
-    record: Record,
+    record: CallRecorder,
     /// A token that the daemon has yet to check. Until then, the client is anonymous.
     new_token: Option<Box<[u8]>>,
 }
 
 /// Counts a call when it is dropped.
-struct Record {
+struct CallRecorder {
     method: &'static str,
     code: Code,
     /// `None` for a stream.
@@ -47,17 +47,17 @@ struct Record {
     _counted: Held,
 }
 
-impl Call {
+impl AdmittedCall {
     pub(super) fn admit(
-        connection: &Arc<Connection>,
+        connection: &Arc<ClientConnection>,
         method: &'static str,
-        rule: Rule,
-        format: Format,
+        rule: AccessRule,
+        format: WireFormat,
         request: hyper::Request<Incoming>,
     ) -> Result<Self, Status> {
         let (head, body) = request.into_parts();
         let names = ["hasleader", "grpc-metadata-hasleader"];
-        let needs_leader = head.headers.get(names[usize::from(format == Format::Json)]);
+        let needs_leader = head.headers.get(names[usize::from(format == WireFormat::Json)]);
         let needs_leader = needs_leader.is_some_and(|value| value == "true");
         if needs_leader && *connection.node.leadership.borrow() == Leadership::Lost {
             return Err(Status::NO_LEADER);
@@ -68,25 +68,25 @@ impl Call {
         Ok(Self {
             new_token,
             connection: Arc::clone(connection),
-            context: Context { node: Arc::clone(&connection.node), timeout, caller },
+            context: CallContext { node: Arc::clone(&connection.node), timeout, caller },
             format,
-            requests: Requests::new(body, format),
+            requests: RequestReader::new(body, format),
             needs_leader,
-            record: Record { method, code: Code::Canceled, began: None, _counted: counted },
+            record: CallRecorder { method, code: Code::Canceled, began: None, _counted: counted },
         })
     }
 
     /// Whether its handler may run without [`Self::authorize`].
-    pub(super) fn is_authorized(&self, rule: Rule) -> bool {
-        self.new_token.is_none() && matches!(rule, Rule::Open | Rule::Checked)
+    pub(super) fn is_authorized(&self, rule: AccessRule) -> bool {
+        self.new_token.is_none() && matches!(rule, AccessRule::Open | AccessRule::Checked)
     }
 
     /// Checks its token, and the rule of its method.
-    pub(super) async fn authorize(&mut self, rule: Rule) -> Result<(), Status> {
+    pub(super) async fn authorize(&mut self, rule: AccessRule) -> Result<(), Status> {
         let outcome = async {
             if let Some(token) = self.new_token.take() {
                 let identity = self.connection.server.tokens.verify(&self.context, &token).await?;
-                self.context.caller = Caller::Known(identity);
+                self.context.caller = CallPrincipal::Known(identity);
             }
             auth::require(&self.context, rule).await
         };
@@ -94,10 +94,10 @@ impl Call {
     }
 
     /// Answers one message with one. If the client leaves, the handler's future is dropped.
-    pub(super) async fn unary<Q, A, F>(self, handler: fn(Context, Q) -> F) -> Response
+    pub(super) async fn unary<Q, A, F>(self, handler: fn(CallContext, Q) -> F) -> HttpResponse
     where
         Q: Message + Json + Default,
-        A: Message + Json + Split,
+        A: Message + Json + ChunkedEncode,
         F: Future<Output = Result<A, Status>>,
     {
         let Self { connection, context, format, mut requests, mut record, .. } = self;
@@ -123,16 +123,20 @@ impl Call {
     }
 
     /// Runs a stream's handler in a task, until it ends, the client leaves, or the port closes.
-    pub(super) async fn stream<F>(self, handler: fn(Context, Requests, Sink) -> F) -> Response
+    pub(super) async fn stream<F>(
+        self,
+        handler: fn(CallContext, RequestReader, ResponseSink) -> F,
+    ) -> HttpResponse
     where
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
         let Self { connection, context, format, requests, needs_leader, mut record, .. } = self;
         let (sender, mut pieces) = mpsc::unbounded_channel();
         let account = connection.server.streams.open(Arc::clone(&connection.evicted));
-        let handling = handler(context, requests, Sink::new(format, sender.clone(), account));
+        let handling =
+            handler(context, requests, ResponseSink::new(format, sender.clone(), account));
         // In JSON, clients renew a lease with a single request, which may finish like any other.
-        let is_short = format == Format::Json && record.method == "LeaseKeepAlive";
+        let is_short = format == WireFormat::Json && record.method == "LeaseKeepAlive";
         let grace = if is_short { RENEWAL_GRACE } else { Duration::ZERO };
         tokio::spawn(async move {
             let outcome = tokio::select! {
@@ -146,7 +150,7 @@ impl Call {
                 let _ = sender.send(Err(status));
             }
         });
-        if format == Format::Grpc {
+        if format == WireFormat::Grpc {
             return format.stream(None, pieces);
         }
         // With the status 200, Patroni would take a failed keep-alive for an expired lease.
@@ -159,13 +163,13 @@ impl Call {
     }
 }
 
-impl Record {
+impl CallRecorder {
     fn conclude<T>(&mut self, outcome: &Result<T, Status>) {
         self.code = outcome.as_ref().map_or_else(|status| status.code, |_| Code::Ok);
     }
 }
 
-impl Drop for Record {
+impl Drop for CallRecorder {
     fn drop(&mut self) {
         metrics::count_call(self.method, self.code, self.began.map(|began| began.elapsed()));
     }
@@ -173,24 +177,25 @@ impl Drop for Record {
 
 /// The caller as far as it is known, and its token if that is new.
 fn identify(
-    connection: &Connection,
-    rule: Rule,
-    format: Format,
+    connection: &ClientConnection,
+    rule: AccessRule,
+    format: WireFormat,
     headers: &HeaderMap,
-) -> (Caller, Option<Box<[u8]>>) {
+) -> (CallPrincipal, Option<Box<[u8]>>) {
     let (settings, anonymous) =
-        (&connection.node.settings, Caller::Anonymous(connection.client.ip()));
+        (&connection.node.settings, CallPrincipal::Anonymous(connection.client.ip()));
     let (identity, token) = match token_of(headers, format) {
-        _ if !settings.has_auth => return (Caller::Gateway, None),
-        _ if rule == Rule::Open => (None, None),
+        _ if !settings.has_auth => return (CallPrincipal::Gateway, None),
+        _ if rule == AccessRule::Open => (None, None),
         Some(token) => (connection.server.tokens.known(token, settings.token_ttl), Some(token)),
-        None => (connection.certified.get().filter(|_| format == Format::Grpc).cloned(), None),
+        None => (connection.certified.get().filter(|_| format == WireFormat::Grpc).cloned(), None),
     };
-    identity.map_or_else(|| (anonymous, token.map(Box::from)), |it| (Caller::Known(it), None))
+    identity
+        .map_or_else(|| (anonymous, token.map(Box::from)), |it| (CallPrincipal::Known(it), None))
 }
 
 /// Waits until a stream must end.
-async fn interruption(node: &Node, needs_leader: bool, grace: Duration) -> Status {
+async fn interruption(node: &NodeHandle, needs_leader: bool, grace: Duration) -> Status {
     let mut leadership = node.leadership.subscribe();
     let stopped = async {
         node.stopping.cancelled().await;

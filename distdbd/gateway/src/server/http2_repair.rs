@@ -29,9 +29,9 @@ const FLAG_END_HEADERS: u8 = 4;
 const BLOCK_BYTES_MAX: usize = 64 * 1024;
 
 /// The bytes of a client. It holds at most one read, and the headers of one request.
-pub(super) struct Repaired<R> {
+pub(super) struct RepairedStream<R> {
     client: R,
-    phase: Phase,
+    phase: RepairPhase,
     input: BytesMut,
     output: Bytes,
     /// What is left of a frame that passes unchanged.
@@ -40,34 +40,34 @@ pub(super) struct Repaired<R> {
     block: usize,
 }
 
-enum Phase {
+enum RepairPhase {
     Preface,
     FirstRequest,
     Repairing(Box<HeaderCodec>),
     Unchanged,
 }
 
-impl<R> Repaired<R> {
+impl<R> RepairedStream<R> {
     pub(super) fn new(client: R) -> Self {
         let (input, output) = Default::default();
-        Self { client, phase: Phase::Preface, input, output, passing: 0, block: 0 }
+        Self { client, phase: RepairPhase::Preface, input, output, passing: 0, block: 0 }
     }
 
     /// Takes the next piece of output from the input. It is empty if that needs more input.
     fn next_piece(&mut self) -> io::Result<Bytes> {
         match self.phase {
-            Phase::Preface if self.input.starts_with(PREFACE) => {
-                self.phase = Phase::FirstRequest;
+            RepairPhase::Preface if self.input.starts_with(PREFACE) => {
+                self.phase = RepairPhase::FirstRequest;
                 Ok(self.input.split_to(PREFACE.len()).freeze())
             }
-            Phase::Preface if PREFACE.starts_with(&self.input) => Ok(Bytes::new()),
-            Phase::Preface | Phase::Unchanged => Ok(self.become_unchanged()),
-            Phase::FirstRequest | Phase::Repairing(_) => self.next_frames(),
+            RepairPhase::Preface if PREFACE.starts_with(&self.input) => Ok(Bytes::new()),
+            RepairPhase::Preface | RepairPhase::Unchanged => Ok(self.become_unchanged()),
+            RepairPhase::FirstRequest | RepairPhase::Repairing(_) => self.next_frames(),
         }
     }
 
     fn become_unchanged(&mut self) -> Bytes {
-        self.phase = Phase::Unchanged;
+        self.phase = RepairPhase::Unchanged;
         std::mem::take(&mut self.input).freeze()
     }
 
@@ -95,7 +95,7 @@ impl<R> Repaired<R> {
     }
 
     fn next_headers(&mut self, length: usize) -> io::Result<Bytes> {
-        if let Phase::Repairing(codec) = &mut self.phase {
+        if let RepairPhase::Repairing(codec) = &mut self.phase {
             let headers = codec.decode(&self.input.split_to(length))?;
             return codec.encode_without_authority(headers);
         }
@@ -106,19 +106,19 @@ impl<R> Repaired<R> {
         };
         self.input.advance(length);
         let encoded = codec.encode_without_authority(headers);
-        self.phase = Phase::Repairing(codec);
+        self.phase = RepairPhase::Repairing(codec);
         encoded
     }
 }
 
-impl<R: AsyncRead + Unpin> AsyncRead for Repaired<R> {
+impl<R: AsyncRead + Unpin> AsyncRead for RepairedStream<R> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         while self.output.is_empty() {
-            if matches!(self.phase, Phase::Unchanged) {
+            if matches!(self.phase, RepairPhase::Unchanged) {
                 return Pin::new(&mut self.client).poll_read(context, buffer);
             }
             self.output = self.next_piece()?;
@@ -143,9 +143,9 @@ fn has_invalid_authority(headers: &mut Headers) -> bool {
 }
 
 /// The codec of `h2`, on buffers in memory, which are always ready.
-struct HeaderCodec(h2::Codec<Buffers, Bytes>);
+struct HeaderCodec(h2::Codec<CodecBuffers, Bytes>);
 
-type Buffers = Join<Cursor<Vec<u8>>, Vec<u8>>;
+type CodecBuffers = Join<Cursor<Vec<u8>>, Vec<u8>>;
 
 impl HeaderCodec {
     fn new() -> Self {

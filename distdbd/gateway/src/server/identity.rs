@@ -15,10 +15,10 @@ use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
 use x509_cert::ext::pkix::name::DirectoryString;
 
 use crate::api::auth;
-use crate::node::Context;
-use crate::node::caller::Identity;
+use crate::node::CallContext;
+use crate::node::caller::ClientIdentity;
 use crate::status::Status;
-use crate::wire::response::Format;
+use crate::wire::response::WireFormat;
 
 /// Above this, the half that was used least recently is forgotten.
 const TOKENS_MAX: usize = 65_536;
@@ -29,19 +29,19 @@ const TOKEN_BYTES: RangeInclusive<usize> = 44..=2 * NAME_BYTES_MAX;
 /// The tokens whose signatures the daemon has checked. It still checks with each request that their
 /// passwords are current. As in etcd, each member measures by itself how long a token is idle.
 #[derive(Default)]
-pub(super) struct Tokens(Mutex<HashMap<Box<[u8]>, Arc<Identity>>>);
+pub(super) struct TokenCache(Mutex<HashMap<Box<[u8]>, Arc<ClientIdentity>>>);
 
-impl Tokens {
-    pub(super) fn known(&self, token: &[u8], ttl: Duration) -> Option<Arc<Identity>> {
+impl TokenCache {
+    pub(super) fn known(&self, token: &[u8], ttl: Duration) -> Option<Arc<ClientIdentity>> {
         self.lock().get(token).filter(|it| it.used_at().elapsed() < ttl).cloned()
     }
 
     /// An invalid token is no error yet: it is ignored while authentication is disabled.
     pub(super) async fn verify(
         &self,
-        context: &Context,
+        context: &CallContext,
         token: &[u8],
-    ) -> Result<Arc<Identity>, Status> {
+    ) -> Result<Arc<ClientIdentity>, Status> {
         let is_base64 = token.iter().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(it));
         let login = match is_base64 && TOKEN_BYTES.contains(&token.len()) {
             true => auth::login_of(context, String::from_utf8_lossy(token).into()).await?,
@@ -49,7 +49,7 @@ impl Tokens {
         };
         let ttl = context.node.settings.token_ttl;
         let Some(login) = login.filter(|it| Duration::from_millis(it.age_ms) < ttl) else {
-            return Ok(Identity::new(EtcdUser::INVALID));
+            return Ok(ClientIdentity::new(EtcdUser::INVALID));
         };
         let mut all = self.lock();
         if all.len() >= TOKENS_MAX {
@@ -58,28 +58,28 @@ impl Tokens {
             all.retain(|_, it| it.used_at() > median);
         }
         let user = EtcdUser { name: login.user.into(), credential: Some(login.credential) };
-        Ok(Arc::clone(all.entry(token.into()).or_insert_with(|| Identity::new(user))))
+        Ok(Arc::clone(all.entry(token.into()).or_insert_with(|| ClientIdentity::new(user))))
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<Box<[u8]>, Arc<Identity>>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<Box<[u8]>, Arc<ClientIdentity>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-pub(super) fn token_of(headers: &HeaderMap, format: Format) -> Option<&[u8]> {
+pub(super) fn token_of(headers: &HeaderMap, format: WireFormat) -> Option<&[u8]> {
     static NAMES: [HeaderName; 2] =
         [HeaderName::from_static("token"), HeaderName::from_static("grpc-metadata-token")];
-    let given = headers.get(&NAMES[usize::from(format == Format::Json)]);
+    let given = headers.get(&NAMES[usize::from(format == WireFormat::Json)]);
     let given = given.or_else(|| headers.get(AUTHORIZATION))?.as_bytes();
     Some(given.strip_prefix(b"Bearer ").unwrap_or(given))
 }
 
 /// The common name in the certificate that the handshake has verified. Of several, Go takes the last.
-pub(super) fn of_certificate(tls: &ServerConnection) -> Option<Arc<Identity>> {
+pub(super) fn of_certificate(tls: &ServerConnection) -> Option<Arc<ClientIdentity>> {
     let certificate = Certificate::from_der(tls.peer_certificates()?.first()?).ok()?;
     let subject = certificate.tbs_certificate().subject().iter();
     let last = subject.filter(|it| it.oid == COMMON_NAME).last()?;
     let name = String::from(DirectoryString::try_from(&last.value).ok()?);
     let fits = name.len() <= NAME_BYTES_MAX;
-    fits.then(|| Identity::new(EtcdUser { name: name.into(), credential: None }))
+    fits.then(|| ClientIdentity::new(EtcdUser { name: name.into(), credential: None }))
 }

@@ -7,32 +7,32 @@ use std::sync::Arc;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, ORIGIN};
 
-use crate::api::auth::{self, Rule};
+use crate::api::auth::{self, AccessRule};
 use crate::api::{cluster, election, hash, health, kv, lease, lock, snapshot, txn, watch};
 use crate::metrics;
-use crate::server::call::Call;
-use crate::server::{Connection, probes};
+use crate::server::call::AdmittedCall;
+use crate::server::{ClientConnection, probes};
 use crate::status::{Code, Status};
-use crate::wire::response::{Format, Response};
+use crate::wire::response::{HttpResponse, WireFormat};
 
-type Responding = Pin<Box<dyn Future<Output = Result<Response, Infallible>> + Send>>;
+type ResponseFuture = Pin<Box<dyn Future<Output = Result<HttpResponse, Infallible>> + Send>>;
 
-struct Method {
+struct MethodEntry {
     /// The path of gRPC.
     path: &'static str,
     /// The paths of the JSON gateway, after `/v3/`.
     json: &'static [&'static str],
-    rule: Rule,
-    handler: fn(Call) -> Responding,
+    rule: AccessRule,
+    handler: fn(AdmittedCall) -> ResponseFuture,
 }
 
 /// A method without a rule is only for root.
 macro_rules! methods {
     ($($path:literal $json:tt $kind:ident $handler:path $(=> $rule:ident)?,)*) => {
-        static METHODS: &[Method] = &[$(Method {
+        static METHODS: &[MethodEntry] = &[$(MethodEntry {
             path: $path,
             json: &$json,
-            rule: [$(Rule::$rule,)? Rule::Root][0],
+            rule: [$(AccessRule::$rule,)? AccessRule::Root][0],
             handler: |call| Box::pin(async { Ok(call.$kind($handler).await) }),
         }),*];
     };
@@ -104,7 +104,10 @@ const ELSEWHERE: [(&str, &str, &str); 5] = [
 ];
 
 /// Begins to answer a request.
-pub(super) fn route(connection: &Arc<Connection>, request: hyper::Request<Incoming>) -> Responding {
+pub(super) fn route(
+    connection: &Arc<ClientConnection>,
+    request: hyper::Request<Incoming>,
+) -> ResponseFuture {
     if request.method() != hyper::Method::POST {
         return Box::pin(probes::answer(
             connection.node.client().clone(),
@@ -114,11 +117,11 @@ pub(super) fn route(connection: &Arc<Connection>, request: hyper::Request<Incomi
     }
     let kind = request.headers().get(CONTENT_TYPE);
     let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
-    let format = if is_grpc { Format::Grpc } else { Format::Json };
+    let format = if is_grpc { WireFormat::Grpc } else { WireFormat::Json };
     let (name, begun) = match find(format, &request) {
         Ok(method) => {
             let name = metrics::begin_call(method.path);
-            let call = Call::admit(connection, name, method.rule, format, request);
+            let call = AdmittedCall::admit(connection, name, method.rule, format, request);
             (name, call.map(|call| begin(method, format, call)))
         }
         Err(status) => (metrics::begin_call("other"), Err(status)),
@@ -129,7 +132,11 @@ pub(super) fn route(connection: &Arc<Connection>, request: hyper::Request<Incomi
     })
 }
 
-fn begin(method: &'static Method, format: Format, mut call: Call) -> Responding {
+fn begin(
+    method: &'static MethodEntry,
+    format: WireFormat,
+    mut call: AdmittedCall,
+) -> ResponseFuture {
     if call.is_authorized(method.rule) {
         return (method.handler)(call);
     }
@@ -141,9 +148,12 @@ fn begin(method: &'static Method, format: Format, mut call: Call) -> Responding 
     })
 }
 
-fn find(format: Format, request: &hyper::Request<Incoming>) -> Result<&'static Method, Status> {
+fn find(
+    format: WireFormat,
+    request: &hyper::Request<Incoming>,
+) -> Result<&'static MethodEntry, Status> {
     let path = request.uri().path();
-    if format == Format::Grpc {
+    if format == WireFormat::Grpc {
         return METHODS.iter().find(|method| method.path == path).ok_or_else(|| {
             let rest = path.strip_prefix("/etcdserverpb.").unwrap_or_default();
             let unknown = || Status::new(Code::Unimplemented, format!("unknown method {path}"));
@@ -159,9 +169,9 @@ fn find(format: Format, request: &hyper::Request<Incoming>) -> Result<&'static M
     found.ok_or_else(|| elsewhere(format, rest).unwrap_or(Status::new(Code::NotFound, "Not Found")))
 }
 
-fn elsewhere(format: Format, path: &str) -> Option<Status> {
+fn elsewhere(format: WireFormat, path: &str) -> Option<Status> {
     let is_meant = |(grpc, json, _): &&(&str, &str, &str)| {
-        path.starts_with(if format == Format::Grpc { grpc } else { json })
+        path.starts_with(if format == WireFormat::Grpc { grpc } else { json })
     };
     let (.., advice) = ELSEWHERE.iter().find(is_meant)?;
     Some(Status::own(Code::Unimplemented, format!("not supported: {advice}")))

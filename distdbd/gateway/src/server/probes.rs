@@ -12,12 +12,12 @@ use hyper::{Method, StatusCode};
 use serde::de::IgnoredAny;
 use serde_json::json;
 
-use crate::api::version::Version;
+use crate::api::version::EtcdVersion;
 use crate::api::{cluster, kv};
 use crate::daemon::{check_version, is_unfit};
-use crate::node::{Context, Leadership, Node, version_of};
-use crate::server::scrape::{ask, scrape};
-use crate::wire::response::{Response, plain};
+use crate::node::{CallContext, Leadership, NodeHandle, version_of};
+use crate::server::scrape::{scrape, try_request};
+use crate::wire::response::{HttpResponse, plain};
 
 /// How long a probe waits for a majority. An election takes less.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,11 +28,11 @@ const TEXT: &str = "text/plain; charset=utf-8";
 /// Answers a request that is no call. There is no `node` while the daemon does not serve.
 pub(super) async fn answer(
     daemon: Client,
-    node: Option<Arc<Node>>,
+    node: Option<Arc<NodeHandle>>,
     head: Parts,
-) -> Result<Response, Infallible> {
+) -> Result<HttpResponse, Infallible> {
     let node = node.filter(|node| !node.stopping.is_cancelled());
-    let context = node.map(|node| Context::new(&node, TIMEOUT));
+    let context = node.map(|node| CallContext::new(&node, TIMEOUT));
     let query = || head.uri.query().unwrap_or_default().split('&');
     let has = |pair: &str| query().any(|it| it == pair);
     let is_get = matches!(head.method, Method::GET | Method::HEAD);
@@ -40,9 +40,10 @@ pub(super) async fn answer(
         "/version" => {
             let version = match &context {
                 Some(context) => context.node.cluster_version(),
-                None => ask(&daemon, Request::Status).await.as_ref().map_or(0, version_of),
+                None => try_request(&daemon, Request::Status).await.as_ref().map_or(0, version_of),
             };
-            let text = serde_json::to_string(&Version::of(version)).expect("it has only strings");
+            let text =
+                serde_json::to_string(&EtcdVersion::of(version)).expect("it has only strings");
             plain(StatusCode::OK, JSON, text)
         }
         "/metrics" => {
@@ -50,7 +51,7 @@ pub(super) async fn answer(
             plain(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text)
         }
         "/health" => {
-            let needs = Needs {
+            let needs = ProbeRequirements {
                 majority: !has("serializable=true"),
                 space: !has("exclude=NOSPACE"),
                 vote: false,
@@ -64,9 +65,9 @@ pub(super) async fn answer(
         }
         path => {
             let is_meant =
-                |(probe, name, check): &(&str, &str, Check)| match path.strip_prefix(probe) {
+                |(probe, name, check): &(&str, &str, HealthCheck)| match path.strip_prefix(probe) {
                     // An observer serves all calls, so unlike etcd's learners it is ready.
-                    Some("") => *check != Check::Voter && !has(&format!("exclude={name}")),
+                    Some("") => *check != HealthCheck::Voter && !has(&format!("exclude={name}")),
                     rest => rest.and_then(|rest| rest.strip_prefix('/')) == Some(name),
                 };
             let checks: Vec<_> = CHECKS.into_iter().filter(is_meant).collect();
@@ -80,7 +81,7 @@ pub(super) async fn answer(
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Check {
+enum HealthCheck {
     Alive,
     Serving,
     Majority,
@@ -88,28 +89,33 @@ enum Check {
 }
 
 /// etcd's probes with their checks. A node whose data differs from its peers' does not serve.
-const CHECKS: [(&str, &str, Check); 5] = [
-    ("/livez", "serializable_read", Check::Alive),
-    ("/readyz", "serializable_read", Check::Serving),
-    ("/readyz", "data_corruption", Check::Serving),
-    ("/readyz", "linearizable_read", Check::Majority),
-    ("/readyz", "non_learner", Check::Voter),
+const CHECKS: [(&str, &str, HealthCheck); 5] = [
+    ("/livez", "serializable_read", HealthCheck::Alive),
+    ("/readyz", "serializable_read", HealthCheck::Serving),
+    ("/readyz", "data_corruption", HealthCheck::Serving),
+    ("/readyz", "linearizable_read", HealthCheck::Majority),
+    ("/readyz", "non_learner", HealthCheck::Voter),
 ];
 
 /// Runs them up to the first that fails.
 async fn run_checks(
-    checks: &[(&str, &str, Check)],
+    checks: &[(&str, &str, HealthCheck)],
     is_verbose: bool,
     daemon: &Client,
-    context: Option<Context>,
-) -> Response {
+    context: Option<CallContext>,
+) -> HttpResponse {
     let mut lines = String::new();
     for (_, name, kind) in checks {
-        let needs =
-            Needs { majority: *kind == Check::Majority, space: false, vote: *kind == Check::Voter };
+        let needs = ProbeRequirements {
+            majority: *kind == HealthCheck::Majority,
+            space: false,
+            vote: *kind == HealthCheck::Voter,
+        };
         let outcome = match kind {
-            Check::Alive => check_alive(daemon).await,
-            Check::Serving | Check::Majority | Check::Voter => check(context.as_ref(), needs).await,
+            HealthCheck::Alive => check_alive(daemon).await,
+            HealthCheck::Serving | HealthCheck::Majority | HealthCheck::Voter => {
+                check(context.as_ref(), needs).await
+            }
         };
         if let Err(reason) = outcome {
             let text =
@@ -132,13 +138,13 @@ async fn check_alive(daemon: &Client) -> Result<(), String> {
 
 /// What a probe asks for, beyond a daemon that answers.
 #[derive(Debug, Clone, Copy)]
-struct Needs {
+struct ProbeRequirements {
     majority: bool,
     space: bool,
     vote: bool,
 }
 
-async fn check(context: Option<&Context>, needs: Needs) -> Result<(), String> {
+async fn check(context: Option<&CallContext>, needs: ProbeRequirements) -> Result<(), String> {
     let context = context.ok_or("the daemon is not serving")?;
     let status = cluster::node_status(context).await.map_err(|it| it.to_string())?;
     if is_unfit(&status) {

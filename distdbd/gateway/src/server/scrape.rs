@@ -11,19 +11,19 @@ use distdb_client::tokio::Client;
 use serde::de::DeserializeOwned;
 
 use crate::api::cluster::{db_bytes, votes};
-use crate::api::version::Version;
+use crate::api::version::EtcdVersion;
 use crate::metrics::{self, Page};
-use crate::node::{Leadership, Node};
+use crate::node::{Leadership, NodeHandle};
 
 /// Without an answer in this time, a scrape lacks the daemon's metrics.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// There is no `node` while the daemon does not serve.
-pub(super) async fn scrape(daemon: &Client, node: Option<&Node>) -> String {
+pub(super) async fn scrape(daemon: &Client, node: Option<&NodeHandle>) -> String {
     let (status, measured, members) = tokio::join!(
-        ask::<Status>(daemon, Request::Status),
-        ask::<Metrics>(daemon, Request::Metrics),
-        ask::<Members>(daemon, Request::Members),
+        try_request::<Status>(daemon, Request::Status),
+        try_request::<Metrics>(daemon, Request::Metrics),
+        try_request::<Members>(daemon, Request::Members),
     );
     let is_led = node.is_some_and(|it| *it.leadership.borrow() == Leadership::Known);
     let mut page = metrics::render(node.is_some(), is_led);
@@ -43,7 +43,10 @@ pub(super) async fn scrape(daemon: &Client, node: Option<&Node>) -> String {
 }
 
 /// Asks a daemon that may be down.
-pub(super) async fn ask<R: DeserializeOwned>(daemon: &Client, request: Request) -> Option<R> {
+pub(super) async fn try_request<R: DeserializeOwned>(
+    daemon: &Client,
+    request: Request,
+) -> Option<R> {
     daemon.with_timeout(TIMEOUT).request(Call::new(request)).await.ok()?.0.result
 }
 
@@ -59,7 +62,7 @@ fn write_member(status: &Status, page: &mut Page) {
 
 fn write_store(status: &Status, page: &mut Page) {
     let Some(raft) = &status.raft else { return };
-    let Version { server, cluster, .. } = Version::of(raft.cluster_version);
+    let EtcdVersion { server, cluster, .. } = EtcdVersion::of(raft.cluster_version);
     page.family("etcd_server_version", "gauge", "The version of etcd that is reported.");
     page.sample(format_args!(r#"{{server_version="{server}"}}"#), 1);
     page.family("etcd_cluster_version", "gauge", "The same for the cluster.");

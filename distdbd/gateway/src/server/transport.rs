@@ -14,17 +14,17 @@ use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 /// The largest frame of HTTP/2 by default, and the largest record of TLS.
 const BUFFER_BYTES: usize = 16 * 1024;
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+trait AsyncStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> AsyncStream for T {}
 
-type Buffered = BufWriter<Box<dyn Stream>>;
+type BufferedStream = BufWriter<Box<dyn AsyncStream>>;
 
-/// Whatever writes to it must be polled through [`Transport::poll_then_flush`] of a clone.
+/// Whatever writes to it must be polled through [`ClientTransport::poll_then_flush`] of a clone.
 #[derive(Clone)]
-pub(super) struct Transport(Arc<Mutex<Buffered>>);
+pub(super) struct ClientTransport(Arc<Mutex<BufferedStream>>);
 
-impl Transport {
+impl ClientTransport {
     pub(super) fn new(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Self {
         Self(Arc::new(Mutex::new(BufWriter::with_capacity(BUFFER_BYTES, Box::new(stream)))))
     }
@@ -46,12 +46,12 @@ impl Transport {
         poll_fn(|context| self.with(|it| it.poll_flush(context))).await
     }
 
-    fn with<T>(&self, work: impl FnOnce(Pin<&mut Buffered>) -> T) -> T {
+    fn with<T>(&self, work: impl FnOnce(Pin<&mut BufferedStream>) -> T) -> T {
         work(Pin::new(&mut self.0.lock().expect("only one task uses it")))
     }
 }
 
-impl AsyncRead for Transport {
+impl AsyncRead for ClientTransport {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -61,7 +61,7 @@ impl AsyncRead for Transport {
     }
 }
 
-impl AsyncWrite for Transport {
+impl AsyncWrite for ClientTransport {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -104,7 +104,7 @@ mod tests {
     #[tokio::test]
     async fn all_that_was_written_arrives_while_the_connection_waits() {
         let (ours, mut theirs) = duplex(1_000);
-        let (transport, mut received) = (Transport::new(ours), vec![0; 3 * BUFFER_BYTES + 1]);
+        let (transport, mut received) = (ClientTransport::new(ours), vec![0; 3 * BUFFER_BYTES + 1]);
         let (mut writer, sent) = (transport.clone(), vec![7; received.len()]);
         let mut connection = pin!(async {
             for piece in sent.chunks(300) {

@@ -27,14 +27,14 @@ const SUBJECT_CHARS_MAX: usize = 200;
 
 /// What messages and metrics say about a certificate.
 #[derive(Debug)]
-pub(super) struct Summary {
+pub(super) struct CertificateSummary {
     pub(super) subject: String,
     start: Time,
     pub(super) expiry: Time,
     pub(super) is_p521: bool,
 }
 
-impl Summary {
+impl CertificateSummary {
     pub(super) fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
         let certificate = Certificate::from_der(certificate).ok()?;
         let content = certificate.tbs_certificate();
@@ -72,12 +72,12 @@ fn shown(name: &Name) -> String {
 
 /// A file that was read.
 #[derive(PartialEq, Eq)]
-pub(crate) struct File {
+pub(crate) struct PemFile {
     pub(super) name: String,
     pub(super) bytes: Vec<u8>,
 }
 
-impl File {
+impl PemFile {
     pub(crate) fn read(path: &Path) -> Result<Self> {
         let name = path.display().to_string();
         let bytes = std::fs::read(path).with_context(|| format!("can't read {name}"))?;
@@ -92,12 +92,12 @@ impl File {
         Ok(all)
     }
 
-    fn summaries(&self) -> Vec<Summary> {
-        self.certificates().iter().flatten().filter_map(Summary::of).collect()
+    fn summaries(&self) -> Vec<CertificateSummary> {
+        self.certificates().iter().flatten().filter_map(CertificateSummary::of).collect()
     }
 
     /// An authority that was renewed under its name counts only with its latest certificate.
-    pub(super) fn first_to_expire(&self) -> Option<Summary> {
+    pub(super) fn first_to_expire(&self) -> Option<CertificateSummary> {
         let mut all = self.summaries();
         all.sort_by_key(|it| it.expiry.to_unix_duration());
         let latest: BTreeMap<_, _> = all.into_iter().map(|it| (it.subject.clone(), it)).collect();
@@ -130,7 +130,7 @@ impl File {
 
 /// Our own certificate with its key. The other end judges it, so unlike rustls' constructors, this
 /// takes one of X.509 version 1, too.
-pub(crate) fn identity(cert: &File, key: &File) -> Result<Arc<SingleCertAndKey>> {
+pub(crate) fn identity(cert: &PemFile, key: &PemFile) -> Result<Arc<SingleCertAndKey>> {
     let (chain, name) = (cert.certificates()?, &key.name);
     let secret = PrivateKeyDer::from_pem_slice(&key.bytes).map_err(|_| {
         anyhow!(
@@ -138,7 +138,7 @@ pub(crate) fn identity(cert: &File, key: &File) -> Result<Arc<SingleCertAndKey>>
         )
     })?;
     let secret = provider().key_provider.load_private_key(secret).map_err(|_| {
-        let is_p521 = Summary::of(&chain[0]).is_some_and(|it| it.is_p521);
+        let is_p521 = CertificateSummary::of(&chain[0]).is_some_and(|it| it.is_p521);
         let kind = if is_p521 { "curve P-521" } else { "type or size" };
         anyhow!("the key in {name} has the unsupported {kind}; {NEW_KEY}")
     })?;

@@ -8,29 +8,31 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-use crate::tls::certificate::Summary;
+use crate::tls::certificate::CertificateSummary;
 
 tokio::task_local! {
-    static PRESENTED: Cell<Option<Summary>>;
+    static PRESENTED: Cell<Option<CertificateSummary>>;
 }
 
-/// Runs a handshake whose verifier is [`Noting`].
-pub(super) async fn during<T>(handshake: impl Future<Output = T>) -> (T, Option<Summary>) {
+/// Runs a handshake whose verifier is [`RecordingVerifier`].
+pub(super) async fn during<T>(
+    handshake: impl Future<Output = T>,
+) -> (T, Option<CertificateSummary>) {
     PRESENTED.scope(Cell::new(None), async { (handshake.await, PRESENTED.with(Cell::take)) }).await
 }
 
 /// Requires a certificate, and leaves every decision about it to the inner verifier.
 #[derive(Debug)]
-pub(super) struct Noting(pub(super) Arc<dyn ClientCertVerifier>);
+pub(super) struct RecordingVerifier(pub(super) Arc<dyn ClientCertVerifier>);
 
-impl ClientCertVerifier for Noting {
+impl ClientCertVerifier for RecordingVerifier {
     fn verify_client_cert(
         &self,
         certificate: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        PRESENTED.with(|presented| presented.set(Summary::of(certificate)));
+        PRESENTED.with(|presented| presented.set(CertificateSummary::of(certificate)));
         self.0.verify_client_cert(certificate, chain, now)
     }
 

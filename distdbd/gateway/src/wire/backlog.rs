@@ -1,7 +1,7 @@
 //! Limits the memory for what clients have not read yet.
 //!
-//! Each response has an [`Account`], which counts its chunks until HTTP has sent them. A stream
-//! makes further messages only while its account and the whole [`Backlog`] are within their
+//! Each response has an [`BacklogShare`], which counts its chunks until HTTP has sent them. A stream
+//! makes further messages only while its account and the whole [`SendBacklog`] are within their
 //! budgets. If the backlog stays full, the connections of clients that do not read are closed, so
 //! that the others can continue.
 
@@ -36,28 +36,32 @@ const OVERRUN_FACTOR: usize = 8;
 
 /// Responses whose progress is judged together, with their sums at one moment.
 #[derive(Default)]
-struct Group {
-    accounts: Vec<Arc<Account>>,
+struct ResponseGroup {
+    accounts: Vec<Arc<BacklogShare>>,
     unsent: usize,
     sent: usize,
 }
 
 /// What all responses of one kind have not sent.
 #[derive(Debug)]
-pub(crate) struct Backlog {
+pub(crate) struct SendBacklog {
     bytes: &'static Number,
     bytes_max: usize,
     /// What accounts have beyond [`SHARE_BYTES`] each.
     beyond_shares: Number,
-    accounts: Mutex<BTreeMap<u64, Weak<Account>>>,
+    accounts: Mutex<BTreeMap<u64, Weak<BacklogShare>>>,
     last_id: AtomicU64,
     filled: Notify,
     freed: Notify,
 }
 
-impl Backlog {
-    /// Starts the task that disconnects clients which read too little within `patience`.
-    pub(crate) fn spawn(bytes: &'static Number, bytes_max: usize, patience: Duration) -> Arc<Self> {
+impl SendBacklog {
+    /// Starts the task that disconnects clients which read too little within `stall_timeout`.
+    pub(crate) fn spawn(
+        bytes: &'static Number,
+        bytes_max: usize,
+        stall_timeout: Duration,
+    ) -> Arc<Self> {
         let backlog = Arc::new(Self {
             bytes,
             bytes_max,
@@ -67,13 +71,13 @@ impl Backlog {
             filled: Notify::new(),
             freed: Notify::new(),
         });
-        tokio::spawn(Arc::clone(&backlog).evict(patience));
+        tokio::spawn(Arc::clone(&backlog).evict(stall_timeout));
         backlog
     }
 
     /// An account for a response. Cancelling `evicted` closes its connection.
-    pub(crate) fn open(self: &Arc<Self>, evicted: Arc<CancellationToken>) -> Arc<Account> {
-        let account = Arc::new(Account {
+    pub(crate) fn open(self: &Arc<Self>, evicted: Arc<CancellationToken>) -> Arc<BacklogShare> {
+        let account = Arc::new(BacklogShare {
             backlog: Arc::clone(self),
             id: self.last_id.fetch_add(1, Ordering::Relaxed),
             unsent: Number::new(),
@@ -86,22 +90,22 @@ impl Backlog {
         account
     }
 
-    async fn evict(self: Arc<Self>, patience: Duration) {
+    async fn evict(self: Arc<Self>, stall_timeout: Duration) {
         loop {
             while !self.is_full() {
                 self.filled.notified().await;
             }
             let groups = self.groups();
-            sleep(patience).await;
+            sleep(stall_timeout).await;
             self.evict_among(groups);
         }
     }
 
     /// The responses of each connection, since one may wait for the others; the longest first.
-    fn groups(&self) -> Vec<Group> {
+    fn groups(&self) -> Vec<ResponseGroup> {
         let is_overrun = self.bytes.get() >= OVERRUN_FACTOR * self.bytes_max;
         let all: Vec<_> = self.accounts().values().filter_map(Weak::upgrade).collect();
-        let mut groups = BTreeMap::<_, Group>::new();
+        let mut groups = BTreeMap::<_, ResponseGroup>::new();
         for account in all {
             let connection = Arc::as_ptr(&account.evicted);
             let group = groups.entry((connection, is_overrun.then_some(account.id))).or_default();
@@ -114,9 +118,9 @@ impl Backlog {
         groups
     }
 
-    fn evict_among(&self, groups: Vec<Group>) {
+    fn evict_among(&self, groups: Vec<ResponseGroup>) {
         let mut excess = self.bytes.get().saturating_sub(self.bytes_max / 4 * 3);
-        for Group { accounts, unsent, sent } in groups {
+        for ResponseGroup { accounts, unsent, sent } in groups {
             let read = accounts.iter().map(|it| it.sent.get()).sum::<usize>() - sent;
             // A chunk that is partly sent still counts as a whole.
             let left: usize = accounts.iter().map(|it| it.unsent.get()).sum();
@@ -131,14 +135,14 @@ impl Backlog {
     pub(crate) async fn space(&self, is_short: bool) {
         loop {
             let freed = self.freed.notified();
-            if !self.is_full() || is_short && !self.is_crowded() {
+            if !self.is_full() || is_short && !self.is_overfull() {
                 return;
             }
             freed.await;
         }
     }
 
-    fn is_crowded(&self) -> bool {
+    fn is_overfull(&self) -> bool {
         self.bytes.get() >= self.bytes_max + self.beyond_shares.get()
     }
 
@@ -146,15 +150,15 @@ impl Backlog {
         self.bytes.get() >= self.bytes_max
     }
 
-    fn accounts(&self) -> MutexGuard<'_, BTreeMap<u64, Weak<Account>>> {
+    fn accounts(&self) -> MutexGuard<'_, BTreeMap<u64, Weak<BacklogShare>>> {
         self.accounts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// What one response has not sent.
 #[derive(Debug)]
-pub(crate) struct Account {
-    backlog: Arc<Backlog>,
+pub(crate) struct BacklogShare {
+    backlog: Arc<SendBacklog>,
     id: u64,
     unsent: Number,
     sent: Number,
@@ -164,7 +168,7 @@ pub(crate) struct Account {
     evicted: Arc<CancellationToken>,
 }
 
-impl Account {
+impl BacklogShare {
     /// Waits until the memory budget allows more messages.
     pub(crate) async fn capacity(&self) {
         while !self.has_capacity() {
@@ -197,7 +201,7 @@ impl Account {
     }
 
     fn has_capacity(&self) -> bool {
-        self.unsent.get() < ACCOUNT_BYTES_MAX && !self.backlog.is_crowded()
+        self.unsent.get() < ACCOUNT_BYTES_MAX && !self.backlog.is_overfull()
     }
 
     fn beyond_share(&self) -> usize {
@@ -205,29 +209,29 @@ impl Account {
     }
 
     /// A chunk that counts until it is dropped.
-    pub(crate) fn charge(self: &Arc<Self>, bytes: Vec<u8>) -> Chunk {
+    pub(crate) fn charge(self: &Arc<Self>, bytes: Vec<u8>) -> ResponseChunk {
         self.unsent.add(bytes.len());
         self.backlog.beyond_shares.add(self.beyond_share().min(bytes.len()));
         self.backlog.bytes.add(bytes.len());
         if self.backlog.is_full() {
             self.backlog.filled.notify_one();
         }
-        Chunk { charged: Some((Arc::clone(self), bytes.len())), bytes: bytes.into() }
+        ResponseChunk { charged: Some((Arc::clone(self), bytes.len())), bytes: bytes.into() }
     }
 
     fn discharge(&self, length: usize) {
-        let before = (self.backlog.is_full(), self.backlog.is_crowded());
+        let before = (self.backlog.is_full(), self.backlog.is_overfull());
         self.backlog.beyond_shares.subtract(self.beyond_share().min(length));
         self.unsent.subtract(length);
         self.backlog.bytes.subtract(length);
         self.freed.notify_waiters();
-        if before != (self.backlog.is_full(), self.backlog.is_crowded()) {
+        if before != (self.backlog.is_full(), self.backlog.is_overfull()) {
             self.backlog.freed.notify_waiters();
         }
     }
 }
 
-impl Drop for Account {
+impl Drop for BacklogShare {
     fn drop(&mut self) {
         self.backlog.accounts().remove(&self.id);
     }
@@ -235,19 +239,19 @@ impl Drop for Account {
 
 /// A piece of a response.
 #[derive(Debug)]
-pub(crate) struct Chunk {
+pub(crate) struct ResponseChunk {
     bytes: Bytes,
-    charged: Option<(Arc<Account>, usize)>,
+    charged: Option<(Arc<BacklogShare>, usize)>,
 }
 
-impl From<Vec<u8>> for Chunk {
+impl From<Vec<u8>> for ResponseChunk {
     /// One that is too short to count.
     fn from(bytes: Vec<u8>) -> Self {
         Self { bytes: bytes.into(), charged: None }
     }
 }
 
-impl Buf for Chunk {
+impl Buf for ResponseChunk {
     fn remaining(&self) -> usize {
         self.bytes.len()
     }
@@ -265,7 +269,7 @@ impl Buf for Chunk {
     }
 }
 
-impl Drop for Chunk {
+impl Drop for ResponseChunk {
     fn drop(&mut self) {
         self.charged.iter().for_each(|(account, length)| account.discharge(*length));
     }
@@ -278,7 +282,7 @@ mod tests {
     #[tokio::test]
     async fn one_long_message_holds_up_no_other_stream() {
         static BYTES: Number = Number::new();
-        let backlog = Backlog::spawn(&BYTES, 2 * SHARE_BYTES, Duration::from_hours(1));
+        let backlog = SendBacklog::spawn(&BYTES, 2 * SHARE_BYTES, Duration::from_hours(1));
         let [first, second, quick] = [(); 3].map(|()| backlog.open(Arc::default()));
         let unread = [(); 3].map(|()| first.charge(vec![0; SHARE_BYTES - 1]));
         assert!(backlog.is_full() && quick.has_capacity());
@@ -291,7 +295,7 @@ mod tests {
     #[tokio::test]
     async fn responses_may_wait_for_others_of_their_connection_up_to_a_limit() {
         static BYTES: Number = Number::new();
-        let backlog = Backlog::spawn(&BYTES, READ_BYTES_MIN, Duration::from_hours(1));
+        let backlog = SendBacklog::spawn(&BYTES, READ_BYTES_MIN, Duration::from_hours(1));
         for (count, is_evicted) in [(OVERRUN_FACTOR - 1, false), (OVERRUN_FACTOR, true)] {
             let evicted = Arc::<CancellationToken>::default();
             let respond = |_| backlog.open(Arc::clone(&evicted)).charge(vec![0; READ_BYTES_MIN]);
@@ -306,7 +310,7 @@ mod tests {
     #[tokio::test]
     async fn a_full_backlog_disconnects_the_client_that_does_not_read_and_no_other() {
         static BYTES: Number = Number::new();
-        let backlog = Backlog::spawn(&BYTES, 1_000, Duration::from_millis(1));
+        let backlog = SendBacklog::spawn(&BYTES, 1_000, Duration::from_millis(1));
         let [slow, quick] = [(); 2].map(|()| backlog.open(Arc::default()));
         let unread = slow.charge(vec![0; 1_000]);
         assert!(!quick.has_capacity());

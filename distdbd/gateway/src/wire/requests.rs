@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::metrics::{self, Held};
 use crate::proto::{Json, Message};
 use crate::status::{Code, Status};
-use crate::wire::response::{Format, PREFIX_BYTES};
+use crate::wire::response::{PREFIX_BYTES, WireFormat};
 
 /// The longest message, as in etcd: the longest write, plus a margin for a clear refusal.
 const MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -33,18 +33,18 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The messages that a client sends in one call.
 #[derive(Debug)]
-pub(crate) struct Requests {
+pub(crate) struct RequestReader {
     body: Incoming,
-    format: Format,
+    format: WireFormat,
     buffer: BytesMut,
-    outline: Outline,
+    outline: JsonScanner,
     held: Vec<Held>,
     /// For the last message, if it was compressed.
     expanded: Option<Held>,
 }
 
-impl Requests {
-    pub(crate) fn new(body: Incoming, format: Format) -> Self {
+impl RequestReader {
+    pub(crate) fn new(body: Incoming, format: WireFormat) -> Self {
         let (buffer, outline, held) = Default::default();
         Self { body, format, buffer, outline, held, expanded: None }
     }
@@ -53,14 +53,16 @@ impl Requests {
     pub(crate) async fn only<M: Message + Json + Default>(&mut self) -> Result<M, Status> {
         let late = || Status::own(Code::DeadlineExceeded, "the request is arriving too slowly");
         let read = timeout(ARRIVAL_TIME_MAX, self.next_bytes()).await.map_err(|_| late())?;
-        if self.format == Format::Json && !self.body.is_end_stream() {
+        if self.format == WireFormat::Json && !self.body.is_end_stream() {
             let drain = async { while let Ok(Some(_)) = self.receive().await {} };
             let _ = timeout(DRAIN_TIME_MAX, drain).await;
         }
         match (read?, self.format) {
             (Some(bytes), format) => decode(bytes, format),
-            (None, Format::Json) => Ok(M::default()),
-            (None, Format::Grpc) => Err(Status::new(Code::Internal, "grpc: no request message")),
+            (None, WireFormat::Json) => Ok(M::default()),
+            (None, WireFormat::Grpc) => {
+                Err(Status::new(Code::Internal, "grpc: no request message"))
+            }
         }
     }
 
@@ -77,12 +79,12 @@ impl Requests {
     async fn next_bytes(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
             let message = match self.format {
-                Format::Grpc => match split_frame(&mut self.buffer)? {
-                    Some(Frame::Plain(message)) => Some(message),
-                    Some(Frame::Compressed(message)) => Some(self.decompress(&message)?),
+                WireFormat::Grpc => match split_frame(&mut self.buffer)? {
+                    Some(GrpcFrame::Plain(message)) => Some(message),
+                    Some(GrpcFrame::Compressed(message)) => Some(self.decompress(&message)?),
                     None => None,
                 },
-                Format::Json => self.outline.split(&mut self.buffer)?,
+                WireFormat::Json => self.outline.split(&mut self.buffer)?,
             };
             if message.is_some() {
                 return Ok(message);
@@ -121,8 +123,8 @@ impl Requests {
     }
 }
 
-fn decode<M: Message + Json + Default>(bytes: Bytes, format: Format) -> Result<M, Status> {
-    if format == Format::Grpc {
+fn decode<M: Message + Json + Default>(bytes: Bytes, format: WireFormat) -> Result<M, Status> {
+    if format == WireFormat::Grpc {
         let wrong = |error| format!("grpc: error unmarshalling request: {error}");
         return M::decode(bytes).map_err(|error| Status::new(Code::Internal, wrong(error)));
     }
@@ -146,13 +148,13 @@ fn hold(bytes: usize) -> Result<Held, Status> {
 
 /// A message of gRPC.
 #[derive(Debug, PartialEq, Eq)]
-enum Frame {
+enum GrpcFrame {
     Plain(Bytes),
     Compressed(Bytes),
 }
 
 /// Takes a message of gRPC from the buffer, if it is complete.
-fn split_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, Status> {
+fn split_frame(buffer: &mut BytesMut) -> Result<Option<GrpcFrame>, Status> {
     let Some(&[is_compressed, a, b, c, d]) = buffer.first_chunk() else { return Ok(None) };
     let length = u32::from_be_bytes([a, b, c, d]) as usize;
     check_length(length, MESSAGE_BYTES_MAX)?;
@@ -161,20 +163,20 @@ fn split_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, Status> {
     }
     metrics::GRPC_RECEIVED.add(length);
     buffer.advance(PREFIX_BYTES);
-    let frame = if is_compressed == 0 { Frame::Plain } else { Frame::Compressed };
+    let frame = if is_compressed == 0 { GrpcFrame::Plain } else { GrpcFrame::Compressed };
     Ok(Some(frame(buffer.split_to(length).freeze())))
 }
 
 /// Finds the end of a JSON object that arrives in pieces. It looks at each byte once.
 #[derive(Debug, Default)]
-struct Outline {
+struct JsonScanner {
     seen: usize,
     depth: usize,
     is_in_string: bool,
     is_escaped: bool,
 }
 
-impl Outline {
+impl JsonScanner {
     /// Takes an object from the buffer, if it is complete.
     fn split(&mut self, buffer: &mut BytesMut) -> Result<Option<Bytes>, Status> {
         if self.seen == 0 {
@@ -209,7 +211,7 @@ mod tests {
     #[test]
     fn objects_are_found_however_they_arrive() {
         let (mut outline, mut buffer, mut found) =
-            (Outline::default(), BytesMut::new(), Vec::new());
+            (JsonScanner::default(), BytesMut::new(), Vec::new());
         for byte in br#" {"a":{"b":"}\"\\"}} {} "# {
             buffer.extend([byte]);
             found.extend(outline.split(&mut buffer).expect("it is JSON"));

@@ -13,28 +13,28 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::metrics;
-use crate::proto::chunked::{Pieces, Split};
+use crate::proto::chunked::{ChunkedEncode, ChunkedEncoder};
 use crate::proto::{Json, Message};
 use crate::status::{Code, Status};
-use crate::wire::backlog::{ACCOUNT_BYTES_MAX, Account, Chunk};
+use crate::wire::backlog::{ACCOUNT_BYTES_MAX, BacklogShare, ResponseChunk};
 
 /// Before each message of gRPC: whether it is compressed, and its length.
 pub(crate) const PREFIX_BYTES: usize = 5;
 
 /// How the messages of a call are encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Format {
+pub(crate) enum WireFormat {
     Grpc,
     Json,
 }
 
 /// A response of HTTP.
-pub(crate) type Response = hyper::Response<Body>;
+pub(crate) type HttpResponse = hyper::Response<ResponseBody>;
 
 /// What a stream's handler has made: messages, and perhaps an error at the end.
-pub(crate) type Piece = Result<Chunk, Status>;
+pub(crate) type StreamOutput = Result<ResponseChunk, Status>;
 
-impl Format {
+impl WireFormat {
     /// Appends a message.
     pub(crate) fn encode(self, message: &(impl Message + Json), to: &mut Vec<u8>) {
         if self == Self::Json {
@@ -47,48 +47,52 @@ impl Format {
     }
 
     /// Encodes a message that has this `long_length`, while other calls go on.
-    pub(crate) async fn encode_long(self, message: impl Split, length: usize) -> Vec<Vec<u8>> {
+    pub(crate) async fn encode_long(
+        self,
+        message: impl ChunkedEncode,
+        length: usize,
+    ) -> Vec<Vec<u8>> {
         let prefix = if self == Self::Grpc { prefix(length).into() } else { Vec::new() };
-        Pieces::of(message, self == Self::Json, prefix).await
+        ChunkedEncoder::of(message, self == Self::Json, prefix).await
     }
 
     /// The response with the only message of a call.
-    pub(crate) fn answer(self, message: Vec<Chunk>) -> Response {
-        let rest = if self == Self::Grpc { Rest::Success } else { Rest::Nothing };
-        self.response(Body { first: message.into_iter(), rest })
+    pub(crate) fn answer(self, message: Vec<ResponseChunk>) -> HttpResponse {
+        let rest = if self == Self::Grpc { BodyRemainder::Success } else { BodyRemainder::Nothing };
+        self.response(ResponseBody { first: message.into_iter(), rest })
     }
 
     /// The response with the messages of a stream.
     pub(crate) fn stream(
         self,
-        first: Option<Chunk>,
-        rest: mpsc::UnboundedReceiver<Piece>,
-    ) -> Response {
-        self.response(Body {
+        first: Option<ResponseChunk>,
+        rest: mpsc::UnboundedReceiver<StreamOutput>,
+    ) -> HttpResponse {
+        self.response(ResponseBody {
             first: Vec::from_iter(first).into_iter(),
-            rest: Rest::Stream(self, rest),
+            rest: BodyRemainder::Stream(self, rest),
         })
     }
 
     /// The response of a call that has failed without a message.
-    pub(crate) fn refusal(self, status: &Status) -> Response {
+    pub(crate) fn refusal(self, status: &Status) -> HttpResponse {
         if self == Self::Json {
             let text = &status.message;
             let error = json!({ "error": text, "code": status.code as u8, "message": text });
             return plain(status.code.http(), "application/json", error.to_string());
         }
-        let mut response =
-            self.response(Body { first: Vec::new().into_iter(), rest: Rest::Nothing });
+        let mut response = self
+            .response(ResponseBody { first: Vec::new().into_iter(), rest: BodyRemainder::Nothing });
         response.headers_mut().extend(trailers(Some(status)));
         response
     }
 
-    fn response(self, body: Body) -> Response {
+    fn response(self, body: ResponseBody) -> HttpResponse {
         let kind = match self {
             Self::Grpc => const { HeaderValue::from_static("application/grpc") },
             Self::Json => const { HeaderValue::from_static("application/json") },
         };
-        let mut response = Response::new(body);
+        let mut response = HttpResponse::new(body);
         response.headers_mut().insert(CONTENT_TYPE, kind);
         response
     }
@@ -102,9 +106,12 @@ fn prefix(length: usize) -> [u8; PREFIX_BYTES] {
 }
 
 /// A response that is no message.
-pub(crate) fn plain(code: StatusCode, kind: &'static str, text: String) -> Response {
-    let body = Body { first: vec![text.into_bytes().into()].into_iter(), rest: Rest::Nothing };
-    let mut response = Response::new(body);
+pub(crate) fn plain(code: StatusCode, kind: &'static str, text: String) -> HttpResponse {
+    let body = ResponseBody {
+        first: vec![text.into_bytes().into()].into_iter(),
+        rest: BodyRemainder::Nothing,
+    };
+    let mut response = HttpResponse::new(body);
     *response.status_mut() = code;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
     response
@@ -140,83 +147,85 @@ fn trailers(failure: Option<&Status>) -> HeaderMap {
 
 /// The body of any response.
 #[derive(Debug)]
-pub(crate) struct Body {
-    first: std::vec::IntoIter<Chunk>,
-    rest: Rest,
+pub(crate) struct ResponseBody {
+    first: std::vec::IntoIter<ResponseChunk>,
+    rest: BodyRemainder,
 }
 
 #[derive(Debug)]
-enum Rest {
+enum BodyRemainder {
     Nothing,
     /// The trailers of gRPC.
     Success,
-    Stream(Format, mpsc::UnboundedReceiver<Piece>),
+    Stream(WireFormat, mpsc::UnboundedReceiver<StreamOutput>),
 }
 
-impl hyper::body::Body for Body {
-    type Data = Chunk;
+impl hyper::body::Body for ResponseBody {
+    type Data = ResponseChunk;
     type Error = Infallible;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Chunk>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<ResponseChunk>, Infallible>>> {
         if let Some(first) = self.first.next() {
             return Poll::Ready(Some(Ok(Frame::data(first))));
         }
         let (format, failure) = match &mut self.rest {
-            Rest::Nothing => return Poll::Ready(None),
-            Rest::Success => (Format::Grpc, None),
-            Rest::Stream(format, pieces) => match ready!(pieces.poll_recv(context)) {
+            BodyRemainder::Nothing => return Poll::Ready(None),
+            BodyRemainder::Success => (WireFormat::Grpc, None),
+            BodyRemainder::Stream(format, pieces) => match ready!(pieces.poll_recv(context)) {
                 Some(Ok(chunk)) => return Poll::Ready(Some(Ok(Frame::data(chunk)))),
                 Some(Err(status)) => (*format, Some(status)),
                 None => (*format, None),
             },
         };
-        self.rest = Rest::Nothing;
+        self.rest = BodyRemainder::Nothing;
         let last = match format {
-            Format::Grpc => Some(Frame::trailers(trailers(failure.as_ref()))),
-            Format::Json => failure.map(|it| Frame::data(stream_error(&it).into_bytes().into())),
+            WireFormat::Grpc => Some(Frame::trailers(trailers(failure.as_ref()))),
+            WireFormat::Json => {
+                failure.map(|it| Frame::data(stream_error(&it).into_bytes().into()))
+            }
         };
         Poll::Ready(last.map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.first.as_slice().is_empty() && matches!(self.rest, Rest::Nothing)
+        self.first.as_slice().is_empty() && matches!(self.rest, BodyRemainder::Nothing)
     }
 
     fn size_hint(&self) -> SizeHint {
         match self.rest {
-            Rest::Nothing => SizeHint::with_exact(
+            BodyRemainder::Nothing => SizeHint::with_exact(
                 self.first.as_slice().iter().map(|it| it.remaining() as u64).sum(),
             ),
-            Rest::Success | Rest::Stream(..) => SizeHint::new(),
+            BodyRemainder::Success | BodyRemainder::Stream(..) => SizeHint::new(),
         }
     }
 }
 
-/// Where a stream's handler puts its messages. It must wait for capacity in the [`Sink::account`]:
+/// Where a stream's handler puts its messages. It must wait for capacity in the [`ResponseSink::account`]:
 /// the queue has no limit of its own.
 #[derive(Debug)]
-pub(crate) struct Sink {
-    format: Format,
-    pieces: mpsc::UnboundedSender<Piece>,
+pub(crate) struct ResponseSink {
+    format: WireFormat,
+    pieces: mpsc::UnboundedSender<StreamOutput>,
     buffer: Vec<u8>,
-    pub(crate) account: Arc<Account>,
+    pub(crate) account: Arc<BacklogShare>,
 }
 
-impl Sink {
+impl ResponseSink {
     pub(crate) fn new(
-        format: Format,
-        pieces: mpsc::UnboundedSender<Piece>,
-        account: Arc<Account>,
+        format: WireFormat,
+        pieces: mpsc::UnboundedSender<StreamOutput>,
+        account: Arc<BacklogShare>,
     ) -> Self {
         Self { format, pieces, buffer: Vec::new(), account }
     }
 
-    /// Adds a message. Short ones of gRPC are collected until [`Sink::flush`].
+    /// Adds a message. Short ones of gRPC are collected until [`ResponseSink::flush`].
     pub(crate) fn push(&mut self, message: &(impl Message + Json)) {
-        if self.format == Format::Grpc {
+        if self.format == WireFormat::Grpc {
             self.format.encode(message, &mut self.buffer);
             if self.buffer.len() >= ACCOUNT_BYTES_MAX {
                 self.flush();
@@ -231,12 +240,12 @@ impl Sink {
     }
 
     /// The same for a message that may be long.
-    pub(crate) async fn push_in_pieces(&mut self, message: impl Message + Json + Split) {
+    pub(crate) async fn push_in_pieces(&mut self, message: impl Message + Json + ChunkedEncode) {
         let Some(length) = message.long_length() else { return self.push(&message) };
         self.flush();
         let pieces = Box::pin(self.format.encode_long(message, length)).await;
         let pieces =
-            if self.format == Format::Json { vec![json_line(pieces).await] } else { pieces };
+            if self.format == WireFormat::Json { vec![json_line(pieces).await] } else { pieces };
         for piece in pieces {
             self.buffer = piece;
             self.flush();
@@ -274,7 +283,7 @@ async fn json_line(pieces: Vec<Vec<u8>>) -> Vec<u8> {
     line
 }
 
-impl Drop for Sink {
+impl Drop for ResponseSink {
     fn drop(&mut self) {
         self.flush();
     }

@@ -22,10 +22,10 @@ const DELAY_MAX: Duration = Duration::from_secs(1);
 /// Below [`BURST`], so that correct logins are never delayed.
 const THREADS_MAX: usize = 8;
 
-static LIMITS: LazyLock<Limits> = LazyLock::new(|| {
+static LIMITS: LazyLock<LoginLimits> = LazyLock::new(|| {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = || Semaphore::new((cores / 2).clamp(1, THREADS_MAX));
-    Limits {
+    LoginLimits {
         threads: threads(),
         queues: (0..256).map(|_| threads()).collect(),
         forgiven_at: (0..4_096).map(|_| Mutex::new(Instant::now())).collect(),
@@ -33,7 +33,7 @@ static LIMITS: LazyLock<Limits> = LazyLock::new(|| {
     }
 });
 
-struct Limits {
+struct LoginLimits {
     threads: Semaphore,
     /// By address, so that a flood from one does not keep the others waiting.
     queues: Vec<Semaphore>,
@@ -43,12 +43,12 @@ struct Limits {
 }
 
 /// A login under way. It counts as failed unless it is forgiven, so a client gains nothing by leaving.
-pub(super) struct Attempt {
+pub(super) struct LoginAttempt {
     forgiven_at: &'static Mutex<Instant>,
     _permit: SemaphorePermit<'static>,
 }
 
-impl Attempt {
+impl LoginAttempt {
     pub(super) async fn begin(client: IpAddr, user: &str) -> Result<Self, Status> {
         let queue = slot(&LIMITS.queues, client);
         let (forgiven_at, mut permit) =

@@ -7,8 +7,8 @@ use common::ops::Id;
 use common::ops::range_watch::Progress;
 use common::ops::request::Request;
 
-use crate::node::watch_feed::{Feed, Hub};
-use crate::node::watch_inbox::{FeedId, Inbox, Ticket};
+use crate::node::watch_feed::{FeedPool, WatchFeed};
+use crate::node::watch_inbox::{FeedId, FeedRequestId, WatchInbox};
 use crate::status::Status;
 
 /// A stream with so many subscriptions does not share its further feeds, or it would spread over all.
@@ -16,32 +16,32 @@ const SHARING_MAX: usize = 16;
 
 /// Invariant: the stream has a subscription on each. Dropping this cancels them.
 #[derive(Debug, Default)]
-pub(super) struct Feeds {
-    pub(super) inbox: Arc<Inbox>,
-    all: BTreeMap<FeedId, Used>,
+pub(super) struct StreamFeeds {
+    pub(super) inbox: Arc<WatchInbox>,
+    all: BTreeMap<FeedId, FeedUsage>,
 }
 
 #[derive(Debug)]
-struct Used {
-    feed: Arc<Feed>,
+struct FeedUsage {
+    feed: Arc<WatchFeed>,
     /// The client's id for each subscription.
     watches: BTreeMap<u64, i64>,
     /// The `progress` that is under way.
-    inquiry: Option<Ticket>,
+    inquiry: Option<FeedRequestId>,
 }
 
-impl Feeds {
+impl StreamFeeds {
     pub(super) fn ids(&self) -> impl Iterator<Item = FeedId> {
         self.all.keys().copied()
     }
 
     /// The watch of a subscription, unless that was given up.
-    pub(super) fn watch_of(&self, ticket: Ticket) -> Option<i64> {
+    pub(super) fn watch_of(&self, ticket: FeedRequestId) -> Option<i64> {
         self.all.get(&ticket.feed)?.watches.get(&ticket.id).copied()
     }
 
     /// The watches that were subscribed on a feed before this request.
-    pub(super) fn watches_before(&self, ticket: Ticket) -> impl Iterator<Item = &i64> {
+    pub(super) fn watches_before(&self, ticket: FeedRequestId) -> impl Iterator<Item = &i64> {
         let used = self.all.get(&ticket.feed).into_iter();
         used.flat_map(move |it| it.watches.range(..ticket.id).map(|(_, watch)| watch))
     }
@@ -49,23 +49,23 @@ impl Feeds {
     /// It prefers a feed that it has: only there are all watches at one revision.
     pub(super) fn subscribe(
         &mut self,
-        hub: &Hub,
+        hub: &FeedPool,
         watch: i64,
         request: Request,
-    ) -> Result<Ticket, Status> {
+    ) -> Result<FeedRequestId, Status> {
         let count = || self.all.values().map(|it| it.watches.len()).sum::<usize>();
         let feed = match self.all.values().rev().find(|it| it.feed.has_space()) {
             Some(used) => Arc::clone(&used.feed),
             None if count() < SHARING_MAX => hub.join()?,
             None => hub.open()?,
         };
-        let ticket = feed.ask(request, &self.inbox);
-        let used = Used { feed, watches: BTreeMap::new(), inquiry: None };
+        let ticket = feed.submit(request, &self.inbox);
+        let used = FeedUsage { feed, watches: BTreeMap::new(), inquiry: None };
         self.all.entry(ticket.feed).or_insert(used).watches.insert(ticket.id, watch);
         Ok(ticket)
     }
 
-    pub(super) fn unsubscribe(&mut self, Ticket { feed, id }: Ticket) {
+    pub(super) fn unsubscribe(&mut self, FeedRequestId { feed, id }: FeedRequestId) {
         let Some(used) = self.all.get_mut(&feed) else { return };
         used.feed.cancel(id);
         used.watches.remove(&id);
@@ -75,23 +75,23 @@ impl Feeds {
     }
 
     /// Asks about its own subscriptions on each feed, unless an answer is under way there.
-    pub(super) fn ask_for_progress(&mut self) {
+    pub(super) fn request_progress(&mut self) {
         for used in self.all.values_mut().filter(|it| it.inquiry.is_none()) {
             let mut progress = Progress::new();
             progress.watches = Some(used.watches.keys().copied().map(Id::Unsigned).collect());
-            used.inquiry = Some(used.feed.ask(Request::Progress(progress), &self.inbox));
+            used.inquiry = Some(used.feed.submit(Request::Progress(progress), &self.inbox));
         }
     }
 
     /// A request is over, which may be a `progress`.
-    pub(super) fn on_answered(&mut self, ticket: Ticket) {
+    pub(super) fn on_answered(&mut self, ticket: FeedRequestId) {
         if let Some(used) = self.all.get_mut(&ticket.feed) {
             used.inquiry.take_if(|it| *it == ticket);
         }
     }
 }
 
-impl Drop for Used {
+impl Drop for FeedUsage {
     fn drop(&mut self) {
         self.watches.keys().for_each(|id| self.feed.cancel(*id));
     }

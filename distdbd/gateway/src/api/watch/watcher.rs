@@ -7,12 +7,12 @@ use common::ops::watching::{EventKind, WatchEvent};
 use crate::api::keys::{self, ZERO};
 use crate::api::paged_scan::ANSWER_BYTES_MAX;
 use crate::metrics::{self, Held};
-use crate::node::Node;
-use crate::node::watch_inbox::Ticket;
+use crate::node::NodeHandle;
+use crate::node::watch_inbox::FeedRequestId;
 use crate::proto::{Event, EventType, FilterType, KeyValue, Message};
 use crate::proto::{WatchCreateRequest, WatchResponse};
 use crate::status::{Code, Status};
-use crate::wire::response::Sink;
+use crate::wire::response::ResponseSink;
 
 /// With `fragment`, a message has at most so many bytes, or one event.
 const FRAGMENT_BYTES_MAX: usize = 2 * 1024 * 1024 - 1024;
@@ -25,7 +25,7 @@ const EVENT_OVERHEAD_BYTES: usize = 5;
 pub(super) struct Watcher {
     id: i64,
     request: WatchRange,
-    pub(super) subscription: Option<Ticket>,
+    pub(super) subscription: Option<FeedRequestId>,
     /// Whether the daemon has confirmed the subscription.
     is_running: bool,
     /// The first events of a revision that has several lines, and their size.
@@ -33,7 +33,7 @@ pub(super) struct Watcher {
     may_fragment: bool,
     wants_progress: bool,
     /// The revision after which its client would resume.
-    told: u64,
+    sent_revision: u64,
     /// The ticks since its last events.
     quiet_ticks: u32,
     is_due: bool,
@@ -42,21 +42,25 @@ pub(super) struct Watcher {
 
 impl Watcher {
     /// An error is the reason for the client.
-    pub(super) fn new(node: &Node, id: i64, asked: WatchCreateRequest) -> Result<Self, String> {
+    pub(super) fn new(
+        node: &NodeHandle,
+        id: i64,
+        create: WatchCreateRequest,
+    ) -> Result<Self, String> {
         let (key, end) =
-            (if asked.key.is_empty() { ZERO } else { &asked.key }, &asked.range_end[..]);
+            (if create.key.is_empty() { ZERO } else { &create.key }, &create.range_end[..]);
         let start =
-            u64::try_from(asked.start_revision).map_err(|_| Status::COMPACTED.to_string())?;
+            u64::try_from(create.start_revision).map_err(|_| Status::COMPACTED.to_string())?;
         if !end.is_empty() && end != ZERO && key >= end {
             return Err("mvcc: watcher range is empty".to_owned());
         }
         let span = keys::span(key, end).map_err(|it| reason(&it))?;
         let mut request = WatchRange::new(node.to_watch(span));
-        (request.from, request.previous) = (Some(start).filter(|start| *start > 0), asked.prev_kv);
+        (request.from, request.previous) = (Some(start).filter(|start| *start > 0), create.prev_kv);
         let is_wanted = |kind: &EventKind| {
             let filter =
                 if *kind == EventKind::Put { FilterType::NOPUT } else { FilterType::NODELETE };
-            !asked.filters.contains(&filter)
+            !create.filters.contains(&filter)
         };
         let kinds = [EventKind::Put, EventKind::Delete, EventKind::Expire];
         request.events = Some(kinds.into_iter().filter(is_wanted).collect());
@@ -66,9 +70,9 @@ impl Watcher {
             subscription: None,
             is_running: false,
             pending: Default::default(),
-            may_fragment: asked.fragment,
-            wants_progress: asked.progress_notify,
-            told: start.saturating_sub(1),
+            may_fragment: create.fragment,
+            wants_progress: create.progress_notify,
+            sent_revision: start.saturating_sub(1),
             quiet_ticks: 1,
             is_due: false,
             _counted: node.admit_watch().map_err(|it| reason(&it))?,
@@ -91,7 +95,7 @@ impl Watcher {
 
     /// Whether progress at this revision would not move its client back.
     pub(super) fn may_hear_of(&self, revision: u64) -> bool {
-        self.told <= revision
+        self.sent_revision <= revision
     }
 
     /// Whether it continues right after this revision.
@@ -105,11 +109,11 @@ impl Watcher {
     }
 
     /// The subscription is confirmed. A watch without a start begins after `revision`.
-    pub(super) fn on_begun(&mut self, revision: u64, node: &Node) {
+    pub(super) fn on_begun(&mut self, revision: u64, node: &NodeHandle) {
         self.request.continues = node.settings.may_continue;
         self.is_running = true;
         if self.request.from.is_none() {
-            (self.request.from, self.told) = (Some(revision + 1), revision);
+            (self.request.from, self.sent_revision) = (Some(revision + 1), revision);
         }
     }
 
@@ -124,7 +128,7 @@ impl Watcher {
     }
 
     /// Gives up its subscription, and what it has of an incomplete revision.
-    pub(super) fn pause(&mut self) -> Option<Ticket> {
+    pub(super) fn pause(&mut self) -> Option<FeedRequestId> {
         (self.is_running, self.pending) = Default::default();
         self.subscription.take()
     }
@@ -140,8 +144,8 @@ impl Watcher {
         &mut self,
         events: Vec<RangeEvent>,
         (revision, more): (u64, bool),
-        node: &Node,
-        sink: &mut Sink,
+        node: &NodeHandle,
+        sink: &mut ResponseSink,
     ) -> Result<(), Status> {
         // A follower may apply a write after a later watch has begun.
         if Some(revision) < self.request.from {
@@ -180,14 +184,14 @@ impl Watcher {
         Ok(())
     }
 
-    pub(super) fn report_progress(&mut self, node: &Node, sink: &mut Sink) {
+    pub(super) fn report_progress(&mut self, node: &NodeHandle, sink: &mut ResponseSink) {
         sink.push(&self.response(node));
     }
 
     /// The next message, with the revision before the position.
-    fn response(&mut self, node: &Node) -> WatchResponse {
+    fn response(&mut self, node: &NodeHandle) -> WatchResponse {
         let revision = self.request.from.map_or(0, |next| next - 1);
-        (self.told, self.is_due) = (revision, false);
+        (self.sent_revision, self.is_due) = (revision, false);
         WatchResponse { header: node.header(revision), watch_id: self.id, ..Default::default() }
     }
 }
