@@ -69,7 +69,7 @@ pub(crate) struct DnsArgs {
 }
 
 impl DnsArgs {
-    /// The way to the daemon.
+    /// The settings for connecting to the daemon.
     pub(crate) fn config(&self) -> anyhow::Result<Config> {
         let find = || discovery::socket_of(self.node.as_ref(), self.runtime_dir.clone());
         let config = Config::new([self.socket.clone().map_or_else(find, Ok)?]).timeout(TIMEOUT);

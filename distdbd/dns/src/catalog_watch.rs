@@ -12,7 +12,7 @@ use crate::server::DnsServer;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// How often a quiet watch is asked whether it is current.
+/// How often the progress of a quiet watch is requested.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often a user who may read only some services looks whether these are still the same.

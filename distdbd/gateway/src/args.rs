@@ -194,7 +194,7 @@ impl Args {
         })
     }
 
-    /// The way to the daemon.
+    /// The settings for connecting to the daemon.
     pub(crate) fn config(&self) -> anyhow::Result<Config> {
         let find = || discovery::socket_of(self.node.as_ref(), self.runtime_dir.clone());
         let config = Config::new([self.socket.clone().map_or_else(find, Ok)?]);

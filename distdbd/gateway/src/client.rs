@@ -61,7 +61,7 @@ impl Client {
         in_time(SILENCE_MAX, Self::dial(url, &security, SILENCE_MAX)).await?
     }
 
-    /// The same without a time limit. Its calls fail if the server is silent for `idle_timeout`.
+    /// Connects without a time limit. Calls fail if the server is silent for `idle_timeout`.
     pub(crate) async fn dial(
         url: &str,
         security: &TlsSettings,

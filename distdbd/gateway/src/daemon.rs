@@ -25,13 +25,14 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::{CallContext, Leadership, NodeHandle, TIMEOUT, stopping};
 
-/// How often a daemon with a leader is asked for its status. Its end shows at once, without that.
+/// How often a daemon with a leader is polled for its status. Its end shows at once, without that.
 const POLL: Duration = Duration::from_millis(500);
 
-/// How often a daemon is asked that is absent, not ready, or without a leader.
+/// How often a daemon is polled that is absent, not ready, or without a leader.
 pub(crate) const POLL_EAGER: Duration = Duration::from_millis(50);
 
-/// A daemon never waits for a disk or a peer before it tells its status. After this time it hangs.
+/// A daemon never waits for a disk or a peer before it reports its status. After this time it
+/// hangs.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// Clients that require a leader are turned away after this time without one, as by etcd.
@@ -106,7 +107,7 @@ impl DaemonConnection {
         }
     }
 
-    /// Waits until the daemon has ended. Tells `node` if it announces that.
+    /// Waits until the daemon has ended. Notifies `node` if it announces that.
     pub(crate) async fn ended(&mut self, node: &NodeHandle) {
         loop {
             if self.is_stopping {
@@ -239,7 +240,7 @@ fn closed() -> Error {
     Error::new(ErrorKind::Disconnected, "the daemon has closed the connection")
 }
 
-/// Tells the cluster where clients reach this gateway. It tries until that is done, since a
+/// Publishes where clients reach this gateway. It tries until that is done, since a
 /// missing permission may be granted later.
 pub(crate) async fn publish_urls(node: &Arc<NodeHandle>, is_agent: bool) -> Infallible {
     if is_agent {

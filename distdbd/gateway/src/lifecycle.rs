@@ -32,7 +32,8 @@ use crate::tls::ReloadingTls;
 /// After a signal to the gateway or its daemon, calls get this long to finish.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 
-/// The same if the daemon is no longer ready. It may still forward writes, but reads would hang.
+/// Calls get this long to finish if the daemon is no longer ready. It may still forward writes, but
+/// reads would hang.
 const STALL_GRACE: Duration = Duration::from_secs(1);
 
 /// After the daemon's end, streams get this long to say so.
@@ -44,7 +45,7 @@ const ACCEPT_QUEUE: u32 = 4_096;
 /// The most watches, by default.
 const WATCHES_MAX: usize = 131_072;
 
-/// The same for those that count for the daemon's `--user-limit`: other calls need some of its
+/// The most watches that count for the daemon's `--user-limit`: other calls need some of its
 /// 4,096 connections and requests.
 const WATCHES_OF_USER_MAX: usize = 3_072;
 
@@ -170,7 +171,7 @@ fn report_loss(error: &Error) -> Duration {
     if error.code() == Some(ErrorCode::NotReady) { STALL_GRACE } else { LOSS_GRACE }
 }
 
-/// Waits for a daemon that is ready. At the start, a way that can't lead to one is an error.
+/// Waits for a daemon that is ready. At the start, settings that can't reach one are an error.
 async fn await_daemon(
     config: &Config,
     is_first: bool,

@@ -183,7 +183,7 @@ impl NodeHandle {
         metrics::WATCHES.hold(1, self.settings.watches_max).ok_or(Status::TOO_MANY_REQUESTS)
     }
 
-    /// The same for the watch of a lock or an election.
+    /// Counts the watch of a lock or an election for as long as the result is kept.
     pub(crate) fn admit_waiter(&self) -> Result<[Held; 2], Status> {
         static WAITERS: metrics::Number = metrics::Number::new();
         let waiter = WAITERS.hold(1, self.settings.waiters_max).ok_or(Status::TOO_MANY_REQUESTS)?;
@@ -196,7 +196,7 @@ impl NodeHandle {
     }
 }
 
-/// The way from one call to the node.
+/// What one call needs to send requests to the node.
 #[derive(Debug, Clone)]
 pub(crate) struct CallContext {
     pub(crate) node: Arc<NodeHandle>,
@@ -225,7 +225,7 @@ impl CallContext {
         self.request_at(request).await.map(|(result, _)| result)
     }
 
-    /// The same, with the revision of the state that has answered.
+    /// Sends a request, and returns its result with the revision of the state that has answered.
     pub(crate) async fn request_at<R: DeserializeOwned>(
         &self,
         request: Request,
@@ -236,7 +236,7 @@ impl CallContext {
         self.send(request).await
     }
 
-    /// Only the leader knows whether the cluster still has no binary keys, so it is asked first.
+    /// Only the leader knows whether the cluster still has no binary keys, so it is queried first.
     async fn request_of_old_cluster<R: DeserializeOwned>(
         &self,
         request: Request,

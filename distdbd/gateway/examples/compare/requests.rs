@@ -161,7 +161,8 @@ impl RequestGenerator {
         LeaseTimeToLiveRequest { id: self.lease(), keys: self.one_in(2) }
     }
 
-    /// It spares the current round: etcd reads an event's previous pair only when it sends it.
+    /// A compaction that spares the current round: etcd reads an event's previous pair only when it
+    /// sends the event.
     pub(crate) fn compaction(&mut self) -> CompactionRequest {
         let near = self.between(self.floor - 1, self.floor + 200).max(2);
         let revision =

@@ -44,7 +44,7 @@ use crate::wire::response::ResponseSink;
 /// The id in an answer that concerns no single watch.
 const NO_ID: i64 = -1;
 
-/// The pause before a paused watcher resumes, and before progress is asked for again.
+/// The pause before a paused watcher resumes, and before progress is requested again.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// How long a progress request waits for the watchers to catch up. etcd drops it at once.
@@ -113,7 +113,7 @@ struct PendingWatch {
     id: i64,
     /// The stream's `next_id` if the watch is created.
     next_id: i64,
-    /// The latest revision that the client could know when it asked.
+    /// The latest revision that the client could know when it sent the request.
     known: u64,
 }
 

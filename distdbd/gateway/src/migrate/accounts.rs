@@ -150,7 +150,7 @@ async fn read_user(client: &Client, name: String) -> Result<UserRoles> {
     Ok((request.name, found.roles))
 }
 
-/// Only root gets the status, and etcd 3.4 has none. Then the answer to an empty login tells.
+/// Only root gets the status, and etcd 3.4 has none. Then the answer to an empty login shows it.
 async fn is_enabled(client: &Client) -> Result<bool> {
     if let Ok(AuthStatusResponse { enabled, .. }) =
         client.unary("Auth/AuthStatus", &AuthRequest {}).await

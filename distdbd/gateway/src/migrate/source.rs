@@ -26,7 +26,7 @@ use crate::proto::{
 const PAGE_BYTES: usize = 16 * 1024 * 1024;
 const PAGE_KEYS: (usize, usize) = (16, 10_000);
 
-/// How many leases are asked for at a time.
+/// How many leases are requested at a time.
 const LEASES_AT_ONCE: usize = 64;
 
 /// The longest lease of distdb, in seconds.

@@ -45,7 +45,7 @@ struct CallBatch<P: BatchPart> {
     timeout: Duration,
 }
 
-/// `None` if nothing was done, and the call has to ask by itself.
+/// `None` if nothing was done, and the call has to send its own request.
 type BatchOutcome<P> = Option<Result<<P as BatchPart>::Done, Error>>;
 
 /// What one call adds to a batch.

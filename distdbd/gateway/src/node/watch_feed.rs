@@ -1,7 +1,7 @@
 //! The connections to the daemon that watch streams share, each with one progress timer.
 //!
-//! A feed never waits for a stream. It sorts its lines into their [`WatchInbox`]es, in order, and cancels
-//! a subscription whose events don't fit. It closes when nobody holds it any more.
+//! A feed never waits for a stream. It sorts its lines into their [`WatchInbox`]es, in order, and
+//! cancels a subscription whose events don't fit. It closes when nobody holds it any more.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -99,7 +99,7 @@ impl WatchFeed {
         state.end.is_none() && state.routes.len() < requests
     }
 
-    /// Sends a `watch_range` or a `progress`, whose news go to `inbox`.
+    /// Sends a `watch_range` or a `progress`, whose updates go to `inbox`.
     pub(crate) fn submit(&self, request: Request, inbox: &Arc<WatchInbox>) -> FeedRequestId {
         let route = if request.is_watch() {
             LineDestination::Subscription
@@ -307,7 +307,7 @@ impl FeedRouter {
 
 impl RouterState {
     fn on_tick(&self, ticket: FeedRequestId, progress: &Progressed) {
-        // While a watch catches up, the other streams must ask how far they are.
+        // While a watch catches up, the other streams must request their progress.
         let wakes_all = progress.revision < progress.latest;
         let mut notified = BTreeSet::new();
         for route in self.routes.values() {

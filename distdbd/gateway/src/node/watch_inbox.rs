@@ -12,7 +12,8 @@ use crate::metrics::{Held, QUEUED_BYTES};
 /// A stream may fall this far behind without needing the history. The daemon allows a watch as much.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The same for all streams. Half of it is only for those that are less than [`NEAR_BYTES`] behind.
+/// The limit for the queued events of all streams. Half of it is reserved for streams that are less
+/// than [`NEAR_BYTES`] behind.
 const ALL_BYTES_MAX: usize = 128 * 1024 * 1024;
 const NEAR_BYTES: usize = 256 * 1024;
 
@@ -27,7 +28,7 @@ pub(crate) struct FeedRequestId {
     pub(crate) id: u64,
 }
 
-/// What has become of a request.
+/// What the daemon has sent for a request on a feed.
 #[derive(Debug)]
 pub(crate) enum WatchUpdate {
     /// The subscription has begun, and the node is at this revision.
@@ -41,9 +42,9 @@ pub(crate) enum WatchUpdate {
     Missed(u64),
     /// The daemon has refused the request, or ended the subscription.
     Ended(Failure),
-    /// How far the subscriptions have got that the stream has asked about.
+    /// The progress of the subscriptions for which the stream has requested it.
     Progress(Progressed),
-    /// The same for all subscriptions of the feed, once in each progress interval.
+    /// The progress of all subscriptions of the feed, once in each progress interval.
     Tick(Progressed),
 }
 
@@ -71,7 +72,7 @@ struct InboxEntry {
 }
 
 impl WatchInbox {
-    /// Waits for news, and returns whether the next may become a message that can wait.
+    /// Waits for an update, and returns whether it may become a message that can wait.
     pub(crate) async fn ready(&self) -> bool {
         loop {
             if let Some(InboxEntry { update, .. }) = self.state().queue.front() {
@@ -105,7 +106,8 @@ impl WatchInbox {
         self.state().wants_ticks = true;
     }
 
-    /// Adds what a line of so many bytes says. Returns `false` if that became [`WatchUpdate::Missed`].
+    /// Adds what a line of so many bytes says. Returns `false` if that became
+    /// [`WatchUpdate::Missed`].
     pub(super) fn push(&self, ticket: FeedRequestId, update: WatchUpdate, bytes: usize) -> bool {
         let (mut state, mut entry) = (self.state(), InboxEntry::short(ticket, update));
         let mut fits = true;
@@ -124,7 +126,8 @@ impl WatchInbox {
         fits
     }
 
-    /// Replaces the feed's last tick. An idle stream sleeps on, and finds it before its next news.
+    /// Replaces the feed's last tick. An idle stream is not woken for a tick. It reads the tick
+    /// when its next event arrives.
     pub(super) fn tick(&self, ticket: FeedRequestId, progress: Progressed, wakes_all: bool) {
         let mut state = self.state();
         state.queue.retain(|it| {

@@ -16,7 +16,7 @@ pub(crate) type EncodeFuture<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>
 
 /// A value of a field. Only messages can be split.
 pub(crate) trait ChunkedEncode: Sized + Send + 'static {
-    /// Its length in protobuf, if it is a message of more than a piece.
+    /// The length in protobuf, if this is a message of more than a piece.
     fn long_length(&self) -> Option<usize> {
         None
     }

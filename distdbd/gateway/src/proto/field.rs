@@ -48,7 +48,7 @@ pub(super) trait Field {
     /// The values that are written.
     fn elements(&self) -> &[Self::Element];
 
-    /// The same, if there are any.
+    /// Takes the values that are written, if there are any.
     fn into_elements(self) -> Vec<Self::Element>;
 
     /// Where the next value that is read goes.

@@ -136,7 +136,7 @@ async fn check_alive(daemon: &Client) -> Result<(), String> {
     }
 }
 
-/// What a probe asks for, beyond a daemon that answers.
+/// What a probe requires, beyond a daemon that answers.
 #[derive(Debug, Clone, Copy)]
 struct ProbeRequirements {
     majority: bool,

@@ -42,7 +42,7 @@ pub(super) async fn scrape(daemon: &Client, node: Option<&NodeHandle>) -> String
     page.text
 }
 
-/// Asks a daemon that may be down.
+/// Sends a request to a daemon that may be down.
 pub(super) async fn try_request<R: DeserializeOwned>(
     daemon: &Client,
     request: Request,

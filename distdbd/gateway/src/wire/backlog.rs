@@ -1,6 +1,6 @@
 //! Limits the memory for what clients have not read yet.
 //!
-//! Each response has an [`BacklogShare`], which counts its chunks until HTTP has sent them. A stream
+//! Each response has a [`BacklogShare`], which counts its chunks until HTTP has sent them. A stream
 //! makes further messages only while its account and the whole [`SendBacklog`] are within their
 //! budgets. If the backlog stays full, the connections of clients that do not read are closed, so
 //! that the others can continue.
@@ -27,10 +27,10 @@ const SHARE_BYTES: usize = 32 * 1024 * 1024;
 /// A client that reads nothing for this long is stalled.
 const STALL: Duration = Duration::from_secs(1);
 
-/// A connection that reads this much within the backlog's patience stays open.
+/// A connection that reads this much within the backlog's stall timeout stays open.
 const READ_BYTES_MIN: usize = 1024 * 1024;
 
-/// Short reads don't wait for the backlog, so a client can ask faster than it reads. From this
+/// Short reads don't wait for the backlog, so a client can send faster than it reads. From this
 /// multiple of the budget on, each of its responses must make that progress.
 const OVERRUN_FACTOR: usize = 8;
 
@@ -181,7 +181,7 @@ impl BacklogShare {
         }
     }
 
-    /// The same for as long as the client reads. Returns whether more messages fit.
+    /// Waits for capacity for as long as the client reads. Returns whether more messages fit.
     pub(crate) async fn capacity_unless_stalled(&self) -> bool {
         while !self.has_capacity() {
             if self.is_stalled.load(Ordering::Relaxed) {

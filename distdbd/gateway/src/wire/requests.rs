@@ -18,7 +18,7 @@ use crate::wire::response::{PREFIX_BYTES, WireFormat};
 /// The longest message, as in etcd: the longest write, plus a margin for a clear refusal.
 const MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// The same in JSON, with base64 and white space.
+/// The longest message in JSON, with base64 and white space.
 const JSON_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
 
 /// A longer request counts for [`LONG_BYTES_MAX`], from its arrival until it is answered.

@@ -204,8 +204,8 @@ impl hyper::body::Body for ResponseBody {
     }
 }
 
-/// Where a stream's handler puts its messages. It must wait for capacity in the [`ResponseSink::account`]:
-/// the queue has no limit of its own.
+/// Where a stream's handler puts its messages. It must wait for capacity in the
+/// [`ResponseSink::account`]: the queue has no limit of its own.
 #[derive(Debug)]
 pub(crate) struct ResponseSink {
     format: WireFormat,
@@ -239,7 +239,7 @@ impl ResponseSink {
         self.flush();
     }
 
-    /// The same for a message that may be long.
+    /// Adds a message that may be long, and encodes it piece by piece.
     pub(crate) async fn push_in_pieces(&mut self, message: impl Message + Json + ChunkedEncode) {
         let Some(length) = message.long_length() else { return self.push(&message) };
         self.flush();

@@ -46,7 +46,7 @@ impl StreamFeeds {
         used.flat_map(move |it| it.watches.range(..ticket.id).map(|(_, watch)| watch))
     }
 
-    /// It prefers a feed that it has: only there are all watches at one revision.
+    /// Prefers a feed that the stream uses already: only there are all watches at one revision.
     pub(super) fn subscribe(
         &mut self,
         hub: &FeedPool,
@@ -74,7 +74,7 @@ impl StreamFeeds {
         }
     }
 
-    /// Asks about its own subscriptions on each feed, unless an answer is under way there.
+    /// Requests the progress of the stream's subscriptions on each feed that has no such request.
     pub(super) fn request_progress(&mut self) {
         for used in self.all.values_mut().filter(|it| it.inquiry.is_none()) {
             let mut progress = Progress::new();

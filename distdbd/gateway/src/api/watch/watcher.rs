@@ -117,7 +117,7 @@ impl Watcher {
         }
     }
 
-    /// It has no further changes up to this revision.
+    /// Notes that the watch has no further changes up to this revision.
     pub(super) fn advance(&mut self, revision: u64) {
         self.request.from = self.request.from.max(Some(revision + 1));
     }
