@@ -1,15 +1,22 @@
-//! `--agent`: a daemon that offers the control socket, but stores no data.
+//! `--agent`: a daemon that offers the control socket, but stores no data. This module has both
+//! ends of its link.
 //!
-//! [`uplink`] keeps a link to one member, and [`clients`] hands each connection over to it. The
-//! member serves them with the permissions of the agent's role ([`crate::peers::agents`]). When the
-//! link ends, so do the connections, and each client retries what is safe to retry.
+//! In the agent, [`uplink`] keeps a link to one member, and [`clients`] hands each connection over
+//! to it. The member serves them with the permissions of the agent's role ([`member_side`]). When
+//! the link ends, so do the connections, and each client retries what is safe to retry.
 //!
 //! *Not done*: agents don't return to a member that has restarted, so the load may be uneven.
 
 mod clients;
-mod reports;
-mod search;
+pub(crate) mod handshake;
+mod link_state;
+mod member_search;
+pub(crate) mod member_side;
+mod stream;
+mod tunnel;
 mod uplink;
+#[cfg(test)]
+mod wire_tests;
 
 use std::env;
 use std::os::unix::process::CommandExt;
@@ -25,17 +32,17 @@ use distdb_process::server::EndSignals;
 use tokio::sync::watch;
 
 use crate::agent::clients::Clients;
-use crate::agent::reports::State;
+use crate::agent::handshake::{Applicant, Enrolled};
+use crate::agent::link_state::State;
 use crate::agent::uplink::Uplink;
 use crate::args::{Args, switch};
+use crate::control::metrics_port;
 use crate::control::socket::{self, Access, Socket};
-use crate::descriptors::Descriptors;
 use crate::directories::{self, SocketDir};
-use crate::disk::enrolment::{self, AgentDir};
-use crate::peers::agents::handshake::{Applicant, Enrolled};
-use crate::peers::join::Seeds;
-use crate::process::{Failure, Supervisor};
-use crate::{listen_for_scrapes, start, watchdog};
+use crate::disk::agent_dir::{self, AgentDir};
+use crate::join::seeds::{self, Seeds};
+use crate::process::descriptors::Descriptors;
+use crate::process::{Failure, Supervisor, watchdog};
 
 /// How often the socket's file is checked.
 const CHORES_INTERVAL: Duration = Duration::from_secs(5);
@@ -78,7 +85,7 @@ pub(crate) fn run(
         let signals = EndSignals::listen().context("can't handle signals");
         let mut signals = signals.map_err(Failure::Broken)?;
         let socket_dir = SocketDir::open(socket_dir.to_owned()).map_err(Failure::at_start)?;
-        let port = listen_for_scrapes(args).await.map_err(Failure::at_start)?;
+        let port = metrics_port::listen(args.metrics).await.map_err(Failure::at_start)?;
         let (socket, listener) = Socket::bind(socket_dir, access).map_err(Failure::at_start)?;
         let (uplink, state) =
             Uplink::new(applicant, seeds.addresses, directory, args.election_timeout);
@@ -111,8 +118,8 @@ fn read(args: &Args, data_dir: &Path) -> anyhow::Result<(Seeds, Option<Enrolled>
         "the cluster's secret admits members, so keep it off agents; replace --secret-file with \
          a token from distdbctl member invite --agent ROLE"
     );
-    let Some(enrolled) = enrolment::read::<Enrolled>(data_dir)? else {
-        let seeds = start::read_seeds(args)?;
+    let Some(enrolled) = agent_dir::read::<Enrolled>(data_dir)? else {
+        let seeds = seeds::read_seeds(args)?;
         ensure!(
             seeds.token.is_some(),
             "a new agent needs --join TOKEN; get one with distdbctl member invite --agent ROLE"
@@ -121,7 +128,7 @@ fn read(args: &Args, data_dir: &Path) -> anyhow::Result<(Seeds, Option<Enrolled>
     };
     let (shown, name) = (data_dir.display(), &enrolled.name);
     ensure!(*name == args.node, "{shown} belongs to the agent {name}; use --node {name}");
-    let seeds = start::read_seeds(args).inspect_err(|error| tracing::warn!("ignored: {error:#}"));
+    let seeds = seeds::read_seeds(args).inspect_err(|error| tracing::warn!("ignored: {error:#}"));
     Ok((seeds.unwrap_or_default(), Some(enrolled)))
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod address;
 pub(crate) mod defaults;
+mod history_size;
 
 use std::collections::BTreeSet;
 use std::env;
@@ -380,7 +381,7 @@ impl Args {
         Keeping {
             age: self.history_age.unwrap_or(Keeping::AGE_BY_VERSION),
             events: self.history_events,
-            bytes: self.history_size.unwrap_or_else(crate::memory::history_bytes),
+            bytes: self.history_size.unwrap_or_else(crate::args::history_size::history_bytes),
             quota_bytes: Some(self.quota),
             ..Keeping::default()
         }

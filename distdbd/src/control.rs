@@ -2,22 +2,19 @@
 //!
 //! ```text
 //!  listener ──▶ connection.rs: reader ── lines ──▶ ClientInput ──▶ driver
-//!                   outlet.rs: socket ◀── Lines ◀──────────────────── Clients
+//!             reply_writer.rs: socket ◀── Lines ◀──────────────────── Clients
 //! ```
 
-pub(crate) mod budget;
+pub(crate) mod agent_clients;
 pub(crate) mod clients;
 pub(crate) mod connection;
-mod crowd;
-mod flow;
-pub(crate) mod incoming;
-mod length;
-mod outlet;
-pub(crate) mod relayed;
-pub(crate) mod scrapes;
-mod share;
+pub(crate) mod limits;
+pub(crate) mod metrics_port;
+mod reply_size;
+mod reply_writer;
+pub(crate) mod request_buffer;
 pub(crate) mod socket;
-pub(crate) mod users;
+mod user_lookup;
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -34,11 +31,11 @@ use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::TaskTracker;
 
-use crate::control::budget::{Budget, Taken};
 use crate::control::clients::Client;
-use crate::control::flow::Flow;
+use crate::control::limits::flow_control::Flow;
+use crate::control::limits::memory_budget::{Budget, Taken};
 use crate::control::socket::Listener;
-use crate::control::users::Peer;
+use crate::control::user_lookup::Peer;
 
 /// The most requests that wait for the driver. While there are so many, connections are not read.
 pub(crate) const INPUTS_MAX: usize = 1_024;

@@ -3,27 +3,21 @@
 //! A failed sync is never retried: the kernel may have dropped the data, and would report success
 //! the next time. The process exits, and its next start reads what is really there.
 
-mod ballast;
-mod copied;
-mod direct;
-pub(crate) mod enrolment;
-pub(crate) mod former;
-pub(crate) mod in_place;
+pub(crate) mod agent_dir;
+pub(crate) mod integrity;
 pub(crate) mod keyring;
-pub(crate) mod lengths;
+pub(crate) mod log_writer;
 mod nocow;
+pub(crate) mod nocow_conversion;
 mod open_file;
-mod pace;
-pub(crate) mod queued;
-mod read_back;
-pub(crate) mod snapshot;
-mod spare;
-pub(crate) mod temporary;
+pub(crate) mod read_only;
+mod segments;
+pub(crate) mod snapshot_file;
+pub(crate) mod snapshot_writer;
+mod temp_file;
 #[cfg(test)]
 mod tests;
-pub(crate) mod twin_mark;
-pub(crate) mod untouched;
-pub(crate) mod writer;
+pub(crate) mod write_queue;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
@@ -39,10 +33,12 @@ use nix::errno::Errno;
 use nix::sys::statvfs::statvfs;
 
 use crate::directories;
-use crate::disk::lengths::{Length, Lengths};
+use crate::disk::integrity::read_back::ReadBack;
+use crate::disk::integrity::truncation::{Length, Lengths};
+use crate::disk::integrity::{copy_detection, old_format};
 use crate::disk::open_file::OpenFile;
-use crate::disk::read_back::ReadBack;
-use crate::disk::temporary::Temporary;
+use crate::disk::segments::preallocation;
+use crate::disk::temp_file::Temporary;
 use crate::process::Failure;
 
 /// A node's data directory. This process holds its lock as long as this exists.
@@ -63,9 +59,9 @@ impl DataDir {
     /// Opens and locks the directory. It is not changed if it is in use, or is a copy; `is_moved`
     /// says that the copy has replaced the original.
     pub(crate) fn open(path: PathBuf, sync: bool, is_moved: bool) -> Result<Self, Failure> {
-        former::check(&path)?;
+        old_format::check(&path)?;
         let mut lock = directories::take(&path, 0o700).map_err(Failure::at_start)?;
-        copied::check(&path, &mut lock, is_moved)?;
+        copy_detection::check(&path, &mut lock, is_moved)?;
         if sync {
             // A process that died may have left directory entries that are not synced.
             let synced = File::open(&path).and_then(|directory| directory.sync_all());
@@ -163,7 +159,7 @@ impl Disk for DataDir {
 
     fn create(&mut self, file: &str, bytes: u64) -> io::Result<()> {
         self.forget(file);
-        spare::create(&self.path, file, bytes, self.sync)
+        preallocation::create(&self.path, file, bytes, self.sync)
     }
 
     fn prepare(&mut self, file: &str, bytes: u64) -> io::Result<bool> {
@@ -225,13 +221,13 @@ pub(crate) fn space(path: &Path) -> io::Result<(u64, u64)> {
 
 /// Checks that the node could open this data directory, without locking or changing it.
 pub(crate) fn check(path: &Path, name: &NodeName, is_moved: bool) -> Result<(), Failure> {
-    former::check(path)?;
+    old_format::check(path)?;
     directories::check_takeable(path).map_err(Failure::Configuration)?;
     let lock = path.join(directories::LOCK);
     if lock.exists() {
         let opened = OpenOptions::new().read(true).write(true).open(&lock);
         let opened = opened.with_context(|| format!("can't open {}", lock.display()));
-        copied::needed_mark(path, &mut opened.map_err(Failure::Configuration)?, is_moved)?;
+        copy_detection::needed_mark(path, &mut opened.map_err(Failure::Configuration)?, is_moved)?;
     }
     let record = match fs::read(path.join(RECORD)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

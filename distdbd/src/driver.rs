@@ -3,23 +3,16 @@
 //! log writer. The end of their sync is an input, and the records of all inputs until then share
 //! the next one.
 
-mod alarm;
-mod audit;
-pub(crate) mod backups;
-pub(crate) mod chores;
-mod delivery;
-mod ending;
-mod explaining;
-mod findings;
-mod forming;
-mod guesses;
-mod holding;
-mod inviting;
-mod loss;
+mod backpressure;
+mod diagnostics;
+mod effects;
+pub(crate) mod housekeeping;
 mod metrics;
-pub(crate) mod report;
-mod requests;
-mod waiting;
+pub(crate) mod requests;
+mod self_fencing;
+mod shutdown;
+mod timer;
+mod wakeup;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -39,23 +32,23 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
+use crate::agent::member_side::Registry;
 use crate::control::ClientInput;
 use crate::control::clients::Clients;
 use crate::control::socket::Socket;
 use crate::disk::keyring::Keyring;
-use crate::disk::queued::QueuedDisk;
-use crate::disk::writer::Synced;
-use crate::driver::backups::Backups;
-use crate::driver::explaining::Explaining;
-use crate::driver::waiting::{Waiting, Wake};
-use crate::event_sink::EventSink;
+use crate::disk::log_writer::Synced;
+use crate::disk::snapshot_writer::{Snapshotter, Written};
+use crate::disk::write_queue::QueuedDisk;
+use crate::driver::requests::backup::Backups;
+use crate::driver::requests::explain::Explaining;
+use crate::driver::requests::{invite, login_throttle};
+use crate::driver::wakeup::{Waiting, Wake};
 use crate::fault::Faults;
-use crate::peers::agents::Registry;
-use crate::peers::forming::seeker::InitRequest;
+use crate::join::discovery::InitRequest;
+use crate::observe::event_sink::EventSink;
 use crate::peers::{Newcomer, PeerInput, Peers, View};
-use crate::process::Supervisor;
-use crate::snapshotter::{Snapshotter, Written};
-use crate::watchdog;
+use crate::process::{Supervisor, watchdog};
 
 /// The most inputs of one commit: enough to share its costs, but not so many that clients wait
 /// long.
@@ -85,8 +78,8 @@ pub(crate) struct Driver {
     pub(crate) keyring: Keyring,
     /// When a full disk was last checked; `None` if it was not full.
     pub(crate) full_since: Option<Instant>,
-    pub(crate) chores: chores::Chores,
-    pub(crate) loss: loss::Loss,
+    pub(crate) chores: housekeeping::Chores,
+    pub(crate) loss: self_fencing::Loss,
     pub(crate) snapshotter: Snapshotter,
     pub(crate) written: mpsc::Receiver<Written>,
     /// The core's long work, each part on a thread.
@@ -99,13 +92,13 @@ pub(crate) struct Driver {
     pub(crate) spare_answers: Vec<(RequestId, Answer)>,
     pub(crate) backups: Backups,
     pub(crate) explaining: Explaining,
-    pub(crate) guesses: guesses::Guesses,
+    pub(crate) guesses: login_throttle::Guesses,
     /// The last connection whose watches were sent missing changes.
     pub(crate) fed: u64,
     /// A user or a full batch has had a turn, so the sockets are read before the next round.
     pub(crate) must_yield: bool,
     pub(crate) client_inputs: mpsc::Receiver<ClientInput>,
-    pub(crate) held: holding::Held,
+    pub(crate) held: backpressure::Held,
     /// Its other end, for answers that are made beside the loop.
     pub(crate) answers: mpsc::Sender<ClientInput>,
     pub(crate) peers: Peers,
@@ -129,7 +122,7 @@ pub(crate) struct Driver {
     /// The flags, for bug reports.
     pub(crate) settings: Vec<String>,
     /// `None` until the shutdown begins.
-    pub(crate) ending: Option<ending::Ending>,
+    pub(crate) ending: Option<shutdown::Ending>,
 }
 
 impl Driver {
@@ -347,7 +340,7 @@ impl Driver {
                     self.tell_wall(effects);
                 }
                 self.must_yield |= taken.time_slice.is_some();
-                let secret = inviting::draw_secret(&mut call);
+                let secret = invite::draw_secret(&mut call);
                 if self.clients.expect(id, &call, taken) {
                     self.secrets.extend(secret.map(|secret| (id, secret)));
                     self.on_request(id, *call, effects);

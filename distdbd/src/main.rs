@@ -1,18 +1,26 @@
 //! The daemon of distdb: it connects the core in `common` to sockets, a clock, a disk and
 //! signals.
 //!
-//! - [`driver`] is the event loop around the core. Everything else sends it inputs through bounded
-//!   channels, and carries out the results.
-//! - [`control`] is the Unix socket for clients, [`peers`] the TCP port and the links.
-//! - [`tls`] encrypts the links and authenticates their ends; [`proof`] verifies invitations.
-//! - [`start`] decides between resuming, bootstrapping and joining; [`restore`] bootstraps from a
-//!   backup, and [`recover`] continues without the majority; [`preflight`] only checks whether a
-//!   start would work.
-//! - [`agent`] is a daemon without a core, which relays its clients to a member.
-//! - [`disk`] has the files of a node, [`snapshotter`] writes snapshots in the background, and
-//!   [`directories`] finds the directories.
-//! - [`process`] and [`watchdog`] deal with systemd and shells, [`event_sink`] and [`logging`] with
-//!   logs and traces, [`meter`] with metrics, and [`fault`] with failures for tests.
+//! [`driver`] is the event loop around the core. Everything else sends it inputs through bounded
+//! channels, and carries out the results.
+//!
+//! # The modules, from the top down
+//!
+//! Each imports only from those below it; a test compares this table with the code.
+//!
+//! ```text
+//! driver: the event loop around the core
+//! connect, startup: accepts and dials other nodes; opens, restores or recovers a node's data
+//! agent: both ends of an agent's link; an agent has no core, and relays its clients to a member
+//! join: secrets, tokens, init, and the node's own address
+//! control, peers: the Unix socket for clients, with their limits; the links between members
+//! disk, observe: the data directory; logs, traces and the timing of requests
+//! directories: finds and locks the directories of a node
+//! args: the command line
+//! fault, process, tls: failures for tests; exit codes, systemd and descriptors; encryption
+//! ```
+//!
+//! # Threads
 //!
 //! The core and all request handling run on one thread. Switching threads would cost as much as a
 //! request itself, and a panic in the core ends the whole process rather than leaving it half
@@ -21,28 +29,18 @@
 
 mod agent;
 mod args;
+mod connect;
 mod control;
-mod descriptors;
 mod directories;
 mod disk;
 mod driver;
-mod event_sink;
 mod fault;
-mod memory;
-mod meter;
-mod own_address;
+mod join;
+mod observe;
 mod peers;
-mod preflight;
 mod process;
-mod proof;
-mod recorder;
-mod recover;
-mod restore;
-mod snapshotter;
-mod start;
+mod startup;
 mod tls;
-mod trace;
-mod watchdog;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{self, AssertUnwindSafe};
@@ -52,11 +50,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
 use clap::CommandFactory;
-use common::config::{Config, Profile};
-use common::node::files::{Scanned, Storage};
-use common::node::{Identity, Node, ReplayError};
-use common::sizes::LOG_KEPT_BYTES;
-use common::storage::Disk;
+use common::node::{Identity, Node};
 use distdb_process::logging;
 use distdb_process::server::{self, EndSignals};
 use tokio::net::TcpListener;
@@ -64,32 +58,34 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
+use crate::agent::member_side::Host;
 use crate::args::{Args, Fsync, Settings};
+use crate::connect::accept;
+use crate::connect::dial::Dialler;
+use crate::connect::rebind::Rebinder;
+use crate::control::agent_clients::Relayed;
 use crate::control::clients::Clients;
-use crate::control::relayed::Relayed;
+use crate::control::limits::memory_budget::Budget;
 use crate::control::socket::{self, Access, Listener, Socket};
-use crate::control::{ClientInput, Control};
-use crate::descriptors::Descriptors;
+use crate::control::{ClientInput, Control, metrics_port};
 use crate::directories::SocketDir;
-use crate::disk::keyring::Keyring;
-use crate::disk::queued::QueuedDisk;
+use crate::disk::snapshot_writer::{Files, Snapshotter};
+use crate::disk::write_queue::QueuedDisk;
 use crate::driver::Driver;
-use crate::driver::backups::Backups;
-use crate::driver::chores::Chores;
-use crate::driver::report;
-use crate::event_sink::EventSink;
+use crate::driver::housekeeping::Chores;
+use crate::driver::requests::backup::Backups;
+use crate::driver::requests::bug_report;
 use crate::fault::Faults;
-use crate::meter::Meter;
-use crate::peers::accept::rebind::Rebinder;
-use crate::peers::agents::Host;
-use crate::peers::dial::Dialler;
-use crate::peers::forming::{Formation, seeker};
-use crate::peers::join::Seeds;
-use crate::peers::{Peers, Shared, View, accept, address};
+use crate::join::seeds::{self, Seeds};
+use crate::join::{discovery, own_address};
+use crate::observe::event_sink::EventSink;
+use crate::observe::request_metrics::Meter;
+use crate::peers::formation::Formation;
+use crate::peers::{Peers, Shared, View, address};
+use crate::process::descriptors::Descriptors;
 use crate::process::{Failure, Supervisor};
-use crate::recover::Recover;
-use crate::snapshotter::{Files, Snapshotter};
-use crate::start::Start;
+use crate::startup::recover::Recover;
+use crate::startup::{Start, check_config, restore};
 
 /// Returns memory to the system after clients have disconnected.
 #[global_allocator]
@@ -145,7 +141,7 @@ fn conclude<A>(
         }
     };
     let args = args_of(&asked);
-    logging::start_with_copy(args.log, args.log_level, || report::LogEnd);
+    logging::start_with_copy(args.log, args.log_level, || bug_report::LogEnd);
     // They concern what was just typed, so no log level hides them.
     match tracing::enabled!(tracing::Level::WARN) {
         true => doubts.iter().for_each(|doubt| tracing::warn!("{doubt}")),
@@ -183,9 +179,9 @@ fn run(args: &Args) -> Result<(), Failure> {
     if args.agent {
         return agent::run(args, &data_dir, (&socket_dir, access), descriptors);
     }
-    let seeds = start::seeds(args, &data_dir).map_err(Failure::Configuration)?;
+    let seeds = seeds::for_member(args, &data_dir).map_err(Failure::Configuration)?;
     if args.check_config {
-        return preflight::check(args, &data_dir, (&socket_path, &access), &seeds);
+        return check_config::check(args, &data_dir, (&socket_path, &access), &seeds);
     }
     let start = restore::open(args, &data_dir, &seeds)?;
     if args.restore_only {
@@ -201,7 +197,7 @@ fn run(args: &Args) -> Result<(), Failure> {
         let socket_dir = SocketDir::open(socket_dir).map_err(Failure::at_start)?;
         let peer_port = PeerPort::open(args, start.found.identity.as_ref(), &socket_dir.path).await;
         let peer_port = peer_port.map_err(Failure::at_start)?;
-        let scrapes = listen_for_scrapes(args).await.map_err(Failure::at_start)?;
+        let scrapes = metrics_port::listen(args.metrics).await.map_err(Failure::at_start)?;
         // The control socket comes last, so that a client that finds it gets answers.
         let socket = Socket::bind(socket_dir, access).map_err(Failure::at_start)?;
         serve(args, start, seeds, peer_port, scrapes, socket, descriptors).await
@@ -255,70 +251,6 @@ async fn bind_again(args: &Args, identity: Option<&Identity>) -> Option<TcpListe
     address::bind(&format!("{host}:{port}")).await.ok()
 }
 
-async fn listen_for_scrapes(args: &Args) -> anyhow::Result<Option<TcpListener>> {
-    let Some(address) = args.metrics else { return Ok(None) };
-    let listener = TcpListener::bind(address).await;
-    let listener = listener.with_context(|| format!("can't serve metrics on {address}"))?;
-    tracing::info!(address = %listener.local_addr()?, "serving metrics");
-    if !address.ip().is_loopback() {
-        tracing::warn!(
-            "anyone who can reach {address} can read the metrics; they contain no keys or values"
-        );
-    }
-    Ok(Some(listener))
-}
-
-/// The node's core, as it was found on a disk of this size.
-fn core(
-    args: &Args,
-    found: Scanned,
-    storage: &Storage<impl Disk>,
-    keyring: &Keyring,
-    disk_bytes: u64,
-    address: String,
-) -> Result<Node, Failure> {
-    let known = found.identity.as_ref().map(|identity| identity.broadcast.node);
-    let keeping = args.keeping().on(disk_bytes);
-    let log_kept_bytes = usize::try_from(keeping.log_bytes)
-        .map_or(LOG_KEPT_BYTES, |bytes| bytes.min(LOG_KEPT_BYTES));
-    let config = Config {
-        node: known.unwrap_or(keyring.first_id()),
-        key: keyring.used.public,
-        name: args.node.clone(),
-        address,
-        heartbeat_interval: args.heartbeat_interval,
-        election_timeout: args.election_timeout,
-        mode: args.mode.into(),
-        seating: args.seating(),
-        snapshot_every: args.snapshot_every,
-        log_kept_bytes,
-        causal_log_bytes: log_kept_bytes,
-        keeping,
-        seed: rand::random(),
-        is_traced: args.trace.is_some(),
-    };
-    let mut node = Node::replay(config, found, storage).map_err(|error| {
-        let is_unread = matches!(error, ReplayError::Storage(_));
-        let what =
-            if is_unread { "can't read the log" } else { "the data directory is inconsistent" };
-        Failure::Broken(anyhow!(error).context(what))
-    })?;
-    if let Some(raft) = node.raft().filter(|raft| raft.is_outdated()) {
-        let version = raft.version();
-        return Err(Failure::Configuration(anyhow!(
-            "the cluster was upgraded to version {version}, and can't be downgraded; install the \
-             newer distdbd"
-        )));
-    }
-    node.delegate_replies();
-    let policy = args.policy();
-    if node.cluster().is_some() && node.raft().is_none() && policy.profile != Profile::default() {
-        tracing::warn!("--zone and --forget-after have no effect in a broadcast cluster");
-    }
-    node.set_policy(policy);
-    Ok(node.replacing_after(args.replace_after))
-}
-
 async fn serve(
     args: &Args,
     Start { storage, found, keyring }: Start,
@@ -330,7 +262,7 @@ async fn serve(
 ) -> Result<(), Failure> {
     let signals = EndSignals::listen().context("can't handle signals").map_err(Failure::Broken)?;
     let disk_bytes = storage.disk().total_bytes();
-    let mut node = core(args, found, &storage, &keyring, disk_bytes, peer_port.address)?;
+    let mut node = startup::core(args, found, &storage, &keyring, disk_bytes, peer_port.address)?;
     let event_sink = open_event_sink(args, &mut node)?;
     let faults = Faults::new(args.enable_faults);
     let (view, view_receiver) = watch::channel(View::of(&node, &keyring.used));
@@ -338,13 +270,13 @@ async fn serve(
     let queued = storage.through(QueuedDisk::start).context("can't start the log writer");
     let (storage, synced) = queued.map_err(Failure::Broken)?;
     let (snapshotter, written) = Snapshotter::start(files.clone());
-    let formation = Formation::new(seeds.secret.as_ref(), args.initial_members.clone());
+    let formation = Formation::new(seeds.verifier(), args.initial_members.clone());
     let (shared, peer_inputs, dial_events) =
         Shared::new(view_receiver, faults.clone(), files, descriptors.probes, formation);
-    let seeker = seeker::start(&seeds, &shared);
+    let seeker = discovery::start(&seeds, &shared);
     let dialler = Dialler::new(shared.clone(), seeds, dial_events);
     let (inputs, client_inputs) = mpsc::channel(control::INPUTS_MAX);
-    tokio::spawn(control::scrapes::serve(scrapes, inputs.downgrade(), descriptors.scrapes));
+    tokio::spawn(metrics_port::serve(scrapes, inputs.downgrade(), descriptors.scrapes));
     let (clients, relayed) = serve_clients(args, listener, &inputs, descriptors.clients);
     let (host, registry) = Host::new(relayed.clone(), shared.clone());
     tokio::spawn(accept::accept(peer_port.listening, host, descriptors));
@@ -384,7 +316,7 @@ async fn serve(
         client_writers: relayed.writers,
         supervisor: Supervisor::default(),
         event_sink,
-        settings: report::settings(args),
+        settings: bug_report::settings(args),
         ending: None,
     };
     drive(driver, dialler, signals).await
@@ -407,7 +339,7 @@ fn serve_clients(
     clients_max: usize,
 ) -> (Clients, Relayed) {
     let writers = TaskTracker::new();
-    let budget = control::budget::Budget::with_user_limit(clients_max, args.user_limit);
+    let budget = Budget::with_user_limit(clients_max, args.user_limit);
     let budget = Arc::new(budget);
     let control = Control {
         listener,

@@ -1,34 +1,24 @@
-//! The links to peers.
+//! The links to peers. [`crate::connect`] opens their connections, and [`link`] runs them.
 //!
 //! ```text
-//!  dial.rs ──┐ handshake.rs                 ┌─▶ incoming.rs ──▶ PeerInput ──▶ driver
-//!            ├──────────────▶ link.rs (TLS) ┤
-//!  accept.rs ┘                              └─◀ outgoing.rs ◀── backlog.rs ◀── Peers::send
+//!                                  ┌─▶ frame_decoder.rs ──▶ PeerInput ──▶ driver
+//!  handshake.rs ──▶ link.rs (TLS) ─┤
+//!                                  └─◀ sender.rs ◀── backlog.rs ◀── Peers::send
 //! ```
 //!
-//! [`forming`], [`join`], [`verify`], [`report`], [`survey`] and [`snapshot`] use separate
-//! connections.
+//! [`remote_report`], [`member_survey`] and [`snapshot_transfer`] use separate connections.
 
-pub(crate) mod accept;
 pub(crate) mod address;
-pub(crate) mod agents;
-mod arrival;
-pub(crate) mod backlog;
-mod busy;
-pub(crate) mod dial;
-pub(crate) mod forming;
-mod handshake;
-mod incoming;
-pub(crate) mod join;
+pub(crate) mod dial_event;
+pub(crate) mod foreign_cluster;
+pub(crate) mod formation;
+pub(crate) mod handshake;
 pub(crate) mod link;
-mod outgoing;
-pub(crate) mod pulse;
-pub(crate) mod report;
-pub(crate) mod snapshot;
-mod strangers;
-pub(crate) mod survey;
-mod twin;
-pub(crate) mod verify;
+pub(crate) mod member_survey;
+pub(crate) mod remote_report;
+pub(crate) mod snapshot_transfer;
+pub(crate) mod twin_detection;
+mod unknown_nodes;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -57,18 +47,18 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::disk::lengths::Length;
-use crate::disk::twin_mark;
+use crate::disk::integrity::truncation::Length;
+use crate::disk::integrity::twin_mark;
+use crate::disk::snapshot_writer::Files;
 use crate::fault::Faults;
-use crate::peers::backlog::Lane;
-use crate::peers::dial::DialEvent;
-use crate::peers::forming::Formation;
+use crate::peers::dial_event::DialEvent;
+use crate::peers::formation::Formation;
+use crate::peers::link::backlog::Lane;
+use crate::peers::link::round_trip::Timing;
 use crate::peers::link::{Encoded, Link};
-use crate::peers::pulse::Timing;
-use crate::peers::strangers::Strangers;
-use crate::peers::survey::Surveyed;
-use crate::peers::twin::Verdict;
-use crate::snapshotter::Files;
+use crate::peers::member_survey::Surveyed;
+use crate::peers::twin_detection::Verdict;
+use crate::peers::unknown_nodes::Strangers;
 use crate::tls::NodeKey;
 
 /// The serial of inputs that come from another connection of a peer. They count for its current
@@ -172,11 +162,11 @@ pub(crate) struct View {
     /// What other nodes are to this one. Strangers are not in it.
     pub(crate) relations: Arc<BTreeMap<NodeId, Relation>>,
     pub(crate) leader: Option<NodeId>,
-    generation: Option<Generation>,
-    key: NodeKey,
-    invitations: Invitations,
+    pub(crate) generation: Option<Generation>,
+    pub(crate) key: NodeKey,
+    pub(crate) invitations: Invitations,
     /// Whether it is still joining.
-    is_new: bool,
+    pub(crate) is_new: bool,
 }
 
 /// What these tasks need to know of another member.
@@ -220,26 +210,26 @@ impl View {
     }
 
     /// What this node says first.
-    fn greeting(&self) -> Greeting {
+    pub(crate) fn greeting(&self) -> Greeting {
         let mut greeting = Greeting::of(self.hello.clone());
         greeting.generation = self.generation;
-        greeting.process = Some(*twin::PROCESS);
+        greeting.process = Some(*twin_detection::PROCESS);
         greeting
     }
 
     /// Whether this is the address of a connected member, or of this one.
-    fn is_linked_at(&self, address: &str) -> bool {
+    pub(crate) fn is_linked_at(&self, address: &str) -> bool {
         self.hello.cluster.is_some() && self.hello.address == address
             || self.members.values().any(|it| it.linked_at.as_deref() == Some(address))
     }
 
     /// Whether `node` is a member, and this is its key.
-    fn knows(&self, node: NodeId, key: PublicKey) -> bool {
+    pub(crate) fn knows(&self, node: NodeId, key: PublicKey) -> bool {
         self.relations.get(&node).is_some_and(|relation| relation.has_key(key))
     }
 
     /// Whether the node with the hello `theirs` would be accepted if only it were known.
-    fn is_unheard_of(&self, theirs: &Hello) -> bool {
+    pub(crate) fn is_unheard_of(&self, theirs: &Hello) -> bool {
         !self.relations.contains_key(&theirs.node)
             && self.hello.check(theirs, Relation::Member(theirs.keys)).is_ok()
     }
@@ -256,7 +246,7 @@ impl View {
 }
 
 /// The member that the sender of a hello claims to be.
-fn member_of(hello: &Hello) -> Member {
+pub(crate) fn member_of(hello: &Hello) -> Member {
     let Hello { node: id, name, address, epoch, keys, .. } = hello.clone();
     Member { id, name, address, epoch, keys }
 }
@@ -276,7 +266,7 @@ impl Troubles {
         self.lock().remove(&member);
     }
 
-    fn retain(&self, is_member: impl Fn(&NodeId) -> bool) {
+    pub(crate) fn retain(&self, is_member: impl Fn(&NodeId) -> bool) {
         self.lock().retain(|node, _| is_member(node));
     }
 
@@ -292,7 +282,7 @@ impl Troubles {
 /// State that all tasks of links share.
 #[derive(Debug, Clone)]
 pub(crate) struct Shared {
-    view: watch::Receiver<View>,
+    pub(crate) view: watch::Receiver<View>,
     /// The node's Lamport clock, as last set by the driver.
     clock: Arc<AtomicU64>,
     pub(crate) inputs: mpsc::Sender<PeerInput>,
@@ -309,13 +299,13 @@ pub(crate) struct Shared {
     /// Cancelled if this node has a twin. It then makes no links.
     pub(crate) excluded: CancellationToken,
     /// Held while a member is asked to let this node join.
-    joining: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) joining: Arc<tokio::sync::Mutex<()>>,
     /// A permit to receive one snapshot at a time.
     pub(crate) receiving: Arc<Semaphore>,
     /// Whether the last of these did not fit on the disk.
     pub(crate) lacks_space: Arc<AtomicBool>,
     /// Permits for checking the addresses of joining nodes.
-    probes: Arc<Semaphore>,
+    pub(crate) probes: Arc<Semaphore>,
     /// Permits for long frames.
     pub(crate) long_frames: Arc<Semaphore>,
     /// Notified when the backlog of a link has shrunk.
@@ -351,7 +341,7 @@ impl Shared {
             files,
             excluded,
             joining: Arc::default(),
-            receiving: snapshot::receiving(),
+            receiving: snapshot_transfer::receiving(),
             lacks_space: Arc::default(),
             probes: Arc::new(Semaphore::new(probes_max)),
             long_frames: Arc::new(Semaphore::new(LONG_FRAMES_MAX)),
@@ -368,7 +358,7 @@ impl Shared {
         view
     }
 
-    fn key(&self) -> NodeKey {
+    pub(crate) fn key(&self) -> NodeKey {
         self.view.borrow().key.clone()
     }
 

@@ -1,5 +1,8 @@
 //! How the process interacts with its environment: exit codes and systemd.
 
+pub(crate) mod descriptors;
+pub(crate) mod watchdog;
+
 use std::io::{self, ErrorKind};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};

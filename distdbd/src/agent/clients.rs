@@ -15,11 +15,11 @@ use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::agent::reports::{Client, State};
+use crate::agent::link_state::{Client, State};
 use crate::args::Args;
-use crate::control::budget::Budget;
 use crate::control::connection::parse;
-use crate::control::incoming::first_message;
+use crate::control::limits::memory_budget::Budget;
+use crate::control::request_buffer::first_message;
 use crate::control::socket::{Listener, hangup};
 use crate::control::{ACCEPT_PAUSE, too_many};
 

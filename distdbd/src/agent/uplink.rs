@@ -14,11 +14,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::agent::reports::{Client, State};
-use crate::agent::search::{Link, Refusals, search};
-use crate::disk::enrolment::AgentDir;
-use crate::peers::agents::handshake::{Applicant, Enrolled, Welcome};
-use crate::peers::agents::tunnel::{BEAT_INTERVAL, Notice};
+use crate::agent::handshake::{Applicant, Enrolled, Welcome};
+use crate::agent::link_state::{Client, State};
+use crate::agent::member_search::{Link, Refusals, search};
+use crate::agent::tunnel::{BEAT_INTERVAL, Notice};
+use crate::disk::agent_dir::AgentDir;
 use crate::process::Failure;
 
 /// The pause between searches grows with the outage, since a whole fleet searches together.

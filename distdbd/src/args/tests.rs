@@ -1,7 +1,7 @@
 use clap::CommandFactory;
 
 use super::*;
-use crate::descriptors;
+use crate::process::descriptors;
 
 #[test]
 fn the_command_line_is_sound() {

@@ -20,12 +20,12 @@ use common::protocol::{Answer, RequestId};
 use rustc_hash::FxHashMap;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::control::budget::{Budget, Taken};
-use crate::control::crowd::WINDOW_TIME_MAX;
-use crate::control::flow::Flow;
-use crate::control::length::{SHORT_BYTES_MAX, bytes_of_line, bytes_of_reply};
-use crate::control::outlet::{Lines, Outgoing, Outlet, QUEUE_BYTES};
-use crate::meter::{Meter, Stopwatch};
+use crate::control::limits::fair_scheduler::WINDOW_TIME_MAX;
+use crate::control::limits::flow_control::Flow;
+use crate::control::limits::memory_budget::{Budget, Taken};
+use crate::control::reply_size::{SHORT_BYTES_MAX, bytes_of_line, bytes_of_reply};
+use crate::control::reply_writer::{Lines, Outgoing, Outlet, QUEUE_BYTES};
+use crate::observe::request_metrics::{Meter, Stopwatch};
 
 /// The most unread lines for each watch of a connection. A client with more is too slow, and its
 /// watch ends.

@@ -21,15 +21,15 @@ use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 
 use crate::control::ClientInput;
-use crate::control::budget::{REQUEST_BYTES, Taken, unless_wanted};
 use crate::control::clients::Client;
-use crate::control::crowd::Cost;
-use crate::control::flow::Flow;
-use crate::control::incoming::{Incoming, first_message};
-use crate::control::outlet::Outlet;
-use crate::control::share::Permit;
+use crate::control::limits::fair_scheduler::Cost;
+use crate::control::limits::flow_control::Flow;
+use crate::control::limits::memory_budget::{REQUEST_BYTES, Taken, unless_wanted};
+use crate::control::limits::user_share::Permit;
+use crate::control::reply_writer::Outlet;
+use crate::control::request_buffer::{Incoming, first_message};
 use crate::control::socket::{HANGUP_POLL, hangup};
-use crate::control::users::Peer;
+use crate::control::user_lookup::Peer;
 
 /// How long a request without a timeout waits for space.
 const ADMISSION_TIME_MAX: Duration = Duration::from_secs(5);

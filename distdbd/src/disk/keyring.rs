@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow};
 use common::identity::{Keys, NodeId, PublicKey};
 
-use crate::disk::temporary::Temporary;
+use crate::disk::temp_file::Temporary;
 use crate::process::Failure;
 use crate::tls::NodeKey;
 

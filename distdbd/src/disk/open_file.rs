@@ -5,9 +5,9 @@ use std::io::{self, Seek};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
-use crate::disk::direct::Direct;
-use crate::disk::lengths::Length;
+use crate::disk::integrity::truncation::Length;
 use crate::disk::nocow::SEGMENT_PREFIX;
+use crate::disk::segments::direct_io::Direct;
 
 #[derive(Debug)]
 pub(super) struct OpenFile {

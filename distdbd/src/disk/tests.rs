@@ -17,7 +17,7 @@ use common::storage::{Owner, Save, TEMPORARY, is_full};
 use common::term::{EntryId, Index, Term};
 
 use super::*;
-use crate::disk::snapshot::Incoming;
+use crate::disk::snapshot_file::Incoming;
 
 const OWNER: Owner = Owner { cluster: ClusterId(1), node: NodeId(2) };
 const SMALL: u64 = 64 * 1024;

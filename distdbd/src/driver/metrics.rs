@@ -13,7 +13,7 @@ use nix::time::{ClockId, clock_gettime};
 
 use crate::disk;
 use crate::driver::Driver;
-use crate::driver::findings::Measured;
+use crate::driver::diagnostics::Measured;
 
 /// The failures that are the node's or the cluster's fault, not the client's.
 const FAILURES: [ErrorCode; 10] = [

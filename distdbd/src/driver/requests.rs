@@ -1,5 +1,13 @@
 //! The requests that the daemon answers itself ([`DaemonOp`]). All others go to the core.
 
+mod audit_log;
+pub(crate) mod backup;
+pub(crate) mod bug_report;
+pub(crate) mod explain;
+mod init;
+pub(crate) mod invite;
+pub(crate) mod login_throttle;
+
 use common::node::Node;
 use common::ops::failure::Failure;
 use common::ops::metrics::Metrics;
@@ -10,7 +18,7 @@ use common::ops::{etcd_auth, frame};
 use common::protocol::{Answer, Effects, Input, Protocol, RequestId};
 use distdb_process::probes::{self, Probe};
 
-use crate::driver::{Driver, audit};
+use crate::driver::Driver;
 
 impl Driver {
     pub(super) fn on_request(
@@ -27,7 +35,7 @@ impl Driver {
         {
             return effects.answer(id, Answer::Reply(self.node.header(), outcome));
         }
-        audit::log(&self.node, &mut call);
+        audit_log::log(&self.node, &mut call);
         if DaemonOp::of(&call.request).is_none() {
             return self.node.step(now, Input::Request { id, call }, effects);
         }

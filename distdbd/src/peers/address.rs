@@ -34,7 +34,7 @@ const LOOPBACK_NAMES: &[&str] = &[
 ];
 
 /// Connects to the first address of a host that answers.
-pub(super) async fn connect(address: &str) -> io::Result<TcpStream> {
+pub(crate) async fn connect(address: &str) -> io::Result<TcpStream> {
     race(look_up(address).await?).await
 }
 
@@ -122,7 +122,7 @@ fn advertise_warning(advertise: &str) -> Option<String> {
 }
 
 /// What kind of address this is, if it can be bound, but is not that of one machine.
-pub(super) fn unusable_kind(ip: IpAddr) -> Option<&'static str> {
+pub(crate) fn unusable_kind(ip: IpAddr) -> Option<&'static str> {
     match ip.to_canonical() {
         ip if ip.is_unspecified() => Some("wildcard"),
         ip if ip.is_multicast() => Some("multicast"),
@@ -175,12 +175,12 @@ pub(crate) async fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
 }
 
 /// All addresses of a seed, which may be many machines, for a node whose address is `own`.
-pub(super) async fn each_of(own: &str, seed: &str) -> io::Result<Vec<String>> {
+pub(crate) async fn each_of(own: &str, seed: &str) -> io::Result<Vec<String>> {
     Ok(look_up_all(&seen_from(own, seed)).await?.iter().map(ToString::to_string).collect())
 }
 
 /// The size of a DNS answer limits their number.
-pub(super) async fn look_up_all(address: &str) -> io::Result<Vec<SocketAddr>> {
+pub(crate) async fn look_up_all(address: &str) -> io::Result<Vec<SocketAddr>> {
     // The standard library reads only numbers after the `%` of a link-local address. The system's
     // resolver also reads the name of an interface, but no brackets.
     let zoned = address.strip_prefix('[').and_then(|rest| rest.split_once("]:"));
@@ -195,7 +195,7 @@ pub(super) async fn look_up_all(address: &str) -> io::Result<Vec<SocketAddr>> {
 }
 
 /// Connects to the first of these addresses that answers.
-pub(super) async fn race(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+pub(crate) async fn race(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     let (mut waiting, mut attempts) = (addresses.into_iter(), JoinSet::new());
     loop {

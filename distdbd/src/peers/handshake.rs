@@ -14,8 +14,7 @@ use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::peers::forming::foreign;
-use crate::peers::{View, address};
+use crate::peers::{View, address, foreign_cluster};
 use crate::tls::{self, Tls};
 
 /// How long each step of a handshake may take.
@@ -106,7 +105,7 @@ fn in_words(error: &io::Error) -> String {
 }
 
 /// Dials the member `node`. Hellos are exchanged only if it has its key.
-pub(super) async fn dial(
+pub(crate) async fn dial(
     node: NodeId,
     address: &str,
     ours: &View,
@@ -115,7 +114,7 @@ pub(super) async fn dial(
     if !ours.knows(node, channel.peer) {
         let name = ours.members.get(&node).map(|member| &member.name);
         let is_foreign =
-            name.is_some() && foreign::is_foreign(channel, ours, name).await == Some(true);
+            name.is_some() && foreign_cluster::is_foreign(channel, ours, name).await == Some(true);
         return Err(if is_foreign {
             HandshakeError::SecondCluster
         } else {
@@ -135,30 +134,30 @@ pub(super) async fn dial(
 }
 
 /// Waits for a dialler's first bytes, and leaves them unread.
-pub(super) async fn announces_agent(stream: &TcpStream) -> Result<bool, HandshakeError> {
+pub(crate) async fn announces_agent(stream: &TcpStream) -> Result<bool, HandshakeError> {
     let mut first = [0; 512];
     let length = in_time(async { Ok(stream.peek(&mut first).await?) }).await?;
     Ok(tls::is_hello_of_agent(&first[..length]))
 }
 
 /// An encrypted connection.
-pub(super) struct Channel {
-    pub(super) stream: TcpStream,
-    pub(super) tls: Tls,
+pub(crate) struct Channel {
+    pub(crate) stream: TcpStream,
+    pub(crate) tls: Tls,
     /// The key that the other side has proven.
-    pub(super) peer: PublicKey,
+    pub(crate) peer: PublicKey,
     /// What was decrypted, but not taken yet.
-    pub(super) rest: BytesMut,
+    pub(crate) rest: BytesMut,
 }
 
 impl Channel {
-    pub(super) async fn connect(address: &str, ours: &View) -> Result<Self, HandshakeError> {
+    pub(crate) async fn connect(address: &str, ours: &View) -> Result<Self, HandshakeError> {
         let address = address::seen_from(&ours.hello.address, address);
         Self::open(address::connect(&address).await?, ours.key.dial()?).await
     }
 
     /// Does the TLS handshake.
-    pub(super) async fn open(mut stream: TcpStream, tls: Tls) -> Result<Self, HandshakeError> {
+    pub(crate) async fn open(mut stream: TcpStream, tls: Tls) -> Result<Self, HandshakeError> {
         stream.set_nodelay(true)?;
         // A kernel without this option only queues more.
         let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
@@ -175,7 +174,7 @@ impl Channel {
         .await
     }
 
-    pub(super) async fn say(
+    pub(crate) async fn say(
         &mut self,
         kind: Kind,
         what: &impl Serialize,
@@ -193,20 +192,20 @@ impl Channel {
     }
 
     /// Tells the other side why it is refused, and fails with that.
-    pub(super) async fn refuse(mut self, error: HelloError) -> Result<(), HandshakeError> {
+    pub(crate) async fn refuse(mut self, error: HelloError) -> Result<(), HandshakeError> {
         let is_removed = error == HelloError::Removed;
         self.say(Kind::Refused, &Refused { reason: error.to_string(), is_removed }).await?;
         Err(error.into())
     }
 
     /// Tells the other side that its twin runs at this address.
-    pub(super) async fn refuse_twin(mut self, twin: String) -> Result<(), HandshakeError> {
+    pub(crate) async fn refuse_twin(mut self, twin: String) -> Result<(), HandshakeError> {
         let refused = Refused { reason: HelloError::Copy.to_string(), is_removed: false };
         self.say(Kind::Refused, &Refusal { refused, twin: Some(twin) }).await
     }
 
     /// Waits for one frame.
-    pub(super) async fn hear<T>(
+    pub(crate) async fn hear<T>(
         &mut self,
         decode: impl Fn(&Frame<'_>) -> Result<T, FrameError>,
     ) -> Result<T, HandshakeError> {
@@ -214,7 +213,7 @@ impl Channel {
     }
 
     /// The same from a member, which may say more, and may take as long as bytes keep arriving.
-    pub(super) async fn hear_up_to<T>(
+    pub(crate) async fn hear_up_to<T>(
         &mut self,
         bytes_max: usize,
         decode: impl Fn(&Frame<'_>) -> Result<T, FrameError>,
@@ -223,7 +222,7 @@ impl Channel {
     }
 
     /// The same as [`Self::hear`] for a frame that may take up to `patience`.
-    pub(super) async fn hear_within<T>(
+    pub(crate) async fn hear_within<T>(
         &mut self,
         patience: Duration,
         decode: impl Fn(&Frame<'_>) -> Result<T, FrameError>,

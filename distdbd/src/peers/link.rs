@@ -1,5 +1,12 @@
 //! One TCP connection to a peer, after the handshake.
 
+pub(crate) mod backlog;
+mod busy_time;
+mod frame_decoder;
+pub(crate) mod receive_progress;
+pub(crate) mod round_trip;
+mod sender;
+
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,14 +24,14 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::fault::{Fate, Faults, Heading};
-use crate::peers::arrival::Arrival;
-use crate::peers::backlog::{Lane, Parcel, SHORT_FRAME_BYTES_MAX};
-use crate::peers::busy::Busy;
 use crate::peers::handshake::Channel;
-use crate::peers::incoming::Incoming;
-use crate::peers::outgoing::Outgoing;
-use crate::peers::pulse::{Pulses, Timing};
-use crate::peers::twin::Rivals;
+use crate::peers::link::backlog::{Lane, Parcel, SHORT_FRAME_BYTES_MAX};
+use crate::peers::link::busy_time::Busy;
+use crate::peers::link::frame_decoder::Incoming;
+use crate::peers::link::receive_progress::Arrival;
+use crate::peers::link::round_trip::{Pulses, Timing};
+use crate::peers::link::sender::Outgoing;
+use crate::peers::twin_detection::Rivals;
 use crate::peers::{PeerInput, Shared};
 use crate::tls::Tls;
 
@@ -54,7 +61,7 @@ pub(crate) struct Link {
 
 /// A message for one or more links.
 pub(super) struct Encoded<'a> {
-    pub(super) message: &'a Message,
+    pub(crate) message: &'a Message,
     pub(super) frame: &'a [u8],
     /// The frame with the sender's clock.
     pub(super) stamp: &'a [u8],
@@ -66,7 +73,7 @@ pub(super) struct Encoded<'a> {
 
 impl Link {
     /// Sends a message, at the next `flush` at the latest. `faults` is set if any is active.
-    pub(super) fn send(&mut self, encoded: &mut Encoded<'_>, faults: Option<&Faults>) {
+    pub(crate) fn send(&mut self, encoded: &mut Encoded<'_>, faults: Option<&Faults>) {
         let Encoded { message, frame, stamp, is_streamed, parcel } = encoded;
         // Only the backlog sends fragments.
         let is_long = frame.len() > SHORT_FRAME_BYTES_MAX;
@@ -140,7 +147,7 @@ impl Link {
 }
 
 /// Starts the two tasks of a connection, and reports it to the driver.
-pub(super) async fn start(
+pub(crate) async fn start(
     Channel { stream, tls, rest, .. }: Channel,
     Greeting { hello, process, .. }: Greeting,
     shared: &Shared,

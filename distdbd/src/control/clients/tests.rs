@@ -10,7 +10,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 
 use super::*;
-use crate::control::crowd::Cost;
+use crate::control::limits::fair_scheduler::Cost;
 
 fn connect(clients: &mut Clients, connection: u64) -> (UnixStream, Arc<Flow>) {
     let (ours, theirs) = UnixStream::pair().expect("sockets");

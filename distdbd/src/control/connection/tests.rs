@@ -1,7 +1,7 @@
 use tokio::io::AsyncWriteExt;
 
 use super::*;
-use crate::control::budget::Budget;
+use crate::control::limits::memory_budget::Budget;
 
 /// Long enough to see that nothing more arrives.
 const QUIET: Duration = Duration::from_millis(50);

@@ -1,0 +1,131 @@
+//! The first frames between an agent and a member, and the agent's side of them.
+//!
+//! TLS proves both keys. A member knows an agent by its key, or enrols it for the proof of a token.
+//! An agent knows a member by its key, or else by a proof: of the token while it enrols, and of its
+//! [`Secret`] from then on. Other agents may have the same token.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use common::cluster::joining::Refusal;
+use common::cluster::members::Member;
+use common::identity::{ClusterId, InvitationId, NodeName};
+use common::invitation::token::Token;
+use common::kv::agents::Secret;
+use common::peer::frame::Kind;
+use serde::{Deserialize, Serialize};
+
+use crate::agent::stream::Side;
+use crate::agent::tunnel::Tunnel;
+use crate::join::proof;
+use crate::peers::address;
+use crate::peers::handshake::{Channel, HandshakeError};
+use crate::tls::NodeKey;
+
+/// How long a member may take to decide: it may have to wait for the log.
+pub(super) const DECISION_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// The agent's first frame.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Application {
+    pub(super) name: NodeName,
+    /// Its cluster, and the log entry that enrolled it.
+    pub(super) enrolled: Option<(ClusterId, u64)>,
+    pub(super) claim: Option<Claim>,
+    pub(super) absence_ms: u64,
+}
+
+/// What it shows of a token that it has not used yet.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Claim {
+    pub(super) cluster: ClusterId,
+    pub(super) invitation: InvitationId,
+    pub(super) index: u64,
+    pub(super) proof: [u8; 32],
+}
+
+/// The member's answer.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Decision {
+    pub(super) outcome: Result<Welcome, Refusal>,
+    /// For each of the agent's secrets, and for its token.
+    pub(super) proofs: Vec<[u8; 32]>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Welcome {
+    pub(crate) member: NodeName,
+    pub(crate) is_fresh: bool,
+    pub(crate) role: NodeName,
+    pub(crate) cluster: ClusterId,
+    /// The log entry that enrolled the agent.
+    pub(crate) index: u64,
+    pub(crate) secret: Secret,
+}
+
+/// What an enrolled agent knows, and stores.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Enrolled {
+    pub(crate) name: NodeName,
+    pub(crate) cluster: ClusterId,
+    pub(crate) index: u64,
+    /// That of the last token that it has used, or has not needed.
+    pub(crate) invitation: Option<InvitationId>,
+    pub(crate) secret: Secret,
+    pub(crate) members: Arc<[Member]>,
+}
+
+/// An agent, as it presents itself.
+#[derive(Clone)]
+pub(crate) struct Applicant {
+    pub(crate) name: NodeName,
+    pub(crate) key: NodeKey,
+    pub(crate) token: Option<Token>,
+    pub(crate) enrolled: Option<Enrolled>,
+    pub(crate) absence_ms: u64,
+}
+
+impl Applicant {
+    /// Asks for a link at an address.
+    pub(crate) async fn apply(&self, address: &str) -> Result<(Tunnel, Welcome), Refusal> {
+        self.exchange(address).await.map_err(Refusal::for_now)?
+    }
+
+    async fn exchange(
+        &self,
+        address: &str,
+    ) -> Result<Result<(Tunnel, Welcome), Refusal>, HandshakeError> {
+        let mut channel =
+            Channel::open(address::connect(address).await?, self.key.dial_as_agent()?).await?;
+        let (binding, enrolled) = (channel.tls.binding(self.key.public)?, self.enrolled.as_ref());
+        let used = enrolled.and_then(|it| it.invitation);
+        let token = self.token.as_ref().filter(|token| used != Some(token.invitation));
+        let application = Application {
+            name: self.name.clone(),
+            enrolled: enrolled.map(|it| (it.cluster, it.index)),
+            claim: token.map(|&Token { secret, cluster, invitation, index, .. }| Claim {
+                cluster,
+                invitation,
+                index,
+                proof: proof::of_newcomer(&secret, &binding),
+            }),
+            absence_ms: self.absence_ms,
+        };
+        channel.say(Kind::Agent, &application).await?;
+        let Decision { outcome, proofs } =
+            channel.hear_within(DECISION_TIME_MAX * 2, |it| it.json_of(Kind::Agent)).await?;
+        let proves = |secret| proofs.iter().any(|it| proof::is_of_member(secret, it, &binding));
+        let has_key = |member: &Member| member.keys.contains(channel.peer);
+        let is_member = token.is_some_and(|it| proves(&it.secret))
+            || enrolled.is_some_and(|it| it.members.iter().any(has_key) || proves(&it.secret.0));
+        Ok(match outcome {
+            Ok(welcome) if is_member => Ok((Tunnel::new(channel, Side::Agent), welcome)),
+            Ok(_) => Err(Refusal::for_now("it can't prove that it is a member")),
+            // A stranger must not end the work of an enrolled agent.
+            Err(Refusal { reason, is_final }) => Err(Refusal {
+                reason: reason.replace(char::is_control, " "),
+                is_final: is_final && (is_member || enrolled.is_none()),
+            }),
+        })
+    }
+}

@@ -1,0 +1,176 @@
+//! Whether the agent has a link, and what it answers without one.
+
+use bytes::BytesMut;
+use common::identity::{ClusterId, NodeId, NodeName};
+use common::ops::agents::AGENT;
+use common::ops::cluster::{Explain, Fact};
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::reply::Reply;
+use common::ops::request::Request;
+use common::ops::status::{Check, Health, Hello, Limits, Status};
+use common::ops::{self, frame};
+use common::sizes;
+use distdb_process::probes::{self, Probe};
+use tokio::net::UnixStream;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use crate::agent::handshake::{Applicant, Welcome};
+use crate::agent::member_search::Refusals;
+use crate::control::limits::memory_budget::Slot;
+
+/// The most addresses that a one-line report names.
+const NAMED_MAX: usize = 5;
+
+/// A connection on its way to the link.
+#[derive(Debug)]
+pub(super) struct Client {
+    pub(super) socket: UnixStream,
+    pub(super) uid: u32,
+    /// What was read, but not answered.
+    pub(super) unsent: BytesMut,
+    pub(super) permit: Slot,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct State {
+    pub(super) name: NodeName,
+    cluster: Option<ClusterId>,
+    /// The member, and the way to it.
+    pub(super) link: Option<(NodeName, mpsc::Sender<Client>)>,
+    /// When the last link ended.
+    pub(super) since: Instant,
+    /// The result of the last search since then.
+    refusals: Refusals,
+}
+
+impl State {
+    pub(super) fn new(Applicant { name, enrolled, .. }: &Applicant) -> Self {
+        let (name, cluster) = (name.clone(), enrolled.as_ref().map(|it| it.cluster));
+        Self { name, cluster, link: None, since: Instant::now(), refusals: Refusals::new() }
+    }
+
+    pub(super) fn on_linked(&mut self, welcome: &Welcome, clients: mpsc::Sender<Client>) {
+        (self.cluster, self.refusals) = (Some(welcome.cluster), Refusals::new());
+        self.link = Some((welcome.member.clone(), clients));
+    }
+
+    pub(super) fn on_unlinked(&mut self, refusals: Refusals) {
+        if self.link.take().is_some() {
+            self.since = Instant::now();
+        }
+        self.refusals = refusals;
+    }
+
+    /// Why the cluster does not accept this agent, if it has said so.
+    pub(super) fn denial(&self) -> Option<&str> {
+        self.refusals.values().find(|it| it.is_final).map(|it| it.reason.as_str())
+    }
+
+    pub(super) fn summary(&self) -> String {
+        let named = self.refusals.iter().take(NAMED_MAX);
+        let named: Vec<_> = named.map(|(at, it)| format!("{at}: {}", it.reason)).collect();
+        match (&self.link, self.denial()) {
+            (Some((member, _)), _) => format!("the agent is connected to {member}"),
+            (None, Some(denial)) => denial.to_owned(),
+            (None, None) if named.is_empty() => "the agent is looking for a member".to_owned(),
+            (None, None) => format!("the agent reaches no member ({})", named.join("; ")),
+        }
+    }
+
+    pub(super) fn answer_probe(&self, probe: Probe) -> Result<String, String> {
+        match probe {
+            Probe::Metrics => Ok(self.metrics()),
+            Probe::Ready if self.link.is_none() => Err(self.summary()),
+            Probe::Live | Probe::Ready => Ok(probes::OK.to_owned()),
+        }
+    }
+
+    fn metrics(&self) -> String {
+        let (name, value) = ("distdb_agent_connected", u8::from(self.link.is_some()));
+        format!(
+            "# HELP {name} Whether the agent is connected to a member.\n\
+             # TYPE {name} gauge\n{name} {value}\n"
+        )
+    }
+
+    /// The failure of a request that no member has got.
+    pub(super) fn refusal(&self) -> Failure {
+        match self.denial() {
+            Some(denial) => Failure::new(ErrorCode::Denied, denial),
+            None => Failure::new(ErrorCode::NotReady, self.summary()).retry_after_ms(100),
+        }
+    }
+
+    /// The answer while there is no link.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others need a member")]
+    pub(super) fn answer(&self, request: &Request) -> Result<Reply, Failure> {
+        let reason = self.summary();
+        Ok(match request {
+            Request::Hello => Reply::Hello(Box::new(self.hello())),
+            Request::Status => Reply::Status(Box::new(self.status())),
+            Request::Explain(_) => Reply::Explain(Box::new(self.explain())),
+            Request::Live => Reply::Check(Check { ok: true, reason }),
+            Request::Ready => Reply::Check(Check { ok: false, reason }),
+            Request::Health => Reply::Health(Health { ok: false, reason, backup_age_ms: None }),
+            Request::Wait(condition) if self.denial().is_none() => {
+                let message = format!("timed out waiting for {condition}: {reason}");
+                return Err(Failure::new(ErrorCode::Timeout, message));
+            }
+            _ => return Err(self.refusal()),
+        })
+    }
+
+    fn hello(&self) -> Hello {
+        let features = [
+            "broadcast",
+            "causal",
+            "raft",
+            frame::FEATURE,
+            common::key::FEATURE,
+            ops::etcd_auth::FEATURE,
+            AGENT,
+        ];
+        Hello {
+            protocol: ops::PROTOCOL,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            node: self.name.clone(),
+            cluster: self.cluster,
+            features: features.map(str::to_owned).into(),
+            limits: Limits {
+                line_bytes: sizes::LINE_BYTES_MAX,
+                nesting: ops::line::NESTING_MAX,
+                outstanding: ops::OUTSTANDING_MAX,
+                key_bytes: sizes::KEY_BYTES_MAX,
+                value_bytes: sizes::RAFT_VALUE_BYTES_MAX,
+            },
+            peer: None,
+        }
+    }
+
+    fn status(&self) -> Status {
+        // All other fields describe data, and have defaults.
+        let status = serde_json::json!({
+            "node": self.name, "id": NodeId(0), "cluster": self.cluster, "role": AGENT,
+            "ready": false, "reason": self.summary(), "address": "-", "incarnation": 0,
+            "term": 0, "commit_index": 0, "applied_index": 0, "revision": 0, "keys": 0,
+            "state_hash": "0".repeat(16), "tombstones": 0, "stored_bytes": 0,
+            "modes": [], "peers": [],
+        });
+        serde_json::from_value(status).expect("it has the fields of the first release")
+    }
+
+    fn explain(&self) -> Explain {
+        let facts = self.refusals.iter().map(|(address, refusal)| Fact {
+            what: format!("member {address}"),
+            is: refusal.reason.clone(),
+            ok: false,
+        });
+        let next = match self.denial() {
+            Some(_) => "see distdbctl member agents on a member, and distdbctl help agents",
+            None => "check the members and the network; if all have moved, add --join HOST:PORT",
+        };
+        let verdict = format!("nothing works: the agent {} is connected to no member", self.name);
+        Explain { ok: false, verdict, facts: facts.collect(), next: Some(next.to_owned()) }
+    }
+}

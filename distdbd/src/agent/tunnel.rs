@@ -1,0 +1,175 @@
+//! The link between an agent and its member. It carries the bytes of all the agent's clients, so a
+//! new client costs no handshake. It never looks at these bytes, and never repeats any.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf, BytesMut};
+use common::cluster::members::Member;
+use common::kv::agents::Secret;
+use common::peer::frame;
+use serde::{Deserialize, Serialize};
+use socket2::SockRef;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::agent::stream::{CHUNK_BYTES, Piece, Side, Stream};
+use crate::control::limits::memory_budget::Slot;
+use crate::peers::handshake::Channel;
+
+/// How often a member tells its agents how it is.
+pub(crate) const BEAT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Enough for a roster of the most members, with the longest addresses.
+const FRAME_BYTES_MAX: usize = 128 * 1024;
+
+/// The most pieces that wait for the link, and share a write.
+const PIECES_MAX: usize = 16;
+
+/// Streams wait for the link, but notices and refusals don't. With so many, nobody reads them.
+const UNSENT_BYTES_MAX: usize = 1024 * 1024;
+
+/// The kernel ends a link whose bytes are not acknowledged for so long.
+const UNACKNOWLEDGED_TIME_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Message {
+    Stream(u64, Piece),
+    Notice(Notice),
+}
+
+/// A message for the owner of a tunnel.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Notice {
+    /// From the agent: a client has connected.
+    Open { stream: u64, uid: u32 },
+    /// From the member: whether it is ready, and hears from a leader.
+    Beat { is_fresh: bool },
+    /// From a fresh member: all members, and the agent's current secret.
+    Roster(Arc<[Member]>, Secret),
+    /// From the agent: it has this secret.
+    Received(Secret),
+}
+
+/// One end of a link. Dropping it closes the connections of all its clients.
+pub(crate) struct Tunnel {
+    channel: Channel,
+    side: Side,
+    received: Vec<u8>,
+    unsent: BytesMut,
+    streams: BTreeMap<u64, Arc<Stream>>,
+    /// Each returns the id of its stream.
+    pumps: JoinSet<u64>,
+    sender: mpsc::Sender<(u64, Piece)>,
+    pieces: mpsc::Receiver<(u64, Piece)>,
+    heard_at: Instant,
+}
+
+impl Tunnel {
+    pub(super) fn new(channel: Channel, side: Side) -> Self {
+        // Without this option, the kernel only takes longer.
+        let _ = SockRef::from(&channel.stream).set_tcp_user_timeout(Some(UNACKNOWLEDGED_TIME_MAX));
+        let (sender, pieces) = mpsc::channel(PIECES_MAX);
+        let (unsent, streams, pumps) = Default::default();
+        let (received, heard_at) = (Vec::with_capacity(CHUNK_BYTES), Instant::now());
+        Self { channel, side, received, unsent, streams, pumps, sender, pieces, heard_at }
+    }
+
+    /// When any bytes last arrived.
+    pub(crate) fn heard_at(&self) -> Instant {
+        self.heard_at
+    }
+
+    pub(crate) fn tell(&mut self, notice: Notice) {
+        self.send([Message::Notice(notice)]);
+    }
+
+    /// Joins a socket to the stream `id`. `first` was read from it already.
+    pub(crate) fn attach(&mut self, id: u64, socket: UnixStream, first: BytesMut, permit: Slot) {
+        let (stream, side) = (Arc::new(Stream::new(id, self.sender.clone())), self.side);
+        self.streams.insert(id, Arc::clone(&stream));
+        self.pumps.spawn(async move {
+            stream.pump(socket, first, side).await;
+            drop(permit);
+            id
+        });
+    }
+
+    /// Ends a new stream with this line.
+    pub(super) fn refuse(&mut self, id: u64, line: Vec<u8>) {
+        self.send([Piece::Data(line.into()), Piece::Close].map(|it| Message::Stream(id, it)));
+    }
+
+    /// Carries the streams until a notice arrives. Nothing is lost if it is cancelled.
+    pub(crate) async fn next(&mut self) -> io::Result<Notice> {
+        let mut pieces = Vec::new();
+        loop {
+            if self.unsent.len() > UNSENT_BYTES_MAX {
+                return Err(io::Error::other("it does not read"));
+            }
+            if let Some(notice) = self.take_frames()? {
+                return Ok(notice);
+            }
+            if self.received.len() == CHUNK_BYTES {
+                tokio::task::yield_now().await; // A flood leaves time for others.
+            }
+            self.received.clear();
+            let (mut reader, mut writer) = self.channel.stream.split();
+            let is_sent = self.unsent.is_empty();
+            tokio::select! {
+                read = reader.read_buf(&mut self.received) => {
+                    if read? == 0 {
+                        return Err(io::Error::other("it closed the connection"));
+                    }
+                    self.heard_at = Instant::now();
+                    self.channel.tls.open(&self.received, &mut self.channel.rest)?;
+                }
+                written = writer.write_buf(&mut self.unsent), if !is_sent => drop(written?),
+                _ = self.pieces.recv_many(&mut pieces, PIECES_MAX), if is_sent => {
+                    self.send(pieces.drain(..).map(|(id, piece)| Message::Stream(id, piece)));
+                }
+                Some(id) = self.pumps.join_next() => drop(self.streams.remove(&id?)),
+            }
+        }
+    }
+
+    fn take_frames(&mut self) -> io::Result<Option<Notice>> {
+        let plain = &mut self.channel.rest;
+        while let Some(frame) = frame::decode(plain, FRAME_BYTES_MAX).map_err(io::Error::other)? {
+            let (length, message) = (frame.length, frame.message().map_err(io::Error::other)?);
+            plain.advance(length);
+            match message {
+                Message::Notice(notice) => return Ok(Some(notice)),
+                // The stream may have ended at this side.
+                Message::Stream(id, piece) => {
+                    self.streams.get(&id).map_or(Ok(()), |stream| stream.receive(piece))?;
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn send(&mut self, messages: impl IntoIterator<Item = Message>) {
+        let mut plain = Vec::new();
+        messages.into_iter().for_each(|message| frame::encode(&message, &mut plain));
+        if self.unsent.is_empty() {
+            self.unsent = BytesMut::new(); // Thousands of links must not keep long buffers.
+        }
+        self.unsent.extend_from_slice(&self.channel.tls.seal(&plain));
+    }
+}
+
+/// An agent's clients still get the answers that have arrived.
+impl Drop for Tunnel {
+    fn drop(&mut self) {
+        if self.side == Side::Agent {
+            self.streams.values().for_each(|stream| drop(stream.receive(Piece::Close)));
+            self.pumps.detach_all();
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! Opens the connections between nodes: [`accept`] serves the peer port, and [`dial`] calls the
+//! members and seeds. Each connection then goes to [`crate::peers`], [`crate::join`] or
+//! [`crate::agent`].
+
+pub(crate) mod accept;
+pub(crate) mod dial;
+mod handshake_limits;
+pub(crate) mod rebind;

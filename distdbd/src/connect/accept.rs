@@ -1,0 +1,254 @@
+//! The peer port: accepts connections from other nodes.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use common::cluster::hello::{Hello, HelloError, Purpose};
+use common::cluster::joining::{Application, Decision, Reception, Refusal};
+use common::peer::frame::{Frame, FrameError, Kind};
+use serde::Deserialize;
+use socket2::SockRef;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use crate::agent::handshake;
+use crate::agent::member_side::Host;
+use crate::connect::handshake_limits::{self, Handshake, Pending};
+use crate::connect::rebind::Rebinder;
+use crate::join;
+use crate::join::node_inquiry::{self, Inquiry};
+use crate::peers::dial_event::DialEvent;
+use crate::peers::foreign_cluster::{self, Comparison};
+use crate::peers::handshake::{Channel, HandshakeError, announces_agent};
+use crate::peers::{Shared, link, member_of, remote_report, snapshot_transfer, twin_detection};
+use crate::process::descriptors::Descriptors;
+
+/// The pause after a connection could not be accepted: most likely there is no free descriptor.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// How long a dialler waits for the end of this node's join: less than its own patience.
+const JOINED_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// Refusals are logged at most once in this time, since anybody may connect as often as they like.
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// In that time, so many denied invitations are logged as well: an operator waits for each.
+const DENIALS_LOGGED_MAX: u32 = 16;
+
+/// Accepts until the process ends.
+pub(crate) async fn accept(
+    (mut listener, rebinder): (TcpListener, Option<Rebinder>),
+    host: Host,
+    descriptors: Descriptors,
+) {
+    let (sender, mut listeners) = mpsc::channel(1);
+    if let Some(rebinder) = rebinder {
+        tokio::spawn(rebinder.run(host.shared.views(), sender));
+    }
+    widen_queue(&listener);
+    let mut pending = Pending::new(descriptors.handshakes, descriptors.agent_handshakes);
+    let refusals = Arc::new(Mutex::new(Refusals::default()));
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            Some(moved) = listeners.recv() => {
+                listener = moved;
+                widen_queue(&listener);
+                continue;
+            }
+        };
+        let (stream, from) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::warn!(%error, "can't accept a peer");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+                continue;
+            }
+        };
+        let is_agent = Arc::new(AtomicBool::new(false));
+        let mark = Arc::clone(&is_agent);
+        let (host, refusals) = (host.clone(), Arc::clone(&refusals));
+        let task = tokio::spawn(async move {
+            if let Err(error) = receive(stream, host, &mark).await {
+                refusals.lock().expect("no holder panics").log(from, &error);
+            }
+        });
+        pending.add(Handshake { source: from.ip(), task, is_agent }).await;
+        // A handshake takes as long as dozens of requests, which get their turn in between.
+        tokio::task::yield_now().await;
+    }
+}
+
+/// A fleet of agents overflows the default queue, and each dropped connection loses a second.
+fn widen_queue(listener: &TcpListener) {
+    const WAITING_MAX: i32 = 1_024;
+    let _ = SockRef::from(listener).listen(WAITING_MAX);
+}
+
+/// The first frame of a connection.
+enum Opening {
+    Node(Box<join::Request>),
+    Question(Question),
+    Agent(handshake::Application),
+}
+
+impl Opening {
+    fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
+        if frame.kind == Kind::Agent {
+            return frame.json().map(Self::Agent);
+        }
+        if let Some(question) = Question::of(frame) {
+            return Ok(Self::Question(question));
+        }
+        if frame.kind == Kind::Application {
+            return frame.json().map(Self::Node);
+        }
+        Ok(Self::Node(Box::new(join::Request { hello: frame.json_of(Kind::Hello)?, claim: None })))
+    }
+}
+
+/// The first frame of a connection that only asks a question.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Question {
+    Inquiry(Box<Inquiry>),
+    Comparison(Comparison),
+}
+
+impl Question {
+    fn of(frame: &Frame<'_>) -> Option<Self> {
+        frame.json_of(Kind::Application).ok()
+    }
+
+    async fn answer(self, channel: Channel, shared: &Shared) -> Result<(), HandshakeError> {
+        match self {
+            Self::Inquiry(it) => node_inquiry::answer(channel, *it, shared).await,
+            Self::Comparison(it) => foreign_cluster::answer(channel, it, shared).await,
+        }
+    }
+}
+
+async fn receive(
+    stream: TcpStream,
+    host: Host,
+    is_agent: &AtomicBool,
+) -> Result<(), HandshakeError> {
+    if announces_agent(&stream).await? {
+        is_agent.store(true, Ordering::Relaxed);
+        handshake_limits::give_way().await?;
+    }
+    let shared = &host.shared;
+    let is_for_agent = |join::Request { hello, claim }: &join::Request| {
+        hello.hello.cluster.is_none() && claim.iter().any(|it| host.has_invitation(it.invitation))
+    };
+    let mut channel = Channel::open(stream, shared.key().accept()?).await?;
+    match channel.hear(Opening::read).await {
+        Ok(Opening::Agent(application)) => host.receive(channel, application).await,
+        Ok(Opening::Node(request)) if is_for_agent(&request) => {
+            let reason = "the token is for an agent; add --agent".to_owned();
+            let reception = Reception::Refused(Refusal { reason, is_final: true });
+            channel.say(Kind::Decision, &Decision { reception, proof: None }).await
+        }
+        Ok(Opening::Node(request)) => receive_node(channel, *request, shared).await,
+        Ok(Opening::Question(question)) => question.answer(channel, shared).await,
+        Err(HandshakeError::Ended) => Ok(()), // It only wanted to see this node's key.
+        Err(error) => Err(error),
+    }
+}
+
+async fn receive_node(
+    mut channel: Channel,
+    join::Request { hello: greeting, claim }: join::Request,
+    shared: &Shared,
+) -> Result<(), HandshakeError> {
+    if shared.view().hello.cluster.is_none() && greeting.hello.cluster.is_some() {
+        // The member that has admitted this node dials while the node is saving that.
+        drop(tokio::time::timeout(JOINED_TIME_MAX, shared.joining.lock()).await);
+    }
+    let theirs = greeting.hello.clone();
+    if theirs.keys.current != channel.peer {
+        return channel.refuse(HelloError::Stranger).await;
+    }
+    if shared.faults.is_cut_off(&theirs.name) {
+        return Err(HandshakeError::Fault);
+    }
+    if greeting.is_excluded {
+        twin_detection::note(&theirs, shared);
+        return Ok(());
+    }
+    if is_connected_already(&theirs, shared)
+        && let Some(twin) = twin_detection::find(&greeting, shared).await
+    {
+        twin_detection::note(&theirs, shared);
+        let (name, refused, error) = (theirs.name, theirs.address, HelloError::Copy);
+        tracing::error!(%name, refused, twin, %error, "two processes run as one member; replace it");
+        return channel.refuse_twin(twin).await;
+    }
+    let ours = shared.view();
+    let cluster = theirs.cluster.or(claim.as_ref().map(|claim| claim.cluster));
+    if shared.excluded.is_cancelled() && cluster == ours.hello.cluster {
+        return channel.refuse(HelloError::Excluded).await;
+    }
+    if theirs.purpose == Purpose::Join {
+        return join::receive(channel, Application { hello: theirs, claim }, &ours, shared).await;
+    }
+    if ours.is_unheard_of(&theirs) {
+        if greeting.is_left_behind_by(ours.generation) {
+            shared.left_behind.note(member_of(&theirs));
+            return channel.refuse(HelloError::Split).await;
+        }
+        shared.strangers.note(member_of(&theirs));
+    }
+    if let Err(error) = ours.check(&theirs) {
+        // A new member is dialled by others before it has heard of them.
+        let is_early = error == HelloError::Stranger && ours.is_new;
+        return channel.refuse(error).await.or_else(|error| is_early.then_some(()).ok_or(error));
+    }
+    channel.say(Kind::Hello, &ours.greeting()).await?;
+    if theirs.purpose == Purpose::Snapshot {
+        snapshot_transfer::receive(channel, &theirs, &ours, shared)?;
+    } else if matches!(theirs.purpose, Purpose::Report | Purpose::Activity) {
+        remote_report::give(channel, &greeting, shared).await?;
+    } else if ours.hello.is_dialler_to(theirs.node) {
+        // A node with a larger id only wants to be dialled back.
+        let Hello { node, incarnation, address, .. } = theirs;
+        let _ = shared.dial.send(DialEvent::Knocked { node, incarnation, address });
+    } else {
+        link::start(channel, greeting, shared).await;
+    }
+    Ok(())
+}
+
+/// Whether a member that has a link asks for one. An idle link can end unnoticed.
+fn is_connected_already(theirs: &Hello, shared: &Shared) -> bool {
+    let ours = shared.view.borrow();
+    matches!(theirs.purpose, Purpose::Messages | Purpose::Join)
+        && theirs.cluster == ours.hello.cluster
+        && ours.knows(theirs.node, theirs.keys.current)
+        && ours.members.get(&theirs.node).is_some_and(|member| member.linked_at.is_some())
+}
+
+#[derive(Default)]
+struct Refusals {
+    logged_at: Option<Instant>,
+    since: u64,
+    denials: u32,
+}
+
+impl Refusals {
+    fn log(&mut self, from: SocketAddr, error: &HandshakeError) {
+        self.since += 1;
+        if self.logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL) {
+            (self.logged_at, self.denials) = (Some(Instant::now()), 0);
+        } else if matches!(error, HandshakeError::Denied(_)) && self.denials < DENIALS_LOGGED_MAX {
+            self.denials += 1;
+        } else {
+            return;
+        }
+        let (error, refused) = (error.to_string(), std::mem::take(&mut self.since));
+        tracing::warn!(%from, error, refused, "refused a connection");
+    }
+}

@@ -1,0 +1,427 @@
+//! Dials every member that is not connected. Nodes are identified by their ids, never by their
+//! addresses.
+//!
+//! At the addresses of `--join`, a new node with a token asks to join. A member also tries them, less
+//! often, while another member is missing: all members may have new addresses (M8).
+//!
+//! A member that returns dials by itself. So while there is a leader, absent non-voters are dialled
+//! rarely. The exception is for `distdbd recover`, which listens briefly for members that it does not
+//! know: the leader keeps dialling those that it has never met.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use common::cluster::hello::HelloError;
+use common::identity::{Incarnation, NodeId};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use crate::join;
+use crate::join::seeds::Seeds;
+use crate::peers::dial_event::{DialEvent, Target};
+use crate::peers::handshake::{self, HandshakeError};
+use crate::peers::{PeerInput, Shared, link, twin_detection};
+
+/// The pause after the first failure; it doubles with each further one.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+
+/// The longest pause. A peer that is back is found within this time, or at once if it dials itself.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// If a member has answered this often without dialling back, it can't reach this node.
+const KNOCKS_MAX: u32 = 3;
+
+/// The shortest pause after a handshake that has succeeded: the link is on its way.
+const ANSWERED_PAUSE: Duration = Duration::from_millis(250);
+
+/// In a cluster of more members than this, each member adds this much to the shortest pause. A node
+/// that joins or starts is dialled by all, and a handshake costs as much as dozens of messages.
+const FEW_MEMBERS: usize = 8;
+const MEMBER_PAUSE: Duration = Duration::from_millis(5);
+
+/// After so many attempts, the pause for an absent non-voter is this long for each absent member. So
+/// all of them together cost ten attempts a second.
+const EAGER_ATTEMPTS: u32 = 10;
+const ABSENT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The pause for a seed while only non-voters are absent.
+const SEED_PAUSE: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+struct State {
+    address: String,
+    /// False for a new member that has connected before this node has heard of it.
+    is_wanted: bool,
+    phase: Phase,
+    pause: Duration,
+    /// How often in a row it has answered without a link being made.
+    knocks: u32,
+    was_linked: bool,
+    /// If it may be dialled rarely: the pause for that, and the attempts since it may.
+    rare: Option<(Duration, u32)>,
+    /// The last trouble, to log it only once.
+    trouble: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Waiting(Instant),
+    Trying,
+    /// Since this time.
+    Linked(Instant),
+}
+
+/// Keeps this node connected to all members until the process ends, or is found to be a twin.
+pub(crate) struct Dialler {
+    shared: Shared,
+    seeds: Arc<Seeds>,
+    events: mpsc::UnboundedReceiver<DialEvent>,
+    targets: BTreeMap<Target, State>,
+    linked: BTreeMap<NodeId, Incarnation>,
+}
+
+impl Dialler {
+    pub(crate) fn new(
+        shared: Shared,
+        seeds: Seeds,
+        events: mpsc::UnboundedReceiver<DialEvent>,
+    ) -> Self {
+        Self {
+            shared,
+            seeds: Arc::new(seeds),
+            events,
+            targets: BTreeMap::new(),
+            linked: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the reason if this node is denied for good.
+    pub(crate) async fn run(mut self) -> Option<String> {
+        self.reconcile();
+        while !self.shared.excluded.is_cancelled() {
+            let due = self.targets.values().filter_map(State::due).min();
+            let wait = async {
+                match due {
+                    Some(due) => tokio::time::sleep_until(due).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                changed = self.shared.view.changed() => changed.ok().map(|()| self.reconcile())?,
+                event = self.events.recv() => {
+                    if let Some(DialEvent::Tried(by, Err(HandshakeError::Denied(reason)))) = &event
+                        && self.is_last_hope(by)
+                    {
+                        return Some(reason.clone());
+                    }
+                    self.on_event(event?);
+                }
+                () = wait => self.try_due(),
+            }
+        }
+        twin_detection::announce(&self.seeds.addresses, &self.shared);
+        None
+    }
+
+    /// Whether joining has failed at all other addresses. A stranger may answer at any one of them.
+    fn is_last_hope(&self, seed: &Target) -> bool {
+        !self.has_joined()
+            && self.targets.iter().all(|(other, state)| other == seed || !state.trouble.is_empty())
+    }
+
+    fn has_joined(&self) -> bool {
+        self.shared.view.borrow().hello.cluster.is_some()
+    }
+
+    /// Updates the list of members to dial.
+    fn reconcile(&mut self) {
+        let view = self.shared.view.borrow_and_update().clone();
+        let has_joined = view.hello.cluster.is_some();
+        let is_whole = view.members.values().all(|member| member.linked_at.is_some());
+        let crowd_pause = crowd_pause(view.members.len());
+        let mut wanted: BTreeMap<Target, String> = BTreeMap::new();
+        if has_joined {
+            let members = view.members.iter();
+            wanted.extend(members.map(|(id, it)| (Target::Member(*id), it.address.clone())));
+        }
+        let asks_seeds = if has_joined { !is_whole } else { !self.seeds.joins_by_secret() };
+        if asks_seeds {
+            wanted.extend(
+                self.seeds.addresses.iter().map(|seed| (Target::Seed(seed.clone()), seed.clone())),
+            );
+        }
+        self.targets.retain(|target, state| {
+            state.is_wanted = wanted.contains_key(target);
+            state.is_wanted || state.phase == Phase::Trying
+        });
+        for (target, address) in wanted {
+            let linked = &self.linked;
+            let is_linked = |id| linked.contains_key(id);
+            let now = Instant::now();
+            let phase = match &target {
+                Target::Member(id) if is_linked(id) => Phase::Linked(now),
+                // The members' own addresses come first.
+                Target::Seed(_) if has_joined => Phase::Waiting(now + PAUSE_MAX),
+                // Most likely it dials this node, and need not be asked to.
+                Target::Member(id) if !view.hello.is_dialler_to(*id) => {
+                    Phase::Waiting(now + crowd_pause)
+                }
+                Target::Member(_) | Target::Seed(_) => Phase::Waiting(now),
+            };
+            let fresh = || State::new(address.clone(), phase);
+            let is_seed = matches!(target, Target::Seed(_));
+            let state = self.targets.entry(target).or_insert_with(fresh);
+            state.is_wanted = true;
+            if is_seed && has_joined {
+                state.pause = PAUSE_MAX;
+            }
+            if state.address != address {
+                state.address = address;
+                state.hurry();
+            }
+        }
+        self.slow_down();
+    }
+
+    /// Decides which targets may be dialled rarely.
+    fn slow_down(&mut self) {
+        let view = self.shared.view.borrow();
+        self.shared.troubles.retain(|node| view.members.contains_key(node));
+        let absent = || view.members.values().filter(|member| member.linked_at.is_none());
+        let pause = ABSENT_PAUSE * u32::try_from(absent().count()).unwrap_or(0);
+        let leads = view.leader == Some(view.hello.node);
+        for (target, state) in &mut self.targets {
+            let pause = match target {
+                _ if view.leader.is_none() => None,
+                Target::Seed(_) => absent().all(|member| !member.votes).then_some(SEED_PAUSE),
+                Target::Member(_) if leads && !state.was_linked => None,
+                Target::Member(id) => view.members.get(id).filter(|it| !it.votes).map(|_| pause),
+            };
+            let attempts = state.rare.map_or(0, |(_, attempts)| attempts);
+            state.rare = pause.map(|pause| (pause, attempts));
+            if let (None, Phase::Waiting(due)) = (pause, &mut state.phase) {
+                *due = (Instant::now() + PAUSE_MAX).min(*due);
+            }
+        }
+    }
+
+    fn on_event(&mut self, event: DialEvent) {
+        match event {
+            DialEvent::Linked(peer, incarnation) => {
+                self.linked.insert(peer, incarnation);
+                self.shared.troubles.clear(peer);
+                // A member that has just connected to this node may not be among the targets yet.
+                if let Some(state) = self.targets.get_mut(&Target::Member(peer)) {
+                    state.phase = Phase::Linked(Instant::now());
+                    state.knocks = 0;
+                    (state.was_linked, state.rare) = (true, None);
+                }
+            }
+            DialEvent::Unlinked(peer) => {
+                self.linked.remove(&peer);
+                if let Some(state) = self.targets.get_mut(&Target::Member(peer)) {
+                    state.on_unlinked();
+                }
+            }
+            DialEvent::Knocked { node, incarnation, address } => {
+                self.on_knocked(node, incarnation, address);
+            }
+            DialEvent::Tried(target, outcome) => self.on_tried(target, outcome),
+        }
+    }
+
+    fn on_tried(&mut self, target: Target, outcome: Result<(), HandshakeError>) {
+        let has_joined = self.has_joined();
+        let Some(state) = self.targets.get_mut(&target) else { return };
+        // A member has answered but is not linked yet: the one with the smaller id has to dial
+        // back.
+        let awaited = match target {
+            Target::Member(peer) if !self.linked.contains_key(&peer) => Some(peer),
+            Target::Member(_) | Target::Seed(_) => None,
+        };
+        state.knocks = if outcome.is_ok() && awaited.is_some() { state.knocks + 1 } else { 0 };
+        let outcome = if state.knocks >= KNOCKS_MAX && state.pause == PAUSE_MAX {
+            Err(HandshakeError::OneWay(self.shared.view().hello.address))
+        } else {
+            outcome
+        };
+        let has_failed = outcome.is_err();
+        state.on_tried(&target, outcome, has_joined);
+        if awaited.is_some() {
+            let pause = crowd_pause(self.shared.view.borrow().members.len());
+            state.wait_at_least(if has_failed { pause } else { pause.max(ANSWERED_PAUSE) });
+        }
+        if let Some(peer) = awaited
+            && has_failed
+        {
+            self.shared.troubles.set(peer, state.trouble.clone());
+        }
+        if has_failed && !state.is_wanted {
+            self.targets.remove(&target);
+        }
+    }
+
+    /// Dials back, unless that is already under way, or the request is older than the current link:
+    /// a second link would end the first, and lose its messages.
+    fn on_knocked(&mut self, node: NodeId, incarnation: Incarnation, address: String) {
+        if self.linked.get(&node) == Some(&incarnation) {
+            return;
+        }
+        let target = Target::Member(node);
+        let phase = Phase::Waiting(Instant::now());
+        let fresh = || State { is_wanted: false, ..State::new(String::new(), phase) };
+        let state = self.targets.entry(target).or_insert_with(fresh);
+        if state.phase != Phase::Trying {
+            state.address = address;
+            state.phase = phase;
+            self.try_due();
+        }
+    }
+
+    fn try_due(&mut self) {
+        let now = Instant::now();
+        let is_due = |state: &State| state.due().is_some_and(|due| due <= now);
+        let due: Vec<_> = self.targets.iter().filter(|(_, state)| is_due(state)).collect();
+        let due: Vec<_> = due.into_iter().map(|(t, s)| (t.clone(), s.address.clone())).collect();
+        for (target, address) in due {
+            if let Some(state) = self.targets.get_mut(&target) {
+                state.phase = Phase::Trying;
+            }
+            self.spawn(target, address);
+        }
+    }
+
+    fn spawn(&self, target: Target, address: String) {
+        let (shared, seeds) = (self.shared.clone(), Arc::clone(&self.seeds));
+        let keeps_failing = self.targets.get(&target).is_some_and(|it| it.pause == PAUSE_MAX);
+        let was_invited = seeds.token.is_some() || seeds.secret.is_some();
+        let is_stranded = keeps_failing && self.linked.is_empty() && was_invited;
+        tokio::spawn(async move {
+            if shared.excluded.is_cancelled() {
+                return;
+            }
+            let outcome = match target {
+                Target::Seed(_) => join::ask_any(&address, &seeds, &shared).await,
+                Target::Member(node) => match attempt(node, &address, &shared).await {
+                    // The member that welcomed this node has failed before it told this one.
+                    Err(HandshakeError::RefusedBy(refused))
+                        if is_stranded && refused.reason == HelloError::Stranger.to_string() =>
+                    {
+                        join::ask(&address, &seeds, &shared).await
+                    }
+                    outcome => outcome,
+                },
+            };
+            if let Err(HandshakeError::Twin { reason, twin }) = &outcome {
+                twin_detection::stay_out(&address, twin, reason, &shared).await;
+            } else if let Err(HandshakeError::Removed) = outcome {
+                let _ = shared.inputs.send(PeerInput::Removed(address)).await;
+            }
+            let _ = shared.dial.send(DialEvent::Tried(target, outcome));
+        });
+    }
+}
+
+/// The shortest pause between two attempts, with so many other members.
+fn crowd_pause(members: usize) -> Duration {
+    let many = u32::try_from(members.saturating_sub(FEW_MEMBERS)).unwrap_or(u32::MAX);
+    MEMBER_PAUSE.saturating_mul(many).min(PAUSE_MAX)
+}
+
+impl State {
+    fn new(address: String, phase: Phase) -> Self {
+        Self {
+            address,
+            is_wanted: true,
+            phase,
+            pause: PAUSE_MIN,
+            knocks: 0,
+            was_linked: matches!(phase, Phase::Linked(_)),
+            rare: None,
+            trouble: String::new(),
+        }
+    }
+
+    fn due(&self) -> Option<Instant> {
+        match self.phase {
+            Phase::Waiting(due) => Some(due),
+            Phase::Trying | Phase::Linked(_) => None,
+        }
+    }
+
+    fn wait_at_least(&mut self, pause: Duration) {
+        if let Phase::Waiting(due) = &mut self.phase {
+            *due = (Instant::now() + pause).max(*due);
+        }
+    }
+
+    fn hurry(&mut self) {
+        if let Phase::Waiting(due) = &mut self.phase {
+            *due = Instant::now();
+            self.pause = PAUSE_MIN;
+        }
+    }
+
+    /// Tries again soon. If the link was very short, waits longer, since something is wrong with
+    /// it.
+    fn on_unlinked(&mut self) {
+        if let Phase::Linked(since) = self.phase
+            && since.elapsed() >= PAUSE_MAX
+        {
+            self.pause = PAUSE_MIN;
+            self.trouble.clear();
+        }
+        self.wait();
+    }
+
+    fn wait(&mut self) {
+        self.phase = Phase::Waiting(Instant::now() + self.pause);
+        self.pause = (self.pause * 2).min(PAUSE_MAX);
+    }
+
+    /// Tries again later. If the attempt has led to a link, the driver reports that separately,
+    /// before or after this.
+    fn on_tried(&mut self, target: &Target, outcome: Result<(), HandshakeError>, has_joined: bool) {
+        let trouble = outcome.err().map(|error| error.to_string()).unwrap_or_default();
+        let is_news = !trouble.is_empty() && trouble != self.trouble;
+        if is_news && !has_joined {
+            tracing::warn!(
+                address = self.address,
+                trouble,
+                "can't join through this address; retrying. Check that the member is running and \
+                 that no firewall blocks it; if it has another address, use --join TOKEN,HOST:PORT"
+            );
+        } else if is_news {
+            tracing::info!(?target, address = self.address, trouble, "can't connect");
+        }
+        self.trouble = trouble;
+        if self.phase == Phase::Trying {
+            self.wait();
+        }
+        if let Some((pause, attempts)) = self.rare {
+            self.rare = Some((pause, attempts.saturating_add(1)));
+            if attempts >= EAGER_ATTEMPTS {
+                self.wait_at_least(pause);
+            }
+        }
+    }
+}
+
+/// Connects to a member. If this node has the smaller id, the connection stays; if not, it only
+/// asks to be dialled back.
+async fn attempt(node: NodeId, address: &str, shared: &Shared) -> Result<(), HandshakeError> {
+    let ours = shared.view();
+    // Also before the handshake, or the member would count this node as connected for a moment.
+    if ours.members.get(&node).is_some_and(|member| shared.faults.is_cut_off(&member.name)) {
+        return Err(HandshakeError::Fault);
+    }
+    let (channel, theirs) = handshake::dial(node, address, &ours).await?;
+    if shared.faults.is_cut_off(&theirs.hello.name) {
+        return Err(HandshakeError::Fault);
+    }
+    if ours.hello.is_dialler_to(theirs.hello.node) {
+        link::start(channel, theirs, shared).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,123 @@
+//! The clients of agents. A member serves each on a socket pair, like a client of its own. To the
+//! access rules, all of them are the agent's role; to the limits, each agent is one user.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use common::access::{Actor, ROLE, User};
+use common::identity::{NodeName, PublicKey};
+use common::ops::agents::AGENT;
+use common::ops::cluster::Fact;
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::reply::Reply;
+use common::ops::status::{PeerState, PeerStatus, Status};
+use common::ops::watching::WatchLine;
+use common::protocol::Answer;
+use tokio::net::UnixStream;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::control::limits::flow_control::Flow;
+use crate::control::limits::memory_budget::{Budget, Slot};
+use crate::control::user_lookup::Peer;
+use crate::control::{ClientInput, connection, too_many};
+
+/// The number of the next connection; those of the socket never get so high.
+static CONNECTION: AtomicU64 = AtomicU64::new(1 << 48);
+
+/// An agent with a link to this node.
+#[derive(Debug)]
+pub(crate) struct Agent {
+    pub(crate) name: NodeName,
+    pub(crate) role: NodeName,
+    pub(crate) key: PublicKey,
+    /// Cancelled when the link ends. No further request of its clients is read then.
+    pub(crate) gone: CancellationToken,
+}
+
+impl Agent {
+    /// What it has instead of a uid in the [`Budget`].
+    pub(super) fn account(&self) -> u64 {
+        u64::from_be_bytes(*self.key.0.first_chunk().expect("it has more")) | 1 << 63
+    }
+
+    /// The uid is only the agent's claim, so it is recorded, but grants nothing.
+    pub(super) fn user(&self, uid: u32) -> Arc<User> {
+        let role = format!("{ROLE}{}", self.role);
+        let actor = Actor::new(uid, &role, &self.name);
+        Arc::new(User { actor, names: vec![role], is_privileged: false })
+    }
+
+    /// Makes an answer about this node one about the agent.
+    pub(super) fn adapt(&self, answer: &mut Answer) {
+        match answer {
+            Answer::Reply(_, Ok(Reply::Hello(hello))) => {
+                // With a uid of 0, a client would believe that no key is hidden from it.
+                (hello.node, hello.peer) = (self.name.clone(), None);
+                hello.features.push(AGENT.to_owned());
+            }
+            Answer::Reply(_, Ok(Reply::Status(status))) => self.adapt_status(status),
+            Answer::Reply(header, Ok(Reply::Explain(explain))) => {
+                let is = format!("{}, which reports the rest", self.link_to(&header.node));
+                explain.facts.insert(0, Fact { what: AGENT.to_owned(), is, ok: true });
+            }
+            // Clients give up at a removed node, but the agent will find another member.
+            Answer::Reply(_, Err(Failure { code: code @ ErrorCode::Removed, .. }))
+            | Answer::Watch(WatchLine::End {
+                error: Some(Failure { code: code @ ErrorCode::Removed, .. }),
+                ..
+            }) => *code = ErrorCode::ShuttingDown,
+            Answer::Reply(..) | Answer::Watch(_) => {}
+        }
+    }
+
+    fn adapt_status(&self, status: &mut Status) {
+        status.reason = format!("{}; {}", self.link_to(&status.node), status.reason);
+        AGENT.clone_into(&mut status.role);
+        status.peers.push(PeerStatus {
+            name: std::mem::replace(&mut status.node, self.name.clone()),
+            address: status.address.clone(),
+            state: if status.ready { PeerState::Up } else { PeerState::Syncing },
+            last_contact_ms: Some(0),
+            lag: 0,
+            disk_full: std::mem::take(&mut status.disk_full),
+            reason: None,
+            suspicion: None,
+            unacked: None,
+        });
+        status.peers.sort_by(|one, other| one.name.cmp(&other.name));
+    }
+
+    fn link_to(&self, member: &NodeName) -> String {
+        format!("{} ({ROLE}{}) is connected to {member}", self.name, self.role)
+    }
+}
+
+/// The way of agents' clients to the driver.
+#[derive(Debug, Clone)]
+pub(crate) struct Relayed {
+    pub(crate) node: NodeName,
+    pub(crate) inputs: mpsc::Sender<ClientInput>,
+    pub(crate) budget: Arc<Budget>,
+    pub(crate) writers: TaskTracker,
+}
+
+impl Relayed {
+    /// Counts a descriptor as a connection of the agent.
+    pub(crate) fn permit(&self, agent: &Agent) -> Option<Slot> {
+        self.budget.connection(agent.account())
+    }
+
+    /// Serves a new client. Returns its end of the connection, or the line that refuses it.
+    pub(crate) fn open(&self, agent: &Arc<Agent>, uid: u32) -> Result<(UnixStream, Slot), Vec<u8>> {
+        let Self { node, inputs, budget, writers } = self.clone();
+        let refusal = || too_many(&budget, self.node.clone());
+        let permits = self.permit(agent).zip(Flow::of_agent(&budget, agent));
+        let (permit, flow) = permits.ok_or_else(refusal)?;
+        let (ours, theirs) = UnixStream::pair().map_err(|_| refusal())?;
+        let (peer, number) = (Peer::claimed(uid), CONNECTION.fetch_add(1, Ordering::Relaxed));
+        tokio::spawn(connection::serve(ours, peer, flow, number, node, inputs, &writers));
+        Ok((theirs, permit))
+    }
+}

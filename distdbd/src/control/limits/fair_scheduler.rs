@@ -1,0 +1,234 @@
+//! Shares the event loop, the disk and the links among users.
+//!
+//! **Time slices.** One round of the loop takes only a few requests of each uid, however many
+//! connections it has. A request stops counting at the end of its round, so the writes of many
+//! rounds share one sync.
+//!
+//! **Windows.** Requests that wait for a commit or for the leader are ahead of everybody's later
+//! ones. So each uid has a window for its writes, and one for its reads. Even the smallest holds
+//! enough for a group commit.
+//!
+//! Both shrink only while another user waits for an answer. Until then, root and the daemon's user
+//! have no window, and a longer time slice.
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use common::ops::frame;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{sleep, timeout};
+
+/// The short requests of a user in one round.
+const TIME_SLICE: u32 = 128;
+
+/// The short requests in a window.
+const WINDOW: u32 = 2_048;
+
+/// So many bytes are about as much work as a short request: to parse, and to copy or store.
+const JSON_BYTES: usize = 1024;
+const RAW_BYTES: usize = 4 * 1024;
+
+/// While others wait, a request counts so many times; less so for root.
+const CROWDED_COST: u32 = 8;
+
+/// While root is alone, its time slice is so many times as long, and short requests are free. Long
+/// ones would fill the loop's queue with seconds of work, ahead of every probe.
+const ROOT_TIME_SLICES: usize = 4;
+
+/// A request leaves its window after this time. It may wait for a majority that others don't need.
+pub(crate) const WINDOW_TIME_MAX: Duration = Duration::from_millis(50);
+
+/// A request goes on without its window after this time, since its own timeout is running.
+const WINDOW_WAIT_MAX: Duration = Duration::from_millis(100);
+
+/// While others wait, parsing a longer line is followed by a pause of so many times its duration.
+const PACED_BYTES: usize = 32 * 1024;
+const PAUSE_FACTOR: u32 = 3;
+
+/// Timers are not more exact than this, so shorter pauses are added up.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+
+/// A user counts as waiting for this long after any request: it may send one after another.
+const LINGER: Duration = Duration::from_millis(10);
+
+/// The work for a request, in short requests.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Cost {
+    time_slice: usize,
+    window: usize,
+}
+
+impl Cost {
+    /// For a request whose length says nothing about its work, such as a list.
+    pub(crate) const HIGH: Self =
+        Self { time_slice: TIME_SLICE as usize, window: (WINDOW / CROWDED_COST) as usize };
+
+    /// For a line or a frame.
+    pub(crate) fn of(message: &[u8]) -> Self {
+        let window = 1 + message.len() / RAW_BYTES;
+        Self { time_slice: window + frame::json_of(message).len() / JSON_BYTES, window }
+    }
+}
+
+/// Knows which users are waiting.
+#[derive(Debug, Default)]
+pub(super) struct Crowd {
+    /// Each [`InFlight`] has a clone.
+    in_flight: Arc<()>,
+    /// The last user that has sent a request, and when that last changed.
+    latest: Mutex<(Option<u64>, Option<Instant>)>,
+}
+
+/// The time slice and the windows of one uid.
+#[derive(Debug)]
+pub(crate) struct Throttle {
+    crowd: Arc<Crowd>,
+    uid: u64,
+    is_privileged: bool,
+    /// Each [`InFlight`] of this user has a clone.
+    in_flight: Arc<()>,
+    time_slice: Arc<Semaphore>,
+    /// For reads and for writes, so that no read waits for a disk.
+    windows: [Arc<Semaphore>; 2],
+    /// The pause that is due before the next long line.
+    pause: tokio::sync::Mutex<Duration>,
+}
+
+/// A request in its window. Its user counts as waiting until this is dropped.
+#[derive(Debug)]
+pub(crate) struct InFlight {
+    _counted: [Arc<()>; 2],
+    _window: Option<OwnedSemaphorePermit>,
+}
+
+impl Throttle {
+    pub(super) fn new(crowd: &Arc<Crowd>, uid: u64, is_privileged: bool) -> Self {
+        let permits = |count: u32| Arc::new(Semaphore::new(count as usize));
+        Self {
+            crowd: Arc::clone(crowd),
+            uid,
+            is_privileged,
+            in_flight: Arc::default(),
+            time_slice: permits(TIME_SLICE),
+            windows: [WINDOW; 2].map(permits),
+            pause: Duration::ZERO.into(),
+        }
+    }
+
+    /// Waits until the time slice has space for a request.
+    pub(crate) async fn time_slice(&self, cost: Cost) -> Option<OwnedSemaphorePermit> {
+        let of_root =
+            || u32::try_from(cost.time_slice / ROOT_TIME_SLICES).ok().filter(|it| *it > 0);
+        let permits = self.permits(cost.time_slice).or_else(of_root)?.min(TIME_SLICE);
+        Arc::clone(&self.time_slice).acquire_many_owned(permits).await.ok()
+    }
+
+    /// Waits until the window has space for a request.
+    pub(crate) async fn window(&self, cost: Cost, is_write: bool) -> InFlight {
+        let window = async {
+            let permits = self.permits(cost.window)?.min(WINDOW);
+            let window = Arc::clone(&self.windows[usize::from(is_write)]);
+            timeout(WINDOW_WAIT_MAX, window.acquire_many_owned(permits)).await.ok()?.ok()
+        };
+        let counted = [&self.in_flight, &self.crowd.in_flight].map(Arc::clone);
+        InFlight { _counted: counted, _window: window.await }
+    }
+
+    /// Parses a line of so many bytes. That work can't be divided, so long lines are made rare
+    /// while others wait.
+    pub(crate) async fn paced<T>(&self, bytes: usize, parse: impl FnOnce() -> T) -> T {
+        if bytes <= PACED_BYTES || self.is_privileged || !self.do_others_wait() {
+            return parse();
+        }
+        let mut pause = self.pause.lock().await;
+        if *pause >= PAUSE_MIN {
+            sleep(WINDOW_WAIT_MAX.min(*pause)).await;
+            *pause = Duration::ZERO;
+        }
+        let (begun, parsed) = (Instant::now(), parse());
+        *pause += begun.elapsed() * PAUSE_FACTOR;
+        parsed
+    }
+
+    /// What the work of so many short requests counts at the moment; `None` if it is free.
+    fn permits(&self, cost: usize) -> Option<u32> {
+        let factor = match self.do_others_wait() {
+            true if self.is_privileged => CROWDED_COST / 4,
+            true => CROWDED_COST,
+            false if self.is_privileged => return None,
+            false => 1,
+        };
+        Some(u32::try_from(cost).unwrap_or(u32::MAX).saturating_mul(factor))
+    }
+
+    fn do_others_wait(&self) -> bool {
+        let (last, changed) = &mut *self.crowd.latest.lock().expect("no holder panics");
+        if last.replace(self.uid).is_some_and(|last| last != self.uid) {
+            *changed = Some(Instant::now());
+        }
+        changed.take_if(|at| at.elapsed() > LINGER);
+        changed.is_some()
+            || Arc::strong_count(&self.crowd.in_flight) > Arc::strong_count(&self.in_flight)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Poll, Waker};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_window_shrinks_only_while_another_user_waits_and_still_holds_a_group() {
+        let [user, other] = users();
+        let alone = fill(&user, 11_000).len();
+        let waiting = other.window(Cost::HIGH, false).await;
+        end_linger(&user);
+        assert!((64..=alone / 8).contains(&fill(&user, 11_000).len()));
+        assert_eq!(fill(&user, 1_000_000).len(), 1);
+        drop(waiting);
+        assert_eq!(fill(&user, 11_000).len(), alone);
+    }
+
+    #[tokio::test]
+    async fn a_full_window_holds_up_neither_reads_nor_other_users() {
+        let [user, other] = users();
+        let _flood = fill(&user, 50);
+        assert!(at_once(user.window(Cost::HIGH, false)).is_some());
+        assert!(at_once(user.time_slice(Cost::HIGH)).is_some());
+        assert!(at_once(other.window(Cost::HIGH, true)).is_some());
+    }
+
+    #[tokio::test]
+    async fn few_long_requests_of_root_are_ahead_of_its_short_one() {
+        let root = Throttle::new(&Arc::default(), 0, true);
+        let long = || at_once(root.time_slice(Cost::of(&[b' '; 15_000])));
+        let queued: Vec<_> = std::iter::from_fn(long).take(1_000).collect();
+        assert_eq!(queued.len(), 32);
+        assert!(at_once(root.time_slice(Cost::of(b"{}"))).is_some());
+    }
+
+    fn users() -> [Throttle; 2] {
+        let crowd = Arc::default();
+        [70_001, 70_002].map(|uid| Throttle::new(&crowd, uid, false))
+    }
+
+    fn end_linger(user: &Throttle) {
+        *user.crowd.latest.lock().expect("no panic") = (None, None);
+    }
+
+    /// As many writes of this length as need not wait.
+    fn fill(user: &Throttle, bytes: usize) -> Vec<InFlight> {
+        let cost = Cost::of(&vec![b' '; bytes]);
+        std::iter::from_fn(|| at_once(user.window(cost, true))).collect()
+    }
+
+    fn at_once<T>(future: impl Future<Output = T>) -> Option<T> {
+        let future = pin!(tokio::task::unconstrained(future));
+        match future.poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(output) => Some(output),
+            Poll::Pending => None,
+        }
+    }
+}

@@ -1,0 +1,376 @@
+//! Limits the memory that all clients together take on this node.
+//!
+//! A request counts from the time when its line is read until it is answered. Each connection may
+//! take only a part of what is still free (dynamic thresholds: Choudhury and Hahne 1998). So a
+//! greedy client leaves space for others, and a client that needs little always finds space. One
+//! user may take half of it, and all together three quarters; see [`super::user_share`].
+//!
+//! Watches may last forever, so they have a budget of their own, and never keep a request out.
+//!
+//! An answer counts until its client has read it. If there are too many unread answers, clients are
+//! disconnected, starting with the user that has the most, and with that user's clients that have
+//! read nothing for the longest time.
+//!
+//! A line counts when it is complete. Until then, a short one only takes the buffer that every
+//! connection has. For long ones there are a few permits, which soon become free: a client must
+//! finish its line within [`LONG_LINE_TIME_MAX`] while others wait, or it is disconnected.
+
+use std::collections::HashMap;
+use std::pin::pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use common::sizes::{ASKED_BYTES_MAX, LISTS_MAX, LONG_LINES_MAX, UNREAD_BYTES_MAX};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+
+use crate::control::limits::fair_scheduler::{Crowd, InFlight, Throttle};
+use crate::control::limits::user_share::{Permit, Pool, Share};
+use crate::control::user_lookup::Names;
+use crate::directories::is_privileged;
+
+/// How long a client may take to send a long line while others wait for its permit. Normal clients
+/// need milliseconds.
+const LONG_LINE_TIME_MAX: Duration = Duration::from_millis(500);
+
+/// The size of requests that every connection may always have: a short line or two.
+const ALWAYS_BYTES: usize = 8 * 1024;
+
+/// A connection may take one part in so many of the free budget.
+const PARTS: usize = 4;
+
+/// The memory for all watches. A user's quarter holds about 120,000 with keys of usual length.
+const WATCHES_BYTES_MAX: usize = 640 * 1024 * 1024;
+
+/// A `--user-limit` below the default lowers that quarter, to this much for each request.
+const WATCHES_BYTES_PER_REQUEST: usize = WATCHES_BYTES_MAX / 4 / 4_096;
+
+/// The bytes for each permit of a watch. On 32 bits, a semaphore can't count single ones.
+const WATCH_PERMIT_BYTES: usize = 16;
+
+/// The memory for a request beyond its line, in all tables.
+pub(crate) const REQUEST_BYTES: usize = 1024;
+
+/// With more users than this, those without a connection are forgotten.
+const USERS_KEPT: usize = 256;
+
+/// The budget that is taken at the moment.
+#[derive(Debug)]
+pub(crate) struct Budget {
+    asked: Arc<AtomicUsize>,
+    unread: Arc<AtomicUsize>,
+    connections: Pool,
+    pub(crate) connections_max: usize,
+    /// The connections that found no permit.
+    pub(crate) refused: AtomicUsize,
+    requests: Pool,
+    long_lines: Pool,
+    lists: Pool,
+    watches: Pool,
+    shares: Mutex<HashMap<u64, Arc<Share>>>,
+    crowd: Arc<Crowd>,
+}
+
+/// The permit of a connection. It keeps its user's share from being forgotten.
+#[derive(Debug)]
+pub(crate) struct Slot {
+    _permit: Permit,
+    pub(crate) share: Arc<Share>,
+}
+
+/// The budget that a request takes until it is answered.
+#[derive(Debug, Default)]
+pub(crate) struct Taken {
+    /// Its share of the connection's part.
+    pub(crate) bytes: usize,
+    /// A permit for an answer with many keys.
+    pub(crate) list: Option<Permit>,
+    /// Its place among the open requests, or the memory of a watch.
+    pub(crate) _request: Permit,
+    pub(crate) in_flight: Option<InFlight>,
+    /// Its part of the user's time slice.
+    pub(crate) time_slice: Option<OwnedSemaphorePermit>,
+    /// When it began to wait for all this.
+    pub(crate) read_at: Option<std::time::Instant>,
+}
+
+impl Taken {
+    /// Takes the memory for a watch with a line of so many bytes. It doesn't wait: the request that
+    /// cancels another watch may be the next of the connection.
+    pub(crate) fn for_watch(share: &Share, line_bytes: usize) -> Option<Self> {
+        // Its keys are in the watch, and in the index of watches.
+        let permits = (REQUEST_BYTES + 2 * line_bytes).div_ceil(WATCH_PERMIT_BYTES);
+        Some(Self { _request: share.watches.try_take_many(permits)?, ..Self::default() })
+    }
+
+    /// The request has to wait for long: gives back what other requests need to be read at all.
+    /// A write keeps its permit among the lists, since its answer can't be refused afterwards.
+    pub(crate) fn let_others_pass(&mut self, is_write: bool) {
+        (self.time_slice, self.in_flight) = (None, None);
+        self.list.take_if(|_| !is_write);
+    }
+}
+
+impl Budget {
+    /// A budget with the default of `--user-limit`.
+    #[cfg(test)]
+    pub(crate) fn new(connections: usize) -> Self {
+        Self::with_user_limit(connections, 4_096)
+    }
+
+    /// One user may have `user_limit` connections, and as many open requests.
+    pub(crate) fn with_user_limit(connections: usize, user_limit: usize) -> Self {
+        let divided = 4 * user_limit;
+        Self {
+            asked: Arc::default(),
+            unread: Arc::default(),
+            connections: Pool::new(Some(connections), divided),
+            connections_max: connections,
+            refused: AtomicUsize::new(0),
+            requests: Pool::new(None, divided),
+            long_lines: Pool::new(Some(LONG_LINES_MAX), LONG_LINES_MAX),
+            lists: Pool::new(Some(LISTS_MAX), LISTS_MAX),
+            watches: Pool::new(
+                Some(WATCHES_BYTES_MAX / WATCH_PERMIT_BYTES),
+                divided * (WATCHES_BYTES_PER_REQUEST / WATCH_PERMIT_BYTES),
+            ),
+            shares: Mutex::default(),
+            crowd: Arc::default(),
+        }
+    }
+
+    /// A permit for one more connection of a user.
+    pub(crate) fn connection(&self, uid: u64) -> Option<Slot> {
+        let share = self.share(uid);
+        Some(Slot { _permit: share.connections.try_take()?, share })
+    }
+
+    /// Numbers beyond those of uids stand for agents.
+    pub(crate) fn share(&self, uid: u64) -> Arc<Share> {
+        let mut shares = self.shares.lock().expect("no holder panics");
+        if let Some(share) = shares.get(&uid) {
+            return Arc::clone(share);
+        }
+        if shares.len() > USERS_KEPT {
+            shares.retain(|_, share| Arc::strong_count(share) > 1);
+        }
+        let is_privileged = u32::try_from(uid).is_ok_and(is_privileged);
+        let share = Share {
+            is_privileged,
+            names: Names::default(),
+            connections: self.connections.for_user(is_privileged),
+            requests: self.requests.for_user(is_privileged),
+            long_lines: self.long_lines.for_user(is_privileged),
+            lists: self.lists.for_user(is_privileged),
+            asked: Arc::default(),
+            unread: Arc::default(),
+            watches: self.watches.for_user(is_privileged),
+            throttle: Throttle::new(&self.crowd, uid, is_privileged),
+        };
+        Arc::clone(shares.entry(uid).or_insert(Arc::new(share)))
+    }
+
+    /// The empty counters of a new connection: for its requests, and for its unread answers.
+    pub(super) fn parts(&self, share: &Share) -> (Part, Part) {
+        let part = |all, user, all_max| Part {
+            all: Arc::clone(all),
+            all_max,
+            user: Arc::clone(user),
+            is_privileged: share.is_privileged,
+            own: AtomicUsize::new(0),
+        };
+        (
+            part(&self.asked, &share.asked, ASKED_BYTES_MAX),
+            part(&self.unread, &share.unread, UNREAD_BYTES_MAX),
+        )
+    }
+
+    /// The size of all unread answers of all clients.
+    pub(crate) fn unread_bytes(&self) -> usize {
+        self.unread.load(Ordering::Relaxed)
+    }
+
+    /// Whether unread answers exceed their limit.
+    pub(crate) fn is_clogged(&self) -> bool {
+        self.unread_bytes() > UNREAD_BYTES_MAX
+    }
+
+    /// Whether they are so far below the limit that it will not be exceeded again at once.
+    pub(crate) fn is_clear(&self) -> bool {
+        self.unread_bytes() <= UNREAD_BYTES_MAX / 8 * 7
+    }
+}
+
+/// A connection's share of a common counter. It is returned when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Part {
+    all: Arc<AtomicUsize>,
+    all_max: usize,
+    user: Arc<AtomicUsize>,
+    is_privileged: bool,
+    own: AtomicUsize,
+}
+
+impl Part {
+    /// What all connections of its user have, in bytes.
+    pub(crate) fn user_bytes(&self) -> usize {
+        self.user.load(Ordering::Relaxed)
+    }
+
+    /// In bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.own.load(Ordering::Relaxed)
+    }
+
+    /// Whether the connection may have so many bytes at the moment.
+    pub(crate) fn allows(&self, bytes: usize) -> bool {
+        let mut left = self.all_max.saturating_sub(self.all.load(Ordering::Relaxed));
+        if !self.is_privileged {
+            let of_user = (self.all_max / 2).saturating_sub(self.user_bytes());
+            left = left.saturating_sub(self.all_max / 4).min(of_user);
+        }
+        bytes <= ALWAYS_BYTES.max(left / PARTS)
+    }
+
+    /// Takes more bytes if the connection may have them. Returns whether it could.
+    #[must_use]
+    pub(crate) fn take(&self, bytes: usize) -> bool {
+        let is_writable = self.allows(self.bytes() + bytes);
+        if is_writable {
+            self.add(bytes);
+        }
+        is_writable
+    }
+
+    /// Counts bytes without checking the limit.
+    pub(crate) fn add(&self, bytes: usize) {
+        self.own.fetch_add(bytes, Ordering::Relaxed);
+        self.user.fetch_add(bytes, Ordering::Relaxed);
+        self.all.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Returns bytes, but never more than were taken.
+    pub(crate) fn give_back(&self, bytes: usize) {
+        let bytes = bytes.min(self.bytes());
+        self.own.fetch_sub(bytes, Ordering::Relaxed);
+        self.user.fetch_sub(bytes, Ordering::Relaxed);
+        self.all.fetch_sub(bytes, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Part {
+    fn drop(&mut self) {
+        self.give_back(usize::MAX);
+    }
+}
+
+/// A permit for a long line.
+#[derive(Debug)]
+pub(crate) struct LongLine {
+    permit: Permit,
+    since: Instant,
+}
+
+impl LongLine {
+    pub(crate) async fn take(share: &Share) -> Self {
+        Self { permit: share.long_lines.take().await, since: Instant::now() }
+    }
+}
+
+/// Runs `future`. If it holds `permit` for too long while others wait for it, gives up and returns
+/// `None`.
+pub(crate) async fn unless_wanted<T>(
+    permit: Option<&LongLine>,
+    future: impl Future<Output = T>,
+) -> Option<T> {
+    let mut future = pin!(future);
+    let Some(permit) = permit else { return Some(future.await) };
+    let mut until = permit.since + LONG_LINE_TIME_MAX;
+    loop {
+        match tokio::time::timeout_at(until, &mut future).await {
+            Ok(output) => return Some(output),
+            Err(_) if permit.permit.is_wanted() => return None,
+            Err(_) => until = Instant::now() + LONG_LINE_TIME_MAX,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_has_as_many_open_requests_as_its_limit() {
+        let share = Budget::with_user_limit(1, 5_000).share(70_001);
+        let taken: Vec<_> = std::iter::from_fn(|| share.requests.try_take()).collect();
+        assert_eq!(taken.len(), 5_000);
+    }
+
+    #[test]
+    fn watches_count_by_their_memory_and_keep_nothing_else_out() {
+        let budget = Budget::new(1);
+        let fill = |uid, line_bytes| {
+            let share = budget.share(uid);
+            std::iter::from_fn(|| Taken::for_watch(&share, line_bytes)).collect::<Vec<_>>()
+        };
+        let (short, long) = (fill(70_001, 200), fill(70_002, 3_000));
+        assert!((100_000..130_000).contains(&short.len()), "{}", short.len());
+        assert!((20_000..25_000).contains(&long.len()), "{}", long.len());
+        assert!(budget.share(70_001).requests.try_take().is_some());
+    }
+
+    /// A client that takes as much as it can leaves most of the budget to others. Even after many
+    /// such clients there is space for a short request.
+    #[test]
+    fn greedy_clients_leave_space_for_others() {
+        let budget = Budget::new(1);
+        let greedy: Vec<_> = (0..1_000).map(|_| budget.parts(&budget.share(0)).0).collect();
+        for part in &greedy {
+            while part.take(5_000) {}
+        }
+        assert!(greedy[0].bytes() <= ASKED_BYTES_MAX / PARTS);
+        assert!(budget.parts(&budget.share(0)).0.take(5_000));
+        assert!(budget.asked.load(Ordering::Relaxed) <= ASKED_BYTES_MAX + 1_001 * ALWAYS_BYTES);
+    }
+
+    #[test]
+    fn a_user_with_many_connections_leaves_another_space_for_the_longest_line() {
+        let budget = Budget::new(1);
+        let greedy: Vec<_> = (0..1_000).map(|_| budget.parts(&budget.share(70_001)).0).collect();
+        for part in &greedy {
+            while part.take(5_000) {}
+        }
+        assert!(budget.parts(&budget.share(70_002)).0.take(common::sizes::LINE_BYTES_MAX));
+    }
+
+    #[test]
+    fn what_a_client_had_is_free_when_it_has_gone() {
+        let budget = Budget::new(1);
+        let (_, unread) = budget.parts(&budget.share(0));
+        unread.add(UNREAD_BYTES_MAX + 1);
+        assert!(budget.is_clogged());
+        unread.give_back(usize::MAX);
+        unread.give_back(1_000);
+        assert!(budget.is_clear());
+        unread.add(UNREAD_BYTES_MAX);
+        assert!(!budget.is_clear());
+        drop(unread);
+        assert!(budget.is_clear());
+    }
+
+    /// A line that stalls is given up only if others want its permit.
+    #[tokio::test]
+    async fn a_stalled_line_goes_when_others_want_its_memory() {
+        let budget = Budget::new(1);
+        let stalled = LongLine::take(&budget.share(0)).await;
+        let line = || unless_wanted(Some(&stalled), std::future::pending::<()>());
+        let kept = tokio::time::timeout(LONG_LINE_TIME_MAX * 2, line()).await;
+        assert!(kept.is_err(), "nobody wanted it");
+        let mut others = Vec::new();
+        for _ in 1..LONG_LINES_MAX {
+            others.push(LongLine::take(&budget.share(0)).await);
+        }
+        assert!(line().await.is_none());
+    }
+}

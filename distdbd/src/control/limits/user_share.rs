@@ -1,0 +1,109 @@
+//! Keeps one user from starving another.
+//!
+//! One uid gets at most a quarter of the connections, open requests, long lines, lists and memory
+//! for watches, and all unprivileged uids together get three quarters. The rest is kept for root
+//! and the daemon's own user. [`super::fair_scheduler`] shares the time. An agent counts as one uid.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::control::limits::fair_scheduler::Throttle;
+use crate::control::user_lookup::Names;
+
+/// A number of permits, for all users.
+#[derive(Debug)]
+pub(super) struct Pool {
+    all: Option<Arc<Semaphore>>,
+    unprivileged: Arc<Semaphore>,
+    quarter: usize,
+}
+
+impl Pool {
+    /// There are `all` permits, if they are limited. Users get their quarters of `divided`.
+    pub(super) fn new(all: Option<usize>, divided: usize) -> Self {
+        let quarter = all.unwrap_or(divided).min(divided) / 4;
+        let permits = |count| Arc::new(Semaphore::new(count));
+        Self { all: all.map(permits), unprivileged: permits(3 * quarter), quarter }
+    }
+
+    pub(super) fn for_user(&self, is_privileged: bool) -> Permits {
+        let own = [Arc::new(Semaphore::new(self.quarter)), Arc::clone(&self.unprivileged)];
+        Permits(own.into_iter().filter(|_| !is_privileged).chain(self.all.clone()).collect())
+    }
+}
+
+/// The limits that a user has to pass for a permit, the narrowest first.
+#[derive(Debug)]
+pub(crate) struct Permits(Vec<Arc<Semaphore>>);
+
+/// A permit; it is free again when this is dropped.
+#[derive(Debug, Default)]
+pub(crate) struct Permit(Vec<OwnedSemaphorePermit>);
+
+impl Permits {
+    pub(crate) async fn take(&self) -> Permit {
+        let mut permit = Permit::default();
+        for limit in &self.0 {
+            permit.0.push(Arc::clone(limit).acquire_owned().await.expect("it is never closed"));
+        }
+        permit
+    }
+
+    pub(crate) fn try_take(&self) -> Option<Permit> {
+        self.try_take_many(1)
+    }
+
+    pub(crate) fn try_take_many(&self, count: usize) -> Option<Permit> {
+        let count = u32::try_from(count).ok()?;
+        let taken = self.0.iter().map(|limit| Arc::clone(limit).try_acquire_many_owned(count).ok());
+        taken.collect::<Option<_>>().map(Permit)
+    }
+
+    pub(crate) async fn take_within(&self, patience: Duration) -> Option<Permit> {
+        match self.try_take() {
+            None => tokio::time::timeout(patience, self.take()).await.ok(),
+            taken => taken,
+        }
+    }
+}
+
+impl Permit {
+    /// Whether somebody else may be waiting for it.
+    pub(super) fn is_wanted(&self) -> bool {
+        self.0.iter().any(|permit| permit.semaphore().available_permits() == 0)
+    }
+}
+
+/// What all connections of one uid share.
+#[derive(Debug)]
+pub(crate) struct Share {
+    pub(crate) is_privileged: bool,
+    pub(crate) names: Names,
+    pub(crate) connections: Permits,
+    pub(crate) requests: Permits,
+    pub(crate) long_lines: Permits,
+    pub(crate) lists: Permits,
+    pub(crate) watches: Permits,
+    /// In bytes: its open requests, and its unread answers.
+    pub(crate) asked: Arc<AtomicUsize>,
+    pub(crate) unread: Arc<AtomicUsize>,
+    pub(crate) throttle: Throttle,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_gets_a_quarter_and_root_keeps_one() {
+        let pool = Pool::new(Some(16), 16);
+        let taken = [false, false, false, false, true].map(|is_privileged| {
+            let permits = pool.for_user(is_privileged);
+            std::iter::from_fn(|| permits.try_take()).collect::<Vec<_>>()
+        });
+        assert_eq!(taken.map(|permits| permits.len()), [4, 4, 4, 0, 4]);
+    }
+}

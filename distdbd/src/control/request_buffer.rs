@@ -1,0 +1,80 @@
+//! Buffers a client's bytes until their lines or frames are complete.
+
+use common::ops::frame;
+use common::sizes::LINE_BYTES_MAX;
+
+use crate::control::limits::memory_budget::LongLine;
+use crate::control::limits::user_share::Share;
+
+/// The size of the first read. Each connection has such a buffer, idle or not.
+const FIRST_BYTES: usize = 1024;
+
+/// A longer line needs one of the permits for long lines.
+const SHORT_LINE_BYTES: usize = 4 * 1024;
+
+/// Bytes that were received but not handled yet.
+#[derive(Default)]
+pub(super) struct Incoming {
+    pub(super) bytes: Vec<u8>,
+    /// No line or frame ends before this position.
+    pub(super) searched: usize,
+    pub(super) permit: Option<LongLine>,
+    /// Whether the permit and the buffer are for the frame at its start.
+    is_sized: bool,
+}
+
+impl Incoming {
+    /// Removes the bytes that were handled. The rest is no complete line or frame.
+    pub(super) fn consume(&mut self, handled: usize) {
+        self.bytes.drain(..handled);
+        self.searched = self.bytes.len();
+        self.is_sized &= handled == 0;
+    }
+
+    /// Makes space for the next read. Waits for a permit if the line is long, and frees it after
+    /// the line.
+    pub(super) async fn make_space(&mut self, share: &Share) {
+        let Self { bytes, permit, is_sized, .. } = self;
+        let frame = frame::length(bytes).filter(|length| *length >= SHORT_LINE_BYTES);
+        let is_begun = *is_sized && frame.is_some();
+        if permit.is_some() && bytes.len() < SHORT_LINE_BYTES && !is_begun {
+            *bytes = bytes.to_vec();
+            *permit = None;
+        }
+        if let Some(length) = frame {
+            if permit.is_none() {
+                *permit = Some(LongLine::take(share).await);
+            }
+            // One read gets the rest, and so little of what follows that the permit is freed.
+            *is_sized = true;
+            return bytes.reserve_exact(length + FIRST_BYTES - bytes.len());
+        }
+        if bytes.len() < bytes.capacity() {
+            return;
+        }
+        if permit.is_none() && bytes.len() >= SHORT_LINE_BYTES {
+            *permit = Some(LongLine::take(share).await);
+        }
+        let more = bytes.len().max(FIRST_BYTES).min(LINE_BYTES_MAX + 1 - bytes.len());
+        bytes.reserve_exact(more);
+    }
+}
+
+/// The line or frame at the start of `bytes`, if it is complete. None ends before `searched`. The
+/// error says why the connection can't go on.
+pub(crate) fn first_message(bytes: &[u8], searched: usize) -> Result<Option<&[u8]>, &'static str> {
+    if !frame::is_frame(bytes) {
+        let end = memchr::memchr(b'\n', &bytes[searched..]).map(|at| searched + at);
+        if end.unwrap_or(bytes.len()) > LINE_BYTES_MAX {
+            return Err("line is longer than the limit of 4,194,304 bytes");
+        }
+        return Ok(end.map(|end| &bytes[..end]));
+    }
+    let Some(length) = frame::length(bytes) else { return Ok(None) };
+    match bytes.get(length) {
+        _ if length > LINE_BYTES_MAX => Err("frame is longer than the limit of 4,194,304 bytes"),
+        Some(b'\n') => Ok(Some(&bytes[..length])),
+        Some(_) => Err("frame does not end with a newline"),
+        None => Ok(None),
+    }
+}

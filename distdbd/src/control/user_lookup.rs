@@ -1,0 +1,125 @@
+//! Identifies a client: the uid and gids that the kernel reports, and their names on this machine.
+//!
+//! A look-up may query a directory service over the network, so it runs on another thread.
+
+use std::ffi::CString;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use common::access::{Actor, ROLE, User, is_who};
+use common::identity::NodeName;
+use common::ops::status::PeerCredentials;
+use nix::unistd::{self, Gid, Group, Uid};
+use tokio::net::UnixStream;
+use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
+
+use crate::directories::is_privileged;
+
+/// How long names are used before they are looked up again.
+const KEPT: Duration = Duration::from_secs(10);
+
+/// The ids of a client at the time of connecting: `SO_PEERCRED` and `SO_PEERGROUPS`.
+#[derive(Debug)]
+pub(super) struct Peer {
+    pub(super) credentials: PeerCredentials,
+    groups: Vec<u32>,
+}
+
+impl Peer {
+    /// A client on another machine, with the uid that its agent reports.
+    pub(super) fn claimed(uid: u32) -> Self {
+        Self { credentials: PeerCredentials { uid, gid: u32::MAX, pid: 0 }, groups: Vec::new() }
+    }
+
+    pub(super) fn of(stream: &UnixStream) -> io::Result<Self> {
+        let peer = stream.peer_cred()?;
+        let (uid, gid, pid) = (peer.uid(), peer.gid(), peer.pid().unwrap_or(0));
+        let mut groups = vec![gid];
+        if !is_privileged(uid) {
+            let more = zocket::peer_credentials(stream)?.groups.unwrap_or_default();
+            groups.extend(more.into_iter().map(zocket::Gid::as_raw));
+        }
+        Ok(Self { credentials: PeerCredentials { uid, gid, pid }, groups })
+    }
+}
+
+/// The look-ups for the clients of one uid, one at a time, and the last result.
+#[derive(Debug, Default)]
+pub(crate) struct Names(Mutex<Option<Known>>);
+
+#[derive(Debug)]
+struct Known {
+    at: Instant,
+    groups: Vec<u32>,
+    user: Arc<User>,
+}
+
+impl Names {
+    /// The user of a connection.
+    pub(super) async fn of_client(&self, peer: Peer, node: NodeName) -> Arc<User> {
+        let (uid, groups) = (peer.credentials.uid, peer.groups);
+        let mut known = self.0.lock().await;
+        let is_valid =
+            |it: &&Known| it.user.is_privileged || it.groups == groups && it.at.elapsed() < KEPT;
+        if let Some(known) = known.as_ref().filter(is_valid) {
+            return Arc::clone(&known.user);
+        }
+        let find =
+            move || Known { user: Arc::new(user(uid, &groups, &node)), groups, at: Instant::now() };
+        Arc::clone(&known.insert(spawn_blocking(find).await.expect("a look-up ends")).user)
+    }
+
+    /// The user or `@group` that a client asks about, with the groups that a login would get.
+    pub(super) async fn called(&self, who: String, node: NodeName) -> Option<Arc<User>> {
+        let _time_slice = self.0.lock().await;
+        spawn_blocking(move || called(&who, &node)).await.ok()?.ok().map(Arc::new)
+    }
+}
+
+fn user(uid: u32, groups: &[u32], node: &NodeName) -> User {
+    let name = unistd::User::from_uid(Uid::from_raw(uid)).ok().flatten().map(|it| it.name);
+    let name = name.filter(|it| is_name(it)).unwrap_or_else(|| uid.to_string());
+    let actor = Actor::new(uid, &name, node);
+    let groups = groups.iter().flat_map(|gid| group_names(*gid));
+    let names = [name, uid.to_string()].into_iter().chain(groups).collect();
+    User { actor, names, is_privileged: is_privileged(uid) }
+}
+
+fn group_names(gid: u32) -> impl Iterator<Item = String> {
+    let name = Group::from_gid(Gid::from_raw(gid)).ok().flatten().map(|it| it.name);
+    name.filter(|it| is_name(it)).into_iter().chain([gid.to_string()]).map(|it| format!("@{it}"))
+}
+
+/// A name that looks like a number, a group or a role would get the rights of another.
+fn is_name(name: &str) -> bool {
+    is_who(name)
+        && !name.starts_with('@')
+        && !name.starts_with(ROLE)
+        && name.parse::<u32>().is_err()
+}
+
+/// A name that this machine does not know still has the rules that name it.
+fn called(who: &str, node: &NodeName) -> anyhow::Result<User> {
+    let mut names = vec![who.to_owned()];
+    if let Some(group) = who.strip_prefix('@') {
+        let gid =
+            group.parse().ok().or(or_none(Group::from_name(group))?.map(|it| it.gid.as_raw()));
+        names.extend(gid.into_iter().flat_map(group_names));
+    } else if let Some(found) = match who.parse() {
+        Ok(uid) => or_none(unistd::User::from_uid(Uid::from_raw(uid)))?,
+        Err(_) => or_none(unistd::User::from_name(who))?,
+    } {
+        let groups = unistd::getgrouplist(&CString::new(found.name)?, found.gid)?;
+        let groups: Vec<u32> = groups.into_iter().map(Gid::as_raw).collect();
+        return Ok(user(found.uid.as_raw(), &groups, node));
+    }
+    let is_privileged = who.parse().is_ok_and(is_privileged);
+    Ok(User { actor: Actor::new(u32::MAX, who, node), names, is_privileged })
+}
+
+/// A machine without `/etc/passwd` or `/etc/group` knows no names, but numbers work there, too.
+fn or_none<T>(found: nix::Result<Option<T>>) -> nix::Result<Option<T>> {
+    found.or_else(|errno| if errno == nix::Error::ENOENT { Ok(None) } else { Err(errno) })
+}

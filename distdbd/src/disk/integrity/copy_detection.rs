@@ -1,0 +1,212 @@
+//! Recognises a copy of a data directory.
+//!
+//! Two nodes with the same state would both act as the same member: votes would count twice, and
+//! acknowledged writes would be lost. So the lock file contains its own inode and time of creation.
+//! A copy has different ones, whether it is in another directory or was restored from a backup to
+//! the same one. A btrfs snapshot keeps both, so the lock file also names its subvolume. Device
+//! numbers are not compared, because they may change with each boot. A copy of a whole disk or
+//! machine is not recognised here, but by the members (`peers::twin_detection`).
+//!
+//! The mark is one line: `INODE [CREATED_NS] [subvol=HEX | fsid=HEX]`. Version 0.2.0 ignores the
+//! last word.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+use anyhow::anyhow;
+use common::storage::is_full;
+use rustix::fs::{AtFlags, StatxFlags, fstatvfs, statx};
+
+use crate::disk::integrity::twin_mark;
+use crate::disk::nocow::is_on_btrfs;
+use crate::process::Failure;
+
+/// Identifies a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Mark {
+    inode: u64,
+    /// `None` if the file system does not know it.
+    made_ns: Option<u128>,
+    /// `None` if the file system has none.
+    subvolume: Option<Subvolume>,
+}
+
+/// Identifies a subvolume. Only two of the same kind can be compared: the kernel may have changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Subvolume {
+    /// Its number, which `statx` reports since Linux 6.10.
+    Number(u64),
+    /// The `f_fsid` of btrfs, which is made of that number and the file system's UUID. On XFS and
+    /// others it is made of the device number, so it is not used there.
+    Fsid(u64),
+}
+
+impl Mark {
+    fn of(file: &File) -> io::Result<Self> {
+        let metadata = file.metadata()?;
+        let made = metadata.created().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+        let made_ns = made.map(|since| since.as_nanos());
+        Ok(Self { inode: metadata.ino(), made_ns, subvolume: Subvolume::of(file) })
+    }
+
+    fn read(text: &str) -> Option<Self> {
+        let mut words = text.split_whitespace();
+        let inode = words.next()?.parse().ok()?;
+        let made_ns = words.clone().next().and_then(|word| word.parse().ok());
+        Some(Self { inode, made_ns, subvolume: words.find_map(Subvolume::read) })
+    }
+
+    fn line(self) -> String {
+        let made = self.made_ns.map_or_else(String::new, |made| format!(" {made}"));
+        let subvolume = match self.subvolume {
+            Some(Subvolume::Number(number)) => format!(" subvol={number:x}"),
+            Some(Subvolume::Fsid(fsid)) => format!(" fsid={fsid:x}"),
+            None => String::new(),
+        };
+        padded(&format!("{}{made}{subvolume}", self.inode))
+    }
+
+    fn is_of_same(self, other: Self) -> bool {
+        let is_other_time = self.made_ns.zip(other.made_ns).is_some_and(|(one, two)| one != two);
+        let is_other_subvolume = matches!(
+            self.subvolume.zip(other.subvolume),
+            Some((Subvolume::Number(one), Subvolume::Number(two))
+                | (Subvolume::Fsid(one), Subvolume::Fsid(two))) if one != two
+        );
+        self.inode == other.inode && !is_other_time && !is_other_subvolume
+    }
+}
+
+impl Subvolume {
+    fn of(file: &File) -> Option<Self> {
+        /// `STATX_SUBVOL`, which rustix does not name.
+        const SUBVOLUME: StatxFlags = StatxFlags::from_bits_retain(0x8000);
+        let found = statx(file, "", AtFlags::EMPTY_PATH, SUBVOLUME).ok()?;
+        if found.stx_mask & SUBVOLUME.bits() != 0 {
+            return Some(Self::Number(found.stx_subvol));
+        }
+        fstatvfs(file).ok().filter(|_| is_on_btrfs(file)).map(|it| Self::Fsid(it.f_fsid))
+    }
+
+    fn read(word: &str) -> Option<Self> {
+        let (kind, number) = word.split_once('=')?;
+        let number = u64::from_str_radix(number, 16).ok()?;
+        match kind {
+            "subvol" => Some(Self::Number(number)),
+            "fsid" => Some(Self::Fsid(number)),
+            _ => None,
+        }
+    }
+}
+
+/// A line of the lock file. The length is fixed, so that nothing is left of an earlier one.
+pub(crate) fn padded(mark: &str) -> String {
+    format!("{mark:<63}\n")
+}
+
+/// The mark that the lock file needs, unless it has it. Refuses a directory that is a copy, unless
+/// `is_moved` says that it has replaced the original.
+pub(crate) fn needed_mark(
+    directory: &Path,
+    lock: &mut File,
+    is_moved: bool,
+) -> Result<Option<String>, Failure> {
+    let failed = |error| failure(directory, error);
+    let present = Mark::of(lock).map_err(failed)?;
+    let mut noted = String::new();
+    lock.read_to_string(&mut noted).map_err(failed)?;
+    if noted.starts_with(twin_mark::LINE) {
+        return Ok(None);
+    }
+    // Earlier versions wrote the directory instead.
+    let is_of_directory = |noted: Mark| {
+        File::open(directory).and_then(|it| Mark::of(&it)).is_ok_and(|it| noted.is_of_same(it))
+    };
+    match Mark::read(&noted) {
+        Some(noted) if noted.is_of_same(present) && noted.subvolume == present.subvolume => {
+            return Ok(None);
+        }
+        Some(noted) if noted.is_of_same(present) || is_of_directory(noted) => {}
+        Some(_) if !is_moved => return Err(refusal(directory)),
+        Some(_) | None => {}
+    }
+    Ok(Some(present.line()))
+}
+
+/// The same, and writes the mark.
+pub(crate) fn check(directory: &Path, lock: &mut File, is_moved: bool) -> Result<(), Failure> {
+    let Some(mark) = needed_mark(directory, lock, is_moved)? else { return Ok(()) };
+    match lock.write_all_at(mark.as_bytes(), 0).and_then(|()| lock.sync_all()) {
+        // The next start can write it: a full disk is no reason not to start.
+        Err(error) if is_full(&error) => Ok(()),
+        outcome => outcome.map_err(|error| failure(directory, error)),
+    }
+}
+
+fn failure(directory: &Path, error: io::Error) -> Failure {
+    Failure::at_start(anyhow!(error).context(directory.display().to_string()))
+}
+
+fn refusal(directory: &Path) -> Failure {
+    let shown = directory.display();
+    Failure::Configuration(anyhow!(
+        "{shown} is a copy of another data directory, and only one of the two may be used:\n  \
+         if the original has not run since it was copied, and never will, start once with \
+         --moved\n  otherwise use an empty directory, and join as a new member with --join"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, OpenOptions};
+
+    use super::*;
+
+    #[test]
+    fn a_copied_directory_is_refused_until_it_is_said_to_have_moved() {
+        let parent = tempfile::tempdir().expect("a directory");
+        let check = |name: &str, is_moved| {
+            let path = parent.path().join(name);
+            let mut options = OpenOptions::new();
+            let lock = options.create(true).truncate(false).read(true).write(true);
+            check(&path, &mut lock.open(path.join("LOCK")).expect("a file"), is_moved)
+        };
+        for name in ["one", "two"] {
+            fs::create_dir(parent.path().join(name)).expect("made");
+        }
+        check("one", false).expect("new");
+        check("one", false).expect("the same");
+        let copied = fs::copy(parent.path().join("one/LOCK"), parent.path().join("two/LOCK"));
+        copied.expect("copied");
+        assert!(matches!(check("two", false), Err(Failure::Configuration(_))));
+        check("two", true).expect("moved");
+        check("two", false).expect("the same");
+        fs::rename(parent.path().join("one"), parent.path().join("other")).expect("renamed");
+        check("other", false).expect("another name is no copy");
+        let [lock, backup] = ["other/LOCK", "backup"].map(|name| parent.path().join(name));
+        fs::copy(&lock, &backup).expect("copied");
+        fs::remove_file(&lock).expect("removed");
+        fs::copy(&backup, &lock).expect("restored");
+        assert!(matches!(check("other", false), Err(Failure::Configuration(_))), "a backup");
+    }
+
+    /// An upgrade of distdbd or of the kernel changes what is known of the subvolume.
+    #[test]
+    fn only_subvolumes_of_the_same_kind_are_compared() {
+        let mark = |word: &str| Mark::read(&format!("257 1000 {word}")).expect("a mark");
+        for (one, other, is_same) in [
+            ("subvol=100", "subvol=100", true),
+            ("subvol=100", "subvol=101", false),
+            ("fsid=d9964e727942e7b2", "fsid=d9964e727942e7b3", false),
+            ("fsid=d9964e727942e7b2", "subvol=100", true),
+            ("", "subvol=100", true),
+        ] {
+            let (one, other) = (mark(one), mark(other));
+            assert_eq!([one.is_of_same(other), other.is_of_same(one)], [is_same; 2], "{one:?}");
+            assert_eq!(Mark::read(&one.line()), Some(one));
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! Notices that an older copy has replaced a file that this process has written. A segment's length
+//! never changes, and `cp` keeps the inode, so only the content shows that.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+
+use crate::disk::segments::direct_io::BLOCK_BYTES;
+
+/// This much of the start of a write includes its checksum.
+const SAMPLE_BYTES: usize = 64;
+
+/// The least time between two checks: the log waits while the disk reads.
+const INTERVAL: Duration = Duration::from_millis(750);
+
+/// Samples of recent writes, by file.
+#[derive(Debug, Default)]
+pub(crate) struct ReadBack {
+    files: BTreeMap<String, Written>,
+    next_check: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Written {
+    first: Sample,
+    /// The latest write of an earlier block: a direct write restores all of its own block.
+    settled: Sample,
+    latest: Sample,
+    /// Those two as of the previous check. Later writes may have gone into the copy.
+    earlier: [Sample; 2],
+    /// The inode and its change time at that check. An unchanged file is not read.
+    version: Option<(u64, i64, i64)>,
+}
+
+#[derive(Debug, Clone)]
+struct Sample {
+    offset: u64,
+    bytes: Vec<u8>,
+}
+
+impl ReadBack {
+    pub(crate) fn on_write(&mut self, name: &str, offset: u64, bytes: &[u8]) {
+        let latest = Sample { offset, bytes: bytes[..bytes.len().min(SAMPLE_BYTES)].to_vec() };
+        let is_untouched = |it: &Sample| it.offset + it.bytes.len() as u64 <= offset;
+        match self.files.get_mut(name).filter(|file| is_untouched(&file.latest)) {
+            Some(file) => {
+                let before = std::mem::replace(&mut file.latest, latest);
+                if before.offset < offset - offset % BLOCK_BYTES as u64 {
+                    file.settled = before;
+                }
+                file.version = None;
+            }
+            None => {
+                let [first, settled, earlier @ ..] = [(); 4].map(|()| latest.clone());
+                let file = Written { first, settled, latest, earlier, version: None };
+                self.files.insert(name.to_owned(), file);
+            }
+        }
+    }
+
+    /// The node itself replaces or removes the file.
+    pub(crate) fn forget(&mut self, name: &str) {
+        self.files.remove(name);
+    }
+
+    /// If a check is due, returns a file that lacks a write.
+    pub(crate) fn reverted(&mut self, directory: &Path, now: Instant) -> Option<String> {
+        if self.next_check.is_some_and(|next| now < next) {
+            return None;
+        }
+        self.next_check = Some(now + INTERVAL);
+        self.files.iter_mut().find_map(|(name, file)| {
+            // The listing reports missing and short files, and the next write a failed disk.
+            matches!(file.check(&directory.join(name)), Ok(false)).then(|| name.clone())
+        })
+    }
+}
+
+impl Written {
+    fn check(&mut self, path: &Path) -> io::Result<bool> {
+        let found = fs::metadata(path)?;
+        let version = Some((found.ino(), found.ctime(), found.ctime_nsec()));
+        if version == self.version {
+            return Ok(true);
+        }
+        let file = File::open(path)?;
+        // Direct writes would have to evict what is read ahead.
+        let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM);
+        for Sample { offset, bytes } in self.earlier.iter().chain([&self.first, &self.latest]) {
+            let read = &mut [0; SAMPLE_BYTES][..bytes.len()];
+            file.read_exact_at(read, *offset)?;
+            if read != bytes.as_slice() {
+                return Ok(false);
+            }
+        }
+        (self.earlier, self.version) = ([self.settled.clone(), self.latest.clone()], version);
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_copy_is_noticed_although_writes_go_on() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (path, start) = (directory.path().join("file"), Instant::now());
+        let (file, mut read_back) = (File::create(&path).expect("space"), ReadBack::default());
+        let mut write = |offset, bytes: &[u8], intervals| {
+            file.write_all_at(bytes, offset).expect("space");
+            read_back.on_write("file", offset, bytes);
+            read_back.reverted(directory.path(), start + INTERVAL * intervals)
+        };
+        assert_eq!(write(0, b"ab", 0), None);
+        assert_eq!(write(1, b"c", 1), None, "the node may overwrite its own bytes");
+        fs::write(&path, b"ac\0\0").expect("space");
+        assert_eq!(write(2, b"d", 2), None, "that copy had everything");
+        fs::write(&path, b"ac\0\0").expect("space");
+        assert_eq!(write(3, b"e", 2), None, "no check is due");
+        assert_eq!(write(4, b"f", 3).as_deref(), Some("file"));
+        fs::write(&path, b"\0\0def").expect("space");
+        assert_eq!(write(5, b"g", 4).as_deref(), Some("file"), "its start is gone");
+        fs::write(&path, b"acdefg").expect("space");
+        assert_eq!(write(5_000, b"h", 5), None);
+        file.write_all_at(&[0; 4], 2).expect("space");
+        assert_eq!(write(5_001, b"i", 6).as_deref(), Some("file"), "only its last block is new");
+    }
+}

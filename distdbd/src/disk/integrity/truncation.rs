@@ -1,0 +1,87 @@
+//! Notices truncated files. They keep their names and inodes, but the node never shortens a file
+//! that it needs. So the log writer records a file's length when it learns of the file.
+
+use std::collections::BTreeMap;
+use std::fs::{self, Metadata};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+/// The files of a directory as they were last seen.
+#[derive(Debug, Default)]
+pub(crate) struct Lengths {
+    seen: BTreeMap<String, Length>,
+}
+
+/// The length of one file; another may get its name later.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Length {
+    pub(crate) inode: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Length {
+    pub(crate) fn of(file: &Metadata) -> Self {
+        Self { inode: file.ino(), bytes: file.len() }
+    }
+}
+
+impl Lengths {
+    pub(crate) fn is_truncated(&self, name: &str, found: Length) -> bool {
+        let was_longer = |seen: &Length| seen.inode == found.inode && seen.bytes > found.bytes;
+        found.bytes == 0 || self.seen.get(name).is_some_and(was_longer)
+    }
+
+    /// Sets the length that a file must have, whatever it had before.
+    pub(crate) fn set(&mut self, directory: &Path, name: &str, bytes: u64) {
+        if let Ok(found) = fs::metadata(directory.join(name)) {
+            self.seen.insert(name.to_owned(), Length { inode: found.ino(), bytes });
+        }
+    }
+
+    /// The same for a file that another thread has written.
+    pub(crate) fn insert(&mut self, name: String, length: Length) {
+        self.seen.insert(name, length);
+    }
+
+    /// Records a file's length, or returns false if the file is truncated. It then stays so,
+    /// because the node may need it only later.
+    pub(crate) fn record(&mut self, directory: &Path, name: &str) -> bool {
+        // If it is gone, the next listing shows that.
+        let Ok(found) = fs::metadata(directory.join(name)) else { return true };
+        let is_intact = !self.is_truncated(name, Length::of(&found));
+        if is_intact {
+            self.seen.insert(name.to_owned(), Length::of(&found));
+        }
+        is_intact
+    }
+
+    /// Takes the names of all files, and returns those that are not truncated.
+    pub(crate) fn intact(&mut self, directory: &Path, names: &[String]) -> Vec<String> {
+        let mut before = std::mem::take(&mut self.seen);
+        self.seen.extend(names.iter().filter_map(|name| before.remove_entry(name)));
+        names.iter().filter(|name| self.record(directory, name)).cloned().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_file_that_has_shrunk_in_place_is_truncated() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path();
+        let write = |name: &str, text| fs::write(path.join(name), text).expect("there is space");
+        let names = ["grown", "renewed", "allowed", "cut"].map(str::to_owned);
+        names.iter().for_each(|name| write(name, "12"));
+        let mut lengths = Lengths::default();
+        assert_eq!(lengths.intact(path, &names), names);
+        for (name, text) in [("grown", "123"), ("new", "1"), ("allowed", "1"), ("cut", "1")] {
+            write(name, text);
+        }
+        fs::rename(path.join("new"), path.join("renewed")).expect("it exists");
+        lengths.set(path, "allowed", 1);
+        assert_eq!(lengths.intact(path, &names), names[..3]);
+        assert_eq!(lengths.intact(path, &names), names[..3], "it stays truncated");
+    }
+}

@@ -1,0 +1,68 @@
+//! Records that a data directory has a twin (`peers::twin_detection`).
+//!
+//! The mark has two parts, and either counts, because a full disk may refuse one of them:
+//!
+//! - The empty file `TWIN` needs no data block, and survives the deletion of the lock file.
+//! - A line in the lock file is written in place. It names the inode 0, so versions before 0.4.0
+//!   refuse the directory as [a copy](super::copy_detection).
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
+
+use anyhow::Context;
+
+use crate::directories::LOCK;
+use crate::disk::integrity::copy_detection;
+use crate::process::Failure;
+
+const FILE: &str = "TWIN";
+
+/// How the lock file begins.
+pub(super) const LINE: &str = "0 twin";
+
+/// What the mark means, and what to do, for all messages.
+pub(crate) const CAUSE: &str = "this node has a twin: another process has run as the same member, from a copy or clone of \
+     the same data directory";
+pub(crate) const ADVICE: &str = "stop both, and replace the node: distdbctl member invite --name NAME, then join with an empty \
+     directory. To override, start it once with --moved; see distdbctl help restore";
+
+/// Whether the directory is marked.
+pub(crate) fn exists(directory: &Path) -> bool {
+    directory.join(FILE).exists()
+        || fs::read(directory.join(LOCK)).is_ok_and(|line| line.starts_with(LINE.as_bytes()))
+}
+
+/// Marks the directory of this process.
+pub(crate) fn write(directory: &Path) -> io::Result<()> {
+    let line = copy_detection::padded(LINE);
+    let lock = open_lock(directory).and_then(|it| it.write_all_at(line.as_bytes(), 0).map(|()| it));
+    let file = File::options().create(true).append(true).mode(0o600).open(directory.join(FILE));
+    let file = file.and_then(|file| file.sync_all()).and_then(|()| sync(directory));
+    lock.and_then(|lock| lock.sync_all()).or(file)
+}
+
+/// Removes the mark from a directory that this process has locked.
+pub(crate) fn clear(directory: &Path) -> Result<(), Failure> {
+    let remove = || -> io::Result<File> {
+        match fs::remove_file(directory.join(FILE)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            removed => removed.and_then(|()| sync(directory))?,
+        }
+        let lock = open_lock(directory)?;
+        lock.set_len(0)?;
+        lock.sync_all()?;
+        Ok(lock)
+    };
+    let lock = remove().with_context(|| format!("can't unmark {}", directory.display()));
+    copy_detection::check(directory, &mut lock.map_err(Failure::at_start)?, true)
+}
+
+fn open_lock(directory: &Path) -> io::Result<File> {
+    OpenOptions::new().read(true).write(true).open(directory.join(LOCK))
+}
+
+fn sync(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
+}

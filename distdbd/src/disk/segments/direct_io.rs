@@ -1,0 +1,125 @@
+//! Appends to a segment of the log with direct I/O (`O_DIRECT`).
+//!
+//! Every frame is synced at once and read only at the next start, so the page cache adds nothing
+//! but the cost of its writeback. A sync still follows each frame. Together with [`super::zero_fill_pacing`],
+//! this lowers the 99th percentile of puts by a seventh at 64 clients; the rate hardly changes.
+//!
+//! This is used only on ext4 and XFS. Other file systems emulate direct I/O, or allocate space
+//! differently for it, and the log relies on its preallocated space when the disk is full.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
+
+use common::storage::is_full;
+use nix::fcntl::{OFlag, PosixFadviseAdvice, posix_fadvise};
+use nix::sys::statfs::{EXT4_SUPER_MAGIC, FsType, fstatfs};
+use rustix::fs::{SeekFrom, seek};
+
+/// Offsets, lengths and addresses are multiples of this, which suits sectors of up to 4 KiB.
+pub(crate) const BLOCK_BYTES: usize = 4096;
+
+/// The longest write. At this size, a disk's bandwidth matters more than its latency.
+const WRITE_BYTES_MAX: usize = 1024 * 1024;
+
+/// A segment that was needed at once, like a node's first, is reserved but not filled with zeros.
+/// The first write to each of its blocks also changes the file's metadata, which slows the sync. So
+/// such a write is padded with zeros to this length, if a second one would fit into them.
+/// Buffered writes get no padding: on btrfs, a sync takes as long with it as without.
+const FILL_BYTES: usize = 256 * 1024;
+
+/// nix does not define it for musl.
+pub(super) const XFS_SUPER_MAGIC: FsType = FsType(0x5846_5342);
+
+/// A segment that is open for direct I/O.
+///
+/// Invariant: if `end` is set, the aligned part of `buffer` begins with the bytes of the file from
+/// the last block boundary up to `end`.
+#[derive(Debug)]
+pub(crate) struct Direct {
+    file: File,
+    file_bytes: u64,
+    /// All blocks before this offset have been written.
+    filled: u64,
+    buffer: Vec<u8>,
+    /// The end of the last write.
+    end: Option<u64>,
+}
+
+impl Direct {
+    /// Returns `None` if the file is better written through the page cache.
+    pub(crate) fn open(path: &Path) -> Option<Self> {
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).custom_flags(OFlag::O_DIRECT.bits());
+        let file = options.open(path).ok().filter(suits)?;
+        // Otherwise each write would have to evict the cached zeros first.
+        let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+        let file_bytes = file.metadata().ok()?.len();
+        // Reserved blocks count as a hole unless they are cached.
+        let filled = seek(&file, SeekFrom::Hole(0)).unwrap_or(file_bytes);
+        let buffer = vec![0; BLOCK_BYTES + WRITE_BYTES_MAX];
+        Some(Self { file, file_bytes, filled, buffer, end: None })
+    }
+
+    /// Writes `bytes` at `offset`, after which the file must have only zeros. Returns false if the
+    /// caller has to write them, and all later ones, through the page cache instead.
+    pub(crate) fn append(&mut self, mut offset: u64, mut bytes: &[u8]) -> io::Result<bool> {
+        if (offset + bytes.len() as u64).next_multiple_of(BLOCK_BYTES as u64) > self.file_bytes {
+            return Ok(false);
+        }
+        while !bytes.is_empty() {
+            // A piece ends at a block boundary. After a power failure, a sector with only a part of
+            // its new bytes would count as damaged, not as torn.
+            let (piece, rest) = bytes.split_at(bytes.len().min(WRITE_BYTES_MAX - head_of(offset)));
+            match self.write_blocks(offset, piece) {
+                // The device needs a larger alignment, or the file system lacks space for metadata.
+                Err(error) if error.kind() == io::ErrorKind::InvalidInput || is_full(&error) => {
+                    return Ok(false);
+                }
+                outcome => outcome?,
+            }
+            (offset, bytes) = (offset + piece.len() as u64, rest);
+        }
+        Ok(true)
+    }
+
+    fn write_blocks(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let (head, has_head) = (head_of(offset), self.end.take() == Some(offset));
+        let (start, used) = (offset - head as u64, head + bytes.len());
+        let padded = self.padded_length(start, used);
+        let aligned = self.buffer.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
+        let blocks = &mut self.buffer[aligned..aligned + padded];
+        if head > 0 && !has_head {
+            self.file.read_exact_at(&mut blocks[..BLOCK_BYTES], start)?;
+        }
+        blocks[head..used].copy_from_slice(bytes);
+        blocks[used..].fill(0);
+        self.file.write_all_at(blocks, start)?;
+        blocks.copy_within(used - used % BLOCK_BYTES..used, 0);
+        self.end = Some(offset + bytes.len() as u64);
+        self.filled = self.filled.max(start + padded as u64);
+        Ok(())
+    }
+
+    fn padded_length(&self, start: u64, used: usize) -> usize {
+        let needed = used.next_multiple_of(BLOCK_BYTES);
+        if start + needed as u64 <= self.filled || needed > FILL_BYTES / 2 {
+            return needed;
+        }
+        // The zeros stop before the last block: they would hide that the file has been truncated.
+        let left = usize::try_from(self.file_bytes - start - 1).unwrap_or(usize::MAX);
+        needed.max(FILL_BYTES.min(left - left % BLOCK_BYTES))
+    }
+}
+
+/// Whether the log uses direct I/O on this file's file system.
+pub(super) fn suits(file: &File) -> bool {
+    fstatfs(file)
+        .is_ok_and(|it| [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC].contains(&it.filesystem_type()))
+}
+
+/// The number of bytes between the last block boundary and `offset`.
+fn head_of(offset: u64) -> usize {
+    usize::try_from(offset % BLOCK_BYTES as u64).expect("it is less than a block")
+}

@@ -1,0 +1,247 @@
+//! The next segment of the log: its space is reserved before the node accepts writes for it.
+//!
+//! Other threads reserve the space, because the file system may hang. The loop waits for them only
+//! as long as a refusal may take. After that it assumes success, and the log writer waits instead.
+//! If the disk is full after all, the writer fails before anything in the segment is acknowledged.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use common::storage::Disk;
+use nix::errno::Errno;
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise, posix_fallocate};
+
+use crate::disk::log_writer::Change;
+use crate::disk::segments::direct_io;
+use crate::disk::segments::rename_reserve::Ballast;
+use crate::disk::segments::zero_fill_pacing::{self, PIECE_BYTES, Pace};
+use crate::disk::temp_file::Temporary;
+
+/// How long the loop waits for a reservation: half of the default election timeout. A refusal must
+/// come sooner, although XFS and btrfs first write their caches. Ample free space is no reason to
+/// wait less, because it does not show quotas.
+pub(crate) const WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// A segment that is being reserved and filled with zeros on a thread of its own. The first sync of
+/// blocks that are only reserved would cost an additional commit of the file system's journal.
+#[derive(Debug)]
+pub(crate) struct Filling {
+    pub(crate) name: String,
+    bytes: u64,
+    begun: Instant,
+    /// Tells when the space is reserved.
+    reserved: Receiver<File>,
+    pub(crate) pace: Pace,
+    thread: JoinHandle<io::Result<Temporary>>,
+}
+
+/// A segment that the log counts on.
+#[derive(Debug)]
+pub(crate) struct Spare {
+    pub(crate) name: String,
+    /// `None` once a reservation has taken too long.
+    file: Option<Arc<File>>,
+    /// Its length after the changes so far.
+    pub(crate) bytes: u64,
+    /// The length that it must have before it is written.
+    promised: u64,
+}
+
+/// The outcome of [`Spare::grow`].
+pub(crate) enum Growth {
+    /// The length is as before.
+    Unchanged,
+    Done,
+    /// The change waits for its end.
+    Running(Change),
+}
+
+impl Filling {
+    /// Reserves `bytes`, and writes `zeros` bytes.
+    pub(crate) fn begin(
+        directory: PathBuf,
+        name: &str,
+        bytes: u64,
+        zeros: u64,
+        sync: bool,
+    ) -> io::Result<Self> {
+        let ((tell, reserved), own) = (mpsc::channel(), name.to_owned());
+        let (pace, pauses) = zero_fill_pacing::start();
+        let thread = spawn(move || {
+            let mut temporary = reserve(&directory, &own, bytes, sync)?;
+            let _ = tell.send(temporary.file().try_clone()?); // The loop may not have waited.
+            // Pacing evicts the zeros from the page cache, where buffered writes need them.
+            let is_paced = sync && direct_io::suits(temporary.file());
+            fill(&mut temporary, zeros, || is_paced && pauses.wait(zero_fill_pacing::PAUSE_MAX))
+                .map(|()| temporary)
+        })?;
+        Ok(Self { name: name.to_owned(), bytes, begun: Instant::now(), reserved, pace, thread })
+    }
+
+    pub(crate) fn is_finished(&self) -> bool {
+        self.thread.is_finished()
+    }
+
+    /// Waits until the space is reserved, or that has taken as long as `patience`. The change gives
+    /// the file its name.
+    pub(crate) fn take(self, patience: Duration) -> io::Result<(Spare, Change)> {
+        let Self { name, bytes, begun, reserved, pace, thread } = self;
+        drop(pace);
+        let file = reserved.recv_timeout(patience.saturating_sub(begun.elapsed()));
+        let (own, has_failed) = (name.clone(), matches!(file, Err(RecvTimeoutError::Disconnected)));
+        let change: Change = if has_failed || thread.is_finished() {
+            let temporary = join(thread)?;
+            Box::new(move |_| temporary.rename(&own))
+        } else {
+            Box::new(move |_| join(thread)?.rename(&own))
+        };
+        Ok((Spare { name, file: file.ok().map(Arc::new), bytes, promised: bytes }, change))
+    }
+}
+
+impl Spare {
+    /// Reserves more space if it has less than `bytes`, and waits for that as long as `patience`.
+    pub(crate) fn grow(&mut self, bytes: u64, patience: Duration) -> io::Result<Growth> {
+        let Some(file) = self.file.clone().filter(|_| bytes > self.bytes) else {
+            self.promised = self.promised.max(bytes);
+            return Ok(Growth::Unchanged);
+        };
+        let ((running, ended), before) = (mpsc::channel::<()>(), self.bytes);
+        let thread = spawn(move || {
+            let _running = running;
+            allocate(&file, before, bytes).or_else(|error| file.set_len(before).and(Err(error)))
+        })?;
+        let growth = if ended.recv_timeout(patience) == Err(RecvTimeoutError::Timeout) {
+            self.file = None;
+            Growth::Running(Box::new(move |_| join(thread)))
+        } else {
+            join(thread).map(|()| Growth::Done)?
+        };
+        (self.bytes, self.promised) = (bytes, bytes);
+        Ok(growth)
+    }
+
+    /// The change that makes the promised length durable, if the file is shorter.
+    pub(crate) fn into_last_growth(self) -> Option<Change> {
+        let Self { name, bytes, promised, .. } = self;
+        (promised > bytes).then(|| -> Change {
+            Box::new(move |disk| {
+                let file = File::options().write(true).open(disk.path.join(&name))?;
+                allocate(&file, bytes, promised)?;
+                disk.lengths.set(&disk.path, &name, promised);
+                disk.sync(&name)
+            })
+        })
+    }
+}
+
+/// Creates a segment, and waits until it is durable.
+pub(crate) fn create(directory: &Path, name: &str, bytes: u64, sync: bool) -> io::Result<()> {
+    let mut temporary = reserve(directory, name, bytes, sync)?;
+    fill(&mut temporary, bytes, || false)?;
+    temporary.rename(name)
+}
+
+/// A full disk is noticed here, and not by a later write.
+fn reserve(directory: &Path, name: &str, bytes: u64, sync: bool) -> io::Result<Temporary> {
+    let mut temporary = Temporary::create(directory, name, sync)?;
+    temporary.ballast = Ballast::reserve(directory)?;
+    allocate(temporary.file(), 0, bytes).map(|()| temporary)
+}
+
+/// Signals are rare, so more interruptions in a row mean that something else is wrong.
+const ATTEMPTS_MAX: usize = 16;
+
+fn allocate(file: &File, from: u64, to: u64) -> io::Result<()> {
+    let offset = |bytes| i64::try_from(bytes).map_err(|_| io::ErrorKind::FileTooLarge);
+    let (from, length) = (offset(from)?, offset(to - from)?);
+    // On tmpfs any signal may interrupt it, also one that the node ignores.
+    let mut attempts = (0..ATTEMPTS_MAX).map(|_| posix_fallocate(file, from, length));
+    Ok(attempts.find(|it| *it != Err(Errno::EINTR)).unwrap_or(Err(Errno::EINTR))?)
+}
+
+/// Calls `pause` between the pieces; it returns whether they are still paced.
+fn fill(temporary: &mut Temporary, bytes: u64, pause: impl Fn() -> bool) -> io::Result<()> {
+    static ZEROS: [u8; PIECE_BYTES] = [0; PIECE_BYTES];
+    let mut left = bytes;
+    while left > 0 {
+        let piece = &ZEROS[..usize::try_from(left).unwrap_or(usize::MAX).min(ZEROS.len())];
+        temporary.write(piece)?;
+        left -= piece.len() as u64;
+        if left > 0 && pause() {
+            // This starts the writeback, without the cost of a sync.
+            let _ = posix_fadvise(temporary.file(), 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+        }
+    }
+    Ok(())
+}
+
+fn spawn<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<JoinHandle<io::Result<T>>> {
+    thread::Builder::new().name("allocate".to_owned()).spawn(work)
+}
+
+fn join<T>(thread: JoinHandle<io::Result<T>>) -> io::Result<T> {
+    thread.join().unwrap_or_else(|_| Err(io::Error::other("a thread panicked")))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use common::storage::is_full;
+
+    use super::*;
+    use crate::disk::DataDir;
+
+    const NAME: &str = "wal-1";
+
+    #[test]
+    fn a_reservation_that_hangs_is_left_to_the_writer_with_all_later_growth() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut disk = DataDir::open(dir.path().to_owned(), true, false).expect("empty");
+        let path = dir.path().to_owned();
+        let (filling, resume) = hanging(move || reserve(&path, NAME, 4_096, true));
+        let (mut spare, naming) = filling.take(Duration::ZERO).expect("success is assumed");
+        for bytes in [8_192, 20_000, 10_000] {
+            assert!(matches!(spare.grow(bytes, Duration::MAX), Ok(Growth::Unchanged)));
+        }
+        drop(resume);
+        naming(&mut disk).expect("free space");
+        spare.into_last_growth().expect("more was promised")(&mut disk).expect("free space");
+        assert_eq!(fs::metadata(dir.path().join(NAME)).expect("it has its name").len(), 20_000);
+    }
+
+    #[test]
+    fn a_refusal_reaches_the_loop_if_it_waits_and_else_the_writer() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut disk = DataDir::open(dir.path().to_owned(), true, false).expect("empty");
+        let (filling, resume) = hanging(|| Err(Errno::ENOSPC.into()));
+        drop(resume);
+        assert!(filling.take(Duration::MAX).is_err_and(|error| is_full(&error)));
+        let (filling, resume) = hanging(|| Err(Errno::ENOSPC.into()));
+        let (_, naming) = filling.take(Duration::ZERO).expect("success is assumed");
+        drop(resume);
+        assert!(naming(&mut disk).is_err_and(|error| is_full(&error)));
+    }
+
+    /// Its thread does the work once the sender is dropped.
+    fn hanging(
+        work: impl FnOnce() -> io::Result<Temporary> + Send + 'static,
+    ) -> (Filling, mpsc::Sender<()>) {
+        let ((resume, resumed), (tell, reserved)) = (mpsc::channel(), mpsc::channel());
+        let thread = spawn(move || {
+            let (_tell, _) = (tell, resumed.recv());
+            work()
+        });
+        let (name, begun, (pace, _)) = (NAME.to_owned(), Instant::now(), zero_fill_pacing::start());
+        let thread = thread.expect("a thread");
+        (Filling { name, bytes: 4_096, begun, reserved, pace, thread }, resume)
+    }
+}

@@ -1,0 +1,73 @@
+//! Spreads the zeros of the next segment over time, so that a sync of the log does not wait behind
+//! megabytes of them. All members fill a segment at about the same time, so a majority would wait.
+
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
+use std::time::Duration;
+
+/// The zeros between two pauses.
+pub(super) const PIECE_BYTES: usize = 256 * 1024;
+
+/// The pause while the log grows slowly.
+pub(super) const PAUSE_MAX: Duration = Duration::from_millis(8);
+
+/// So many bytes of the log end one pause. Filling begins in the middle of the current segment, so
+/// no pause is left when a quarter of it remains.
+const LOGGED_BYTES: usize = PIECE_BYTES / 4;
+
+/// The most pauses that are skipped in advance: those of the largest segment.
+const SKIPS_MAX: usize = (1 << 30) / PIECE_BYTES;
+
+/// Shortens the pauses as the log grows. All pauses end when it is dropped.
+#[derive(Debug)]
+pub(crate) struct Pace {
+    skips: SyncSender<()>,
+    /// The bytes that have not ended a pause yet.
+    logged: usize,
+}
+
+/// The pauses of the thread that writes the zeros.
+#[derive(Debug)]
+pub(super) struct Pauses(Receiver<()>);
+
+pub(super) fn start() -> (Pace, Pauses) {
+    let (skips, pauses) = mpsc::sync_channel(SKIPS_MAX);
+    (Pace { skips, logged: 0 }, Pauses(pauses))
+}
+
+impl Pace {
+    pub(crate) fn on_logged(&mut self, bytes: usize) {
+        self.logged += bytes;
+        while self.logged >= LOGGED_BYTES {
+            self.logged -= LOGGED_BYTES;
+            let _ = self.skips.try_send(()); // The thread may have finished.
+        }
+    }
+}
+
+impl Pauses {
+    /// Waits until the next piece is due. Returns false once the log needs the segment.
+    pub(super) fn wait(&self, at_most: Duration) -> bool {
+        self.0.recv_timeout(at_most) != Err(RecvTimeoutError::Disconnected)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quarter_of_a_segment_ends_all_pauses_of_the_next() {
+        let (mut pace, pauses) = start();
+        (0..1_000).for_each(|_| pace.on_logged(1_000));
+        pace.on_logged((4 << 20) - 1_000_000);
+        assert_eq!(pauses.0.try_iter().count() * PIECE_BYTES, 16 << 20);
+    }
+
+    #[test]
+    fn there_is_no_pause_once_the_segment_is_needed() {
+        let (pace, pauses) = start();
+        assert!(pauses.wait(Duration::ZERO));
+        drop(pace);
+        assert!(!pauses.wait(Duration::from_secs(60)));
+    }
+}

@@ -1,0 +1,86 @@
+//! Snapshot files, which are written and received while the node keeps running.
+
+use std::fs::File;
+use std::io::{self, BufReader, Read, Seek};
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use common::raft_mode::snapshot::Snapshot;
+use common::storage::Owner;
+use common::storage::snapshot::{Content, Kind, SnapshotError};
+
+use crate::disk::integrity::truncation::Length;
+use crate::disk::temp_file::Temporary;
+
+/// The size of a read.
+const READ_BYTES: usize = 256 * 1024;
+
+/// Writes a snapshot, and returns its size. After an error no part of the file is left, and nothing
+/// else has changed. If the disk was full, it can be tried again later.
+pub(crate) fn write<C: Content>(
+    directory: &Path,
+    owner: Owner,
+    snapshot: &C,
+    sync: bool,
+) -> io::Result<Length> {
+    let name = C::KIND.name(snapshot.mark());
+    let mut temporary = Temporary::create(directory, &name, sync)?;
+    temporary.write(&C::KIND.header(owner))?;
+    for frame in snapshot.frames() {
+        temporary.write(&frame)?;
+    }
+    let length = temporary.length()?;
+    temporary.rename(&name)?;
+    Ok(length)
+}
+
+/// Opens the frames of the snapshot up to `index`, to send them to a peer. They can be read to the
+/// end even if the file is removed meanwhile.
+pub(crate) fn frames(directory: &Path, owner: Owner, index: u64) -> Result<File, SnapshotError> {
+    let mut file = File::open(directory.join(Kind::Raft.name(index)))?;
+    Kind::Raft.check_header(&mut file, owner)?;
+    Ok(file)
+}
+
+/// A snapshot that is being received from a peer. If this is dropped before the end, its file is
+/// removed.
+#[derive(Debug)]
+pub(crate) struct Incoming {
+    owner: Owner,
+    temporary: Temporary,
+}
+
+impl Incoming {
+    /// Creates the file, with this node's header.
+    pub(crate) fn begin(directory: &Path, owner: Owner, sync: bool) -> io::Result<Self> {
+        // The file of an aborted transfer may still be open when the next one begins.
+        static COUNT: AtomicU64 = AtomicU64::new(0);
+        let name = format!("snapshot-incoming-{}", COUNT.fetch_add(1, Ordering::Relaxed));
+        let mut temporary = Temporary::create(directory, &name, sync)?;
+        temporary.write(&Kind::Raft.header(owner))?;
+        Ok(Self { owner, temporary })
+    }
+
+    /// Appends received bytes.
+    pub(crate) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.temporary.write(bytes)
+    }
+
+    pub(crate) fn length(&self) -> io::Result<Length> {
+        self.temporary.length()
+    }
+
+    /// Checks the complete snapshot, and makes it durable.
+    pub(crate) fn finish(self) -> Result<Snapshot, SnapshotError> {
+        let mut file = self.temporary.file();
+        file.rewind()?;
+        let mut input = BufReader::with_capacity(READ_BYTES, file);
+        Kind::Raft.check_header(&mut input, self.owner)?;
+        let snapshot = Snapshot::read(&mut input)?;
+        if input.read(&mut [0])? > 0 {
+            return Err(SnapshotError::Damaged("it has trailing data"));
+        }
+        self.temporary.rename(&Kind::Raft.name(snapshot.mark()))?;
+        Ok(snapshot)
+    }
+}

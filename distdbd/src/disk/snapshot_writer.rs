@@ -1,0 +1,212 @@
+//! Writes snapshots to the disk in the background, one at a time.
+
+use std::collections::VecDeque;
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use common::node::Snapshot;
+use common::storage::snapshot::{Content, Kind};
+use common::storage::{Owner, is_full};
+use tokio::sync::mpsc;
+
+use crate::disk;
+use crate::disk::integrity::truncation::Length;
+
+/// How long after a failure for lack of space the node is told, and then tries the next snapshot.
+/// The pause grows with each failure, and with the time that the attempt took, since a large
+/// snapshot has written much by then.
+const SPACE_PAUSE_MIN: Duration = Duration::from_millis(100);
+const SPACE_PAUSE_MAX: Duration = Duration::from_secs(10);
+const SPACE_PAUSE_SHARE: u32 = 64;
+
+/// The most results that wait for the driver. There is one snapshot of each kind at a time, so this
+/// is plenty.
+const OUTCOMES_MAX: usize = 4;
+
+/// How far a written snapshot goes; `None` if there was no free space, or its file was lost.
+pub(crate) type Written = io::Result<(Kind, Option<(u64, Length)>)>;
+
+/// The files of this node, for tasks that read and write snapshots in the background.
+#[derive(Debug, Clone)]
+pub(crate) struct Files {
+    pub(crate) path: Arc<Path>,
+    /// False with `--fsync never`.
+    pub(crate) sync: bool,
+}
+
+impl Files {
+    /// The index of the newest snapshot of Lab 3, the only one that is sent to peers.
+    pub(crate) fn newest_snapshot(&self) -> io::Result<Option<u64>> {
+        let mut newest = None;
+        for entry in fs::read_dir(&self.path)? {
+            newest =
+                newest.max(entry?.file_name().to_str().and_then(|file| Kind::Raft.mark_of(file)));
+        }
+        Ok(newest)
+    }
+}
+
+/// Accepts snapshots to be written.
+#[derive(Debug)]
+pub(crate) struct Snapshotter {
+    snapshots: mpsc::UnboundedSender<(Owner, Snapshot)>,
+}
+
+impl Snapshotter {
+    /// Starts the task. The channel returns for each snapshot how far it goes, or why the disk has
+    /// failed.
+    pub(crate) fn start(files: Files) -> (Self, mpsc::Receiver<Written>) {
+        let (snapshots, coming) = mpsc::unbounded_channel();
+        let (outcomes, outcomes_receiver) = mpsc::channel(OUTCOMES_MAX);
+        tokio::spawn(run(files, coming, outcomes));
+        (Self { snapshots }, outcomes_receiver)
+    }
+
+    pub(crate) fn write(&self, owner: Owner, snapshot: Snapshot) {
+        // The task ends only when the process does.
+        let _ = self.snapshots.send((owner, snapshot));
+    }
+}
+
+async fn run(
+    files: Files,
+    mut coming: mpsc::UnboundedReceiver<(Owner, Snapshot)>,
+    outcomes: mpsc::Sender<Written>,
+) {
+    let mut waiting = VecDeque::new();
+    let mut pauses = [SPACE_PAUSE_MIN; 2];
+    loop {
+        while let Ok(next) = coming.try_recv() {
+            put(&mut waiting, next);
+        }
+        let Some((owner, snapshot)) = waiting.pop_front() else {
+            let Some(next) = coming.recv().await else { return };
+            put(&mut waiting, next);
+            continue;
+        };
+        let (files, begun, kind) = (files.clone(), Instant::now(), snapshot.kind());
+        let writing = tokio::task::spawn_blocking(move || match &snapshot {
+            Snapshot::Raft(snapshot) => write(&files, owner, &**snapshot),
+            Snapshot::Causal(snapshot) => write(&files, owner, &**snapshot),
+        });
+        let outcome = writing.await.unwrap_or_else(|error| Err(io::Error::other(error)));
+        let next = &mut pauses[kind as usize];
+        let pause = if matches!(outcome, Ok((_, None))) {
+            let pause = *next;
+            *next = SPACE_PAUSE_MAX.min(pause * 2);
+            pause.max(begun.elapsed() * SPACE_PAUSE_SHARE)
+        } else {
+            *next = SPACE_PAUSE_MIN;
+            Duration::ZERO
+        };
+        // There may be free space for the other kind meanwhile.
+        let outcomes = outcomes.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep(pause).await;
+            // The driver ends only when the process does.
+            let _ = outcomes.send(outcome).await;
+        });
+    }
+}
+
+/// A new snapshot replaces a waiting one of the same kind. The old one is dropped here, together
+/// with the data that the state has changed since then: freeing a million keys takes longer than
+/// the loop should wait.
+fn put(waiting: &mut VecDeque<(Owner, Snapshot)>, next: (Owner, Snapshot)) {
+    let Some(held) = waiting.iter_mut().find(|(_, held)| held.kind() == next.1.kind()) else {
+        waiting.push_back(next);
+        return;
+    };
+    let older = std::mem::replace(held, next);
+    tokio::task::spawn_blocking(move || drop(older));
+}
+
+/// Writes a snapshot, if there is free space for it. It is written and dropped on a separate
+/// thread.
+fn write<C: Content>(files: &Files, owner: Owner, snapshot: &C) -> Written {
+    let mark = snapshot.mark();
+    match disk::snapshot::write(&files.path, owner, snapshot, files.sync) {
+        Ok(length) => {
+            tracing::info!(kind = ?C::KIND, mark, bytes = length.bytes, "wrote a snapshot");
+            Ok((C::KIND, Some((mark, length))))
+        }
+        Err(error) if is_full(&error) => {
+            tracing::warn!(%error, "no disk space for a snapshot; the log is kept until there is");
+            Ok((C::KIND, None))
+        }
+        // If needed files are gone too, the driver notices that.
+        Err(error) if disk::is_missing(&error) => {
+            tracing::warn!(%error, "an unfinished snapshot was lost; the log is kept");
+            Ok((C::KIND, None))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use common::causal::hybrid::Timestamp;
+    use common::clock::VectorClock;
+    use common::identity::{ClusterId, NodeId};
+    use common::kv::state::State;
+    use common::modes::Mode;
+    use common::raft::configuration::Configuration;
+    use common::term::{EntryId, Index, Term};
+    use common::{causal, raft_mode};
+
+    use super::*;
+
+    fn raft(index: u64) -> Snapshot {
+        let last = EntryId { term: Term(1), index: Index(index) };
+        let configuration =
+            Configuration::alone(NodeId(2), "node2".parse().expect("a name"), Default::default());
+        let state = State::new(Mode::Raft);
+        Snapshot::Raft(Box::new(raft_mode::snapshot::Snapshot { last, configuration, state }))
+    }
+
+    fn causal(position: u64) -> Snapshot {
+        Snapshot::Causal(Box::new(causal::snapshot::Snapshot {
+            position,
+            clock: VectorClock::default(),
+            lamport: 0,
+            time: Timestamp::default(),
+            ready: true,
+            log: Vec::new(),
+            sessions: Default::default(),
+            store: Default::default(),
+        }))
+    }
+
+    #[tokio::test]
+    async fn a_deleted_directory_is_no_failure_of_the_disk() {
+        let path = Arc::from(tempfile::tempdir().expect("a directory").path());
+        let (snapshotter, mut outcomes) = Snapshotter::start(Files { path, sync: false });
+        snapshotter.write(Owner { cluster: ClusterId(1), node: NodeId(2) }, raft(5));
+        assert_eq!(outcomes.recv().await.expect("it runs").ok(), Some((Kind::Raft, None)));
+    }
+
+    /// No kind waits for more than one snapshot of the other, however fast new ones come.
+    #[tokio::test]
+    async fn the_newest_of_each_kind_is_written() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let files = Files { path: Arc::from(dir.path()), sync: false };
+        let (snapshotter, mut outcomes) = Snapshotter::start(files.clone());
+        let owner = Owner { cluster: ClusterId(1), node: NodeId(2) };
+        // There is only one thread, so nothing is taken before this waits.
+        for snapshot in [raft(5), raft(7), causal(3), raft(9), causal(20)] {
+            snapshotter.write(owner, snapshot);
+        }
+        for expected in [(Kind::Raft, 9), (Kind::Causal, 20)] {
+            let outcome = outcomes.recv().await.expect("it runs").expect("free space");
+            assert_eq!(outcome.1.map(|(mark, _)| (outcome.0, mark)), Some(expected));
+        }
+        let names = fs::read_dir(dir.path()).expect("a directory");
+        let mut names: Vec<_> = names.map(|entry| entry.expect("an entry").file_name()).collect();
+        names.sort();
+        assert_eq!(names, ["causal-0000000000000014", "snapshot-0000000000000009"]);
+        assert_eq!(files.newest_snapshot().expect("a directory"), Some(9), "for peers");
+    }
+}

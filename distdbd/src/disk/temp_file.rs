@@ -1,0 +1,92 @@
+//! A file that gets its final name when it is complete.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use common::storage::TEMPORARY;
+use nix::fcntl::OFlag;
+
+use crate::disk::integrity::truncation::Length;
+use crate::disk::nocow;
+use crate::disk::segments::rename_reserve::Ballast;
+
+/// How many bytes are written between two syncs. A single sync of a long file would delay those of
+/// the log.
+const SYNC_BYTES: usize = 4 * 1024 * 1024;
+
+/// A file that is being written. It is removed if this is dropped before [`Self::rename`].
+#[derive(Debug)]
+pub(super) struct Temporary {
+    directory: PathBuf,
+    path: PathBuf,
+    file: File,
+    sync: bool,
+    bytes: u64,
+    unsynced: usize,
+    is_named: bool,
+    pub(super) ballast: Ballast,
+}
+
+impl Temporary {
+    /// Creates the file that will be called `name`.
+    pub(super) fn create(directory: &Path, name: &str, sync: bool) -> io::Result<Self> {
+        let path = directory.join(format!("{name}{TEMPORARY}"));
+        let mut options = OpenOptions::new();
+        options.create(true).read(true).write(true).truncate(true).mode(0o600);
+        // An append can't restore the length of a truncated file. Segments are preallocated.
+        if !name.starts_with(nocow::SEGMENT_PREFIX) {
+            options.custom_flags(OFlag::O_APPEND.bits());
+        }
+        let file = options.open(&path)?;
+        nocow::prepare(&file, name);
+        let (directory, ballast) = (directory.to_owned(), Ballast::default());
+        Ok(Self { directory, path, file, sync, bytes: 0, unsynced: 0, is_named: false, ballast })
+    }
+
+    pub(super) fn file(&self) -> &File {
+        &self.file
+    }
+
+    /// The length that it must have by now.
+    pub(super) fn length(&self) -> io::Result<Length> {
+        Ok(Length { bytes: self.bytes, ..Length::of(&self.file.metadata()?) })
+    }
+
+    /// Appends bytes.
+    pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_all(bytes)?;
+        self.bytes += bytes.len() as u64;
+        self.unsynced += bytes.len();
+        if self.sync && self.unsynced >= SYNC_BYTES {
+            self.file.sync_data()?;
+            self.unsynced = 0;
+        }
+        Ok(())
+    }
+
+    /// Makes it durable, and gives it its final name. If it was deleted or truncated, the error is
+    /// `NotFound`.
+    pub(super) fn rename(mut self, name: &str) -> io::Result<()> {
+        if self.sync {
+            self.file.sync_all()?;
+        }
+        if self.file.metadata()?.len() < self.bytes {
+            let message = format!("{} was truncated", self.path.display());
+            return Err(io::Error::new(io::ErrorKind::NotFound, message));
+        }
+        self.ballast.rename(&self.path, &self.directory.join(name))?;
+        self.is_named = true;
+        if self.sync { File::open(&self.directory)?.sync_all() } else { Ok(()) }
+    }
+}
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        if !self.is_named {
+            // If this fails, the next start removes the file.
+            let _ = fs::remove_file(&self.path);
+        }
+    }
+}

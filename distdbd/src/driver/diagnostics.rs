@@ -1,0 +1,130 @@
+//! What the daemon knows for `status` and `explain`: slow disks and links, members whose disks have
+//! lost entries, and why links are down.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use common::identity::{NodeId, NodeName};
+use common::node::HostFacts;
+use common::ops::cluster::Fact;
+use common::ops::status::{Health, MemberProgress};
+
+use crate::driver::Driver;
+use crate::peers::link::round_trip::Timing;
+
+/// A sync that takes this long is reported, as by the alert `DistdbDiskSlow`.
+const SLOW_SYNC: Duration = Duration::from_millis(100);
+
+/// The same for a round trip. Links between continents take less.
+const SLOW_ROUND_TRIP: Duration = Duration::from_millis(250);
+
+/// The same for a link that is busy without a break. Behind a router with a short queue, its round
+/// trips stay short. One value of 1 MB takes less at 5 Mbit/s.
+const SATURATED: Duration = Duration::from_secs(3);
+
+/// What this node has measured of a member.
+pub(super) struct Measured {
+    pub(super) name: NodeName,
+    pub(super) timing: Timing,
+    pub(super) has_fallen_back: bool,
+}
+
+impl Driver {
+    pub(super) fn host_facts(&self) -> HostFacts {
+        let (shared, members) = (self.peers.shared(), self.node.other_members());
+        let errors = members.filter_map(|it| Some((it.name.clone(), shared.troubles.of(it.id)?)));
+        let mut host = HostFacts::default();
+        host.wal_bytes = self.storage.wal_bytes();
+        host.lacks_space_for_snapshot = shared.lacks_space.load(Ordering::Relaxed);
+        host.warnings = self.findings();
+        host.unknown_member = shared.formation.unknown.address(&self.view.borrow());
+        host.link_errors = errors.collect();
+        let running = |it: Measured| Some((it.name, it.timing.running_sync?));
+        host.running_syncs = self.measured().into_iter().filter_map(running).collect();
+        host
+    }
+
+    /// Logs when this node stalls, and when it has caught up again.
+    pub(super) fn log_progress(&mut self, own: NodeId) {
+        let progress = self.node.raft().map(|raft| raft.progress_of(own));
+        let is_logged = &mut self.chores.is_stall_logged;
+        if progress == Some(MemberProgress::Stalled) && !std::mem::replace(is_logged, true) {
+            tracing::warn!("this node is stalled; distdbctl explain shows why");
+        } else if progress == Some(MemberProgress::CaughtUp) && std::mem::take(is_logged) {
+            tracing::info!("this node has caught up");
+        }
+    }
+
+    /// The core's answer, unless a twin of another member runs.
+    pub(super) fn health(&self) -> Health {
+        let health = self.node.health_with(self.now(), &self.host_facts());
+        self.twins().fold(health, |health, twin| Health {
+            ok: false,
+            reason: format!("{twin}; {}", health.reason),
+            ..health
+        })
+    }
+
+    /// A sentence for each twin of another member that runs.
+    pub(super) fn twins(&self) -> impl Iterator<Item = String> {
+        self.peers.shared().twins.current().into_iter().map(|twin| {
+            format!(
+                "{} has a twin (a clone, or a copy of its data directory), and the process at {} \
+                 stays out; stop both, and replace the node",
+                twin.name, twin.address
+            )
+        })
+    }
+
+    /// The other members.
+    pub(super) fn measured(&self) -> Vec<Measured> {
+        let (now, raft) = (self.now(), self.node.raft());
+        let of = |id: NodeId, name: &NodeName| Measured {
+            name: name.clone(),
+            timing: self.peers.timing(id),
+            has_fallen_back: raft.is_some_and(|raft| raft.has_fallen_back(now, id)),
+        };
+        self.node.other_members().map(|member| of(member.id, &member.name)).collect()
+    }
+
+    /// The facts for `explain`; none if all is well.
+    pub(super) fn findings(&self) -> Vec<Fact> {
+        let own = self.node.header().node;
+        let mut facts = Vec::from_iter(self.loss.finding(&own));
+        facts.extend(self.twins().map(|is| fact("twin", is)));
+        facts.extend(self.forming_facts());
+        facts.extend(slow_disk(&own, self.node.sync_time(self.now())));
+        for Measured { name, timing, has_fallen_back } in self.measured() {
+            facts.extend(timing.sync.and_then(|sync| slow_disk(&name, sync)));
+            if let Some(took) = timing.round_trip.filter(|took| *took >= SLOW_ROUND_TRIP) {
+                let ms = took.as_millis();
+                let is = format!("a round trip between {own} and {name} takes {ms} ms");
+                facts.push(fact("slow link", is));
+            }
+            facts.extend(saturated_link(&own, &name, timing.sending));
+            facts.extend(saturated_link(&name, &own, timing.receiving));
+            if has_fallen_back {
+                let is = format!(
+                    "{name} has lost entries that it had acknowledged, and was sent them again; \
+                     its data directory may be an old copy"
+                );
+                facts.push(fact("lost entries", is));
+            }
+        }
+        facts
+    }
+}
+
+fn slow_disk(name: &NodeName, sync: Duration) -> Option<Fact> {
+    let is = format!("a sync on {name} takes {} ms", sync.as_millis());
+    (sync >= SLOW_SYNC).then(|| fact("slow disk", is))
+}
+
+fn saturated_link(from: &NodeName, to: &NodeName, busy: Duration) -> Option<Fact> {
+    let is = format!("the link from {from} to {to} has been saturated for {} s", busy.as_secs());
+    (busy >= SATURATED).then(|| fact("slow link", is))
+}
+
+fn fact(what: &str, is: String) -> Fact {
+    Fact { what: what.to_owned(), is, ok: false }
+}

@@ -1,0 +1,263 @@
+//! Carries out the effects of the core's steps.
+
+use std::io;
+use std::mem::take;
+use std::time::Duration;
+
+use common::cluster::joining::Reception;
+use common::identity::NodeId;
+use common::node::{Node, Snapshot, Submitted, Task};
+use common::ops::backup::Backup;
+use common::ops::failure::Failure;
+use common::protocol::{
+    Answer, Delegated, Effects, Group, Input, Outbox, Protocol, ReplyFacts, RequestId,
+};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::disk::log_writer::Synced;
+use crate::driver::Driver;
+use crate::driver::requests::invite;
+use crate::join::{self, address_check};
+use crate::peers::{PeerInput, snapshot_transfer};
+use crate::process::watchdog;
+use crate::{directories, disk};
+
+/// How often to check whether a full disk has space again.
+pub(super) const SPACE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// If so many answers begin with a watch line, the replies before them are sent first. Writers then
+/// go on while the node serves its watchers.
+const FANOUT_LINES_MIN: usize = 128;
+
+/// The most memory that is kept for the answers of the next commit.
+const SPARE_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// The most work of one step of the core, in looks at keys: about 5 ms.
+const STEP_COST_MAX: u64 = 100_000;
+
+impl Driver {
+    /// Sends what does not wait for the disk, and gives the records to the log writer, unless it is
+    /// busy. Returns whether the node's state has to be reported.
+    pub(super) fn commit(&mut self, mut effects: Effects<Node>) -> io::Result<bool> {
+        self.check_free_space(0, &mut effects)?;
+        let (now, was_syncing) = (self.now(), self.node.is_syncing());
+        let Submitted { mut outbox, delegated, group, .. } = match self.loss.has_happened() {
+            true => self.node.submit(now, effects, &mut self.loss)?,
+            false => self.node.submit(now, effects, &mut self.storage)?,
+        };
+        for job in self.node.take_jobs(STEP_COST_MAX) {
+            self.jobs.spawn_blocking(|| job.run());
+        }
+        let is_news = self.tell_peers(&mut outbox)?;
+        // A full disk is watched closely, so that writes resume as soon as it has space.
+        if group.is_some() || was_syncing || self.full_since.is_some() {
+            self.chores.on_work(Instant::now());
+        }
+        // The disk works while the clients are answered. Tasks may add changes to its job.
+        let begins_early = group.is_some() && outbox.tasks.is_empty();
+        if begins_early {
+            self.begin_writing(group);
+        }
+        outbox.answers.extend(delegated.into_iter().filter_map(|it| self.reply(it)));
+        self.answer_all(outbox.answers);
+        outbox.tasks.into_iter().try_for_each(|task| self.begin(task))?;
+        self.clients.meter.has_synced = false;
+        if !was_syncing && !begins_early {
+            self.begin_writing(group);
+        }
+        Ok(is_news || self.is_view_behind && self.node.is_identity_durable())
+    }
+
+    fn begin_writing(&mut self, group: Option<Group>) {
+        self.ask_for_listing();
+        self.storage.disk_mut().submit(group, self.faults.disk_delay());
+    }
+
+    /// Commits, and blocks until all records are durable.
+    pub(super) fn commit_and_wait(&mut self, effects: Effects<Node>) -> io::Result<()> {
+        self.commit(effects)?;
+        while self.node.is_syncing() {
+            self.storage.disk_mut().wait();
+            let mut effects = Effects::default();
+            while let Ok(synced) = self.synced.try_recv() {
+                self.on_synced(synced, &mut effects)?;
+            }
+            self.commit(effects)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn on_synced(
+        &mut self,
+        synced: Synced,
+        effects: &mut Effects<Node>,
+    ) -> io::Result<()> {
+        match synced {
+            Synced::Group(group, took) => {
+                self.look_for_files(effects);
+                self.clients.meter.on_synced(took);
+                self.node.step(self.now(), Input::Durable(group), effects);
+            }
+            Synced::Lost(file) => self.on_loss(file, effects),
+            Synced::Failed(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// See [`Node::check_free_space`]. A full disk is not checked again for a while.
+    pub(super) fn check_free_space(
+        &mut self,
+        bytes: usize,
+        effects: &mut Effects<Node>,
+    ) -> io::Result<()> {
+        let is_known = self.full_since.is_some_and(|since| since.elapsed() < SPACE_INTERVAL);
+        if is_known || self.loss.has_happened() {
+            return Ok(());
+        }
+        let now = self.now();
+        match watchdog::at_disk(|| {
+            self.node.check_free_space(now, &mut self.storage, bytes, effects)
+        }) {
+            Ok(free_space) => self.full_since = free_space.is_full().then(Instant::now),
+            Err(error) if disk::is_missing(&error) => {
+                self.on_loss(directories::LOCK, effects);
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Takes the events, messages and disconnects. Returns whether the node's state has changed.
+    fn tell_peers(&mut self, outbox: &mut Outbox<Node>) -> io::Result<bool> {
+        let (events, messages) = (take(&mut outbox.events), take(&mut outbox.messages));
+        // The trace must have the events before their effects can be seen elsewhere.
+        let is_news = watchdog::at_disk(|| self.event_sink.observe(self.origin.elapsed(), events))?;
+        // A token may be used at once, so the peer port must know its invitation.
+        let is_news = is_news || !self.secrets.is_empty();
+        self.peers.send(&self.node, self.now(), messages);
+        for peer in outbox.disconnects.drain(..) {
+            self.peers.disconnect(peer);
+        }
+        Ok(is_news)
+    }
+
+    fn answer_all(&mut self, mut answers: Vec<(RequestId, Answer)>) {
+        let replies = answers.iter().take_while(|(_, it)| matches!(it, Answer::Reply(..))).count();
+        let is_fanout = replies > 0 && answers.len() - replies >= FANOUT_LINES_MIN;
+        for (at, (request, answer)) in answers.drain(..).enumerate() {
+            if is_fanout && at == replies {
+                self.clients.flush();
+            }
+            self.answer(request, answer);
+        }
+        self.clients.flush();
+        if answers.capacity() * size_of::<(RequestId, Answer)>() <= SPARE_BYTES_MAX {
+            self.spare_answers = answers;
+        }
+    }
+
+    #[inline]
+    fn answer(&mut self, request: RequestId, answer: Answer) {
+        let ended = match answer {
+            Answer::Reply(header, outcome) => {
+                self.secrets.remove(&request);
+                let is_in_doubt = self.loss.has_happened() && self.clients.may_change(request);
+                let outcome = if is_in_doubt {
+                    self.loss.check_write(&outcome).and(outcome)
+                } else {
+                    outcome
+                };
+                self.clients.answer(request, Answer::Reply(header, outcome))
+            }
+            Answer::Watch(line) => self.clients.tell(request, line),
+        };
+        if let Some(ended) = ended {
+            let mut effects = Effects::default();
+            self.node.step(self.now(), Input::Abandoned(ended), &mut effects);
+        }
+    }
+
+    /// Builds a reply from the core's facts and those that only the daemon has. `None` if the reply
+    /// comes later, or its client has left.
+    fn reply(&mut self, delegated: Delegated) -> Option<(RequestId, Answer)> {
+        let Delegated { request, header, facts, .. } = delegated;
+        let outcome = match facts {
+            ReplyFacts::Invited { invitation, index } => {
+                Ok(invite::reply(invitation, index, *self.secrets.get(&request)?, &self.node))
+            }
+            ReplyFacts::BackupAllowed(asked) => Err(self.begin_backup(request, asked).err()?),
+        };
+        Some((request, Answer::Reply(header, outcome)))
+    }
+
+    fn begin_backup(&mut self, request: RequestId, asked: Backup) -> Result<(), Failure> {
+        let source = self.node.backup_source(self.now())?;
+        self.backups.begin(request, asked, source)?;
+        self.node.keep_changes_after(self.backups.oldest_revision());
+        Ok(())
+    }
+
+    /// Begins a task in the background, or does it at once if that takes no time.
+    fn begin(&mut self, task: Task) -> io::Result<()> {
+        match task {
+            Task::WriteSnapshot(_) | Task::Release(..) | Task::MakeKey
+                if self.loss.has_happened() => {}
+            Task::WriteSnapshot(snapshot) => self.write(snapshot),
+            Task::SendSnapshot(peer) => {
+                let address = self.address_of(peer).unwrap_or_default();
+                snapshot_transfer::send(peer, address, self.peers.shared().clone());
+            }
+            Task::Verify(node, key, address) => {
+                address_check::start(node, key, address, self.peers.shared().clone());
+            }
+            Task::MakeKey => self.make_key(),
+            Task::Receive(_, reception) => {
+                let is_welcome = matches!(reception, Reception::Welcome(_));
+                let mut others: Vec<_> = self.node.other_members().filter(|_| is_welcome).collect();
+                others.sort_by_key(|member| !self.node.is_connected(member.id));
+                let others = join::some_of(others.into_iter());
+                if let Some(answer) = self.newcomers.pop_front() {
+                    let _ = answer.send((reception, others)); // Its connection may be gone.
+                }
+            }
+            Task::Release(kind, mark) => {
+                self.storage.release(kind, mark)?;
+                // The disk may have space again, so it is checked at once.
+                let before = |_| Instant::now().checked_sub(SPACE_INTERVAL);
+                self.full_since = self.full_since.and_then(before);
+            }
+            Task::Retire => self.leave(),
+        }
+        Ok(())
+    }
+
+    /// The log writer stores the key, after the rename of the previous one.
+    fn make_key(&mut self) {
+        let (store, (tell, stored)) = (self.keyring.make_next(), oneshot::channel());
+        self.storage.disk_mut().queue(move |_| {
+            let _ = tell.send(store.and_then(|store| store())); // The process may be ending.
+            Ok(())
+        });
+        let inputs = self.peers.shared().inputs.clone();
+        tokio::spawn(async move {
+            match stored.await {
+                Ok(Ok(key)) => drop(inputs.send(PeerInput::KeyMade(key)).await),
+                Ok(Err(error)) => {
+                    tracing::error!(%error, "can't store a new key; keeping the old one");
+                }
+                Err(_) => {} // The disk has failed, and the process ends.
+            }
+        });
+    }
+
+    fn write(&self, snapshot: Snapshot) {
+        let owner = self.storage.owner().expect("there is a log, so there is an owner");
+        self.snapshotter.write(owner, snapshot);
+    }
+
+    fn address_of(&self, peer: NodeId) -> Option<String> {
+        let mut members = self.node.other_members();
+        members.find(|member| member.id == peer).map(|member| member.address.clone())
+    }
+}

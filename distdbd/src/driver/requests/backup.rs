@@ -1,0 +1,173 @@
+//! Streams backups to clients. Each connection has a thread that encodes the next piece on request,
+//! so the event loop neither waits for it nor keeps more than one piece in memory.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::time::Duration;
+
+use common::backup::Source;
+use common::ops::backup::{Backup, BackupMore, BackupPiece};
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::reply::Reply;
+use common::protocol::RequestId;
+
+use crate::control::ClientInput;
+
+/// The size of a piece: the loop needs less than a millisecond to send it.
+const PIECE_BYTES: usize = 192 * 1024;
+
+/// The most connections with backups. Each keeps old values in memory that were replaced since.
+const BACKUPS_MAX: usize = 4;
+
+/// How long they are kept for a client that asks for nothing.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(600);
+
+/// The backups of all connections.
+#[derive(Debug)]
+pub(crate) struct Backups {
+    threads: BTreeMap<u64, Sender<(RequestId, Order)>>,
+    /// The revision of each connection's last backup.
+    revisions: BTreeMap<u64, u64>,
+    pieces: tokio::sync::mpsc::Sender<ClientInput>,
+}
+
+enum Order {
+    Begin(Box<Source>, Backup),
+    More(BackupMore),
+}
+
+impl Backups {
+    pub(crate) fn new(pieces: tokio::sync::mpsc::Sender<ClientInput>) -> Self {
+        Self { threads: BTreeMap::new(), revisions: BTreeMap::new(), pieces }
+    }
+
+    /// Begins a backup. Its first piece is the answer to the request.
+    pub(crate) fn begin(
+        &mut self,
+        request: RequestId,
+        asked: Backup,
+        source: Source,
+    ) -> Result<(), Failure> {
+        source.check(&asked)?;
+        if !self.threads.contains_key(&request.connection) {
+            let busy = || Failure::new(ErrorCode::Overloaded, "too many backups are in progress");
+            if self.threads.len() >= BACKUPS_MAX {
+                return Err(busy().retry_after_ms(200));
+            }
+            let (sender, orders) = mpsc::channel();
+            let pieces = self.pieces.clone();
+            let giver = Giver { orders, pieces, request, bytes: Vec::new(), revision: 0 };
+            let thread = std::thread::Builder::new().name("backup".to_owned());
+            thread.spawn(|| giver.run()).map_err(|_| busy())?;
+            self.threads.insert(request.connection, sender);
+        }
+        self.revisions.insert(request.connection, source.contents.state.revision);
+        self.order(request, Order::Begin(Box::new(source), asked))
+    }
+
+    /// The revision after which a connected client may ask for changes.
+    pub(crate) fn oldest_revision(&self) -> Option<u64> {
+        self.revisions.values().copied().min()
+    }
+
+    pub(super) fn go_on(&self, request: RequestId, more: BackupMore) -> Result<(), Failure> {
+        self.order(request, Order::More(more))
+    }
+
+    fn order(&self, request: RequestId, order: Order) -> Result<(), Failure> {
+        let thread = self.threads.get(&request.connection);
+        thread.and_then(|thread| thread.send((request, order)).ok()).ok_or_else(none_open)
+    }
+
+    pub(crate) fn on_closed(&mut self, connection: u64) {
+        self.threads.remove(&connection);
+        self.revisions.remove(&connection);
+    }
+}
+
+fn none_open() -> Failure {
+    Failure::new(ErrorCode::NotFound, "this connection has no open backup")
+        .with_hint("a backup is cancelled if it is not read for 10 minutes")
+}
+
+/// The thread of a connection.
+struct Giver {
+    orders: Receiver<(RequestId, Order)>,
+    pieces: tokio::sync::mpsc::Sender<ClientInput>,
+    /// The request that the next piece answers.
+    request: RequestId,
+    bytes: Vec<u8>,
+    revision: u64,
+}
+
+impl Giver {
+    fn run(mut self) {
+        let mut last: Option<(Box<Source>, Backup)> = None;
+        loop {
+            let next = match self.next_order() {
+                Ok(Order::Begin(source, asked)) => Some((source, asked)),
+                Ok(Order::More(BackupMore { full })) => {
+                    let same = last.take().filter(|_| full);
+                    same.map(|(source, asked)| (source, Backup { since: None, ..asked }))
+                }
+                Err(RecvTimeoutError::Timeout) => {
+                    last = None;
+                    continue;
+                }
+                Err(RecvTimeoutError::Disconnected) => return,
+            };
+            let Some((source, asked)) = next else {
+                self.answer(Err(none_open()));
+                continue;
+            };
+            (self.revision, self.bytes) = (source.contents.state.revision, Vec::new());
+            let written = source.write(&asked, last.as_ref().map(|(then, _)| &**then), &mut self);
+            last = written.ok().map(|()| (source, asked));
+            if last.is_some() {
+                self.give(false);
+            }
+        }
+    }
+
+    fn next_order(&mut self) -> Result<Order, RecvTimeoutError> {
+        let (request, order) = self.orders.recv_timeout(IDLE_TIME_MAX)?;
+        self.request = request;
+        Ok(order)
+    }
+
+    fn give(&mut self, more: bool) {
+        let data_b64 = std::mem::take(&mut self.bytes).into();
+        self.answer(Ok(BackupPiece { data_b64, more, revision: self.revision }));
+    }
+
+    fn answer(&self, outcome: Result<BackupPiece, Failure>) {
+        let (id, outcome) = (self.request, outcome.map(Reply::Backup));
+        // The receiver ends only when the process does.
+        let _ = self.pieces.blocking_send(ClientInput::Answered { id, outcome });
+    }
+}
+
+impl Write for Giver {
+    /// Waits for the client whenever a piece is full.
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.bytes.len() == PIECE_BYTES {
+            self.give(true);
+            while !matches!(
+                self.next_order().map_err(io::Error::other)?,
+                Order::More(BackupMore { full: false })
+            ) {
+                self.answer(Err(Failure::bad_request(
+                    "this connection already has an open backup",
+                )));
+            }
+        }
+        let taken = bytes.len().min(PIECE_BYTES - self.bytes.len());
+        self.bytes.extend_from_slice(&bytes[..taken]);
+        Ok(taken)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,131 @@
+//! The data that a node provides for a bug report, to a client or to another member.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Mutex;
+
+use common::cluster::hello::Purpose;
+use common::ops::admin::{Inspect, Recent};
+use common::ops::cluster::Report;
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::reply::Reply;
+use common::protocol::RequestId;
+use serde_json::{Value, json};
+
+use crate::args::Args;
+use crate::control::ClientInput;
+use crate::driver::Driver;
+use crate::peers::remote_report;
+
+/// The most events, and lines of the log, in a report.
+const LINES_MAX: usize = 200;
+
+/// The most events about links, roles and members that `top` gets.
+const NEWS_MAX: usize = 32;
+
+/// A longer line of the log is cut.
+const LINE_BYTES_MAX: usize = 1_024;
+
+/// The members of events whose texts can't be keys or values.
+const HARMLESS: [&str; 10] =
+    ["ev", "node", "node_id", "peer", "from", "to", "leader", "donor", "ballot", "how"];
+
+static LOG_END: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
+
+/// Keeps the last lines of the log. Each write is one line.
+pub(crate) struct LogEnd;
+
+impl io::Write for LogEnd {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let mut lines = LOG_END.lock().expect("no holder panics");
+        if lines.len() == LINES_MAX {
+            lines.pop_front();
+        }
+        let kept = &line[..line.len().min(LINE_BYTES_MAX)];
+        lines.push_back(String::from_utf8_lossy(kept.trim_ascii_end()).into_owned());
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The flags, without the token, and without `--secret-file`: it may hold the secret by mistake.
+pub(crate) fn settings(args: &Args) -> Vec<String> {
+    let shown = format!("{:?}", Args { join: Vec::new(), secret_file: None, ..args.clone() });
+    let fields = shown.trim_start_matches("Args { ").trim_end_matches(" }");
+    fields.split(", ").filter(|it| !it.starts_with("secret_file:")).map(str::to_owned).collect()
+}
+
+impl Driver {
+    /// `None` if another member is asked, and the answer comes later.
+    pub(super) fn inspect(&self, id: RequestId, asked: &Inspect) -> Option<Result<Reply, Failure>> {
+        let (own, has_keys) = (self.node.hello().name, asked.keys || asked.activity);
+        let purpose = if asked.activity { Purpose::Activity } else { Purpose::Report };
+        let told =
+            move |report| Reply::Report(if has_keys { report } else { without_keys(report) });
+        let Some(name) = asked.member.as_deref().filter(|name| *name != own.as_str()) else {
+            return Some(Ok(told(self.own_report(purpose))));
+        };
+        let Some(member) = self.node.other_members().find(|it| it.name.as_str() == name) else {
+            return Some(Err(Failure::new(ErrorCode::NotFound, "no member has that name")));
+        };
+        let shared = self.peers.shared().clone();
+        let fetched = remote_report::fetch(member.id, member.address.clone(), purpose, shared);
+        let (answers, name) = (self.answers.clone(), member.name.clone());
+        tokio::spawn(async move {
+            let silent =
+                |error| Failure::new(ErrorCode::Timeout, format!("can't reach {name}: {error}"));
+            let outcome = fetched.await.map(told).map_err(silent);
+            // The receiver ends only when the process does.
+            let _ = answers.send(ClientInput::Answered { id, outcome }).await;
+        });
+        None
+    }
+
+    pub(crate) fn own_report(&self, purpose: Purpose) -> Report {
+        let recent = Recent { last: None, limit: Some(LINES_MAX) };
+        let mut report = if purpose == Purpose::Activity {
+            let news = self.event_sink.news(NEWS_MAX);
+            json!({ "activity": self.activity(), "news": news, "findings": self.findings() })
+        } else {
+            json!({
+                "version": env!("CARGO_PKG_VERSION"),
+                "settings": self.settings,
+                "trace": self.event_sink.recent(self.origin.elapsed(), recent),
+                "log": *LOG_END.lock().expect("no holder panics"),
+            })
+        };
+        let own = self.node.header().node;
+        for (name, outcome) in self.node.overview_with(self.now(), self.host_facts()) {
+            let outcome = outcome.map(|reply| self.loss.amend(&own, reply));
+            report[name] = outcome.map_or_else(|failure| json!(failure), |reply| json!(reply));
+        }
+        Report { report }
+    }
+}
+
+fn without_keys(Report { mut report }: Report) -> Report {
+    for mode in list(&mut report, "/status/modes").filter_map(Value::as_object_mut) {
+        mode.remove("prefix");
+    }
+    for event in list(&mut report, "/trace/events").filter_map(Value::as_object_mut) {
+        event.retain(|name, it| {
+            it.is_number() || it.is_boolean() || it.is_string() && HARMLESS.contains(&&**name)
+        });
+    }
+    for line in list(&mut report, "/log") {
+        // Only the lines of `audit` have keys, in their last field.
+        if let Value::String(line) = line
+            && let Some(at) = [" what=", "\"what\":"].iter().filter_map(|it| line.find(it)).min()
+        {
+            line.truncate(at);
+        }
+    }
+    Report { report }
+}
+
+fn list<'a>(report: &'a mut Value, path: &str) -> impl Iterator<Item = &'a mut Value> + use<'a> {
+    report.pointer_mut(path).and_then(Value::as_array_mut).into_iter().flatten()
+}

@@ -1,0 +1,125 @@
+//! `explain` while members are missing: the other members are queried first, outside of the event
+//! loop.
+
+use std::time::Duration;
+
+use common::cluster::survey::Survey;
+use common::node::{Findings, Node};
+use common::ops::admin::Explain;
+use common::ops::reply::Reply;
+use common::protocol::{Answer, Effects, RequestId};
+use tokio::sync::watch;
+
+use crate::driver::Driver;
+use crate::peers::PeerInput;
+use crate::peers::member_survey::{Surveyed, Surveyor};
+
+/// How long a member has for each step of its answer. An operator waits meanwhile.
+const PATIENCE: Duration = Duration::from_millis(500);
+
+/// Within this time after a start, every member that runs has dialled this node.
+const START_TIME: Duration = Duration::from_secs(2);
+
+/// While so many requests wait for a survey, further ones get this node's own knowledge.
+const WAITING_MAX: usize = 256;
+
+/// The requests that wait for the survey. They share one, so that clients can't multiply the
+/// connections.
+#[derive(Debug, Default)]
+pub(crate) struct Explaining {
+    waiting: usize,
+    /// The answers so far. The channel closes when the survey is complete.
+    survey: Option<watch::Receiver<Survey>>,
+}
+
+impl Driver {
+    /// Whether an `explain` should wait for the other members.
+    pub(super) fn explains_later(&self) -> bool {
+        (self.node.wants_survey() || !self.peers.shared().left_behind.current().is_empty())
+            && self.ending.is_none()
+            && self.explaining.waiting < WAITING_MAX
+    }
+
+    /// Waits for a survey, but for at most half of `timeout`, which leaves time to answer.
+    pub(super) fn explain_later(
+        &mut self,
+        id: RequestId,
+        asked: Explain,
+        timeout: Option<Duration>,
+    ) {
+        self.explaining.waiting += 1;
+        let (mut progress, inputs) = (self.join_survey(), self.peers.shared().inputs.clone());
+        let time_max = timeout.map_or(Duration::MAX, |timeout| timeout / 2);
+        tokio::spawn(async move {
+            let complete = async { while progress.changed().await.is_ok() {} };
+            let is_cut_short = tokio::time::timeout(time_max, complete).await.is_err();
+            let survey = progress.borrow().clone();
+            let surveyed = Box::new(Surveyed { id, asked, survey, is_cut_short });
+            // The receiver ends only when the process does.
+            let _ = inputs.send(PeerInput::Surveyed(surveyed)).await;
+        });
+    }
+
+    /// The survey that is under way, or else a new one.
+    fn join_survey(&mut self) -> watch::Receiver<Survey> {
+        if let Some(open) = self.explaining.survey.as_ref().filter(|it| it.has_changed().is_ok()) {
+            return open.clone();
+        }
+        let shared = self.peers.shared();
+        let surveyor =
+            Surveyor { ours: shared.view(), faults: shared.faults.clone(), patience: PATIENCE };
+        let (sender, progress) = watch::channel(Survey::new(&self.node.knowledge()));
+        tokio::spawn(async move { surveyor.fill(&sender).await });
+        self.explaining.survey.insert(progress).clone()
+    }
+
+    pub(crate) fn on_surveyed(&mut self, surveyed: Surveyed, effects: &mut Effects<Node>) {
+        let Surveyed { id, asked, mut survey, is_cut_short } = surveyed;
+        self.explaining.waiting -= 1;
+        survey.set_strangers(self.peers.shared().strangers.current());
+        survey.set_left_behind(self.peers.shared().left_behind.current());
+        let mut findings = Findings::of(survey);
+        let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+        findings.command = Some(without_join(words));
+        findings.has_just_started = self.origin.elapsed() < START_TIME;
+        findings.is_cut_short = is_cut_short;
+        findings.host = self.host_facts();
+        let explained = self.node.explain_with(self.now(), &asked, &findings);
+        let outcome = Ok(Reply::Explain(Box::new(explained)));
+        effects.answer(id, Answer::Reply(self.node.header(), outcome));
+    }
+}
+
+/// A command line for a shell, without `--join`, whose token is secret.
+fn without_join(mut words: impl Iterator<Item = String>) -> String {
+    let mut kept = Vec::new();
+    while let Some(word) = words.next() {
+        if word == "--join" || word == "--join-file" {
+            words.next();
+        } else if !word.starts_with("--join=") && !word.starts_with("--join-file=") {
+            kept.push(quoted(word));
+        }
+    }
+    kept.join(" ")
+}
+
+fn quoted(word: String) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"%+,-./:=@_".contains(&byte);
+    if !word.is_empty() && word.bytes().all(is_plain) {
+        word
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_line_is_quoted_and_has_no_token() {
+        let words = ["distdbd", "--join", "secret", "--data-dir", "it's here", "--join=secret"];
+        let line = without_join(words.into_iter().map(str::to_owned));
+        assert_eq!(line, r"distdbd --data-dir 'it'\''s here'");
+    }
+}

@@ -1,0 +1,81 @@
+//! `init`, and what `explain` says about secrets and second clusters.
+
+use std::time::Duration;
+
+use common::cluster::forming::{Intent, SECRETS_VERSION};
+use common::ops::cluster::Fact;
+use common::ops::failure::{Applied, ErrorCode, Failure};
+use common::ops::forming::{Init, Initialized};
+use common::ops::reply::Reply;
+use common::protocol::RequestId;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::control::ClientInput;
+use crate::driver::Driver;
+use crate::join::discovery::InitRequest;
+
+/// How long an `init` without a timeout may take. A look-up alone can take 35 s.
+const INIT_TIME: Duration = Duration::from_secs(120);
+
+impl Driver {
+    /// `None` if the answer comes later.
+    pub(super) fn init(
+        &self,
+        id: RequestId,
+        asked: &Init,
+        timeout: Option<Duration>,
+    ) -> Result<Option<Reply>, Failure> {
+        if let Some(cluster) = self.view.borrow().hello.cluster {
+            return Ok(Some(Reply::Initialized(Initialized::from_fields(cluster, false))));
+        }
+        let seeker = self.seeker.as_ref().ok_or_else(|| {
+            Failure::new(ErrorCode::ConditionFailed, "this node is joining a cluster with a token")
+                .with_hint("to create one, start distdbd with --secret-file instead")
+        })?;
+        let intent = if asked.force { Intent::ForcedInit } else { Intent::Init };
+        let ((answer, answered), answers) = (oneshot::channel(), self.answers.clone());
+        seeker.try_send(InitRequest { intent, since: Instant::now(), answer }).map_err(|_| {
+            Failure::new(ErrorCode::Overloaded, "too many init requests wait").retry_after_ms(500)
+        })?;
+        tokio::spawn(async move {
+            let outcome = match tokio::time::timeout(timeout.unwrap_or(INIT_TIME), answered).await {
+                Ok(Ok(Ok(initialized))) => Ok(Reply::Initialized(initialized)),
+                Ok(Ok(Err(obstacle))) => {
+                    let message = format!("no cluster was created: {obstacle}");
+                    let failure = Failure::new(ErrorCode::ConditionFailed, message);
+                    Err(Failure { applied: Some(Applied::No), ..failure })
+                }
+                Ok(Err(_)) | Err(_) => {
+                    let failure = Failure::new(ErrorCode::Timeout, "a seed or the disk is slow")
+                        .with_hint("it is safe to repeat init, with a longer --timeout");
+                    Err(Failure { applied: Some(Applied::Unknown), ..failure })
+                }
+            };
+            // The receiver ends only when the process does.
+            let _ = answers.send(ClientInput::Answered { id, outcome }).await;
+        });
+        Ok(None)
+    }
+
+    pub(crate) fn forming_facts(&self) -> impl Iterator<Item = Fact> {
+        let fact = |what: &str, is| Fact { what: what.to_owned(), is, ok: false };
+        let foreign = self.peers.shared().formation.foreign.current().into_iter();
+        let secret = self.secret_trouble().map(|is| fact("secret", is));
+        foreign.map(move |is| fact("second cluster", is)).chain(secret)
+    }
+
+    /// Why this member could not join again with its settings.
+    fn secret_trouble(&self) -> Option<String> {
+        let id = self.peers.shared().formation.secret.filter(|_| self.node.is_ready())?.id();
+        let next = match self.node.invitations().get(id) {
+            Some(known) if known.is_withdrawn => "restart this node with the current one",
+            Some(_) => return None,
+            None if self.node.cluster_version() < SECRETS_VERSION => {
+                "upgrade all members, then run distdbctl upgrade finalize"
+            }
+            None => "correct the file and restart this node, or run distdbctl secret add",
+        };
+        Some(format!("the cluster does not accept the secret of --secret-file ({id}); {next}"))
+    }
+}

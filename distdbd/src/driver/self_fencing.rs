@@ -1,0 +1,240 @@
+//! A node that can no longer act as its member.
+//!
+//! - Its files were deleted or replaced while it runs. Writes to an open file still succeed, but a
+//!   restart would not find them.
+//! - It has a twin, which votes and acknowledges under the same identity.
+//!
+//! So the node confirms and stores nothing more: it refuses writes, and leaves its peers, which
+//! would count its votes and acknowledgements. It keeps running, because its memory may be the only
+//! copy of the data. Requests that memory alone can't answer are refused at once.
+
+use std::io;
+
+use common::identity::NodeName;
+use common::modes::Mode;
+use common::node::{HostFacts, Node, Record};
+use common::ops::cluster::{Explain, Fact};
+use common::ops::failure::{Applied, ErrorCode, Failure};
+use common::ops::keys::Read;
+use common::ops::reply::Reply;
+use common::ops::request::{Kind, Request};
+use common::ops::status::{Check, Health, MemberProgress, MemberStatus, PeerState};
+use common::protocol::{Effects, Input, Protocol};
+use common::storage::Save;
+use tokio::time::Instant;
+
+use crate::disk::integrity::twin_mark;
+use crate::driver::Driver;
+
+const ADVICE: &str = "if no other node has the data, run distdbctl backup --read stale FILE before \
+                      you stop this one; then restore it, or join again";
+
+/// Whether the node still has its files, and its identity to itself.
+#[derive(Debug, Default)]
+pub(crate) struct Loss {
+    cause: Option<Cause>,
+}
+
+#[derive(Debug)]
+enum Cause {
+    /// What is missing, as a sentence.
+    Files(String),
+    Twin,
+}
+
+impl Loss {
+    pub(super) fn has_happened(&self) -> bool {
+        self.cause.is_some()
+    }
+
+    pub(super) fn is_of_files(&self) -> bool {
+        matches!(self.cause, Some(Cause::Files(_)))
+    }
+
+    pub(super) fn is_of_identity(&self) -> bool {
+        matches!(self.cause, Some(Cause::Twin))
+    }
+
+    /// The status line for systemd.
+    pub(super) fn summary(&self) -> Option<String> {
+        self.cause.as_ref().map(|cause| format!("{}; run distdbctl explain", cause.state()))
+    }
+
+    /// The warning for `top`. `own` is this node.
+    pub(super) fn finding(&self, own: &NodeName) -> Option<Fact> {
+        let is = format!("on {own}, {}", self.cause.as_ref()?.what());
+        let what = if self.is_of_files() { "lost files" } else { "twin" };
+        Some(Fact { what: what.to_owned(), is, ok: false })
+    }
+
+    /// A write that was under way is not confirmed: its record may never have been written.
+    pub(super) fn check_write(&self, outcome: &Result<Reply, Failure>) -> Result<(), Failure> {
+        let Some(cause) = &self.cause else { return Ok(()) };
+        if outcome.as_ref().is_err_and(|it| it.applied != Some(Applied::Yes)) {
+            return Ok(());
+        }
+        Err(Failure { applied: Some(Applied::Unknown), ..cause.refusal() })
+    }
+
+    /// Corrects a report of the core, which knows nothing of the loss. `own` is this node.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others say nothing of readiness")]
+    pub(super) fn amend(&self, own: &NodeName, mut reply: Reply) -> Reply {
+        let Some(cause) = &self.cause else { return reply };
+        let unready = |member: &mut MemberStatus| {
+            if member.name == *own {
+                member.state = PeerState::Syncing;
+            }
+        };
+        match &mut reply {
+            Reply::Status(status) => {
+                (status.ready, status.reason) = (false, cause.reason());
+                status.progress = status.progress.and(Some(MemberProgress::Stalled));
+                for peer in &mut status.peers {
+                    peer.reason = Some(cause.state().to_owned());
+                }
+            }
+            Reply::Members(list) => list.members.iter_mut().for_each(unready),
+            Reply::MemberList(list) => {
+                list.members.iter_mut().for_each(|it| unready(&mut it.member));
+            }
+            Reply::Explain(explain) => {
+                let verdict = format!("{}, and refuses writes", cause.state());
+                let facts =
+                    vec![Fact { what: "disk".to_owned(), is: cause.what().to_owned(), ok: false }];
+                **explain =
+                    Explain { ok: false, verdict, facts, next: Some(cause.advice().to_owned()) };
+            }
+            _ => {}
+        }
+        reply
+    }
+}
+
+impl Cause {
+    fn state(&self) -> &'static str {
+        match self {
+            Self::Files(_) => "this node has lost its files",
+            Self::Twin => "this node has a twin",
+        }
+    }
+
+    fn what(&self) -> &str {
+        match self {
+            Self::Files(what) => what,
+            Self::Twin => twin_mark::CAUSE,
+        }
+    }
+
+    fn advice(&self) -> &'static str {
+        match self {
+            Self::Files(_) => ADVICE,
+            Self::Twin => twin_mark::ADVICE,
+        }
+    }
+
+    fn reason(&self) -> String {
+        format!("{}; {}", self.what(), self.advice())
+    }
+
+    /// Clients wait for a node that is `not_ready`. After `removed` they try another one, or give
+    /// up.
+    fn refusal(&self) -> Failure {
+        Failure::new(ErrorCode::Removed, self.what()).with_hint(self.advice())
+    }
+}
+
+/// Nothing that the node does after the loss is confirmed to anybody.
+impl Save<Record> for Loss {
+    fn save(&mut self, _: &[Record]) -> io::Result<()> {
+        assert!(self.has_happened(), "until then, the disk is used");
+        Ok(())
+    }
+}
+
+impl Driver {
+    /// The outcome of a request that the loss decides.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others go by their kind")]
+    pub(super) fn answer_after_loss(&self, request: &Request) -> Option<Result<Reply, Failure>> {
+        let (cause, node, now) = (self.loss.cause.as_ref()?, &self.node, self.now());
+        let reply = match request {
+            Request::Ready => Reply::Check(Check { ok: false, reason: cause.reason() }),
+            Request::Health => {
+                Reply::Health(Health { ok: false, reason: cause.reason(), backup_age_ms: None })
+            }
+            Request::Status => Reply::Status(Box::new(node.status_with(now, &self.host_facts()))),
+            Request::Members => node.member_list(),
+            Request::Explain(asked) => {
+                Reply::Explain(Box::new(node.explain(now, asked, HostFacts::default())))
+            }
+            _ => {
+                return (!is_served_from_memory(node, request, cause))
+                    .then(|| Err(cause.refusal()));
+            }
+        };
+        Some(Ok(self.loss.amend(&node.header().node, reply)))
+    }
+
+    /// Takes the log writer's listing of the files, if a new one has come.
+    pub(super) fn look_for_files(&mut self, effects: &mut Effects<Node>) {
+        if let Some(file) = self.storage.disk_mut().take_listing() {
+            self.on_loss(&file, effects);
+        }
+    }
+
+    /// Asks for the next one, if that is due. It also has the free space.
+    pub(super) fn ask_for_listing(&mut self) {
+        let age = self.chores.listing_age(Instant::now());
+        if self.storage.disk().is_listing_older(age) && !self.loss.has_happened() {
+            let (needed, needs_key) = (self.storage.needed(), self.keyring.is_settled());
+            self.storage.disk_mut().list(needed, needs_key);
+        }
+    }
+
+    pub(super) fn on_loss(&mut self, file: &str, effects: &mut Effects<Node>) {
+        let path = self.storage.disk().path().join(file);
+        let what = format!("{} was truncated, deleted or replaced", path.display());
+        self.withdraw(Cause::Files(what), effects);
+    }
+
+    pub(super) fn on_twin(&mut self, effects: &mut Effects<Node>) {
+        self.withdraw(Cause::Twin, effects);
+    }
+
+    fn withdraw(&mut self, cause: Cause, effects: &mut Effects<Node>) {
+        if self.loss.has_happened() {
+            return;
+        }
+        let (what, advice) = (cause.what(), cause.advice());
+        tracing::error!(
+            "{what}, so this node refuses writes and disconnects from its peers; {advice}"
+        );
+        // Nothing will change here any more, so watches and waits would stay silent for ever.
+        for request in self.clients.end_long(&self.node.header(), &cause.refusal()) {
+            self.node.step(self.now(), Input::Abandoned(request), effects);
+        }
+        (self.loss.cause, self.full_since) = (Some(cause), None);
+        for peer in self.node.other_members().map(|member| member.id).collect::<Vec<_>>() {
+            self.peers.disconnect(peer);
+            self.node.step(self.now(), Input::PeerDown(peer), effects);
+        }
+    }
+}
+
+/// Whether a request needs neither the disk nor a peer, and waits for no change.
+fn is_served_from_memory(node: &Node, request: &Request, cause: &Cause) -> bool {
+    if request.is_long() || request.is_write() {
+        return false;
+    }
+    match request.kind() {
+        Kind::Lead => false,
+        Kind::Own => !request.may_change() || matches!(request, Request::Fault(_)),
+        Kind::Read | Kind::Write => {
+            let is_linearizable = matches!(request.read(), None | Some(Read::Linearizable))
+                && node.mode_of_write(request) == Mode::Raft;
+            let is_alone =
+                node.raft().is_none_or(|it| it.configuration().majority() == 1 && it.leads());
+            // The twin of the only voter goes on writing.
+            !is_linearizable || is_alone && !matches!(cause, Cause::Twin)
+        }
+    }
+}

@@ -1,0 +1,325 @@
+//! Joining a cluster. This file has the request to join, on the side of the new node and of the
+//! member that receives it: see [`common::cluster::joining`].
+//!
+//! - [`seeds`] reads the addresses, the token and the secret, and [`proof`] proves the last two.
+//! - [`discovery`] joins or creates a cluster with a secret, and serves `init`. It queries each
+//!   address with a [`node_inquiry`].
+//! - [`own_address`] chooses this node's address, and [`address_check`] tests a newcomer's.
+
+pub(crate) mod address_check;
+pub(crate) mod discovery;
+pub(crate) mod node_inquiry;
+pub(crate) mod own_address;
+pub(crate) mod proof;
+pub(crate) mod seeds;
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use common::cluster::generation::Generation;
+use common::cluster::greeting::Greeting;
+use common::cluster::hello::{HELLO_BYTES_MAX, HelloError, Purpose};
+use common::cluster::joining::{Application, Claim, Decision, Reception, Refusal, Welcome};
+use common::cluster::members::Member;
+use common::invitation::Ticket;
+use common::invitation::token::Token;
+use common::peer::frame::Kind;
+use rand::seq::SliceRandom;
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::join::seeds::Seeds;
+use crate::peers::handshake::{Channel, HandshakeError};
+use crate::peers::{PeerInput, Shared, View, address, member_survey};
+
+/// The pause before asking again. It grows with the wait: members are admitted one at a time, each
+/// question takes a handshake, and hundreds of nodes may start together.
+const ASK_PAUSE_MIN: Duration = Duration::from_millis(20);
+const ASK_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// How long to ask at one address before trying another one. An admission takes several syncs.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// How long each side waits for a disk: a decision is saved before it is sent, and before it is
+/// used. That takes up to two syncs.
+const SAVING_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// The most bytes for [`Response::others`]: a frame of a handshake also has the decision itself.
+const OTHERS_BYTES_MAX: usize = HELLO_BYTES_MAX / 2;
+
+/// An [`Application`] as it is sent: with the optional fields of its hello.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Request {
+    pub(super) hello: Greeting,
+    pub(super) claim: Option<Claim>,
+}
+
+/// A decision as it is sent. Daemons of version 0.2.0 ignore the other members.
+#[derive(Serialize, Deserialize)]
+struct Response {
+    #[serde(flatten)]
+    decision: Decision,
+    /// With a welcome: further members, in case its sender fails before it has listed them all.
+    /// The token can't replace their keys, because a removed member knows it, too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    others: Vec<Member>,
+}
+
+/// As many of these members as fit into a [`Response`].
+pub(crate) fn some_of<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<Member> {
+    let mut bytes = 0;
+    let fitting = members.take_while(|member| {
+        bytes += serde_json::to_vec(member).expect("strings and numbers serialize").len() + 1;
+        bytes <= OTHERS_BYTES_MAX
+    });
+    fitting.cloned().collect()
+}
+
+/// Asks the machines behind a name, one after the other. They may include this one, empty ones, and
+/// those of another cluster. A member asks only one, and skips those that it is connected to.
+pub(super) async fn ask_any(
+    seed: &str,
+    seeds: &Seeds,
+    shared: &Shared,
+) -> Result<(), HandshakeError> {
+    let ours = shared.view();
+    let mut left = address::look_up_all(&address::seen_from(&ours.hello.address, seed)).await?;
+    if ours.hello.cluster.is_some() {
+        left.retain(|it| !ours.is_linked_at(&it.to_string()));
+        left.shuffle(&mut rand::rng());
+    }
+    let mut outcomes = Vec::new();
+    while !left.is_empty() {
+        outcomes.push(match take_reachable(&mut left, &ours).await {
+            Ok(address) => ask(&address.to_string(), seeds, shared).await,
+            Err(error) => Err(error),
+        });
+        if shared.view.borrow().hello.cluster.is_some() {
+            break;
+        }
+    }
+    outcomes.into_iter().max_by_key(relevance).unwrap_or(Ok(()))
+}
+
+/// Removes the first address that accepts a connection, or all if none does.
+async fn take_reachable(
+    left: &mut Vec<SocketAddr>,
+    ours: &View,
+) -> Result<SocketAddr, HandshakeError> {
+    let all = std::mem::take(left);
+    if let [only] = all[..] {
+        return Ok(only);
+    }
+    let stream = address::race(all.clone()).await?;
+    let reached = stream.peer_addr()?;
+    // The kernel replaces a wildcard address, which must not be tried for ever.
+    left.extend(all.iter().filter(|it| **it != reached && all.contains(&reached)));
+    let is_itself = Channel::open(stream, ours.key.dial()?).await?.peer == ours.key.public;
+    if is_itself { Err(HelloError::Itself.into()) } else { Ok(reached) }
+}
+
+/// How much an outcome says about the cluster that this node wants to join.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others are troubles of one machine")]
+fn relevance(outcome: &Result<(), HandshakeError>) -> u8 {
+    let Err(error) = outcome else { return 4 };
+    match error {
+        HandshakeError::Denied(_) => 3,
+        HandshakeError::Refused(HelloError::Itself) => 0,
+        HandshakeError::RefusedBy(it) if it.reason == HelloError::NoCluster.to_string() => 0,
+        HandshakeError::RefusedBy(_) | HandshakeError::Undecided => 2,
+        _ => 1,
+    }
+}
+
+/// Asks at an address until there is an answer. Only one address is asked at a time.
+pub(super) async fn ask(
+    address: &str,
+    seeds: &Seeds,
+    shared: &Shared,
+) -> Result<(), HandshakeError> {
+    let _turn = shared.joining.lock().await;
+    check_introduction(address, seeds, &shared.view()).await?;
+    let begun = Instant::now();
+    while begun.elapsed() < PATIENCE {
+        let ours = shared.view().with_purpose(Purpose::Join);
+        let (reception, others) = apply(address, seeds, &ours).await?;
+        let reception = match reception {
+            Reception::Wait => {
+                let pause = (begun.elapsed() / 4).clamp(ASK_PAUSE_MIN, ASK_PAUSE_MAX);
+                tokio::time::sleep(pause).await;
+                continue;
+            }
+            Reception::Refused(Refusal { reason, is_final: true }) => {
+                return Err(HandshakeError::Denied(reason));
+            }
+            Reception::Removed if ours.hello.cluster.is_some() => {
+                return Err(HandshakeError::Removed);
+            }
+            it @ (Reception::Welcome(_) | Reception::Refused(_) | Reception::Removed) => it,
+        };
+        let is_welcome = matches!(reception, Reception::Welcome(_));
+        let others = if ours.hello.cluster.is_none() { others } else { Vec::new() };
+        let _ = shared.inputs.send(PeerInput::Receptions(with_others(reception, others))).await;
+        if is_welcome {
+            // The hello to the next address must name this cluster.
+            let (mut views, has_joined) = (shared.views(), |it: &View| it.hello.cluster.is_some());
+            let _ = tokio::time::timeout(SAVING_TIME_MAX, views.wait_for(has_joined)).await;
+        }
+        return Ok(());
+    }
+    Err(HandshakeError::Undecided)
+}
+
+/// To the core, each member that a welcome names has welcomed this node, too.
+fn with_others(reception: Reception, others: Vec<Member>) -> Vec<Reception> {
+    let Reception::Welcome(welcome) = reception else { return vec![reception] };
+    let Welcome { cluster, mode, host } = *welcome;
+    let from = |host| Reception::Welcome(Box::new(Welcome { cluster, mode, host }));
+    std::iter::once(host).chain(others).map(from).collect()
+}
+
+/// Fails if the operator has introduced a member from before a recovery that this node continues.
+/// That member would welcome it, and both sides would mix their logs.
+async fn check_introduction(
+    address: &str,
+    seeds: &Seeds,
+    ours: &View,
+) -> Result<(), HandshakeError> {
+    // A first generation has left nobody behind.
+    let generation = ours.generation.filter(|it| it.has_left_behind(Generation::default()));
+    let Some(generation) = generation.filter(|_| !seeds.introduced.is_empty()) else {
+        return Ok(());
+    };
+    let channel = Channel::connect(address, ours).await?;
+    let is_member = ours.relations.values().any(|relation| relation.has_key(channel.peer));
+    if is_member || !seeds.trust(channel.peer, ours) {
+        return Ok(());
+    }
+    let knowledge = match member_survey::fetch(channel, ours).await {
+        Err(HandshakeError::RefusedBy(it)) if it.is_removed => return Err(HandshakeError::Removed),
+        fetched => fetched?,
+    };
+    let theirs = knowledge.and_then(|it| Generation::of(it.last.index));
+    match generation.has_left_behind(theirs.ok_or(HandshakeError::Undecided)?) {
+        true => Err(HelloError::Split.into()),
+        false => Ok(()),
+    }
+}
+
+/// Asks once. Only a refusal is believed without a proof, or a key that this node knows.
+async fn apply(
+    address: &str,
+    seeds: &Seeds,
+    ours: &View,
+) -> Result<(Reception, Vec<Member>), HandshakeError> {
+    let mut channel = Channel::connect(address, ours).await?;
+    let binding = channel.tls.binding(ours.key.public)?;
+    // A member believes no token's proof: a removed member can still make that.
+    let is_known = seeds.trust(channel.peer, ours);
+    if ours.hello.cluster.is_some() && !is_known {
+        return Err(HandshakeError::Another);
+    }
+    let token = seeds
+        .token
+        .as_ref()
+        .filter(|token| ours.hello.cluster.is_none_or(|ours| ours == token.cluster));
+    let claim = token.map(|&Token { secret, cluster, invitation, index, .. }| Claim {
+        cluster,
+        invitation,
+        index,
+        proof: proof::of_newcomer(&secret, &binding),
+    });
+    channel.say(Kind::Application, &Request { hello: ours.greeting(), claim }).await?;
+    let Response { decision: Decision { reception, proof }, others } =
+        match channel.hear_within(SAVING_TIME_MAX, |it| it.json_of(Kind::Decision)).await {
+            Err(HandshakeError::Twin { .. }) if !is_known => return Err(HandshakeError::Unproven),
+            heard => heard?,
+        };
+    let is_proven = token
+        .zip(proof)
+        .is_some_and(|(token, proof)| proof::is_of_member(&token.secret, &proof, &binding));
+    let is_believed = match &reception {
+        Reception::Welcome(_) | Reception::Removed => is_proven || is_known,
+        Reception::Wait => true,
+        Reception::Refused(refusal) => !refusal.reason.contains(char::is_control),
+    };
+    if is_believed { Ok((reception, others)) } else { Err(HandshakeError::Unproven) }
+}
+
+/// Checks the proof of a node that wants to join, and lets the core answer.
+pub(super) async fn receive(
+    mut channel: Channel,
+    Application { hello, claim }: Application,
+    ours: &View,
+    shared: &Shared,
+) -> Result<(), HandshakeError> {
+    // Whoever can't even name the cluster does not get as far as the core.
+    match (ours.hello.cluster, hello.cluster.or(claim.as_ref().map(|it| it.cluster))) {
+        (None, _) => return channel.refuse(HelloError::NoCluster).await,
+        (_, None) => return channel.refuse(HelloError::Stranger).await,
+        (Some(ours), Some(theirs)) if ours != theirs => {
+            return channel.refuse(HelloError::Cluster(theirs)).await;
+        }
+        (Some(_), Some(_)) => {}
+    }
+    let (binding, mut proof) = (channel.tls.binding(channel.peer)?, None);
+    let ticket = claim.and_then(|Claim { invitation, index, proof: theirs, .. }| {
+        if let Some(known) = ours.invitations.get(invitation) {
+            proof = Some(proof::of_member(&known.verifier, &theirs, &binding)?);
+        }
+        Some(Ticket { invitation, index, is_proven: proof.is_some() })
+    });
+    let (name, is_new, (answer, answered)) =
+        (hello.name.clone(), hello.cluster.is_none(), oneshot::channel());
+    let _ =
+        shared.inputs.send(PeerInput::Newcomer { hello: Box::new(hello), ticket, answer }).await;
+    let reception = tokio::time::timeout(SAVING_TIME_MAX, answered).await;
+    let (reception, others) = reception.ok().and_then(Result::ok).ok_or(HandshakeError::Silent)?;
+    let response = Response { decision: Decision { reception, proof }, others };
+    channel.say(Kind::Decision, &response).await?;
+    match (response.decision.reception, ticket.filter(|_| is_new)) {
+        (Reception::Refused(Refusal { reason, is_final: true }), _) => {
+            return Err(HandshakeError::Denied(format!("{name}: {reason}")));
+        }
+        (Reception::Welcome(_), Some(Ticket { invitation, .. })) => {
+            tracing::info!(%name, %invitation, key = %channel.peer, "a node has joined");
+        }
+        (_, _) => {}
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use common::cluster::hello::ADDRESS_BYTES_MAX;
+    use common::identity::{ClusterId, Keys, NAME_BYTES_MAX, NodeId, PublicKey};
+    use common::modes::Mode;
+    use common::peer::frame;
+
+    use super::*;
+
+    #[test]
+    fn the_longest_welcome_fits_into_a_frame_that_a_released_daemon_reads() {
+        let key = PublicKey([255; 32]);
+        let longest = |address_bytes| Member {
+            id: NodeId(u64::MAX),
+            name: "n".repeat(NAME_BYTES_MAX).parse().expect("it is a name"),
+            address: "a".repeat(address_bytes),
+            epoch: u64::MAX,
+            keys: Keys { current: key, next: Some(key) },
+        };
+        for address_bytes in 1..=ADDRESS_BYTES_MAX {
+            let (cluster, host) = (ClusterId(u64::MAX), longest(ADDRESS_BYTES_MAX));
+            let welcome = Box::new(Welcome { cluster, mode: Mode::Broadcast, host });
+            let decision = Decision { reception: Reception::Welcome(welcome), proof: Some(key.0) };
+            let others = some_of(vec![longest(address_bytes); 100].iter());
+            assert!(others.len() >= 2);
+            let mut bytes = Vec::new();
+            let response = Response { decision: decision.clone(), others };
+            frame::encode_json(Kind::Decision, &response, &mut bytes);
+            let frame = frame::decode(&bytes, HELLO_BYTES_MAX).expect("sound").expect("whole");
+            assert_eq!(frame.json_of(Kind::Decision), Ok(decision));
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! The task of a node with `--secret-file`. While the node is empty, only this task joins or
+//! creates a cluster, so the two never overlap.
+
+use std::time::Duration;
+
+use common::cluster::forming::{Intent, Round, Step, Verdict, WaitReason};
+use common::identity::ClusterId;
+use common::invitation::secret::Secret;
+use common::invitation::token::Token;
+use common::ops::forming::Initialized;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::join::seeds::Seeds;
+use crate::join::{self, node_inquiry, proof};
+use crate::peers::{PeerInput, Shared, View, address, foreign_cluster};
+
+/// The most `init` requests in the queue, and the most that a round serves.
+const REQUESTS_MAX: usize = 64;
+
+/// The most addresses that are asked at the same time.
+const ASKING_MAX: usize = 32;
+
+/// The pause between rounds while a candidate is at work, and otherwise.
+const REPEAT_PAUSE: Duration = Duration::from_millis(50);
+const WAIT_PAUSE: Duration = Duration::from_millis(400);
+
+/// Each address lengthens the second pause: all nodes ask all seeds.
+const ADDRESS_PAUSE: Duration = Duration::from_millis(20);
+
+/// How long `init` tries before it refuses: the seeds may have been started a moment ago.
+const INIT_PATIENCE: Duration = Duration::from_millis(1_500);
+
+/// The longest pause before the secret is offered again.
+const OFFER_PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// An `init` that waits for its outcome.
+#[derive(Debug)]
+pub(crate) struct InitRequest {
+    pub(crate) intent: Intent,
+    pub(crate) since: Instant,
+    pub(crate) answer: oneshot::Sender<Result<Initialized, WaitReason>>,
+}
+
+/// Starts the task, if the node has a secret. Returns where `init` goes, if the task seeks a cluster.
+pub(crate) fn start(seeds: &Seeds, shared: &Shared) -> Option<mpsc::Sender<InitRequest>> {
+    let ((sender, queue), seeks) = (mpsc::channel(REQUESTS_MAX), seeds.joins_by_secret());
+    let mut seeker = Seeker {
+        secret: seeds.secret?,
+        seeds: seeds.addresses.clone(),
+        shared: shared.clone(),
+        queue,
+        requests: Vec::new(),
+        logged: String::new(),
+    };
+    tokio::spawn(async move {
+        let cluster = if seeks { seeker.seek().await } else { joined(&seeker.shared).await };
+        seeker.report(cluster, false);
+        let Seeker { seeds, shared, queue, .. } = &mut seeker;
+        let watching = foreign_cluster::watch_seeds(seeds, shared);
+        tokio::join!(offer_secret(shared), watching, report_all(queue, cluster));
+    });
+    seeks.then_some(sender)
+}
+
+struct Seeker {
+    secret: Secret,
+    seeds: Vec<String>,
+    shared: Shared,
+    queue: mpsc::Receiver<InitRequest>,
+    /// Those that the current round serves.
+    requests: Vec<InitRequest>,
+    /// The last reason for waiting, to log it only once.
+    logged: String,
+}
+
+impl Seeker {
+    /// Runs rounds until the node has a cluster.
+    async fn seek(&mut self) -> ClusterId {
+        let mut pause = Duration::ZERO;
+        let _ = self.shared.inputs.send(waiting(&WaitReason::Init(None))).await;
+        loop {
+            if let Some(cluster) = self.shared.view().hello.cluster {
+                return cluster;
+            }
+            self.requests.retain(|request| !request.answer.is_closed());
+            let intent = self.requests.iter().map(|it| it.intent).max();
+            let canvassing = async {
+                sleep(std::mem::take(&mut pause)).await;
+                let intent = intent.unwrap_or(Intent::Unattended);
+                canvass(intent, &self.seeds, self.secret, &self.shared).await
+            };
+            let round = tokio::select! {
+                round = canvassing => round,
+                Some(request) = self.queue.recv(), if self.requests.len() < REQUESTS_MAX => {
+                    self.requests.push(request);
+                    continue;
+                }
+            };
+            // A client that has given up no longer wants a cluster.
+            if self.requests.iter().all(|request| !request.answer.is_closed()) {
+                pause = self.conclude(&round).await;
+            }
+        }
+    }
+
+    /// Carries out the verdict. Returns the pause before the next round.
+    async fn conclude(&mut self, round: &Round) -> Duration {
+        let verdict = self.shared.formation.lock().decide(round);
+        match verdict {
+            Verdict::Repeat => return REPEAT_PAUSE,
+            Verdict::Create => self.create().await,
+            Verdict::Join(cluster, addresses) => self.join(cluster, &addresses).await,
+            Verdict::Wait(obstacle) => self.wait(&obstacle).await,
+        }
+        WAIT_PAUSE + ADDRESS_PAUSE * u32::try_from(round.size()).expect("a round is limited")
+    }
+
+    async fn create(&mut self) {
+        let drawn = ClusterId(rand::random());
+        let _ = self.shared.inputs.send(PeerInput::Forming(Step::Create(drawn))).await;
+        // An earlier join may still have been on its way to the disk.
+        let cluster = joined(&self.shared).await;
+        if cluster == drawn {
+            tracing::info!(%cluster, "created a new cluster");
+        }
+        let _ = timeout(INIT_PATIENCE, offer_secret(&self.shared)).await;
+        self.report(cluster, cluster == drawn);
+    }
+
+    async fn join(&mut self, cluster: ClusterId, addresses: &[String]) {
+        self.report(cluster, false);
+        let (secret, invitation) = (self.secret.0, proof::verifier(&self.secret.0).id());
+        let token = Token { secret, cluster, invitation, index: 0, addresses: Vec::new() };
+        let seeds = Seeds { token: Some(token), ..Seeds::default() };
+        // Any one member may be cut off from the leader.
+        let address = &addresses[rand::random_range(0..addresses.len())];
+        let outcome = tokio::select! {
+            outcome = join::ask(address, &seeds, &self.shared) => outcome,
+            () = report_all(&mut self.queue, cluster) => return,
+        };
+        if let Err(error) = outcome {
+            self.announce(format!("can't join the cluster {cluster}: {error}"), false).await;
+        }
+    }
+
+    async fn wait(&mut self, obstacle: &WaitReason) {
+        if let WaitReason::UnknownSecret(cluster) = obstacle {
+            self.report(*cluster, false);
+        }
+        for request in self.requests.extract_if(.., |it| it.since.elapsed() >= INIT_PATIENCE) {
+            let _ = request.answer.send(Err(obstacle.clone())); // Its client may be gone.
+        }
+        self.announce(obstacle.to_string(), obstacle.is_expected()).await;
+    }
+
+    async fn announce(&mut self, reason: String, is_expected: bool) {
+        match std::mem::replace(&mut self.logged, reason.clone()) {
+            before if before == reason => {}
+            _ if is_expected => tracing::info!("{reason}"),
+            _ => tracing::warn!("{reason}"),
+        }
+        let _ = self.shared.inputs.send(waiting(&reason)).await;
+    }
+
+    /// Answers the requests of the round. Only one of them has made the change.
+    fn report(&mut self, cluster: ClusterId, mut changed: bool) {
+        for request in self.requests.drain(..) {
+            changed &= request.answer.send(Ok(Initialized::from_fields(cluster, changed))).is_err();
+        }
+    }
+}
+
+fn waiting(reason: &impl ToString) -> PeerInput {
+    PeerInput::Forming(Step::Wait(reason.to_string()))
+}
+
+/// Asks each address of each seed, and those that they name.
+async fn canvass(intent: Intent, seeds: &[String], secret: Secret, shared: &Shared) -> Round {
+    let own = shared.view().hello;
+    let mut round = shared.formation.lock().begin(&own, intent);
+    for seed in seeds {
+        match address::each_of(&own.address, seed).await {
+            Ok(addresses) => addresses.into_iter().for_each(|address| round.add_seed(address)),
+            Err(error) => round.add_unresolved(seed.clone(), error.to_string()),
+        }
+    }
+    let mut asking = JoinSet::new();
+    loop {
+        while asking.len() < ASKING_MAX
+            && let Some(address) = round.take_unasked()
+        {
+            let (card, shared) = (round.card().clone(), shared.clone());
+            asking.spawn(async move {
+                (node_inquiry::ask(&address, card, secret, &shared).await, address)
+            });
+        }
+        match asking.join_next().await {
+            Some(Ok((sighting, address))) => round.record(&address, sighting),
+            Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Some(Err(_)) => std::future::pending().await, // The process is ending.
+            None => return round,
+        }
+    }
+}
+
+/// Waits until the node's cluster is on its disk.
+async fn joined(shared: &Shared) -> ClusterId {
+    let mut views = shared.views();
+    let found = views.wait_for(|it| it.hello.cluster.is_some()).await.map(|it| it.hello.cluster);
+    match found {
+        Ok(Some(cluster)) => cluster,
+        Ok(None) | Err(_) => std::future::pending().await, // The process is ending.
+    }
+}
+
+/// Answers each `init` with an existing cluster, until the process ends.
+async fn report_all(queue: &mut mpsc::Receiver<InitRequest>, cluster: ClusterId) {
+    while let Some(request) = queue.recv().await {
+        let _ = request.answer.send(Ok(Initialized::from_fields(cluster, false)));
+    }
+}
+
+/// Offers the node's secret until the cluster has one. It may lack a leader, or version 3.
+async fn offer_secret(shared: &Shared) {
+    let Some(secret) = shared.formation.secret else { return };
+    let is_settled = |view: &View| !view.invitations.would_adopt(secret.id());
+    let (mut views, mut pause) = (shared.views(), REPEAT_PAUSE);
+    while shared.inputs.send(PeerInput::Forming(Step::Offer(secret))).await.is_ok() {
+        if timeout(pause, views.wait_for(is_settled)).await.is_ok() {
+            return;
+        }
+        pause = (2 * pause).min(OFFER_PAUSE_MAX);
+    }
+}

@@ -1,0 +1,103 @@
+//! Asks a node for its card. Both sides prove that they know the secret, as for a join.
+
+use std::time::Duration;
+
+use common::cluster::capacity::MEMBERS_MAX;
+use common::cluster::forming::{Contact, NodeInfo, ProbeResult};
+use common::cluster::greeting::ProcessId;
+use common::cluster::hello::{ADDRESS_BYTES_MAX, Hello, HelloError, Purpose};
+use common::identity::InvitationId;
+use common::invitation::secret::Secret;
+use common::peer::frame::Kind;
+use serde::{Deserialize, Serialize};
+
+use crate::join::proof;
+use crate::peers::handshake::{Channel, HandshakeError};
+use crate::peers::{Shared, twin_detection};
+
+/// Enough for the most contacts with the longest addresses.
+const ANSWER_BYTES_MAX: usize = 2 * MEMBERS_MAX * ADDRESS_BYTES_MAX;
+
+/// A stranger must not hold up a round by answering slowly.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Versions before 0.4.0 read it as a request to join without a token. Their refusal shows whether
+/// they have a cluster.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Inquiry {
+    hello: Hello,
+    card: NodeInfo,
+    secret: InvitationId,
+    proof: [u8; 32],
+}
+
+#[derive(Serialize, Deserialize)]
+struct Answer {
+    card: NodeInfo,
+    contacts: Vec<Contact>,
+    process: ProcessId,
+    proof: [u8; 32],
+}
+
+pub(super) async fn ask(
+    address: &str,
+    card: NodeInfo,
+    secret: Secret,
+    shared: &Shared,
+) -> ProbeResult {
+    let own = card.node;
+    match exchange(address, card, secret, shared).await {
+        Ok(answer) if answer.process == *twin_detection::PROCESS => ProbeResult::Itself,
+        Ok(answer) if answer.card.node == own => ProbeResult::Unreachable(
+            "it has this node's key, so empty the data directory that was copied".to_owned(),
+        ),
+        Ok(answer) => ProbeResult::Node(answer.card, answer.contacts),
+        Err(HandshakeError::RefusedBy(it)) => {
+            ProbeResult::Stranger { has_cluster: it.reason != HelloError::NoCluster.to_string() }
+        }
+        Err(HandshakeError::Unproven | HandshakeError::Twin { .. }) => {
+            ProbeResult::Unreachable("it can't prove the secret".to_owned())
+        }
+        Err(error) => ProbeResult::Unreachable(error.to_string()),
+    }
+}
+
+async fn exchange(
+    address: &str,
+    card: NodeInfo,
+    Secret(secret): Secret,
+    shared: &Shared,
+) -> Result<Answer, HandshakeError> {
+    let ours = shared.view().with_purpose(Purpose::Join);
+    let mut channel = Channel::connect(address, &ours).await?;
+    let binding = channel.tls.binding(ours.key.public)?;
+    let (id, proof) = (proof::verifier(&secret).id(), proof::of_newcomer(&secret, &binding));
+    channel.say(Kind::Application, &Inquiry { hello: ours.hello, card, secret: id, proof }).await?;
+    let hearing = channel.hear_up_to(ANSWER_BYTES_MAX, |frame| frame.json_of(Kind::Decision));
+    let heard = tokio::time::timeout(ANSWER_TIME_MAX, hearing).await;
+    let answer: Answer = heard.unwrap_or(Err(HandshakeError::Silent))?;
+    let is_proven = proof::is_of_member(&secret, &answer.proof, &binding);
+    is_proven.then_some(answer).ok_or(HandshakeError::Unproven)
+}
+
+pub(crate) async fn answer(
+    mut channel: Channel,
+    Inquiry { hello, card, secret, proof: theirs }: Inquiry,
+    shared: &Shared,
+) -> Result<(), HandshakeError> {
+    if shared.faults.is_cut_off(&hello.name) {
+        return Err(HandshakeError::Fault);
+    }
+    let (ours, binding) = (shared.view(), channel.tls.binding(channel.peer)?);
+    let stored = ours.invitations.get(secret).filter(|it| it.is_secret());
+    let known = stored.map(|it| it.verifier).or(shared.formation.secret);
+    let Some(proof) = known.and_then(|known| proof::of_member(&known, &theirs, &binding)) else {
+        let error = ours.hello.cluster.map_or(HelloError::NoCluster, |_| HelloError::Stranger);
+        return channel.refuse(error).await.or(Err(HandshakeError::OtherSecret(hello.name)));
+    };
+    let answer = shared.formation.lock().answer(&ours.hello, stored, &card);
+    let Some((card, contacts)) = answer else { return Ok(()) };
+    channel
+        .say(Kind::Decision, &Answer { card, contacts, process: *twin_detection::PROCESS, proof })
+        .await
+}

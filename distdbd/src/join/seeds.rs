@@ -1,0 +1,151 @@
+//! The seeds of a node: the addresses, token and secret with which it joins a cluster.
+
+use std::fs::File;
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use common::cluster::hello::is_address;
+use common::identity::{NodeId, PublicKey};
+use common::invitation::Verifier;
+use common::invitation::secret::{self, Secret};
+use common::invitation::token::Token;
+use common::node::files::RECORD;
+use common::text::{self, unquoted};
+
+use crate::args::{Args, address};
+use crate::disk::agent_dir;
+use crate::join::proof;
+use crate::peers::View;
+
+/// Where a node asks to join, and with what.
+#[derive(Default)]
+pub(crate) struct Seeds {
+    pub(crate) token: Option<Token>,
+    pub(crate) secret: Option<Secret>,
+    pub(crate) addresses: Vec<String>,
+    /// Members that have joined while this node was away, and their keys, as the operator says.
+    pub(crate) introduced: Vec<(NodeId, String)>,
+}
+
+impl Seeds {
+    /// Whether an empty node uses its secret. A token takes precedence.
+    pub(crate) fn joins_by_secret(&self) -> bool {
+        self.secret.is_some() && self.token.is_none()
+    }
+
+    pub(crate) fn verifier(&self) -> Option<Verifier> {
+        self.secret.as_ref().map(|secret| proof::verifier(&secret.0))
+    }
+
+    /// Whether it is a member's key. An introduction counts only until this node knows better.
+    pub(super) fn trust(&self, key: PublicKey, View { relations, .. }: &View) -> bool {
+        relations.values().any(|relation| relation.has_key(key))
+            || self
+                .introduced
+                .iter()
+                .any(|(id, its)| *its == key.to_string() && !relations.contains_key(id))
+    }
+}
+
+/// Reads `--join`, `--join-file` and `--secret-file`. A node with data starts whatever they say.
+pub(crate) fn for_member(args: &Args, data_dir: &Path) -> anyhow::Result<Seeds> {
+    ensure!(
+        !agent_dir::exists(data_dir),
+        "{} belongs to an agent; add --agent, or empty the directory",
+        data_dir.display()
+    );
+    if data_dir.join(RECORD).exists() {
+        let seeds = read_seeds(args).inspect_err(|error| tracing::info!("ignored: {error:#}"));
+        let secret = read_secret(args).inspect_err(|error| tracing::warn!("ignored: {error:#}"));
+        return Ok(Seeds { secret: secret.unwrap_or_default(), ..seeds.unwrap_or_default() });
+    }
+    let secret = read_secret(args)?;
+    let joins = !args.join.is_empty() || args.join_file.is_some();
+    ensure!(
+        !(joins && args.bootstrap),
+        "--bootstrap creates a cluster and --join joins one; use only one of them"
+    );
+    ensure!(
+        !(joins && args.restore.is_some()) || secret.is_some() && read_seeds(args)?.token.is_none(),
+        "--restore creates a cluster and --join joins one; restore on one node, and let the others \
+         join it"
+    );
+    let seeds = Seeds { secret, ..read_seeds(args)? };
+    ensure!(
+        !(args.bootstrap && args.initial_members.is_some()),
+        "--bootstrap creates a cluster without waiting for --initial-members; use only one of them"
+    );
+    ensure!(
+        !joins || seeds.token.is_some() || secret.is_some(),
+        "joining takes a token; an address is not enough. Run distdbctl member invite on a member, \
+         and pass what it prints to --join. If the cluster has a secret, add --secret-file instead"
+    );
+    Ok(seeds)
+}
+
+fn read_secret(args: &Args) -> anyhow::Result<Option<Secret>> {
+    let Some(path) = &args.secret_file else { return Ok(None) };
+    let name = format!("--secret-file {}", path.display());
+    ensure!(!name.contains(secret::PREFIX), "--secret-file takes a path, not the secret itself");
+    let text = File::open(path).and_then(|file| text::read_to_string(file, secret::FILE_BYTES_MAX));
+    let text = text.map_err(|error| match error.kind() == ErrorKind::PermissionDenied {
+        true => anyhow!("{error}; the daemon's user needs access to the file and its directory"),
+        false => anyhow!(error),
+    });
+    let secret = text.with_context(|| format!("can't read {name}"))?.parse::<Secret>();
+    let secret = secret.with_context(|| name.clone())?;
+    if path.metadata().is_ok_and(|it| it.is_file() && it.mode() & 0o004 != 0) {
+        tracing::warn!("all users can read {name}, and so join the cluster; run chmod o-r on it");
+    }
+    Ok(Some(secret))
+}
+
+/// Far more than a token and the addresses of all members.
+const JOIN_FILE_BYTES_MAX: u64 = 1024 * 1024;
+
+/// The words of `--join` or its file, without comments, quotes and the name of the variable.
+fn join_words(text: &str) -> impl Iterator<Item = &str> {
+    let lines = text.lines().flat_map(|line| {
+        let words = line.split(',').flat_map(str::split_whitespace);
+        words.take_while(|word| !word.starts_with('#'))
+    });
+    let words = lines.map(|word| unquoted(unquoted(word).trim_start_matches("DISTDB_JOIN=")));
+    words.filter(|word| !word.is_empty())
+}
+
+pub(crate) fn read_seeds(args: &Args) -> anyhow::Result<Seeds> {
+    let mut text = args.join.join(",");
+    if let Some(path) = &args.join_file {
+        let file = File::open(path).and_then(|file| text::read(file, JOIN_FILE_BYTES_MAX));
+        let file = file.with_context(|| format!("can't read --join-file {}", path.display()))?;
+        text += "\n";
+        text += &String::from_utf8_lossy(&file);
+    }
+    let mut seeds = Seeds::default();
+    for word in join_words(&text) {
+        if let Some((member, address)) = word.split_once('@') {
+            let member = serde_json::from_value(serde_json::json!(member.split_once('.')));
+            let is_key = |key: &String| key.len() == PublicKey::default().to_string().len();
+            let member = member.ok().filter(|(_, key)| is_key(key) && is_address(address));
+            let wrong = || format!("--join: {word} is not ID.KEY@HOST:PORT");
+            seeds.introduced.push(member.with_context(wrong)?);
+            seeds.addresses.push(address.to_owned());
+        } else if word.starts_with(secret::PREFIX) {
+            bail!("--join: that is a cluster secret; put it into a file, and use --secret-file");
+        } else if args.secret_file.is_some() && !word.contains("distdb1_") {
+            let seed = address::seed(word).map_err(|why| anyhow!("--join: {word}: {why}"))?;
+            seeds.addresses.push(seed);
+        } else if is_address(word) || word.contains("://") {
+            address::check(word).map_err(|why| anyhow!("--join: {word}: {why}"))?;
+            seeds.addresses.push(word.to_owned());
+        } else if word.len() < 40 && !word.starts_with("distdb") {
+            bail!("--join: {word} is neither a token from distdbctl member invite nor HOST:PORT");
+        } else if seeds.token.replace(word.parse().context("--join")?).is_some() {
+            bail!("--join and --join-file have several tokens; give only one");
+        }
+    }
+    seeds.addresses.extend(seeds.token.iter().flat_map(|token| token.addresses.clone()));
+    Ok(seeds)
+}

@@ -1,0 +1,153 @@
+//! Notices a second cluster: at the address of a member, or at a seed. The same question shows
+//! if this node's own cluster continues at a seed without it.
+//!
+//! The two sides share no key, so they compare hashes that are valid on one connection. Anybody can
+//! claim to have another cluster, so a finding is only reported, and never acted on.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use common::identity::{NodeName, PublicKey};
+use common::peer::frame::Kind;
+use ring::hmac;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use crate::peers::handshake::{Channel, HandshakeError};
+use crate::peers::{Shared, View, address};
+
+/// One finding is enough to alert the operator; a few show the extent.
+const FINDINGS_MAX: usize = 4;
+
+/// A finding that is not repeated within this time is dropped. Members dial more often.
+const KEPT_FOR: Duration = Duration::from_secs(60);
+
+/// A member checks one seed in this time, however many there are.
+const SEED_PAUSE: Duration = Duration::from_secs(5);
+
+/// The sentences for `explain`, each with the time at which it lapses.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ForeignClusters(Arc<Mutex<BTreeMap<String, Instant>>>);
+
+impl ForeignClusters {
+    pub(crate) fn current(&self) -> Vec<String> {
+        self.lock().keys().cloned().collect()
+    }
+
+    fn note(&self, finding: String, kept_for: Duration) {
+        let mut all = self.lock();
+        if !all.contains_key(&finding) {
+            if all.len() >= FINDINGS_MAX {
+                return;
+            }
+            tracing::warn!("{finding}");
+        }
+        all.insert(finding, Instant::now() + kept_for);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Instant>> {
+        let mut all = self.0.lock().expect("no holder panics");
+        all.retain(|_, until| Instant::now() < *until);
+        all
+    }
+}
+
+/// A seed in this cluster whose key is unknown here. All members that this node knows may have been
+/// replaced while it was off, and a recovery would then create a second cluster.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct UnknownMember(Arc<Mutex<Option<(String, PublicKey)>>>);
+
+impl UnknownMember {
+    /// `None` if there is none, or if this node has learned of it since.
+    pub(crate) fn address(&self, ours: &View) -> Option<String> {
+        self.lock().clone().filter(|(_, key)| !is_known(*key, ours)).map(|(address, _)| address)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<(String, PublicKey)>> {
+        self.0.lock().expect("no holder panics")
+    }
+}
+
+fn is_known(key: PublicKey, ours: &View) -> bool {
+    key == ours.key.public || ours.relations.values().any(|relation| relation.has_key(key))
+}
+
+/// Asks whether the receiver is in another cluster than the sender. An empty node answers null.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Comparison {
+    cluster_hash: Vec<u8>,
+    /// Of the member that the sender expects there. A node of another name answers "no".
+    name_hash: Option<Vec<u8>>,
+}
+
+/// Whether the other end says that it is in another cluster, and has this name if one is given.
+/// `None` if it has no cluster, or does not answer.
+pub(super) async fn is_foreign(
+    mut channel: Channel,
+    ours: &View,
+    name: Option<&NodeName>,
+) -> Option<bool> {
+    let binding = channel.tls.binding(ours.key.public).ok()?;
+    let cluster_hash = hash(&ours.hello.cluster?, &binding);
+    let name_hash = name.map(|name| hash(name, &binding));
+    channel.say(Kind::Application, &Comparison { cluster_hash, name_hash }).await.ok()?;
+    channel.hear(|frame| frame.json_of(Kind::Decision)).await.ok()?
+}
+
+pub(crate) async fn answer(
+    mut channel: Channel,
+    Comparison { cluster_hash, name_hash }: Comparison,
+    shared: &Shared,
+) -> Result<(), HandshakeError> {
+    let (own, binding) = (shared.view.borrow().hello.clone(), channel.tls.binding(channel.peer)?);
+    let is_foreign = own.cluster.is_some_and(|it| hash(&it, &binding) != cluster_hash)
+        && name_hash.as_ref().is_none_or(|it| *it == hash(&own.name, &binding));
+    if is_foreign && name_hash.is_some() {
+        let (name, from) = (own.name, channel.stream.peer_addr()?.ip());
+        let finding = format!(
+            "another cluster, at {from}, still expects its member {name} here, so --bootstrap, \
+             --restore or init has probably created a second cluster; see distdbctl help cluster"
+        );
+        shared.formation.foreign.note(finding, KEPT_FOR);
+    }
+    channel.say(Kind::Decision, &own.cluster.map(|_| is_foreign)).await
+}
+
+/// Checks the seeds that are not connected members, until the process ends.
+pub(crate) async fn watch_seeds(seeds: &[String], shared: &Shared) {
+    while !seeds.is_empty() {
+        let (mut addresses, ours) = (Vec::new(), shared.view());
+        for seed in seeds.iter().filter(|seed| !ours.is_linked_at(seed)) {
+            let found = address::each_of(&ours.hello.address, seed).await;
+            addresses.extend(found.into_iter().flatten().filter(|it| !ours.is_linked_at(it)));
+        }
+        shared.formation.unknown.lock().take_if(|(at, _)| !addresses.contains(at));
+        let pause = SEED_PAUSE * u32::try_from(addresses.len().max(1)).unwrap_or(1);
+        for address in addresses {
+            let answer = match Channel::connect(&address, &ours).await {
+                Ok(channel) => Some(channel.peer).zip(is_foreign(channel, &ours, None).await),
+                Err(_) => None,
+            };
+            let mut unknown = shared.formation.unknown.lock();
+            unknown.take_if(|(at, _)| *at == address);
+            if let Some((key, false)) = answer
+                && !is_known(key, &ours)
+            {
+                *unknown = Some((address, key));
+            } else if let Some((_, true)) = answer {
+                let finding = format!(
+                    "{address}, an address of --join, belongs to a second cluster; see distdbctl \
+                     help cluster"
+                );
+                shared.formation.foreign.note(finding, 2 * pause);
+            }
+        }
+        sleep(pause).await;
+    }
+}
+
+fn hash(value: &impl ToString, binding: &[u8; 32]) -> Vec<u8> {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, binding);
+    hmac::sign(&key, value.to_string().as_bytes()).as_ref().to_vec()
+}

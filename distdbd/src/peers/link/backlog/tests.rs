@@ -1,0 +1,140 @@
+use common::raft::log::{Entry, Payload};
+use common::raft_mode::message::Ask;
+use common::term::{Ballot, Index, Stamp};
+
+use super::*;
+use crate::peers::link::frame_decoder::Incoming;
+
+#[test]
+fn a_vote_and_a_forwarded_read_overtake_entries() {
+    let vote = raft(Raft::Vote { term: Term(2), ballot: Ballot::Transfer, granted: true });
+    let read = ask(1, Ask::Read);
+    let sent = sent(&[append(1, 0, 1, 1), append(1, 1, 1, 1), read.clone(), vote.clone()]);
+    assert_eq!(sent, [vote, append(1, 0, 1, 1), read, append(1, 1, 1, 1)]);
+}
+
+#[test]
+fn forwarded_requests_stay_in_order() {
+    let write = |number| ask(number, Ask::Propose(vec![0; TURN_BYTES].into()));
+    let asks = [write(1), write(2), ask(3, Ask::Read)];
+    assert_eq!(sent(&asks), asks);
+}
+
+#[test]
+fn the_latest_round_goes_before_waiting_entries_and_leaves_no_gap() {
+    let waiting = [append(1, 5, 1, 1), append(1, 6, 1, 1), append(1, 7, 0, 2), append(1, 7, 0, 3)];
+    assert_eq!(sent(&waiting), [&[append(1, 5, 0, 3)], waiting.as_slice()].concat());
+}
+
+#[test]
+fn no_round_overtakes_a_probe_or_the_entries_of_another_term() {
+    let probe = [append(1, 5, 1, 1), append(1, 5, 0, 2), append(1, 5, 0, 3)];
+    assert_eq!(sent(&probe), probe);
+    let terms = [append(1, 5, 1, 1), append(1, 6, 1, 1), append(3, 4, 0, 1)];
+    assert_eq!(sent(&terms), terms);
+}
+
+#[test]
+fn an_observer_does_not_get_the_entries_again_that_are_still_waiting() {
+    let fed = |prev, entries| {
+        let Message::Raft(RaftMode::Raft(Raft::Append(it))) = append(1, prev, entries, 0) else {
+            panic!("it is an append")
+        };
+        raft(Raft::Fed(it))
+    };
+    assert_eq!(sent(&[fed(5, 2), fed(5, 1), fed(6, 2), fed(7, 1)]), [fed(5, 2), fed(7, 1)]);
+}
+
+#[test]
+fn a_vote_and_a_round_pass_a_long_entry_that_is_partly_sent() {
+    let (long, round) = (long_append(1_000_000), append(1, 6, 0, 2));
+    let vote = raft(Raft::Vote { term: Term(2), ballot: Ballot::Transfer, granted: true });
+    let (mut backlog, mut out) = (Backlog::new(true), Vec::new());
+    backlog.push(parcel(&long, true));
+    backlog.take_turn(&mut out);
+    assert!(out.len() < 2 * TURN_BYTES);
+    backlog.push(parcel(&round, true));
+    backlog.push(parcel(&vote, false));
+    assert_eq!(arrived(backlog, out), [append(1, 5, 0, 2), vote, long, round]);
+}
+
+#[test]
+fn long_frames_of_several_lanes_arrive_intact_and_in_the_order_of_their_lanes() {
+    let around = |bytes| bytes - 40..bytes + 4;
+    for bytes in around(SHORT_FRAME_BYTES_MAX).chain(around(3 * SHORT_FRAME_BYTES_MAX)) {
+        let asks = [ask(1, Ask::Propose(vec![7; bytes].into())), ask(2, Ask::Read)];
+        let (long, mut backlog) = (long_append(4 * SHORT_FRAME_BYTES_MAX), Backlog::new(true));
+        asks.iter().chain([&long]).for_each(|it| backlog.push(parcel(it, false)));
+        let (log, others): (Vec<_>, Vec<_>) =
+            arrived(backlog, Vec::new()).into_iter().partition(|it| Lane::of(it) == Lane::Log);
+        assert!(log == [long] && others == asks, "{bytes}");
+    }
+}
+
+/// The last fragment of each frame is short, and leaves most of its turn unused.
+#[test]
+fn lanes_take_turns_with_their_long_frames() {
+    let write = |number| ask(number, Ask::Propose(vec![0; 8 * TURN_BYTES].into()));
+    let long = long_append(8 * TURN_BYTES);
+    let sent = sent(&[write(1), write(2), write(3), long.clone(), long]);
+    let lanes: Vec<_> = sent.iter().filter(|it| parcel(it, false).length() > TURN_BYTES).collect();
+    let lanes: Vec<_> = lanes.into_iter().map(Lane::of).collect();
+    assert_eq!(lanes, [Lane::Log, Lane::Asks, Lane::Log, Lane::Asks, Lane::Asks]);
+}
+
+#[test]
+fn a_peer_without_fragments_gets_a_long_frame_in_one_piece() {
+    let (long, mut out) = (parcel(&long_append(1_000_000), true), Vec::new());
+    let mut backlog = Backlog::new(false);
+    backlog.push(long.clone());
+    backlog.take_turn(&mut out);
+    assert!(out == long.frame);
+}
+
+/// The order in which these leave, if they all wait.
+fn sent(messages: &[Message]) -> Vec<Message> {
+    let mut backlog = Backlog::new(true);
+    messages.iter().for_each(|message| backlog.push(parcel(message, false)));
+    arrived(backlog, Vec::new())
+}
+
+/// What the peer reads from `out` and the rest of the backlog.
+fn arrived(mut backlog: Backlog, mut out: Vec<u8>) -> Vec<Message> {
+    while backlog.has_turn() {
+        backlog.take_turn(&mut out);
+    }
+    assert_eq!((backlog.bytes(), backlog.starts.len(), backlog.fragmenting), (0, 0, None));
+    let taken = Incoming::default().take(&mut out[..].into()).expect("valid");
+    taken.expect("there are messages").0.messages
+}
+
+fn parcel(message: &Message, is_streamed: bool) -> Parcel {
+    let mut out = Vec::new();
+    frame::encode(message, &mut out);
+    Parcel::new(message, &out, is_streamed)
+}
+
+/// Entry 6, in the first round.
+fn long_append(bytes: usize) -> Message {
+    append_of(bytes, 1, 5, 1, 1)
+}
+
+/// Each entry fills a turn.
+fn append(term: u64, prev: u64, entries: usize, round: u64) -> Message {
+    append_of(TURN_BYTES, term, prev, entries, round)
+}
+
+fn append_of(bytes: usize, term: u64, prev: u64, entries: usize, round: u64) -> Message {
+    let (term, command) = (Term(term), vec![0; bytes].into());
+    let entry = Entry { term, payload: Payload::Written { stamp: Stamp::default(), command } };
+    let (prev, entries) = (EntryId { term, index: Index(prev) }, vec![entry; entries]);
+    raft(Raft::Append(Append { term, prev, entries, commit: Index(0), round, has_room: true }))
+}
+
+fn ask(ask: u64, what: Ask) -> Message {
+    Message::Raft(RaftMode::Ask { ask, term: Term(1), what })
+}
+
+fn raft(message: Raft) -> Message {
+    Message::Raft(RaftMode::Raft(message))
+}

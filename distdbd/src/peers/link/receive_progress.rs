@@ -1,0 +1,123 @@
+//! Decides when the driver is told that a peer is still sending.
+//!
+//! A thin link that is full loses packets, and TCP needs a trip through the link's queues to resend
+//! one. That can take longer than an election timeout. So a pause in the middle of a frame counts as
+//! contact for a while. That time follows the speed at which frames have arrived, so it hardly delays a
+//! failover on a fast link.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// While a frame arrives, the driver is told so this often: well within any useful election timeout.
+pub(crate) const RECEIVING_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A pause may last about as long as so many bytes take: 2 s at 2 Mbit/s, 40 ms at 100 Mbit/s.
+const QUEUE_BYTES: u32 = 512 * 1024;
+
+/// Fewer bytes than this say little about the speed, and count as this many.
+const SAMPLE_BYTES_MIN: u32 = 64 * 1024;
+
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+
+/// The progress of a link's incoming frames.
+#[derive(Debug, Default)]
+pub(super) struct Arrival {
+    /// Set while a frame is incomplete.
+    awaited: Option<Awaited>,
+    /// The bytes that were awaited, and the time that they took. Both are halved at [`QUEUE_BYTES`].
+    bytes: u32,
+    waited: Duration,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Awaited {
+    /// When the wait for the next bytes began.
+    since: Instant,
+    /// When the driver last heard of this link.
+    told: Instant,
+}
+
+impl Arrival {
+    /// The next read begins. `has_delivered` says that the driver was just given all messages that
+    /// were begun before the last read.
+    pub(super) fn on_wait(&mut self, now: Instant, is_incomplete: bool, has_delivered: bool) {
+        let told = self.awaited.filter(|_| !has_delivered).map_or(now, |it| it.told);
+        self.awaited = is_incomplete.then_some(Awaited { since: now, told });
+    }
+
+    pub(super) fn on_read(&mut self, now: Instant, bytes: usize) {
+        let Some(Awaited { since, .. }) = self.awaited else { return };
+        let bytes = u32::try_from(bytes).map_or(QUEUE_BYTES, |bytes| bytes.min(QUEUE_BYTES));
+        self.bytes += bytes;
+        self.waited += now - since;
+        if self.bytes > QUEUE_BYTES {
+            (self.bytes, self.waited) = (self.bytes / 2, self.waited / 2);
+        }
+    }
+
+    /// When the driver is told next, if no bytes arrive until then.
+    pub(super) fn due(&self) -> Option<Instant> {
+        let Awaited { since, told } = self.awaited?;
+        let pause = self.waited * QUEUE_BYTES / self.bytes.max(SAMPLE_BYTES_MIN);
+        (told <= since + pause.min(PAUSE_MAX)).then(|| told + RECEIVING_INTERVAL)
+    }
+
+    pub(super) fn on_told(&mut self, now: Instant) {
+        self.awaited = self.awaited.map(|it| Awaited { told: now, ..it });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Kilobytes arrive at these rates in bytes a second, and then nothing. Returns for how many
+    /// milliseconds that counts as contact.
+    fn pause_after(parts: &[(usize, u32)], is_incomplete: bool) -> u128 {
+        let (mut arrival, mut now) = (Arrival::default(), Instant::now());
+        for rate in parts.iter().flat_map(|(count, rate)| std::iter::repeat_n(*rate, *count)) {
+            arrival.on_wait(now, true, false);
+            now += Duration::from_secs(1_000) / rate;
+            arrival.on_read(now, 1_000);
+        }
+        arrival.on_wait(now, is_incomplete, true);
+        let mut last = now;
+        while let Some(due) = arrival.due() {
+            arrival.on_told(due);
+            last = due;
+        }
+        (last - now).as_millis()
+    }
+
+    #[test]
+    fn a_pause_within_a_frame_counts_for_longer_on_a_thinner_link() {
+        for kilobytes in [100, 2_000] {
+            let rates = [12_500_000, 625_000, 250_000, 10_000];
+            let pauses = rates.map(|rate| pause_after(&[(kilobytes, rate)], true));
+            assert_eq!(pauses, [50, 850, 2_100, 3_050]);
+        }
+    }
+
+    #[test]
+    fn a_link_that_has_become_fast_loses_its_allowance() {
+        assert_eq!(pause_after(&[(2_000, 250_000), (4_000, 12_500_000)], true), 50);
+    }
+
+    #[test]
+    fn a_pause_between_frames_is_silence() {
+        assert_eq!(pause_after(&[(2_000, 250_000)], false), 0);
+    }
+
+    #[test]
+    fn idle_time_does_not_make_a_link_thin() {
+        let (mut arrival, begun) = (Arrival::default(), Instant::now());
+        let later = begun + Duration::from_secs(60);
+        arrival.on_wait(begun, false, true);
+        arrival.on_read(later, 100);
+        arrival.on_wait(later, true, false);
+        assert_eq!(arrival.due(), Some(later + RECEIVING_INTERVAL));
+        arrival.on_told(later + RECEIVING_INTERVAL);
+        assert_eq!(arrival.due(), None);
+    }
+}

@@ -1,0 +1,141 @@
+//! Measures the round trip of a link, and learns how slow the peer's disk is.
+//!
+//! At most twice a second, a pulse is added to a heartbeat. It has the sender's time, and
+//! echoes the receiver's last one, with the time that the sender has held it. No clocks are
+//! compared.
+
+use std::time::Duration;
+
+use common::peer::frame::Pulse;
+use common::time::{micros, millis};
+use tokio::time::Instant;
+
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// What is known of a peer. Versions without pulses tell nothing.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Timing {
+    /// It includes the time that messages wait for a thin link.
+    pub(crate) round_trip: Option<Duration>,
+    /// See [`common::node::Node::sync_time`].
+    pub(crate) sync: Option<Duration>,
+    /// The same if it has grown since the pulse before, so that this sync may not have ended.
+    pub(crate) running_sync: Option<Duration>,
+    /// For how long the queue of messages to the peer has not drained.
+    pub(crate) sending: Duration,
+    /// For how long every read has ended within a message, as it does if the peer has such a queue.
+    pub(crate) receiving: Duration,
+}
+
+/// One end of a link.
+#[derive(Debug)]
+pub(crate) struct Pulses {
+    origin: Instant,
+    sent: Option<Instant>,
+    /// The time of a pulse that the peer has not echoed yet.
+    unanswered: Option<u64>,
+    /// The time of the latest one that it has echoed.
+    echoed: Option<u64>,
+    /// The peer's last time, and when it arrived.
+    heard: Option<(u64, Instant)>,
+    /// The last two: a single late one is more likely a busy machine than a slow link.
+    round_trips: [Option<Duration>; 2],
+    sync: Option<Duration>,
+    has_sync_grown: bool,
+}
+
+impl Pulses {
+    pub(crate) fn new(now: Instant) -> Self {
+        Self {
+            origin: now,
+            sent: None,
+            unanswered: None,
+            echoed: None,
+            heard: None,
+            round_trips: [None; 2],
+            sync: None,
+            has_sync_grown: false,
+        }
+    }
+
+    /// The next pulse, if it is due.
+    pub(crate) fn next(&mut self, now: Instant, sync: Duration) -> Option<Pulse> {
+        if self.sent.is_some_and(|sent| now < sent + INTERVAL) {
+            return None;
+        }
+        self.sent = Some(now);
+        let echo_us = self.heard.map(|(us, at)| (us, micros(now - at)));
+        let sent_us = micros(now - self.origin);
+        self.unanswered.get_or_insert(sent_us);
+        Some(Pulse { sent_us, echo_us, sync_ms: millis(sync) })
+    }
+
+    pub(crate) fn hear(&mut self, now: Instant, pulse: Pulse) {
+        self.heard = Some((pulse.sent_us, now));
+        let sync = Duration::from_millis(pulse.sync_ms);
+        self.has_sync_grown = self.sync.replace(sync).is_some_and(|before| before < sync);
+        let Some((echoed, held)) = pulse.echo_us else { return };
+        self.echoed = self.echoed.max(Some(echoed));
+        self.unanswered.take_if(|sent| *sent <= echoed);
+        // A pulse that still waits behind other messages takes at least this long.
+        let since = echoed.saturating_add(held).min(self.unanswered.unwrap_or(u64::MAX));
+        let took = (now - self.origin).saturating_sub(Duration::from_micros(since));
+        self.round_trips = [self.round_trips[1], Some(took)];
+    }
+
+    /// Makes the next pulse due.
+    pub(crate) fn hurry(&mut self) {
+        self.sent = None;
+    }
+
+    /// Whether the peer has echoed a pulse that was sent after this time.
+    pub(crate) fn has_echo_after(&self, time: Instant) -> bool {
+        self.echoed > Some(micros(time - self.origin))
+    }
+
+    pub(crate) fn timing(&self) -> Timing {
+        Timing {
+            round_trip: self.round_trips[0].min(self.round_trips[1]),
+            sync: self.sync,
+            running_sync: self.sync.filter(|_| self.has_sync_grown),
+            ..Timing::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_round_trip_is_without_the_time_that_the_peer_holds_a_pulse() {
+        let begun = Instant::now();
+        let at = |ms| begun + Duration::from_millis(ms);
+        let (mut near, mut far) = (Pulses::new(at(0)), Pulses::new(at(7)));
+        let sync = Duration::from_millis(300);
+        for second in [1_000, 2_000] {
+            far.hear(at(second + 40), near.next(at(second), Duration::ZERO).expect("it is due"));
+            assert!(near.next(at(second + 100), Duration::ZERO).is_none());
+            near.hear(at(second + 450), far.next(at(second + 400), sync).expect("it is due"));
+        }
+        assert_eq!(near.timing().round_trip, Some(Duration::from_millis(90)));
+        assert_eq!(near.timing().sync, Some(sync));
+        // The next pulse does not get through.
+        assert!(near.next(at(3_000), Duration::ZERO).is_some());
+        for ms in [4_000, 5_000] {
+            near.hear(at(ms), far.next(at(ms), sync).expect("it is due"));
+        }
+        assert_eq!(near.timing().round_trip, Some(Duration::from_secs(1)));
+    }
+
+    #[test]
+    fn a_sync_has_ended_when_its_time_stops_growing() {
+        let now = Instant::now();
+        let mut pulses = Pulses::new(now);
+        let running = [4_800, 5_300, 5_300, 1].map(|sync_ms| {
+            pulses.hear(now, Pulse { sent_us: 0, echo_us: None, sync_ms });
+            pulses.timing().running_sync.map(millis)
+        });
+        assert_eq!(running, [None, Some(5_300), None, None]);
+    }
+}

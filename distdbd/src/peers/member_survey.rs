@@ -1,0 +1,181 @@
+//! The connections of a [`Survey`]: it dials the members, and for `recover` it also listens for
+//! members that dial the stopped node.
+
+use std::time::Duration;
+
+use common::cluster::greeting::Greeting;
+use common::cluster::hello::{Hello, HelloError, Purpose, Refused};
+use common::cluster::members::{MEMBERS_MAX, Member};
+use common::cluster::survey::{Knowledge, Response, Survey};
+use common::ops::admin::Explain;
+use common::peer::frame::Kind;
+use common::protocol::RequestId;
+use common::sizes::LINE_BYTES_MAX;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::fault::Faults;
+use crate::peers::handshake::{Channel, HandshakeError};
+use crate::peers::{View, address, member_of};
+
+/// The most connections that are accepted while listening: each member dials once or twice.
+const ACCEPTED_MAX: usize = 4 * MEMBERS_MAX;
+
+/// An `explain` that has waited for the survey, until that was complete or the time was up.
+#[derive(Debug)]
+pub(crate) struct Surveyed {
+    pub(crate) id: RequestId,
+    pub(crate) asked: Explain,
+    pub(crate) survey: Survey,
+    pub(crate) is_cut_short: bool,
+}
+
+/// A node that asks its members.
+#[derive(Debug, Clone)]
+pub(crate) struct Surveyor {
+    pub(crate) ours: View,
+    pub(crate) faults: Faults,
+    /// How long a member has for each step: to connect, to prove its key, and to answer.
+    pub(crate) patience: Duration,
+}
+
+/// A node that has dialled this one as a member.
+#[derive(Debug)]
+pub(crate) enum Caller {
+    /// Its key is known.
+    Trusted(Member),
+    Stranger(Member),
+    /// A stranger from before a recovery.
+    LeftBehind(Member),
+}
+
+impl Surveyor {
+    /// Asks all members at the same time, and those that they name as soon as they do.
+    pub(crate) async fn complete(&self, survey: Survey) -> Survey {
+        let progress = watch::Sender::new(survey);
+        self.fill(&progress).await;
+        progress.borrow().clone()
+    }
+
+    /// The same for a survey that others read meanwhile.
+    pub(crate) async fn fill(&self, survey: &watch::Sender<Survey>) {
+        let (mut asking, mut unasked) = (JoinSet::new(), Vec::new());
+        loop {
+            survey.send_modify(|survey| unasked = survey.take_unasked());
+            for member in unasked.drain(..) {
+                let surveyor = self.clone();
+                asking.spawn(async move { (surveyor.ask(&member).await, member) });
+            }
+            match asking.join_next().await {
+                Some(Ok((Some(response), member))) => {
+                    survey.send_modify(|survey| survey.record(member, response));
+                }
+                Some(Ok((None, _))) => {}
+                Some(Err(error)) => std::panic::resume_unwind(error.into_panic()),
+                None => return,
+            }
+        }
+    }
+
+    /// `None` if nothing listens at the member's address, or another program or node does, or a
+    /// twin that stays out.
+    async fn ask(&self, member: &Member) -> Option<Response> {
+        if self.faults.is_cut_off(&member.name) {
+            return None;
+        }
+        // A slow name server must not make a running member look stopped.
+        let address = address::seen_from(&self.ours.hello.address, &member.address);
+        let addresses = address::look_up(&address).await.ok()?;
+        let stream = timeout(self.patience, address::race(addresses)).await.ok()?.ok()?;
+        let opening = Channel::open(stream, self.ours.key.dial().ok()?);
+        let channel = match timeout(self.patience, opening).await {
+            Ok(Ok(channel)) => channel,
+            Ok(Err(HandshakeError::Silent)) | Err(_) => return Some(Response::Unresponsive),
+            Ok(Err(_)) => return None,
+        };
+        if !member.keys.contains(channel.peer) {
+            return None;
+        }
+        Some(match timeout(self.patience, fetch(channel, &self.ours)).await {
+            Ok(Ok(Some(knowledge))) if knowledge.node == member.id => {
+                Response::Knows(Box::new(knowledge))
+            }
+            Ok(Err(HandshakeError::RefusedBy(it)))
+                if it.reason == HelloError::Excluded.to_string() =>
+            {
+                return None;
+            }
+            Ok(Err(HandshakeError::RefusedBy(refused))) => response_of(&refused),
+            Ok(_) | Err(_) => Response::Silent,
+        })
+    }
+
+    /// Reads the greetings of those that dial within `patience`, and answers none.
+    pub(crate) async fn listen(&self, listener: TcpListener) -> Vec<Caller> {
+        let (until, mut greetings) = (Instant::now() + self.patience, JoinSet::new());
+        for _ in 0..ACCEPTED_MAX {
+            let Ok(accepted) = timeout_at(until, listener.accept()).await else { break };
+            if let Ok((stream, _)) = accepted {
+                let surveyor = self.clone();
+                greetings.spawn(async move { surveyor.identify(stream).await });
+            }
+        }
+        drop(listener);
+        greetings.join_all().await.into_iter().flatten().collect()
+    }
+
+    async fn identify(&self, stream: TcpStream) -> Option<Caller> {
+        let mut channel = Channel::open(stream, self.ours.key.accept().ok()?).await.ok()?;
+        let greeting: Greeting = channel.hear(|frame| frame.json_of(Kind::Hello)).await.ok()?;
+        let theirs = &greeting.hello;
+        if theirs.keys.current != channel.peer {
+            None
+        } else if self.ours.is_unheard_of(theirs) {
+            Some(match greeting.is_left_behind_by(self.ours.generation) {
+                true => Caller::LeftBehind(member_of(theirs)),
+                false => Caller::Stranger(member_of(theirs)),
+            })
+        } else {
+            self.ours.check(theirs).ok().map(|()| Caller::Trusted(member_of(theirs)))
+        }
+    }
+}
+
+/// Whether the process at an address reacts at all within a time. The kernel accepts connections for
+/// a process that is frozen, but only one that runs closes them, however slow it is.
+pub(crate) async fn reacts(address: &str, within: Duration) -> bool {
+    let closed = async {
+        let mut stream = address::connect(address).await.ok()?;
+        stream.shutdown().await.ok()?;
+        Some(stream.read(&mut [0]).await)
+    };
+    matches!(timeout(within, closed).await, Ok(Some(_)))
+}
+
+/// Asks for a member's knowledge. `None` if its report has none.
+pub(crate) async fn fetch(
+    mut channel: Channel,
+    ours: &View,
+) -> Result<Option<Knowledge>, HandshakeError> {
+    let mut greeting = ours.greeting();
+    (greeting.hello.purpose, greeting.asks_knowledge) = (Purpose::Report, true);
+    channel.say(Kind::Hello, &greeting).await?;
+    channel.hear(|frame| frame.json_of::<Hello>(Kind::Hello)).await?;
+    let report = channel.hear_up_to(LINE_BYTES_MAX, |frame| frame.json_of(Kind::Report)).await?;
+    Ok(Knowledge::of_report(&report))
+}
+
+fn response_of(Refused { reason, is_removed }: &Refused) -> Response {
+    if *is_removed {
+        Response::Removed
+    } else if *reason == HelloError::Stranger.to_string() {
+        Response::Unacquainted
+    } else if *reason == HelloError::Split.to_string() {
+        Response::Recovered
+    } else {
+        Response::Silent
+    }
+}

@@ -1,0 +1,44 @@
+//! Fetches the report of another member, on a connection of its own.
+
+use common::cluster::greeting::Greeting;
+use common::cluster::hello::Purpose;
+use common::identity::NodeId;
+use common::ops::cluster::Report;
+use common::peer::frame::Kind;
+use common::sizes::LINE_BYTES_MAX;
+use tokio::sync::oneshot;
+
+use crate::peers::handshake::{self, Channel, HandshakeError};
+use crate::peers::{PeerInput, Shared};
+
+pub(crate) async fn fetch(
+    node: NodeId,
+    address: String,
+    purpose: Purpose,
+    shared: Shared,
+) -> Result<Report, HandshakeError> {
+    let ours = shared.view().with_purpose(purpose);
+    let (mut channel, _) = handshake::dial(node, &address, &ours).await?;
+    channel.hear_up_to(LINE_BYTES_MAX, |frame| frame.json_of(Kind::Report)).await
+}
+
+pub(crate) async fn give(
+    mut channel: Channel,
+    theirs: &Greeting,
+    shared: &Shared,
+) -> Result<(), HandshakeError> {
+    let (answer, report) = oneshot::channel();
+    let input = match theirs.asks_knowledge {
+        true => PeerInput::Asked(answer),
+        false => PeerInput::Inspected(theirs.hello.purpose, answer),
+    };
+    let _ = shared.inputs.send(input).await;
+    let report = report.await.map_err(|_| HandshakeError::Ended)?;
+    let fits = serde_json::to_vec(&report).is_ok_and(|json| json.len() < LINE_BYTES_MAX / 2);
+    let report = if fits {
+        report
+    } else {
+        Report { report: "the report is too long to forward; query that node directly".into() }
+    };
+    channel.say(Kind::Report, &report).await
+}

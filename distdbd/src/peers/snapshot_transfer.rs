@@ -1,0 +1,361 @@
+//! The transfer of a snapshot between two nodes. It has its own connection, so that it does not
+//! delay messages. Each side copies between file and socket, piece by piece, on its own thread.
+//!
+//! ```text
+//!  sender                       receiver
+//!    ├── hello, for a snapshot ───▶│
+//!    │◀── hello ───────────────────┤
+//!    ├── the frames of the file ──▶│ temporary file
+//!    ├── no more ─────────────────▶│ check, sync, rename, read; the node takes it
+//!    │◀── received ────────────────┤
+//! ```
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use common::cluster::greeting::Greeting;
+use common::cluster::hello::{Hello, Purpose, Received, Relation};
+use common::identity::NodeId;
+use common::peer::frame::{self, Kind};
+use common::storage::snapshot::SnapshotError;
+use common::storage::{Owner, is_full};
+use socket2::{SockRef, TcpKeepalive};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::disk::snapshot_file::{self, Incoming};
+use crate::fault::Rate;
+use crate::peers::handshake::{self, Channel, HandshakeError};
+use crate::peers::link::receive_progress::RECEIVING_INTERVAL;
+use crate::peers::{ANY_LINK, PeerInput, Shared, View};
+use crate::tls::Tls;
+
+/// A transfer without progress for this long has failed; the core then begins another one.
+const PROGRESS_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// The size of a read or write.
+const PIECE_BYTES: usize = 64 * 1024;
+
+/// The receiver takes as long as it needs to check and read a complete snapshot. This is how often
+/// the sender checks meanwhile whether it is still connected.
+const ANSWER_POLL: Duration = Duration::from_secs(1);
+
+/// Why a snapshot did not arrive.
+#[derive(Debug, thiserror::Error)]
+enum TransferError {
+    #[error("{0}")]
+    Handshake(#[from] HandshakeError),
+    #[error("{0}")]
+    Io(#[from] io::Error),
+    #[error("{0}")]
+    Snapshot(#[from] SnapshotError),
+    #[error("there is no snapshot")]
+    None,
+    #[error("the peer was removed, or an injected fault blocks the connection")]
+    CutOff,
+    #[error("the receiver's answer is invalid")]
+    Answer,
+    #[error("the receiver disconnected")]
+    Gone,
+    #[error("this node is shutting down, or the transfer thread failed")]
+    Ended,
+}
+
+/// Sends the newest snapshot to a member, and reports the result to the driver.
+pub(crate) fn send(to: NodeId, address: String, shared: Shared) {
+    tokio::spawn(async move {
+        let index = match dial_and_send(to, &address, &shared).await {
+            Ok(index) => Some(index),
+            Err(error) => {
+                tracing::warn!(id = %to, address, %error, "snapshot transfer failed");
+                None
+            }
+        };
+        let _ = shared.inputs.send(PeerInput::SnapshotSent { to, index }).await;
+    });
+}
+
+async fn dial_and_send(to: NodeId, address: &str, shared: &Shared) -> Result<u64, TransferError> {
+    let ours = shared.view().with_purpose(Purpose::Snapshot);
+    let (channel, Greeting { hello: theirs, .. }) = handshake::dial(to, address, &ours).await?;
+    let link = Transfer::new(channel, &theirs, shared)?;
+    let (files, cluster) = (shared.files.clone(), ours.hello.cluster);
+    let owner = Owner { cluster: cluster.ok_or(TransferError::None)?, node: ours.hello.node };
+    let view = shared.views();
+    let is_there = move || view.borrow().members.get(&to).is_some_and(|it| it.linked_at.is_some());
+    let sending = tokio::task::spawn_blocking(move || {
+        let index = files.newest_snapshot()?.ok_or(TransferError::None)?;
+        link.send(index, snapshot_file::frames(&files.path, owner, index)?, is_there)?;
+        Ok(index)
+    });
+    sending.await.unwrap_or(Err(TransferError::Ended))
+}
+
+/// Receives a snapshot from the leader, unless another one is being received.
+pub(crate) fn receive(
+    channel: Channel,
+    theirs: &Hello,
+    ours: &View,
+    shared: &Shared,
+) -> Result<(), HandshakeError> {
+    let (Some(cluster), true) = (ours.hello.cluster, ours.leader == Some(theirs.node)) else {
+        return Err(HandshakeError::NoLeader);
+    };
+    let permit = Arc::clone(&shared.receiving).try_acquire_owned();
+    let permit = permit.map_err(|_| HandshakeError::Busy)?;
+    let owner = Owner { cluster, node: ours.hello.node };
+    let link = Transfer::new(channel, theirs, shared)?;
+    tokio::spawn(take(link, theirs.clone(), owner, permit, shared.clone()));
+    Ok(())
+}
+
+/// A permit for one snapshot at a time: each takes disk space and memory.
+pub(super) fn receiving() -> Arc<Semaphore> {
+    Arc::new(Semaphore::new(1))
+}
+
+async fn take(
+    mut link: Transfer,
+    Hello { node: from, name, clock, .. }: Hello,
+    owner: Owner,
+    permit: OwnedSemaphorePermit,
+    shared: Shared,
+) {
+    let (files, inputs) = (shared.files.clone(), shared.inputs.clone());
+    let receiving = tokio::task::spawn_blocking(move || {
+        let mut incoming = Incoming::begin(&files.path, owner, files.sync)?;
+        // On a thin link, the snapshot may crowd out the leader's heartbeats.
+        let tell = || drop(inputs.try_send(PeerInput::Receiving { from, serial: ANY_LINK }));
+        link.receive(&mut incoming, tell)?;
+        Ok::<_, TransferError>((incoming.length()?, incoming.finish()?, link))
+    });
+    let outcome = match receiving.await.unwrap_or(Err(TransferError::Ended)) {
+        Ok((length, snapshot, link)) => {
+            let index = snapshot.last.index.0;
+            let input = PeerInput::SnapshotReceived { snapshot: Box::new(snapshot), clock, length };
+            let handed = shared.inputs.send(input).await;
+            handed.map_err(|_| TransferError::Ended).and_then(|()| link.acknowledge(index))
+        }
+        Err(error) => Err(error),
+    };
+    let lacks_space = matches!(&outcome, Err(TransferError::Io(it) | TransferError::Snapshot(SnapshotError::Io(it))) if is_full(it));
+    shared.lacks_space.store(lacks_space, Ordering::Relaxed);
+    if let Err(error) = outcome {
+        tracing::warn!(peer = %name, %error, "snapshot transfer failed");
+    }
+    drop(permit);
+}
+
+/// The connection of a transfer. Its operations block, so it needs its own thread.
+struct Transfer {
+    stream: TcpStream,
+    tls: Tls,
+    /// What was decrypted, but not taken yet.
+    rest: BytesMut,
+    is_cut_off: Box<dyn Fn() -> bool + Send>,
+    /// The limit that a fault sets.
+    rate: Box<dyn Fn() -> Option<Rate> + Send>,
+}
+
+impl Transfer {
+    fn new(
+        Channel { stream, tls, rest, .. }: Channel,
+        peer: &Hello,
+        shared: &Shared,
+    ) -> io::Result<Self> {
+        let stream = stream.into_std()?;
+        stream.set_nonblocking(false)?;
+        stream.set_read_timeout(Some(PROGRESS_TIME_MAX))?;
+        stream.set_write_timeout(Some(PROGRESS_TIME_MAX))?;
+        // This ends the wait for the answer if only this connection is dead.
+        let probes =
+            TcpKeepalive::new().with_time(PROGRESS_TIME_MAX).with_interval(ANSWER_POLL * 5);
+        SockRef::from(&stream).set_tcp_keepalive(&probes)?;
+        let (faults, name) = (shared.faults.clone(), peer.name.clone());
+        let rate = Box::new(move || faults.rate(&name));
+        let (node, name, shared) = (peer.node, peer.name.clone(), shared.clone());
+        let is_cut_off = Box::new(move || {
+            shared.faults.is_cut_off(&name)
+                || shared.view.borrow().relations.get(&node) == Some(&Relation::Removed)
+        });
+        Ok(Self { stream, tls, rest, is_cut_off, rate })
+    }
+
+    fn check_peer(&self) -> Result<(), TransferError> {
+        if (self.is_cut_off)() { Err(TransferError::CutOff) } else { Ok(()) }
+    }
+
+    /// Sends the frames of `file`, which may be removed meanwhile. Then waits for the answer as
+    /// long as the receiver `is_there`.
+    fn send(
+        mut self,
+        index: u64,
+        mut file: File,
+        is_there: impl Fn() -> bool,
+    ) -> Result<(), TransferError> {
+        let mut piece = vec![0; PIECE_BYTES];
+        loop {
+            let rate = (self.rate)();
+            let length = rate.map_or(PIECE_BYTES, Rate::slice_bytes).min(PIECE_BYTES);
+            let length = file.read(&mut piece[..length])?;
+            if length == 0 {
+                break;
+            }
+            self.check_peer()?;
+            self.stream.write_all(&self.tls.seal(&piece[..length]))?;
+            if let Some(rate) = rate {
+                std::thread::sleep(rate.time_for(length));
+            }
+        }
+        self.stream.shutdown(Shutdown::Write)?;
+        self.hear(index, is_there)
+    }
+
+    fn hear(mut self, index: u64, is_there: impl Fn() -> bool) -> Result<(), TransferError> {
+        self.stream.set_read_timeout(Some(ANSWER_POLL))?;
+        let mut piece = [0; ANSWER_BYTES_MAX];
+        while is_there() {
+            self.check_peer()?;
+            let frame = frame::decode(&self.rest, ANSWER_BYTES_MAX);
+            if let Some(frame) = frame.map_err(|_| TransferError::Answer)? {
+                let is_it = frame.kind == Kind::Received
+                    && frame.json::<Received>() == Ok(Received { index });
+                return if is_it { Ok(()) } else { Err(TransferError::Answer) };
+            }
+            match self.stream.read(&mut piece) {
+                Ok(0) => return Err(TransferError::Answer),
+                Ok(length) => self.tls.open(&piece[..length], &mut self.rest)?,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Err(TransferError::Gone)
+    }
+
+    /// Writes received bytes to `incoming`, beginning with those that came after the hello. Calls
+    /// `tell` now and then while they arrive.
+    fn receive(&mut self, incoming: &mut Incoming, tell: impl Fn()) -> Result<(), TransferError> {
+        let (mut piece, mut told) = (vec![0; PIECE_BYTES], Instant::now());
+        loop {
+            incoming.write(&self.rest)?;
+            self.rest.clear();
+            let length = self.stream.read(&mut piece)?;
+            if length == 0 {
+                return Ok(());
+            }
+            self.check_peer()?;
+            self.tls.open(&piece[..length], &mut self.rest)?;
+            if told.elapsed() >= RECEIVING_INTERVAL {
+                told = Instant::now();
+                tell();
+            }
+        }
+    }
+
+    fn acknowledge(mut self, index: u64) -> Result<(), TransferError> {
+        let mut bytes = Vec::new();
+        frame::encode_json(Kind::Received, &Received { index }, &mut bytes);
+        // This is short enough for the socket's buffer.
+        Ok(self.stream.write_all(&self.tls.seal(&bytes))?)
+    }
+}
+
+/// The longest frame that confirms a snapshot.
+const ANSWER_BYTES_MAX: usize = 256;
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+    use std::path::Path;
+    use std::thread;
+
+    use common::identity::{ClusterId, NodeName};
+    use common::key::Key;
+    use common::kv::state::State;
+    use common::kv::store::Writing;
+    use common::modes::Mode;
+    use common::raft::configuration::Configuration;
+    use common::raft_mode::snapshot::Snapshot;
+    use common::term::{EntryId, Index, Term};
+
+    use super::*;
+    use crate::tls::tests::{key, pair};
+
+    const OWNER: Owner = Owner { cluster: ClusterId(1), node: NodeId(2) };
+    const RECEIVER: Owner = Owner { node: NodeId(3), ..OWNER };
+
+    fn name() -> NodeName {
+        "node2".parse().expect("a name")
+    }
+
+    /// A snapshot with several pieces.
+    fn written(dir: &Path) -> Snapshot {
+        let mut state = State::new(Mode::Raft);
+        for n in 0..2_000 {
+            let key = Key::try_from(format!("key{n}").as_str()).expect("a key");
+            let writing = Writing { value: &[5; 100], lease: None, revision: n + 1 };
+            state.store.put(&key, writing);
+        }
+        let last = EntryId { term: Term(1), index: Index(7) };
+        let snapshot = Snapshot {
+            last,
+            configuration: Configuration::alone(NodeId(2), name(), key().public),
+            state,
+        };
+        snapshot_file::write(dir, OWNER, &snapshot, false).expect("free space");
+        snapshot
+    }
+
+    fn connected() -> (Transfer, Transfer) {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = listener.local_addr().expect("bound");
+        let (client, server) = pair(&key(), &key()).expect("a handshake");
+        let transfer = |stream, tls| Transfer {
+            stream,
+            tls,
+            rest: BytesMut::new(),
+            is_cut_off: Box::new(|| false),
+            rate: Box::new(|| None),
+        };
+        let dialler = TcpStream::connect(address).expect("it listens");
+        let (accepted, _) = listener.accept().expect("it was dialled");
+        (transfer(dialler, client), transfer(accepted, server))
+    }
+
+    /// R18: a snapshot is acknowledged only when it is complete, and on the receiver's disk.
+    #[test]
+    fn r18_a_snapshot_is_acknowledged_when_it_is_whole() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (from, to) = (dir.path().join("from"), dir.path().join("to"));
+        std::fs::create_dir(&from).expect("made");
+        std::fs::create_dir(&to).expect("made");
+        let sent = written(&from);
+        let (sender, mut receiver) = connected();
+        let file = snapshot_file::frames(&from, OWNER, 7).expect("its own");
+        let sending = thread::spawn(move || sender.send(7, file, || true));
+        let mut incoming = Incoming::begin(&to, RECEIVER, false).expect("free space");
+        receiver.receive(&mut incoming, || ()).expect("it comes");
+        let received = incoming.finish().expect("whole");
+        assert_eq!((received.last, received.state), (sent.last, sent.state));
+        assert!(!sending.is_finished(), "it has not been acknowledged");
+        receiver.acknowledge(7).expect("space in the socket");
+        sending.join().expect("no panic").expect("acknowledged");
+    }
+
+    /// S3: if the sender dies, nothing is left of the snapshot, and no success is reported.
+    #[test]
+    fn s3_a_snapshot_that_breaks_off_is_neither_kept_nor_acknowledged() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (mut sender, mut receiver) = connected();
+        sender.stream.write_all(&sender.tls.seal(b"not all")).expect("space in the socket");
+        drop(sender);
+        let mut incoming = Incoming::begin(dir.path(), RECEIVER, false).expect("free space");
+        receiver.receive(&mut incoming, || ()).expect("it comes");
+        assert!(incoming.finish().is_err());
+        assert_eq!(std::fs::read_dir(dir.path()).expect("a directory").count(), 0);
+    }
+}

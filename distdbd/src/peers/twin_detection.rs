@@ -1,0 +1,223 @@
+//! Detects twins: two processes that run as the same member, as after a disk image was started.
+//!
+//! A member keeps one link to each peer. If another process dials as that peer, the peer has either
+//! restarted, or it has a twin. Data on the link proves nothing, since it may have been sent before
+//! a power cut. The echo of a [pulse](crate::peers::link::round_trip) that was sent after the call does.
+//!
+//! ```text
+//!  caller                    member                linked process
+//!    │── hello ────────────────▶│                        │
+//!    │                          │── pulse ──────────────▶│
+//!    │                          │◀─────────────── echo ──│
+//!    │◀── refusal, with proof ──│                        │
+//!  marks its data directory, and stays out
+//! ```
+//!
+//! Nobody may be monitoring a clone, so it keeps telling the members, whose `health` reports it.
+//!
+//! # Invariants
+//!
+//! - A process is told that it is a twin only if it ran both before and after another process
+//!   answered with the same member's key. No timeout and no comparison of clocks decides that.
+//!
+//! # Not done
+//!
+//! Version 0.3.0 echoes pulses, but neither gives nor understands the proof.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::path::Path;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use common::cluster::greeting::{Greeting, ProcessId};
+use common::cluster::hello::{Hello, Purpose};
+use common::peer::frame::Kind;
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::disk::integrity::twin_mark;
+use crate::disk::is_missing;
+use crate::peers::handshake::{Channel, HandshakeError};
+use crate::peers::link::round_trip::Pulses;
+use crate::peers::{PeerInput, Shared, member_of};
+
+/// Twins may have the same advertised address, and the same number of starts.
+pub(crate) static PROCESS: LazyLock<ProcessId> = LazyLock::new(|| ProcessId(rand::random()));
+
+/// What a link shows about a process that dials as its peer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// No other process has a link.
+    Alone,
+    /// Another one has, but may be dead.
+    Open,
+    /// The process with this address has answered since the first call.
+    Twin(String),
+}
+
+/// The most callers that a link remembers. One that is forgotten needs a new echo.
+const CALLERS_MAX: usize = 16;
+
+/// The process at the other end of a link, and the others that have dialled as the same member.
+#[derive(Debug)]
+pub(super) struct Rivals {
+    linked: Option<ProcessId>,
+    address: String,
+    /// Each with the time of its first call: on a slow link, the proof takes several calls.
+    callers: VecDeque<(ProcessId, Instant)>,
+}
+
+impl Rivals {
+    pub(crate) fn new(linked: Option<ProcessId>, address: String) -> Self {
+        Self { linked, address, callers: VecDeque::new() }
+    }
+
+    pub(super) fn judge(
+        &mut self,
+        now: Instant,
+        caller: ProcessId,
+        pulses: &mut Pulses,
+    ) -> Verdict {
+        if self.linked == Some(caller) {
+            return Verdict::Alone;
+        }
+        match self.callers.iter().find(|(known, _)| *known == caller) {
+            Some((_, since)) if pulses.has_echo_after(*since) => {
+                Verdict::Twin(self.address.clone())
+            }
+            Some(_) => Verdict::Open,
+            None => {
+                self.callers.push_front((caller, now));
+                self.callers.truncate(CALLERS_MAX);
+                pulses.hurry();
+                Verdict::Open
+            }
+        }
+    }
+}
+
+/// How long a caller waits for its verdict: two pulses, and well within its own patience.
+const VERDICT_TIME_MAX: Duration = Duration::from_millis(1_200);
+
+/// Meanwhile the driver is asked this often. Each time it probes the link, which may be idle.
+const VERDICT_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A member that has a link has dialled. Returns the address of its twin, if one is proven.
+pub(crate) async fn find(caller: &Greeting, shared: &Shared) -> Option<String> {
+    let (from, process) = (caller.hello.node, caller.process);
+    let asking = async {
+        loop {
+            let (answer, verdict) = oneshot::channel();
+            shared.inputs.send(PeerInput::Knocked { from, process, answer }).await.ok()?;
+            match verdict.await.ok()? {
+                Verdict::Alone => return None,
+                Verdict::Open => sleep(VERDICT_INTERVAL).await,
+                Verdict::Twin(address) => return Some(address),
+            }
+        }
+    };
+    timeout(VERDICT_TIME_MAX, asking).await.ok()?
+}
+
+/// How long the node waits for its mark before it reports that it is out. Its disk may hang.
+const MARK_TIME_MAX: Duration = Duration::from_millis(500);
+
+/// The pause before a disk that has refused the mark is tried again.
+const MARK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The member at `by` has refused this process, whose twin runs at `twin`.
+pub(crate) async fn stay_out(by: &str, twin: &str, reason: &str, shared: &Shared) {
+    if shared.excluded.is_cancelled() {
+        return;
+    }
+    shared.excluded.cancel();
+    let _ = timeout(MARK_TIME_MAX, tokio::spawn(mark(Arc::clone(&shared.files.path)))).await;
+    tracing::error!(by, twin, reason, "a member has refused this node");
+    let _ = shared.inputs.send(PeerInput::Excluded).await;
+}
+
+/// Tries for as long as the process runs: without the mark, a restart would let it in again.
+async fn mark(directory: Arc<Path>) {
+    let mut has_failed = false;
+    loop {
+        let directory = Arc::clone(&directory);
+        match spawn_blocking(move || twin_mark::write(&directory)).await {
+            Ok(Err(error)) if !is_missing(&error) => {
+                if !std::mem::replace(&mut has_failed, true) {
+                    tracing::error!(
+                        %error,
+                        "can't record that this node has a twin; retrying. Do not restart it \
+                         with this data directory"
+                    );
+                }
+                sleep(MARK_INTERVAL).await;
+            }
+            Ok(_) | Err(_) => return,
+        }
+    }
+}
+
+/// As often as a missing member is dialled.
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Tells the members, until the process ends, that it stays out.
+pub(crate) fn announce(seeds: &[String], shared: &Shared) {
+    let members = shared.view().members;
+    let members = members.values().map(|member| member.address.clone());
+    for address in members.chain(seeds.iter().cloned()).collect::<BTreeSet<_>>() {
+        let shared = shared.clone();
+        tokio::spawn(async move {
+            loop {
+                let _ = announce_to(&address, &shared).await; // The next round tries again.
+                sleep(ANNOUNCE_INTERVAL).await;
+            }
+        });
+    }
+}
+
+async fn announce_to(address: &str, shared: &Shared) -> Result<(), HandshakeError> {
+    // Earlier versions take it for a request for a report, which changes nothing.
+    let ours = shared.view().with_purpose(Purpose::Report);
+    let mut channel = Channel::connect(address, &ours).await?;
+    if !ours.relations.values().any(|relation| relation.has_key(channel.peer)) {
+        return Err(HandshakeError::Another);
+    }
+    let mut greeting = ours.greeting();
+    (greeting.is_excluded, greeting.asks_knowledge) = (true, true);
+    channel.say(Kind::Hello, &greeting).await?;
+    channel.hear(|_| Ok(())).await
+}
+
+/// Lists a twin that has proven its key, unless its member has been replaced.
+pub(crate) fn note(twin: &Hello, shared: &Shared) {
+    let (ours, member) = (shared.view.borrow(), member_of(twin));
+    if ours.knows(twin.node, twin.keys.current) && member.is_plausible() {
+        shared.twins.note(member);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_echo_of_a_pulse_from_after_the_call_proves_a_twin() {
+        let begun = Instant::now();
+        let at = |ms| begun + Duration::from_millis(ms);
+        let next = |end: &mut Pulses, ms| end.next(at(ms), Duration::ZERO).expect("it is due");
+        let (mut near, mut far) = (Pulses::new(at(0)), Pulses::new(at(0)));
+        let mut rivals = Rivals::new(Some(ProcessId(1)), "n3:7101".to_owned());
+        far.hear(at(10), next(&mut near, 10));
+        let buffered = next(&mut far, 20);
+        assert_eq!(rivals.judge(at(30), ProcessId(2), &mut near), Verdict::Open);
+        let challenge = next(&mut near, 40);
+        near.hear(at(9_000), buffered);
+        assert_eq!(rivals.judge(at(9_000), ProcessId(2), &mut near), Verdict::Open);
+
+        far.hear(at(9_010), challenge);
+        near.hear(at(9_030), next(&mut far, 9_020));
+        let verdicts = [1, 2, 3].map(|id| rivals.judge(at(9_040), ProcessId(id), &mut near));
+        assert_eq!(verdicts, [Verdict::Alone, Verdict::Twin("n3:7101".to_owned()), Verdict::Open]);
+    }
+}

@@ -1,0 +1,44 @@
+//! Nodes that dial this one as members of its cluster, although it does not know them. They may
+//! have been removed since, so they are never dialled or trusted; `explain` and `recover` only name
+//! them. Rejected twins are listed in the same way.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use common::cluster::members::Member;
+use tokio::time::Instant;
+
+/// An operator introduces only one of them; more are kept to name them all.
+const STRANGERS_MAX: usize = 16;
+
+/// A member dials each second, so one that was not heard for this long has stopped.
+const KEPT_FOR: Duration = Duration::from_secs(3);
+
+/// The latest strangers, each with the time of its last call.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Strangers(Arc<Mutex<VecDeque<(Member, Instant)>>>);
+
+impl Strangers {
+    pub(crate) fn note(&self, stranger: Member) {
+        let mut all = self.lock();
+        all.retain(|(other, _)| other.id != stranger.id);
+        if all.len() == STRANGERS_MAX {
+            all.pop_front();
+        }
+        all.push_back((stranger, Instant::now()));
+    }
+
+    /// Those that still dial, in the order of their names.
+    pub(crate) fn current(&self) -> Vec<Member> {
+        let all = self.lock();
+        let current = all.iter().filter(|(_, at)| at.elapsed() < KEPT_FOR);
+        let mut current: Vec<_> = current.map(|(stranger, _)| stranger.clone()).collect();
+        current.sort_by(|one, other| one.name.cmp(&other.name));
+        current
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<(Member, Instant)>> {
+        self.0.lock().expect("no holder panics")
+    }
+}

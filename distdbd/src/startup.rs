@@ -1,0 +1,149 @@
+//! What a node starts with: its files and its key, or the settings to bootstrap or join a cluster.
+//!
+//! [`restore`] bootstraps from a backup, and [`recover`] continues without the majority.
+//! [`check_config`] only checks whether a start would work.
+
+pub(crate) mod check_config;
+pub(crate) mod recover;
+pub(crate) mod restore;
+
+use std::path::Path;
+
+use anyhow::{Context, anyhow};
+use common::config::{Config, Profile};
+use common::identity::ClusterId;
+use common::node::files::{Scanned, Storage};
+use common::node::{Identity, Node, ReplayError};
+use common::sizes::{LOG_KEPT_BYTES, SEGMENT_BYTES_MIN};
+use common::storage::Disk;
+
+use crate::args::{Args, Fsync};
+use crate::disk::integrity::twin_mark;
+use crate::disk::keyring::Keyring;
+use crate::disk::{self, DataDir, nocow_conversion};
+use crate::join::seeds::Seeds;
+use crate::process::Failure;
+
+/// What the data directory holds.
+pub(crate) struct Start {
+    pub(crate) storage: Storage<DataDir>,
+    pub(crate) found: Scanned,
+    pub(crate) keyring: Keyring,
+}
+
+/// Checks that a node without data can create a cluster, or join one.
+pub(crate) fn check_way_in(args: &Args, seeds: &Seeds) -> Result<(), Failure> {
+    if args.bootstrap || seeds.token.is_some() || seeds.secret.is_some() {
+        return Ok(());
+    }
+    let (node, listen) = (&args.node, &args.listen);
+    Err(Failure::Configuration(anyhow!(
+        "the data directory is empty; create a cluster, or join one with a token from \
+         distdbctl member invite:\n  \
+         distdbd --node {node} --listen {listen} --bootstrap\n  \
+         distdbd --node {node} --listen {listen} --join TOKEN\n\
+         With --secret-file, all machines have the same flags; see distdbctl help cluster"
+    )))
+}
+
+/// Opens the data directory, and reads the node's files.
+pub(crate) fn read(args: &Args, path: &Path) -> Result<(Storage<DataDir>, Scanned), Failure> {
+    let sync = args.fsync == Fsync::Always;
+    let disk = DataDir::open(path.to_owned(), sync, args.moved)?;
+    let converted = nocow_conversion::convert(path, sync, args.moved);
+    let converted = converted.with_context(|| format!("can't rewrite files in {}", path.display()));
+    converted.map_err(Failure::at_start)?;
+    let segment_bytes = args.segment_size.min((disk.total_bytes() / 32).max(SEGMENT_BYTES_MIN));
+    let opened = Storage::scan(disk, &args.node, segment_bytes);
+    let (storage, found, warnings) =
+        opened.map_err(|error| disk::failure(path, &args.node, error))?;
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
+    // A directory that was emptied belongs to a new member.
+    if (args.moved || found.identity.is_none()) && twin_mark::exists(path) {
+        twin_mark::clear(path)?;
+        tracing::warn!("this node is no longer marked as a twin; its twin must never run again");
+    }
+    Ok((storage, found))
+}
+
+/// The same, and decides between resuming, founding and joining.
+pub(crate) fn open(args: &Args, path: &Path, seeds: &Seeds) -> Result<Start, Failure> {
+    if args.fsync == Fsync::Never {
+        tracing::warn!(
+            "--fsync never is for tests only: a system crash may lose acknowledged writes and let \
+             this node vote twice in a term"
+        );
+    }
+    let (storage, mut found) = read(args, path)?;
+    let known = found.identity.as_ref().map(|identity| &identity.broadcast);
+    match (known, &seeds.token) {
+        (Some(known), Some(token)) if token.cluster != known.cluster => tracing::warn!(
+            "--join is ignored: this node belongs to a different cluster than the token. To join, \
+             stop it and start it with an empty data directory; its data stays in {}",
+            path.display(),
+        ),
+        (None, _) => check_way_in(args, seeds)?,
+        (Some(_), _) => {}
+    }
+    let own = known.and_then(|it| it.members.iter().find(|member| member.id == it.node));
+    let keyring = Keyring::open(path, own.map(|member| member.keys))?;
+    if known.is_none() && args.bootstrap {
+        let cluster = ClusterId(rand::random());
+        let (id, mode) = (keyring.first_id(), args.mode.into());
+        found.identity = Some(Identity::bootstrap(id, args.node.clone(), cluster, mode));
+    }
+    Ok(Start { storage, found, keyring })
+}
+
+/// The node's core, as it was found on a disk of this size.
+pub(crate) fn core(
+    args: &Args,
+    found: Scanned,
+    storage: &Storage<impl Disk>,
+    keyring: &Keyring,
+    disk_bytes: u64,
+    address: String,
+) -> Result<Node, Failure> {
+    let known = found.identity.as_ref().map(|identity| identity.broadcast.node);
+    let keeping = args.keeping().on(disk_bytes);
+    let log_kept_bytes = usize::try_from(keeping.log_bytes)
+        .map_or(LOG_KEPT_BYTES, |bytes| bytes.min(LOG_KEPT_BYTES));
+    let config = Config {
+        node: known.unwrap_or(keyring.first_id()),
+        key: keyring.used.public,
+        name: args.node.clone(),
+        address,
+        heartbeat_interval: args.heartbeat_interval,
+        election_timeout: args.election_timeout,
+        mode: args.mode.into(),
+        seating: args.seating(),
+        snapshot_every: args.snapshot_every,
+        log_kept_bytes,
+        causal_log_bytes: log_kept_bytes,
+        keeping,
+        seed: rand::random(),
+        is_traced: args.trace.is_some(),
+    };
+    let mut node = Node::replay(config, found, storage).map_err(|error| {
+        let is_unread = matches!(error, ReplayError::Storage(_));
+        let what =
+            if is_unread { "can't read the log" } else { "the data directory is inconsistent" };
+        Failure::Broken(anyhow!(error).context(what))
+    })?;
+    if let Some(raft) = node.raft().filter(|raft| raft.is_outdated()) {
+        let version = raft.version();
+        return Err(Failure::Configuration(anyhow!(
+            "the cluster was upgraded to version {version}, and can't be downgraded; install the \
+             newer distdbd"
+        )));
+    }
+    node.delegate_replies();
+    let policy = args.policy();
+    if node.cluster().is_some() && node.raft().is_none() && policy.profile != Profile::default() {
+        tracing::warn!("--zone and --forget-after have no effect in a broadcast cluster");
+    }
+    node.set_policy(policy);
+    Ok(node.replacing_after(args.replace_after))
+}

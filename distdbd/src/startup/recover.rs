@@ -1,0 +1,277 @@
+//! `distdbd recover`: continues from one node when the majority is gone for good.
+//!
+//! It queries the running members, and [`common::cluster::recovery`] decides. The survivor gets a
+//! snapshot in which it is the only member. That is one file, so a crash leaves all or nothing.
+
+use std::fmt;
+use std::io::ErrorKind::{AddrInUse, PermissionDenied};
+use std::io::{self, Write};
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use clap::{ArgGroup, Parser};
+use common::cluster::recovery::{LogSummary, Objection, Plan};
+use common::cluster::survey::{Knowledge, Response, Survey};
+use common::modes::Mode;
+use common::node::Node;
+use common::node::files::{RECORD, Storage};
+use tokio::runtime::Runtime;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::args::Args;
+use crate::disk::integrity::twin_mark;
+use crate::disk::keyring::Keyring;
+use crate::disk::read_only::Untouched;
+use crate::disk::{self, DataDir};
+use crate::fault::Faults;
+use crate::peers::address::seen_from;
+use crate::peers::member_survey::{Caller, Surveyor, reacts};
+use crate::peers::{self, View};
+use crate::process::Failure;
+use crate::{directories, startup};
+
+/// How long a member has to show that it runs. Members dial a missing one each second.
+const PATIENCE: Duration = Duration::from_millis(1_500);
+
+/// How long a member that accepts connections has to show that it is slow, and not frozen: a few
+/// syncs of a very slow disk.
+const FROZEN_AFTER: Duration = Duration::from_secs(15);
+
+/// Make one node the only member after losing the majority. Stop the daemons first, and give this
+/// command the node's usual flags
+#[derive(Debug, Parser)]
+#[command(name = "distdbd recover", bin_name = "distdbd recover", max_term_width = 100)]
+#[command(group = ArgGroup::new("step").args(["plan", "apply"]).required(true))]
+#[command(after_help = "'distdbctl help recover' has the steps.")]
+pub(crate) struct Recover {
+    /// Print this node's log summary. With the summaries of the others, print the plan. Changes
+    /// nothing
+    #[arg(long)]
+    plan: bool,
+    /// Make this node the only member
+    #[arg(long)]
+    apply: bool,
+    /// Skip the safety checks: apply even if a majority may be left, a member may still run, or
+    /// another node has a newer log
+    #[arg(long, conflicts_with = "plan")]
+    force: bool,
+    /// The log summaries that --plan has printed on the other remaining machines
+    #[arg(value_name = "SUMMARY")]
+    summaries: Vec<LogSummary>,
+    #[command(flatten)]
+    pub(crate) args: Args,
+}
+
+impl Recover {
+    pub(crate) fn run(&self) -> Result<(), Failure> {
+        let Self { args, .. } = self;
+        let path = directories::data_dir(args).map_err(Failure::Configuration)?;
+        if !path.join(RECORD).exists() {
+            let message = anyhow!("{} has no data; use the node's usual flags", path.display());
+            return Err(Failure::Configuration(message));
+        }
+        let disk = Untouched(DataDir::open(path.clone(), true, args.moved)?);
+        let is_twin = twin_mark::exists(&path);
+        if is_twin && !args.moved {
+            return Err(Failure::Configuration(anyhow!(
+                "{}. Its log may lack acknowledged writes. To use it anyway, make sure that the \
+                 other never runs again, and add --moved",
+                twin_mark::CAUSE
+            )));
+        }
+        let opened = Storage::scan(disk, &args.node, args.segment_size);
+        let (storage, found, _) = opened.map_err(|it| disk::failure(&path, &args.node, it))?;
+        let known = found.identity.as_ref().map(|identity| &identity.broadcast);
+        let record = known.and_then(|it| it.members.named(&it.name)).cloned();
+        let record = record.context("this node has never run").map_err(Failure::Configuration)?;
+        let keyring = Keyring::open(&path, Some(record.keys))?;
+        let node = startup::core(args, found, &storage, &keyring, u64::MAX, record.address)?;
+        let summary = self.own_summary(&node).map_err(Failure::Configuration)?;
+        let surveyor = Surveyor {
+            ours: View::of(&node, &keyring.used),
+            faults: Faults::new(false),
+            patience: PATIENCE,
+        };
+        let (mut own, history) = (node.knowledge(), node.configuration_history());
+        let mut survey = self.survey(&surveyor, &own)?;
+        let snapshot = node.into_survivor_of(&survey).expect("it is a member");
+        // Only the snapshot has the end of the log applied.
+        own.lacks_causal_mode = !snapshot.state.modes.has(Mode::Causal);
+        let mut plan = Plan::with_history(&own, &history, &survey, &self.summaries);
+        if matches!(plan.objection(), Some(it @ Objection::Unresponsive(_)) if self.is_stopped_by(it))
+        {
+            give_up_frozen(&mut survey, &surveyor.ours.hello.address)?;
+            plan = Plan::with_history(&own, &history, &survey, &self.summaries);
+        }
+        if self.plan {
+            self.print(&summary, &plan);
+        }
+        if let Some(objection) = plan.objection().filter(|it| self.is_stopped_by(it)) {
+            return Err(Failure::Unwise(objection.clone().into()));
+        }
+        if self.apply {
+            let owner = storage.owner().expect("it has a record");
+            disk::snapshot::write(&path, owner, &snapshot, true).map_err(Failure::of_write)?;
+            if is_twin {
+                twin_mark::clear(&path)?;
+            }
+            say(&format!(
+                "{} is now the only member, at revision {}. Start it as usual. Make sure that these \
+                 stay off, or move their data directories aside and let them join with new tokens: \
+                 {}",
+                args.node,
+                snapshot.state.revision,
+                plan.left_behind(&args.node)
+            ));
+            note(&format!("causal writes lost: {}", plan.causal_losses(&args.node)));
+        }
+        Ok(())
+    }
+
+    fn print(&self, summary: &LogSummary, plan: &Plan) {
+        if !self.summaries.is_empty() {
+            return say(plan);
+        }
+        say(summary);
+        if !plan.objection().is_some_and(|it| self.is_stopped_by(it)) {
+            note(&format!("If no other node is left:\n{plan}"));
+        }
+    }
+
+    /// This node's log summary, if it can be a survivor and the others are of its cluster.
+    fn own_summary(&self, node: &Node) -> anyhow::Result<LogSummary> {
+        let name = self.args.node.clone();
+        let (Some(raft), Some(cluster)) = (node.raft(), node.cluster()) else {
+            bail!("this cluster was created in broadcast mode, and needs no majority");
+        };
+        ensure!(raft.is_member(), "{name} is not a member, or has not received the log yet");
+        let own = LogSummary { name, last: raft.log().last(), cluster };
+        if let Some(other) = self.summaries.iter().find(|it| it.cluster != cluster) {
+            bail!("{other} belongs to another cluster; this node's log summary is {own}");
+        }
+        Ok(own)
+    }
+
+    /// `--plan` only fails for what its own step can't get past: without summaries it is the first
+    /// step, and with them it may run on any node, and shows what `--force` would do about a doubt.
+    fn is_stopped_by(&self, objection: &Objection) -> bool {
+        if self.apply {
+            !self.force
+        } else if self.summaries.is_empty() {
+            objection.is_majority_left() || matches!(objection, Objection::Outdated { .. })
+        } else {
+            !matches!(
+                objection,
+                Objection::OtherSurvivor { .. }
+                    | Objection::Unresponsive(_)
+                    | Objection::NotListening(_)
+            )
+        }
+    }
+
+    fn survey(&self, surveyor: &Surveyor, own: &Knowledge) -> Result<Survey, Failure> {
+        let runtime = runtime()?;
+        let survey = runtime.block_on(async {
+            let asking = surveyor.clone();
+            let first = Survey::new(own);
+            let first = tokio::spawn(async move { asking.complete(first).await });
+            let callers = self.callers(surveyor).await;
+            let first = first.await.unwrap_or_else(|it| std::panic::resume_unwind(it.into_panic()));
+            if callers.as_ref().is_ok_and(Vec::is_empty) && !first.has_hearsay(own) {
+                return first;
+            }
+            let (mut second, mut strangers, mut left_behind) =
+                (Survey::new(own), Vec::new(), Vec::new());
+            let callers = callers.map_err(|error| second.set_listen_error(format!("{error:#}")));
+            for caller in callers.unwrap_or_default() {
+                match caller {
+                    Caller::Trusted(member) => second.add_caller(member),
+                    Caller::Stranger(stranger) => strangers.push(stranger),
+                    Caller::LeftBehind(stranger) => left_behind.push(stranger),
+                }
+            }
+            second.set_strangers(strangers);
+            second.set_left_behind(left_behind);
+            surveyor.complete(second).await
+        });
+        // Do not wait for a name server that is silent.
+        runtime.shutdown_background();
+        Ok(survey)
+    }
+
+    /// Listens instead of the daemon. Members that have joined or moved since it stopped can be
+    /// found in no other way.
+    ///
+    /// It fails if the address is this machine's, but can't be used. A disk that was moved to
+    /// another machine only gets a warning: nothing could be heard at its old address.
+    async fn callers(&self, surveyor: &Surveyor) -> anyhow::Result<Vec<Caller>> {
+        let (listen, known) = (&self.args.listen, &surveyor.ours.hello.address);
+        let address = if listen.is_empty() || listen.ends_with(":0") { known } else { listen };
+        let began = Instant::now();
+        match peers::address::bind(address).await {
+            Ok(listener) => {
+                // Members look up the same name before each attempt, so a slow name server makes
+                // them dial less often.
+                let patience = surveyor.patience + began.elapsed();
+                Ok(Surveyor { patience, ..surveyor.clone() }.listen(listener).await)
+            }
+            Err(error) if matches!(error.kind(), AddrInUse | PermissionDenied) => {
+                bail!("can't listen on {address}: {}", error.kind())
+            }
+            Err(error) => {
+                note(&format!(
+                    "can't listen on {address}: {error}. Members that this node does not know may \
+                     go unnoticed; pass its usual --listen"
+                ));
+                Ok(Vec::new())
+            }
+        }
+    }
+}
+
+/// Waits for the members that accept connections, but have not answered. Unless one of them reacts,
+/// they count as gone.
+fn give_up_frozen(survey: &mut Survey, own_address: &str) -> Result<(), Failure> {
+    let silent: Vec<_> = survey.responding(Response::Unresponsive).cloned().collect();
+    let (names, seconds) = (silent.iter().map(|it| it.name.as_str()), FROZEN_AFTER.as_secs());
+    let names = names.collect::<Vec<_>>().join(", ");
+    note(&format!(
+        "waiting up to {seconds} s for daemons that accept connections, but don't answer: {names}"
+    ));
+    let runtime = runtime()?;
+    let is_any_alive = runtime.block_on(async {
+        let addresses = silent.iter().map(|member| seen_from(own_address, &member.address));
+        let mut probes: JoinSet<_> =
+            addresses.map(|it| async move { reacts(&it, FROZEN_AFTER).await }).collect();
+        while let Some(reacted) = probes.join_next().await {
+            if reacted.unwrap_or(true) {
+                return true;
+            }
+        }
+        false
+    });
+    runtime.shutdown_background();
+    if !is_any_alive {
+        note(&format!(
+            "these daemons are frozen and are treated as lost; kill them before they resume: \
+             {names}"
+        ));
+        silent.iter().for_each(|member| survey.give_up(member.id));
+    }
+    Ok(())
+}
+
+fn runtime() -> Result<Runtime, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.context("can't start the runtime").map_err(Failure::Broken)
+}
+
+fn say(text: &impl fmt::Display) {
+    // If nobody reads it, there is still the exit code.
+    let _ = writeln!(io::stdout(), "{text}");
+}
+
+fn note(text: &str) {
+    let _ = writeln!(io::stderr(), "{text}");
+}

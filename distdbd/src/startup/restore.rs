@@ -1,0 +1,131 @@
+//! `--restore`: bootstraps a cluster from a backup.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader};
+use std::path::Path;
+
+use anyhow::{Context, anyhow};
+use common::backup::directory::Chain;
+use common::backup::{Contents, Doubt, REVISION_GAP, Restored, restore, restore_moment, successor};
+use common::node::files::RECORD;
+use common::node::{Identity, Record};
+use common::ops::keys::Moment;
+use common::raft::configuration::Configuration;
+use common::raft_mode;
+use common::storage::{Owner, Save};
+use common::term::{EntryId, Index, Term};
+use common::time::show_unix_ms;
+
+use crate::args::{Args, Fsync};
+use crate::disk::integrity::old_format;
+use crate::disk::keyring::Keyring;
+use crate::disk::snapshot_file;
+use crate::join::seeds::Seeds;
+use crate::process::Failure;
+use crate::startup::{self, Start};
+
+/// Opens the data directory. If it is empty and there is a backup to restore, fills it first.
+pub(crate) fn open(args: &Args, path: &Path, seeds: &Seeds) -> Result<Start, Failure> {
+    let Some((Restored { contents, reached, .. }, doubts)) = wanted(args, path)? else {
+        return startup::open(args, path, seeds);
+    };
+    let (hash, revision) = (contents.hash(), contents.state.revision);
+    let mut contents = write(args, path, contents, reached)?;
+    // What counts is what the files hold.
+    let mut start = startup::open(args, path, seeds)?;
+    if let Some((raft, causal)) =
+        start.found.snapshot.as_ref().zip(start.found.causal_snapshot.as_ref())
+    {
+        (contents.state, contents.causal) = (raft.state.clone(), causal.clone());
+    }
+    if contents.hash() != hash {
+        return Err(Failure::Broken(anyhow!("the restored data differs from the backup")));
+    }
+    let (time, hash) = (show_unix_ms(contents.unix_ms), format!("{hash:016x}"));
+    tracing::info!(revision, %time, %hash, "restored a backup, and created a new cluster");
+    doubts.iter().for_each(|doubt| tracing::warn!("{doubt}"));
+    if args.restore_only && contents.broadcast.keys() > 0 {
+        tracing::warn!(
+            keys = contents.broadcast.keys(),
+            "keys in broadcast mode are only in memory, so this directory does not have them; to \
+             get them, start the node with --restore and an empty directory"
+        );
+    }
+    start.found.broadcast = contents.broadcast;
+    Ok(start)
+}
+
+/// Restores the backup only in memory.
+pub(crate) fn check(args: &Args, path: &Path) -> Result<(), Failure> {
+    let doubts = wanted(args, path)?.map(|(_, doubts)| doubts);
+    doubts.iter().flatten().for_each(|doubt| tracing::warn!("{doubt}"));
+    Ok(())
+}
+
+/// Reads the backup, if there is one and the data directory is empty.
+fn wanted(args: &Args, path: &Path) -> Result<Option<(Restored, Vec<Doubt>)>, Failure> {
+    let Some(backup) = &args.restore else { return Ok(None) };
+    if path.join(RECORD).exists() {
+        old_format::check(path)?;
+        let why = format!("{} is not empty, so the backup is not restored", path.display());
+        if args.restore_only {
+            return Err(Failure::Configuration(anyhow!(why)));
+        }
+        tracing::warn!(
+            "--restore is ignored: {why}. Remove the flag, or a reinstall creates a second cluster"
+        );
+        return Ok(None);
+    }
+    let restored =
+        read(backup, args.at).with_context(|| format!("can't restore {}", backup.display()));
+    restored.map(Some).map_err(Failure::Configuration)
+}
+
+fn read(path: &Path, until: Option<Moment>) -> anyhow::Result<(Restored, Vec<Doubt>)> {
+    if !path.is_dir() {
+        return Ok((restore(BufReader::new(File::open(path)?), io::empty(), until)?, Vec::new()));
+    }
+    let names = Chain::list(|subdirectory| {
+        let entries = fs::read_dir(path.join(subdirectory))?;
+        Ok(entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect())
+    })?;
+    let open = |file: &str| File::open(path.join(file)).map(BufReader::new);
+    Ok(restore_moment(&Chain::traces_among(&names), until, open)?)
+}
+
+/// Writes the files of a founder. Its record comes last: until then the directory counts as empty.
+/// Returns the contents without what the files hold.
+fn write(
+    args: &Args,
+    path: &Path,
+    mut contents: Contents,
+    reached: u64,
+) -> Result<Contents, Failure> {
+    let (mut storage, found) = startup::read(args, path)?;
+    if found.identity.is_some() {
+        return Err(Failure::Configuration(anyhow!("{} is not empty", path.display())));
+    }
+    let keyring = Keyring::open(path, None)?;
+    let owner = Owner { cluster: successor(&contents, rand::random()), node: keyring.first_id() };
+    let failed = |error| Failure::at_start(anyhow::Error::new(error).context("can't restore"));
+    if contents.mode.has_log() {
+        let empty = common::kv::state::State::new(contents.mode);
+        let mut state = std::mem::replace(&mut contents.state, empty);
+        state.revision = reached + REVISION_GAP;
+        // The ids of leases are made of the index.
+        let last = EntryId { term: Term(1), index: Index(contents.index + REVISION_GAP) };
+        let configuration =
+            Configuration::alone(owner.node, args.node.clone(), keyring.used.public)
+                .with_seats(args.seats.into());
+        let (raft, sync) = (
+            raft_mode::snapshot::Snapshot { last, configuration, state },
+            args.fsync == Fsync::Always,
+        );
+        snapshot_file::write(path, owner, &raft, sync).map_err(failed)?;
+        snapshot_file::write(path, owner, &std::mem::take(&mut contents.causal), sync)
+            .map_err(failed)?;
+    }
+    let identity = Identity::bootstrap(owner.node, args.node.clone(), owner.cluster, contents.mode);
+    storage.save(&[Record::Identity(Box::new(identity))]).map_err(failed)?;
+    Ok(contents)
+}
