@@ -31,24 +31,24 @@ use distdb_process::probes;
 use distdb_process::server::EndSignals;
 use tokio::sync::watch;
 
-use crate::agent::clients::Clients;
-use crate::agent::handshake::{Applicant, Enrolled};
-use crate::agent::link_state::State;
-use crate::agent::uplink::Uplink;
-use crate::args::{Args, switch};
+use crate::agent::clients::AgentListener;
+use crate::agent::handshake::{AgentIdentity, StoredEnrolment};
+use crate::agent::link_state::UplinkState;
+use crate::agent::uplink::AgentUplink;
+use crate::args::{DaemonArgs, switch};
 use crate::control::metrics_port;
-use crate::control::socket::{self, Access, Socket};
+use crate::control::socket::{self, ControlSocket, SocketPermissions};
 use crate::directories::{self, SocketDir};
 use crate::disk::agent_dir::{self, AgentDir};
-use crate::join::seeds::{self, Seeds};
-use crate::process::descriptors::Descriptors;
-use crate::process::{Failure, Supervisor, watchdog};
+use crate::join::seeds::{self, JoinSeeds};
+use crate::process::descriptors::DescriptorLimits;
+use crate::process::{DaemonError, SystemdNotifier, watchdog};
 
 /// How often the socket's file is checked.
-const CHORES_INTERVAL: Duration = Duration::from_secs(5);
+const SOCKET_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Whether this process is to be an agent, before its flags are parsed.
-pub(crate) fn is_asked_for() -> bool {
+pub(crate) fn is_requested() -> bool {
     env::args_os().any(|word| word == "--agent")
         || env::var("DISTDB_AGENT").is_ok_and(|text| switch(text.trim()) == Ok(true))
 }
@@ -58,7 +58,7 @@ pub(crate) fn is_asked_for() -> bool {
 pub(crate) fn avoid_huge_pages() {
     const SETTING: &str = "MIMALLOC_ALLOW_THP";
     let mut words = env::args_os();
-    if is_asked_for()
+    if is_requested()
         && env::var_os(SETTING).is_none()
         && let (Ok(program), Some(name)) = (env::current_exe(), words.next())
     {
@@ -67,37 +67,38 @@ pub(crate) fn avoid_huge_pages() {
 }
 
 pub(crate) fn run(
-    args: &Args,
+    args: &DaemonArgs,
     data_dir: &Path,
-    (socket_dir, access): (&Path, Access),
-    descriptors: Descriptors,
-) -> Result<(), Failure> {
-    let (seeds, enrolled) = read(args, data_dir).map_err(Failure::Configuration)?;
+    (socket_dir, access): (&Path, SocketPermissions),
+    descriptors: DescriptorLimits,
+) -> Result<(), DaemonError> {
+    let (seeds, enrolled) = read(args, data_dir).map_err(DaemonError::Configuration)?;
     if args.check_config {
-        return check(data_dir, socket_dir, &access).map_err(Failure::Configuration);
+        return check(data_dir, socket_dir, &access).map_err(DaemonError::Configuration);
     }
-    let (directory, key) = AgentDir::open(data_dir).map_err(Failure::at_start)?;
+    let (directory, key) = AgentDir::open(data_dir).map_err(DaemonError::at_start)?;
     let (name, absence_ms) = (args.node.clone(), args.forget_after.map_or(ABSENCE_MS_MAX, millis));
-    let applicant = Applicant { name, key, token: seeds.token, enrolled, absence_ms };
+    let applicant = AgentIdentity { name, key, token: seeds.token, enrolled, absence_ms };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.context("can't start the runtime").map_err(Failure::Broken)?;
+    let runtime = runtime.context("can't start the runtime").map_err(DaemonError::Broken)?;
     let outcome = runtime.block_on(async {
         let signals = EndSignals::listen().context("can't handle signals");
-        let mut signals = signals.map_err(Failure::Broken)?;
-        let socket_dir = SocketDir::open(socket_dir.to_owned()).map_err(Failure::at_start)?;
-        let port = metrics_port::listen(args.metrics).await.map_err(Failure::at_start)?;
-        let (socket, listener) = Socket::bind(socket_dir, access).map_err(Failure::at_start)?;
+        let mut signals = signals.map_err(DaemonError::Broken)?;
+        let socket_dir = SocketDir::open(socket_dir.to_owned()).map_err(DaemonError::at_start)?;
+        let port = metrics_port::listen(args.metrics).await.map_err(DaemonError::at_start)?;
+        let (socket, listener) =
+            ControlSocket::bind(socket_dir, access).map_err(DaemonError::at_start)?;
         let (uplink, state) =
-            Uplink::new(applicant, seeds.addresses, directory, args.election_timeout);
-        tokio::spawn(Clients::new(args, descriptors.clients, state.clone()).accept(listener));
+            AgentUplink::new(applicant, seeds.addresses, directory, args.election_timeout);
+        tokio::spawn(AgentListener::new(args, descriptors.clients, state.clone()).accept(listener));
         if let Some(port) = port {
             let state = state.clone();
-            let ask = move |probe| std::future::ready(state.borrow().answer_probe(probe));
-            tokio::spawn(probes::serve(port, descriptors.scrapes, ask));
+            let answer_scrape = move |probe| std::future::ready(state.borrow().answer_probe(probe));
+            tokio::spawn(probes::serve(port, descriptors.scrapes, answer_scrape));
         }
         tokio::select! {
             failure = tokio::spawn(uplink.run()) => {
-                Err(failure.unwrap_or_else(|error| Failure::Broken(anyhow!(error))))
+                Err(failure.unwrap_or_else(|error| DaemonError::Broken(anyhow!(error))))
             }
             () = supervise(socket, state, &mut signals) => Ok(()),
         }
@@ -108,7 +109,10 @@ pub(crate) fn run(
 }
 
 /// An enrolled agent starts whatever `--join` says.
-fn read(args: &Args, data_dir: &Path) -> anyhow::Result<(Seeds, Option<Enrolled>)> {
+fn read(
+    args: &DaemonArgs,
+    data_dir: &Path,
+) -> anyhow::Result<(JoinSeeds, Option<StoredEnrolment>)> {
     ensure!(
         !args.bootstrap && args.restore.is_none(),
         "an agent stores no data, so --agent can't be combined with --bootstrap or --restore"
@@ -118,7 +122,7 @@ fn read(args: &Args, data_dir: &Path) -> anyhow::Result<(Seeds, Option<Enrolled>
         "the cluster's secret admits members, so keep it off agents; replace --secret-file with \
          a token from distdbctl member invite --agent ROLE"
     );
-    let Some(enrolled) = agent_dir::read::<Enrolled>(data_dir)? else {
+    let Some(enrolled) = agent_dir::read::<StoredEnrolment>(data_dir)? else {
         let seeds = seeds::read_seeds(args)?;
         ensure!(
             seeds.token.is_some(),
@@ -132,7 +136,7 @@ fn read(args: &Args, data_dir: &Path) -> anyhow::Result<(Seeds, Option<Enrolled>
     Ok((seeds.unwrap_or_default(), Some(enrolled)))
 }
 
-fn check(data_dir: &Path, socket_dir: &Path, access: &Access) -> anyhow::Result<()> {
+fn check(data_dir: &Path, socket_dir: &Path, access: &SocketPermissions) -> anyhow::Result<()> {
     directories::check_takeable(data_dir)?;
     SocketDir::check(socket_dir)?;
     socket::check_vacant(&socket_dir.join(socket::NAME))?;
@@ -141,13 +145,14 @@ fn check(data_dir: &Path, socket_dir: &Path, access: &Access) -> anyhow::Result<
 
 /// Attends to systemd and the socket's file, until a signal arrives.
 async fn supervise(
-    mut socket: Socket,
-    mut state: watch::Receiver<State>,
+    mut socket: ControlSocket,
+    mut state: watch::Receiver<UplinkState>,
     signals: &mut EndSignals,
 ) {
-    let mut supervisor = Supervisor::default();
+    let mut supervisor = SystemdNotifier::default();
     supervisor.ready();
-    let interval = watchdog::start().map_or(CHORES_INTERVAL, |it| it.min(CHORES_INTERVAL));
+    let interval =
+        watchdog::start().map_or(SOCKET_CHECK_INTERVAL, |it| it.min(SOCKET_CHECK_INTERVAL));
     loop {
         tokio::select! {
             signal = signals.next() => {

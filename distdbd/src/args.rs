@@ -54,7 +54,7 @@ host name or disk space is not available yet; 78 invalid configuration or data d
 #[derive(Debug, Clone, Parser)]
 #[command(name = "distdbd", version, max_term_width = 100)]
 #[command(after_help = AFTER_HELP, after_long_help = AFTER_LONG_HELP)]
-pub(crate) struct Args {
+pub(crate) struct DaemonArgs {
     /// The node's name: up to 63 letters, digits, '.', '_' or '-', starting with a letter or digit
     /// [default with --secret-file: the host name]
     #[arg(long, env = "DISTDB_NODE", value_name = "NAME")]
@@ -191,8 +191,8 @@ pub(crate) struct Args {
     pub(crate) quota: u64,
 
     /// When writes are synced to the disk
-    #[arg(long, env = "DISTDB_FSYNC", value_enum, default_value_t = Fsync::Always)]
-    pub(crate) fsync: Fsync,
+    #[arg(long, env = "DISTDB_FSYNC", value_enum, default_value_t = FsyncMode::Always)]
+    pub(crate) fsync: FsyncMode,
 
     /// The file mode of the control socket; without access rules, anyone who can write to it can do
     /// everything
@@ -264,7 +264,7 @@ impl From<ModeArg> for Mode {
 
 /// Whether writes to the log are synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Fsync {
+pub(crate) enum FsyncMode {
     /// Before a write is acknowledged
     Always,
     /// Left to the operating system: a power failure may lose acknowledged writes
@@ -365,7 +365,7 @@ fn octal(text: &str) -> Result<u32, String> {
 const SEAT_AFTER: Duration = Duration::from_secs(600);
 const SEAT_AFTER_STOP: Duration = Duration::from_secs(5);
 
-impl Args {
+impl DaemonArgs {
     pub(crate) fn seating(&self) -> Seating {
         Seating { seats: self.seats.into(), seat_after: self.seat_after.unwrap_or(SEAT_AFTER) }
     }
@@ -433,15 +433,18 @@ impl Args {
 }
 
 /// What the command line and the environment say.
-pub(crate) struct Settings<A> {
+pub(crate) struct ParsedCommandLine<A> {
     pub(crate) read: Result<A, clap::Error>,
     /// Warnings about what may be meant otherwise.
-    pub(crate) doubts: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     pub(crate) variables: Variables,
 }
 
 /// Reads command line and environment.
-pub(crate) fn read<A: FromArgMatches>(command: clap::Command, words: &[OsString]) -> Settings<A> {
+pub(crate) fn read<A: FromArgMatches>(
+    command: clap::Command,
+    words: &[OsString],
+) -> ParsedCommandLine<A> {
     let variables = Variables::read(&command, words, &[("DISTDB_DATA_DIR", "data-dir")]);
     let mut command = flags::ignoring_case(command).mut_args(|arg| {
         let is_rare = arg.get_env().is_some() || arg.get_id() == "check_config";
@@ -455,19 +458,19 @@ pub(crate) fn read<A: FromArgMatches>(command: clap::Command, words: &[OsString]
     if !std::io::stdout().is_terminal() && env::var_os("COLUMNS").is_none() {
         command = command.term_width(80);
     }
-    let mut doubts = variables.doubts();
+    let mut warnings = variables.doubts();
     let matches = command.try_get_matches_from_mut(words).map_err(|it| variables.blame(it));
     let read = matches.and_then(|matches| {
-        doubts.extend(flags::doubts(&command, &matches, &variables, &doubts_about));
+        warnings.extend(flags::doubts(&command, &matches, &variables, &warnings_about));
         A::from_arg_matches(&matches)
     });
-    Settings { read, doubts, variables }
+    ParsedCommandLine { read, warnings, variables }
 }
 
 /// etcd counts its timeouts in milliseconds, and its history in hours.
-fn doubts_about(arg: &clap::Arg, text: &str) -> Vec<String> {
+fn warnings_about(arg: &clap::Arg, text: &str) -> Vec<String> {
     Vec::from_iter(match arg.get_id().as_str() {
-        "at" => return read_moment(text).map(|(_, doubts)| doubts).unwrap_or_default(),
+        "at" => return read_moment(text).map(|(_, warnings)| warnings).unwrap_or_default(),
         "heartbeat_interval" | "slow_request" => duration::milliseconds_doubt(text, 10),
         "election_timeout" => duration::milliseconds_doubt(text, 50),
         "history_age" => {

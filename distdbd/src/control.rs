@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  listener ──▶ connection.rs: reader ── lines ──▶ ClientInput ──▶ driver
-//!             reply_writer.rs: socket ◀── Lines ◀──────────────────── Clients
+//!             reply_writer.rs: socket ◀── EncodedLines ◀───── ConnectedClients
 //! ```
 
 pub(crate) mod agent_clients;
@@ -31,11 +31,11 @@ use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::TaskTracker;
 
-use crate::control::clients::Client;
-use crate::control::limits::flow_control::Flow;
-use crate::control::limits::memory_budget::{Budget, Taken};
-use crate::control::socket::Listener;
-use crate::control::user_lookup::Peer;
+use crate::control::clients::ClientConnection;
+use crate::control::limits::flow_control::ClientFlowControl;
+use crate::control::limits::memory_budget::{ClientMemoryBudget, RequestPermits};
+use crate::control::socket::ControlListener;
+use crate::control::user_lookup::ClientCredentials;
 
 /// The most requests that wait for the driver. While there are so many, connections are not read.
 pub(crate) const INPUTS_MAX: usize = 1_024;
@@ -47,9 +47,9 @@ pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) enum ClientInput {
     /// A client has connected.
-    Opened { connection: u64, client: Client },
+    Opened { connection: u64, client: ClientConnection },
     /// A client has sent a request, which has taken some space. It is moved many times.
-    Request { id: RequestId, call: Box<Call>, taken: Taken },
+    Request { id: RequestId, call: Box<Call>, taken: RequestPermits },
     /// A request that was worked on beside the loop has its answer.
     Answered { id: RequestId, outcome: Result<Reply, Failure> },
     /// A request on the metrics port.
@@ -72,16 +72,16 @@ impl ClientInput {
 }
 
 /// The listener's side of the control socket.
-pub(crate) struct Control {
-    pub(crate) listener: Listener,
+pub(crate) struct ClientAcceptor {
+    pub(crate) listener: ControlListener,
     pub(crate) node: NodeName,
     pub(crate) inputs: mpsc::Sender<ClientInput>,
-    pub(crate) budget: Arc<Budget>,
+    pub(crate) budget: Arc<ClientMemoryBudget>,
     /// The writers that must finish before the process ends.
     pub(crate) writers: TaskTracker,
 }
 
-impl Control {
+impl ClientAcceptor {
     /// Accepts connections until the process ends.
     pub(crate) async fn accept(mut self) {
         let mut connection = 0;
@@ -103,8 +103,8 @@ impl Control {
 
     /// Serves a client as the user that the kernel reports, if that user has a permit left.
     fn admit(&self, stream: UnixStream, connection: u64) -> io::Result<()> {
-        let peer = Peer::of(&stream)?;
-        let Some(flow) = Flow::new(&self.budget, peer.credentials.uid) else {
+        let peer = ClientCredentials::of(&stream)?;
+        let Some(flow) = ClientFlowControl::new(&self.budget, peer.credentials.uid) else {
             return stream.into_std()?.write_all(&too_many(&self.budget, self.node.clone()));
         };
         let (node, inputs) = (self.node.clone(), self.inputs.clone());
@@ -122,7 +122,7 @@ impl Control {
 }
 
 /// Counts a client that has found no permit, and returns its only line.
-pub(crate) fn too_many(budget: &Budget, node: NodeName) -> Vec<u8> {
+pub(crate) fn too_many(budget: &ClientMemoryBudget, node: NodeName) -> Vec<u8> {
     budget.refused.fetch_add(1, Ordering::Relaxed);
     let message = "too many clients are connected, in total or for this user";
     let failure = Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100);

@@ -10,7 +10,7 @@ use anyhow::{Context, bail, ensure};
 use nix::libc::O_NOFOLLOW;
 use nix::unistd::{AccessFlags, eaccess};
 
-use crate::args::Args;
+use crate::args::DaemonArgs;
 
 /// Whether it is root, or the daemon's own user.
 pub(crate) fn is_privileged(uid: u32) -> bool {
@@ -18,7 +18,7 @@ pub(crate) fn is_privileged(uid: u32) -> bool {
 }
 
 /// `RUNTIME`: the directory with the sockets of this machine's nodes.
-pub(crate) fn runtime_dir(args: &Args) -> anyhow::Result<PathBuf> {
+pub(crate) fn runtime_dir(args: &DaemonArgs) -> anyhow::Result<PathBuf> {
     if let Some(dir) = &args.runtime_dir {
         return Ok(dir.clone());
     }
@@ -31,7 +31,7 @@ pub(crate) fn runtime_dir(args: &Args) -> anyhow::Result<PathBuf> {
 }
 
 /// The directory with this node's files.
-pub(crate) fn data_dir(args: &Args) -> anyhow::Result<PathBuf> {
+pub(crate) fn data_dir(args: &DaemonArgs) -> anyhow::Result<PathBuf> {
     if let Some(dir) = &args.data_dir {
         return Ok(dir.clone());
     }

@@ -33,13 +33,13 @@ use nix::errno::Errno;
 use nix::sys::statvfs::statvfs;
 
 use crate::directories;
-use crate::disk::integrity::read_back::ReadBack;
-use crate::disk::integrity::truncation::{Length, Lengths};
+use crate::disk::integrity::read_back::ReadBackCheck;
+use crate::disk::integrity::truncation::{FileLength, KnownFileLengths};
 use crate::disk::integrity::{copy_detection, old_format};
 use crate::disk::open_file::OpenFile;
 use crate::disk::segments::preallocation;
-use crate::disk::temp_file::Temporary;
-use crate::process::Failure;
+use crate::disk::temp_file::TempFile;
+use crate::process::DaemonError;
 
 /// A node's data directory. This process holds its lock as long as this exists.
 #[derive(Debug)]
@@ -49,8 +49,8 @@ pub(crate) struct DataDir {
     sync: bool,
     /// The file that was written last.
     open: Option<OpenFile>,
-    lengths: Lengths,
-    read_back: ReadBack,
+    lengths: KnownFileLengths,
+    read_back: ReadBackCheck,
     /// Holds the lock. The kernel releases it when the process ends, for whatever reason.
     lock: File,
 }
@@ -58,15 +58,15 @@ pub(crate) struct DataDir {
 impl DataDir {
     /// Opens and locks the directory. It is not changed if it is in use, or is a copy; `is_moved`
     /// says that the copy has replaced the original.
-    pub(crate) fn open(path: PathBuf, sync: bool, is_moved: bool) -> Result<Self, Failure> {
+    pub(crate) fn open(path: PathBuf, sync: bool, is_moved: bool) -> Result<Self, DaemonError> {
         old_format::check(&path)?;
-        let mut lock = directories::take(&path, 0o700).map_err(Failure::at_start)?;
+        let mut lock = directories::take(&path, 0o700).map_err(DaemonError::at_start)?;
         copy_detection::check(&path, &mut lock, is_moved)?;
         if sync {
             // A process that died may have left directory entries that are not synced.
             let synced = File::open(&path).and_then(|directory| directory.sync_all());
             let synced = synced.with_context(|| format!("can't sync {}", path.display()));
-            synced.map_err(Failure::Broken)?;
+            synced.map_err(DaemonError::Broken)?;
         }
         let (lengths, read_back) = Default::default();
         Ok(Self { path, sync, open: None, lengths, read_back, lock })
@@ -91,11 +91,12 @@ impl DataDir {
         if let Some(open) = &self.open
             && let (Ok(found), Ok(held)) = (find(&open.name), open.metadata())
             && (id(&found) != id(&held)
-                || self.lengths.is_truncated(&open.name, Length::of(&found)))
+                || self.lengths.is_truncated(&open.name, FileLength::of(&found)))
         {
             return Some(if open.name == RECORD { RECORD } else { "wal-*" });
         }
-        let is_truncated = |found| self.lengths.is_truncated(keyring::CURRENT, Length::of(&found));
+        let is_truncated =
+            |found| self.lengths.is_truncated(keyring::CURRENT, FileLength::of(&found));
         (needs_key && find(keyring::CURRENT).map_or_else(is_gone, is_truncated))
             .then_some(keyring::CURRENT)
     }
@@ -150,7 +151,7 @@ impl Disk for DataDir {
 
     fn replace(&mut self, file: &str, bytes: &[u8]) -> io::Result<()> {
         self.forget(file);
-        let mut temporary = Temporary::create(&self.path, file, self.sync)?;
+        let mut temporary = TempFile::create(&self.path, file, self.sync)?;
         temporary.write(bytes)?;
         temporary.rename(file)?;
         self.lengths.set(&self.path, file, bytes.len() as u64);
@@ -220,40 +221,44 @@ pub(crate) fn space(path: &Path) -> io::Result<(u64, u64)> {
 }
 
 /// Checks that the node could open this data directory, without locking or changing it.
-pub(crate) fn check(path: &Path, name: &NodeName, is_moved: bool) -> Result<(), Failure> {
+pub(crate) fn check(path: &Path, name: &NodeName, is_moved: bool) -> Result<(), DaemonError> {
     old_format::check(path)?;
-    directories::check_takeable(path).map_err(Failure::Configuration)?;
+    directories::check_takeable(path).map_err(DaemonError::Configuration)?;
     let lock = path.join(directories::LOCK);
     if lock.exists() {
         let opened = OpenOptions::new().read(true).write(true).open(&lock);
         let opened = opened.with_context(|| format!("can't open {}", lock.display()));
-        copy_detection::needed_mark(path, &mut opened.map_err(Failure::Configuration)?, is_moved)?;
+        copy_detection::needed_mark(
+            path,
+            &mut opened.map_err(DaemonError::Configuration)?,
+            is_moved,
+        )?;
     }
     let record = match fs::read(path.join(RECORD)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         read => read.with_context(|| format!("can't read {}", path.join(RECORD).display())),
     };
-    match name_in_record(&record.map_err(Failure::Configuration)?) {
+    match name_in_record(&record.map_err(DaemonError::Configuration)?) {
         Some(owner) if owner != *name => Err(failure(path, name, StorageError::OtherName(owner))),
         Some(_) | None => Ok(()),
     }
 }
 
 /// The failure of a process that can't start from the files in `path`.
-pub(crate) fn failure(path: &Path, name: &NodeName, error: StorageError) -> Failure {
+pub(crate) fn failure(path: &Path, name: &NodeName, error: StorageError) -> DaemonError {
     let shown = path.display();
     match error {
-        StorageError::OtherName(owner) => Failure::Configuration(anyhow!(
+        StorageError::OtherName(owner) => DaemonError::Configuration(anyhow!(
             "{shown} belongs to {owner}, not to {name}; give {name} a directory of its own"
         )),
         StorageError::Foreign { .. } => {
-            Failure::Configuration(anyhow!(error).context(format!("can't use {shown}")))
+            DaemonError::Configuration(anyhow!(error).context(format!("can't use {shown}")))
         }
         StorageError::Io { ref source, .. } if is_full(source) => {
-            Failure::at_start(anyhow!(error).context(format!("no space left for {shown}")))
+            DaemonError::at_start(anyhow!(error).context(format!("no space left for {shown}")))
         }
         StorageError::Io { .. } | StorageError::Damaged { .. } => {
-            Failure::Broken(anyhow!(error).context(format!("can't use {shown}")))
+            DaemonError::Broken(anyhow!(error).context(format!("can't use {shown}")))
         }
     }
 }

@@ -32,23 +32,23 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
-use crate::agent::member_side::Registry;
+use crate::agent::member_side::AgentRegistry;
 use crate::control::ClientInput;
-use crate::control::clients::Clients;
-use crate::control::socket::Socket;
+use crate::control::clients::ConnectedClients;
+use crate::control::socket::ControlSocket;
 use crate::disk::keyring::Keyring;
-use crate::disk::log_writer::Synced;
-use crate::disk::snapshot_writer::{Snapshotter, Written};
+use crate::disk::log_writer::SyncOutcome;
+use crate::disk::snapshot_writer::{SnapshotWriteResult, SnapshotWriter};
 use crate::disk::write_queue::QueuedDisk;
-use crate::driver::requests::backup::Backups;
-use crate::driver::requests::explain::Explaining;
+use crate::driver::requests::backup::BackupStreams;
+use crate::driver::requests::explain::PendingExplains;
 use crate::driver::requests::{invite, login_throttle};
-use crate::driver::wakeup::{Waiting, Wake};
-use crate::fault::Faults;
+use crate::driver::wakeup::{LoopWaitState, WakeReason};
+use crate::fault::FaultInjector;
 use crate::join::discovery::InitRequest;
 use crate::observe::event_sink::EventSink;
-use crate::peers::{Newcomer, PeerInput, Peers, View};
-use crate::process::{Supervisor, watchdog};
+use crate::peers::{ClusterView, JoinReplySender, PeerInput, PeerLinks};
+use crate::process::{SystemdNotifier, watchdog};
 
 /// The most inputs of one commit: enough to share its costs, but not so many that clients wait
 /// long.
@@ -74,55 +74,55 @@ const FED_MAX: usize = 4;
 pub(crate) struct Driver {
     pub(crate) node: Node,
     pub(crate) storage: Storage<QueuedDisk>,
-    pub(crate) synced: mpsc::Receiver<Synced>,
+    pub(crate) synced: mpsc::Receiver<SyncOutcome>,
     pub(crate) keyring: Keyring,
     /// When a full disk was last checked; `None` if it was not full.
     pub(crate) full_since: Option<Instant>,
-    pub(crate) chores: housekeeping::Chores,
-    pub(crate) loss: self_fencing::Loss,
-    pub(crate) snapshotter: Snapshotter,
-    pub(crate) written: mpsc::Receiver<Written>,
+    pub(crate) housekeeping: housekeeping::HousekeepingSchedule,
+    pub(crate) fencing: self_fencing::SelfFencing,
+    pub(crate) snapshot_writer: SnapshotWriter,
+    pub(crate) written: mpsc::Receiver<SnapshotWriteResult>,
     /// The core's long work, each part on a thread.
     pub(crate) jobs: JoinSet<()>,
     /// The origin of the core's time.
     pub(crate) origin: Instant,
-    pub(crate) clients: Clients,
+    pub(crate) clients: ConnectedClients,
     /// The empty list of the last commit's answers. Growing a new one for thousands of watch lines
     /// takes a tenth of their time.
     pub(crate) spare_answers: Vec<(RequestId, Answer)>,
-    pub(crate) backups: Backups,
-    pub(crate) explaining: Explaining,
-    pub(crate) guesses: login_throttle::Guesses,
+    pub(crate) backups: BackupStreams,
+    pub(crate) pending_explains: PendingExplains,
+    pub(crate) login_throttle: login_throttle::LoginThrottle,
     /// The last connection whose watches were sent missing changes.
     pub(crate) fed: u64,
     /// A user or a full batch has had a turn, so the sockets are read before the next round.
     pub(crate) must_yield: bool,
     pub(crate) client_inputs: mpsc::Receiver<ClientInput>,
-    pub(crate) held: backpressure::Held,
+    pub(crate) held: backpressure::HeldClientInputs,
     /// Its other end, for answers that are made beside the loop.
     pub(crate) answers: mpsc::Sender<ClientInput>,
-    pub(crate) peers: Peers,
+    pub(crate) peers: PeerLinks,
     pub(crate) peer_inputs: mpsc::Receiver<PeerInput>,
     /// Nodes that have asked to join, and wait for the answer.
-    pub(crate) newcomers: VecDeque<Newcomer>,
+    pub(crate) newcomers: VecDeque<JoinReplySender>,
     /// The secrets of the invitations that are being made.
     pub(crate) secrets: BTreeMap<RequestId, [u8; 32]>,
     /// Where `init` goes, if an empty node would join with a cluster secret.
-    pub(crate) seeker: Option<mpsc::Sender<InitRequest>>,
+    pub(crate) discovery: Option<mpsc::Sender<InitRequest>>,
     pub(crate) drained: Arc<Notify>,
-    pub(crate) view: watch::Sender<View>,
+    pub(crate) view: watch::Sender<ClusterView>,
     /// Whether the view has an older hello than the node, whose own is not durable yet.
     pub(crate) is_view_behind: bool,
-    pub(crate) registry: watch::Sender<Registry>,
-    pub(crate) faults: Faults,
-    pub(crate) socket: Socket,
+    pub(crate) registry: watch::Sender<AgentRegistry>,
+    pub(crate) faults: FaultInjector,
+    pub(crate) socket: ControlSocket,
     pub(crate) client_writers: TaskTracker,
-    pub(crate) supervisor: Supervisor,
+    pub(crate) supervisor: SystemdNotifier,
     pub(crate) event_sink: EventSink,
     /// The flags, for bug reports.
     pub(crate) settings: Vec<String>,
     /// `None` until the shutdown begins.
-    pub(crate) ending: Option<shutdown::Ending>,
+    pub(crate) shutdown: Option<shutdown::GracefulShutdown>,
 }
 
 impl Driver {
@@ -133,7 +133,7 @@ impl Driver {
     /// The disk or the trace file has failed: the node must not go on.
     pub(crate) async fn run(mut self, mut signals: EndSignals) -> io::Result<()> {
         let mut effects = Effects::default();
-        self.tell_wall(&mut effects);
+        self.send_wall_clock(&mut effects);
         self.node.step(self.now(), Input::Start, &mut effects);
         if self.peers.shared().excluded.is_cancelled() {
             self.on_twin(&mut effects);
@@ -143,7 +143,7 @@ impl Driver {
         self.report();
         self.storage.disk_mut().wait();
         self.supervisor.ready();
-        let mut waiting = Waiting::new(watchdog::start());
+        let mut waiting = LoopWaitState::new(watchdog::start());
         loop {
             watchdog::round();
             if std::mem::take(&mut self.must_yield) || self.clients.has_more() {
@@ -156,17 +156,17 @@ impl Driver {
             self.look_for_files(&mut effects);
             self.check_free_space(bytes, &mut effects)?;
             match wake {
-                Wake::Signal(name) if self.ending.is_some() => {
+                WakeReason::Signal(name) if self.shutdown.is_some() => {
                     tracing::warn!(signal = name, "exiting immediately");
                     return Ok(());
                 }
-                Wake::Signal(name) => self.on_signal(name),
-                Wake::Peer(input) => self.on_peer(input, &mut effects)?,
-                Wake::Synced(synced) => self.on_synced(synced, &mut effects)?,
-                Wake::Client(input) => {
+                WakeReason::Signal(name) => self.on_signal(name),
+                WakeReason::Peer(input) => self.on_peer(input, &mut effects)?,
+                WakeReason::Synced(synced) => self.on_synced(synced, &mut effects)?,
+                WakeReason::Client(input) => {
                     self.admit(input).into_iter().for_each(|it| self.on_client(it, &mut effects));
                 }
-                Wake::Written(outcome) => {
+                WakeReason::Written(outcome) => {
                     let (kind, file) = outcome?;
                     if let Some((mark, length)) = file {
                         self.storage.disk_mut().on_snapshot(kind.name(mark), length);
@@ -174,8 +174,11 @@ impl Driver {
                     let mark = file.map(|(mark, _)| mark);
                     self.node.step(self.now(), Input::written(kind, mark), &mut effects);
                 }
-                Wake::Worked(Err(error)) => std::panic::resume_unwind(error.into_panic()),
-                Wake::Worked(Ok(())) | Wake::Deadline | Wake::Drained | Wake::Writable => {}
+                WakeReason::Worked(Err(error)) => std::panic::resume_unwind(error.into_panic()),
+                WakeReason::Worked(Ok(()))
+                | WakeReason::Deadline
+                | WakeReason::Drained
+                | WakeReason::Writable => {}
             }
             self.drain(bytes, &mut effects).await?;
             if let Ok(synced) = self.synced.try_recv() {
@@ -187,14 +190,14 @@ impl Driver {
             // Under load the loop never waits for the alarm, but heartbeats are still due.
             let is_due = self.node.deadline().is_some_and(|deadline| deadline <= self.now());
             if is_due {
-                self.tell_wall(&mut effects);
+                self.send_wall_clock(&mut effects);
                 self.node.step(self.now(), Input::Tick, &mut effects);
             }
-            if self.commit(effects)? || self.chores.is_report_due(Instant::now()) {
+            if self.commit(effects)? || self.housekeeping.is_report_due(Instant::now()) {
                 self.report();
                 self.socket.restore_if_deleted();
-            } else if self.ending.is_some() || self.registry.borrow().is_behind(&self.node) {
-                self.tell_agents();
+            } else if self.shutdown.is_some() || self.registry.borrow().is_behind(&self.node) {
+                self.notify_agents();
             }
             if self.may_end() {
                 return self.end(signals).await;
@@ -208,8 +211,8 @@ impl Driver {
 
     /// Tells the core the time of the operating system's clock. Between two readings, the core
     /// uses the monotonic clock.
-    fn tell_wall(&mut self, effects: &mut Effects<Node>) {
-        self.chores.on_wall_read(Instant::now());
+    fn send_wall_clock(&mut self, effects: &mut Effects<Node>) {
+        self.housekeeping.on_wall_read(Instant::now());
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let unix_ms = millis(since_epoch);
         let unix_ms = unix_ms.saturating_add_signed(self.faults.clock_offset_ms());
@@ -266,7 +269,7 @@ impl Driver {
             PeerInput::Up { hello, link } => {
                 // Keys can be copied, so a link that is still heard is kept. If it has ended, that
                 // is noticed within an election timeout, and its node tries again until then.
-                if self.node.is_connected(hello.node) || self.loss.has_happened() {
+                if self.node.is_connected(hello.node) || self.fencing.is_fenced() {
                     self.node.step(now, Input::Knocked(hello.node), effects);
                     return Ok(());
                 }
@@ -309,11 +312,13 @@ impl Driver {
                 all.into_iter().for_each(|it| self.node.step(now, Input::Reception(it), effects));
             }
             PeerInput::Inspected(purpose, answer) => drop(answer.send(self.own_report(purpose))),
-            PeerInput::Asked(answer) => drop(answer.send(self.node.knowledge().into_report())),
+            PeerInput::KnowledgeRequested(answer) => {
+                drop(answer.send(self.node.knowledge().into_report()))
+            }
             PeerInput::Surveyed(surveyed) => self.on_surveyed(*surveyed, effects),
             PeerInput::Forming(step) => self.node.step(now, Input::Forming(step), effects),
             PeerInput::Removed(address) => self.on_shut_out(&address, effects),
-            PeerInput::Enrol(visit) => self.node.on_enrol_request(*visit, effects),
+            PeerInput::Enrol(request) => self.node.on_enrol_request(*request, effects),
             PeerInput::KeyMade(key) => self.node.step(now, Input::KeyMade(key), effects),
             PeerInput::Verified { node, outcome } => {
                 self.node.step(now, Input::Verified { node, outcome }, effects);
@@ -335,9 +340,9 @@ impl Driver {
             ClientInput::Opened { connection, client } => self.clients.open(connection, client),
             ClientInput::Request { id, mut call, taken } => {
                 let now = Instant::now();
-                self.chores.on_work(now);
-                if self.chores.is_wall_due(now) {
-                    self.tell_wall(effects);
+                self.housekeeping.on_work(now);
+                if self.housekeeping.is_wall_due(now) {
+                    self.send_wall_clock(effects);
                 }
                 self.must_yield |= taken.time_slice.is_some();
                 let secret = invite::draw_secret(&mut call);
@@ -361,18 +366,18 @@ impl Driver {
         }
     }
 
-    fn tell_agents(&self) {
-        let is_leaving = self.ending.is_some() || self.loss.has_happened();
+    fn notify_agents(&self) {
+        let is_leaving = self.shutdown.is_some() || self.fencing.is_fenced();
         self.registry.send_if_modified(|it| it.update(&self.node, self.now(), is_leaving));
     }
 
     /// Tells the tasks of links, and systemd, the new state of the node.
     fn report(&mut self) {
-        self.chores.on_reported(Instant::now());
-        self.tell_agents();
+        self.housekeeping.on_reported(Instant::now());
+        self.notify_agents();
         self.is_view_behind = !self.node.is_identity_durable();
         if self.node.cluster().is_some()
-            && !self.loss.has_happened()
+            && !self.fencing.is_fenced()
             && !self.is_view_behind
             && let Some(rename) = self.keyring.settle(self.node.hello().keys.current)
         {
@@ -381,7 +386,7 @@ impl Driver {
         if let Some(leader) = self.node.raft().and_then(Raft::leader) {
             self.clients.meter.see_leader(leader);
         }
-        let mut current = View::of(&self.node, &self.keyring.used);
+        let mut current = ClusterView::of(&self.node, &self.keyring.used);
         self.log_progress(current.hello.node);
         self.view.send_if_modified(|view| {
             if self.is_view_behind {
@@ -394,6 +399,6 @@ impl Driver {
             *view = current;
             is_other
         });
-        self.supervisor.status(self.loss.summary().unwrap_or_else(|| self.node.summary()));
+        self.supervisor.status(self.fencing.summary().unwrap_or_else(|| self.node.summary()));
     }
 }

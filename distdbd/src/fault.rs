@@ -9,13 +9,13 @@ use common::ops::fault::{ActiveFault, Direction, Fault, FaultKind, Faults as Fau
 
 /// The active faults, shared by the tasks of all links and the driver.
 #[derive(Debug, Clone)]
-pub(crate) struct Faults {
-    active: Option<Arc<Mutex<Active>>>,
+pub(crate) struct FaultInjector {
+    active: Option<Arc<Mutex<InjectedFaults>>>,
 }
 
 #[derive(Debug, Default)]
-struct Active {
-    rules: Vec<Rule>,
+struct InjectedFaults {
+    rules: Vec<LinkFaultRule>,
     /// The additional time of each sync.
     disk: Duration,
     /// How far the wall clock is ahead.
@@ -24,26 +24,26 @@ struct Active {
 
 /// A fault of one link, or of all.
 #[derive(Debug, Clone, PartialEq)]
-struct Rule {
-    effect: Effect,
+struct LinkFaultRule {
+    effect: LinkFaultEffect,
     peer: Option<NodeName>,
     direction: Direction,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Effect {
+enum LinkFaultEffect {
     Partition,
     Drop(f64),
     Delay(Duration),
     Duplicate(f64),
-    Rate(Rate),
+    Rate(BandwidthLimit),
 }
 
 /// The bytes that a connection may send in a second; never 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Rate(u32);
+pub(crate) struct BandwidthLimit(u32);
 
-impl Rate {
+impl BandwidthLimit {
     /// What is sent at once: enough for 10 ms.
     pub(crate) fn slice_bytes(self) -> usize {
         self.0.div_ceil(100) as usize
@@ -57,24 +57,24 @@ impl Rate {
 
 /// The direction of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Heading {
+pub(crate) enum FrameDirection {
     In,
     Out,
 }
 
 /// What happens to a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Fate {
+pub(crate) struct FrameDelivery {
     /// How often it is delivered; 0 if it is lost.
     pub(crate) copies: u32,
     pub(crate) delay: Duration,
 }
 
-impl Fate {
-    pub(crate) const FAIR: Self = Self { copies: 1, delay: Duration::ZERO };
+impl FrameDelivery {
+    pub(crate) const NORMAL: Self = Self { copies: 1, delay: Duration::ZERO };
 }
 
-impl Faults {
+impl FaultInjector {
     pub(crate) fn new(enabled: bool) -> Self {
         Self { active: enabled.then(Arc::default) }
     }
@@ -98,7 +98,7 @@ impl Faults {
         self.with_active(|active| active.clock_offset_ms).unwrap_or_default()
     }
 
-    fn with_active<T>(&self, look: impl FnOnce(&mut Active) -> T) -> Option<T> {
+    fn with_active<T>(&self, look: impl FnOnce(&mut InjectedFaults) -> T) -> Option<T> {
         let active = self.active.as_ref()?;
         let mut active = active.lock().expect("no holder of the faults panics");
         Some(look(&mut active))
@@ -106,37 +106,49 @@ impl Faults {
 
     /// Whether `peer` is cut off in at least one direction, so that there can be no connection.
     pub(crate) fn is_cut_off(&self, peer: &NodeName) -> bool {
-        let cuts = |rule: &Rule| rule.effect == Effect::Partition && rule.concerns(peer);
+        let cuts =
+            |rule: &LinkFaultRule| rule.effect == LinkFaultEffect::Partition && rule.concerns(peer);
         self.with_active(|active| active.rules.iter().any(cuts)).unwrap_or(false)
     }
 
     /// The limit for what is sent to `peer`, if there is one.
-    pub(crate) fn rate(&self, peer: &NodeName) -> Option<Rate> {
-        let limit = |rule: &Rule| match rule.effect {
-            Effect::Rate(rate) => rule.concerns(peer).then_some(rate),
-            Effect::Partition | Effect::Drop(_) | Effect::Delay(_) | Effect::Duplicate(_) => None,
+    pub(crate) fn rate(&self, peer: &NodeName) -> Option<BandwidthLimit> {
+        let limit = |rule: &LinkFaultRule| match rule.effect {
+            LinkFaultEffect::Rate(rate) => rule.concerns(peer).then_some(rate),
+            LinkFaultEffect::Partition
+            | LinkFaultEffect::Drop(_)
+            | LinkFaultEffect::Delay(_)
+            | LinkFaultEffect::Duplicate(_) => None,
         };
         self.with_active(|active| active.rules.iter().filter_map(limit).min())?
     }
 
     /// Decides at random what happens to a frame.
-    pub(crate) fn fate(&self, peer: &NodeName, heading: Heading) -> Fate {
-        let throw = |active: &mut Active| {
-            let mut fate = Fate::FAIR;
-            for rule in
-                active.rules.iter().filter(|rule| rule.concerns(peer) && rule.works(heading))
+    pub(crate) fn delivery(
+        &self,
+        peer: &NodeName,
+        frame_direction: FrameDirection,
+    ) -> FrameDelivery {
+        let throw = |active: &mut InjectedFaults| {
+            let mut delivery = FrameDelivery::NORMAL;
+            for rule in active
+                .rules
+                .iter()
+                .filter(|rule| rule.concerns(peer) && rule.works(frame_direction))
             {
                 match rule.effect {
-                    Effect::Partition => fate.copies = 0,
-                    Effect::Drop(p) if rand::random_bool(p) => fate.copies = 0,
-                    Effect::Duplicate(p) if rand::random_bool(p) => fate.copies *= 2,
-                    Effect::Delay(delay) => fate.delay = delay,
-                    Effect::Drop(_) | Effect::Duplicate(_) | Effect::Rate(_) => {}
+                    LinkFaultEffect::Partition => delivery.copies = 0,
+                    LinkFaultEffect::Drop(p) if rand::random_bool(p) => delivery.copies = 0,
+                    LinkFaultEffect::Duplicate(p) if rand::random_bool(p) => delivery.copies *= 2,
+                    LinkFaultEffect::Delay(delay) => delivery.delay = delay,
+                    LinkFaultEffect::Drop(_)
+                    | LinkFaultEffect::Duplicate(_)
+                    | LinkFaultEffect::Rate(_) => {}
                 }
             }
-            fate
+            delivery
         };
-        self.with_active(throw).unwrap_or(Fate::FAIR)
+        self.with_active(throw).unwrap_or(FrameDelivery::NORMAL)
     }
 
     /// Changes the faults as requested, and returns all active ones.
@@ -190,7 +202,7 @@ fn named(
     fault.peers.iter().map(name).collect()
 }
 
-impl Active {
+impl InjectedFaults {
     fn set(&mut self, fault: &Fault, peer: Option<NodeName>) {
         let effect = match fault.kind {
             FaultKind::Heal => {
@@ -208,15 +220,15 @@ impl Active {
                 self.clock_offset_ms = ms;
                 return;
             }
-            FaultKind::Isolate | FaultKind::Partition => Effect::Partition,
-            FaultKind::Drop(probability) => Effect::Drop(probability),
-            FaultKind::Delay(delay) => Effect::Delay(delay),
-            FaultKind::Duplicate(probability) => Effect::Duplicate(probability),
-            FaultKind::Rate(bytes) => Effect::Rate(Rate(bytes.max(1))),
+            FaultKind::Isolate | FaultKind::Partition => LinkFaultEffect::Partition,
+            FaultKind::Drop(probability) => LinkFaultEffect::Drop(probability),
+            FaultKind::Delay(delay) => LinkFaultEffect::Delay(delay),
+            FaultKind::Duplicate(probability) => LinkFaultEffect::Duplicate(probability),
+            FaultKind::Rate(bytes) => LinkFaultEffect::Rate(BandwidthLimit(bytes.max(1))),
         };
-        let is_rate = matches!(effect, Effect::Rate(_));
+        let is_rate = matches!(effect, LinkFaultEffect::Rate(_));
         let direction = if is_rate { Direction::Out } else { fault.direction };
-        let rule = Rule { effect, peer, direction };
+        let rule = LinkFaultRule { effect, peer, direction };
         self.rules.retain(|other| !other.is_replaced_by(&rule));
         self.rules.push(rule);
     }
@@ -235,20 +247,20 @@ impl Active {
             .into_iter()
             .filter(|(_, amount)| *amount != 0.0)
             .map(|(fault, amount)| of_node(fault, amount));
-        self.rules.iter().map(Rule::shown).chain(of_node).collect()
+        self.rules.iter().map(LinkFaultRule::shown).chain(of_node).collect()
     }
 }
 
-impl Rule {
+impl LinkFaultRule {
     fn concerns(&self, peer: &NodeName) -> bool {
         self.peer.as_ref().is_none_or(|one| one == peer)
     }
 
-    fn works(&self, heading: Heading) -> bool {
+    fn works(&self, frame_direction: FrameDirection) -> bool {
         match self.direction {
             Direction::Both => true,
-            Direction::In => heading == Heading::In,
-            Direction::Out => heading == Heading::Out,
+            Direction::In => frame_direction == FrameDirection::In,
+            Direction::Out => frame_direction == FrameDirection::Out,
         }
     }
 
@@ -261,11 +273,11 @@ impl Rule {
 
     fn shown(&self) -> ActiveFault {
         let (fault, amount) = match self.effect {
-            Effect::Partition => ("partition", None),
-            Effect::Drop(probability) => ("drop", Some(probability)),
-            Effect::Delay(delay) => ("delay", Some(delay.as_secs_f64() * 1_000.0)),
-            Effect::Duplicate(probability) => ("duplicate", Some(probability)),
-            Effect::Rate(Rate(bytes)) => ("rate", Some(bytes.into())),
+            LinkFaultEffect::Partition => ("partition", None),
+            LinkFaultEffect::Drop(probability) => ("drop", Some(probability)),
+            LinkFaultEffect::Delay(delay) => ("delay", Some(delay.as_secs_f64() * 1_000.0)),
+            LinkFaultEffect::Duplicate(probability) => ("duplicate", Some(probability)),
+            LinkFaultEffect::Rate(BandwidthLimit(bytes)) => ("rate", Some(bytes.into())),
         };
         ActiveFault {
             fault: fault.to_owned(),

@@ -29,35 +29,35 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::join::seeds::Seeds;
-use crate::peers::handshake::{Channel, HandshakeError};
-use crate::peers::{PeerInput, Shared, View, address, member_survey};
+use crate::join::seeds::JoinSeeds;
+use crate::peers::handshake::{HandshakeError, TlsChannel};
+use crate::peers::{ClusterView, PeerInput, SharedPeerState, address, member_survey};
 
 /// The pause before asking again. It grows with the wait: members are admitted one at a time, each
 /// question takes a handshake, and hundreds of nodes may start together.
-const ASK_PAUSE_MIN: Duration = Duration::from_millis(20);
-const ASK_PAUSE_MAX: Duration = Duration::from_secs(1);
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// How long to ask at one address before trying another one. An admission takes several syncs.
-const PATIENCE: Duration = Duration::from_secs(10);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long each side waits for a disk: a decision is saved before it is sent, and before it is
 /// used. That takes up to two syncs.
 const SAVING_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The most bytes for [`Response::others`]: a frame of a handshake also has the decision itself.
+/// The most bytes for [`WireJoinResponse::others`]: a frame of a handshake also has the decision itself.
 const OTHERS_BYTES_MAX: usize = HELLO_BYTES_MAX / 2;
 
 /// An [`Application`] as it is sent: with the optional fields of its hello.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Request {
+pub(super) struct WireJoinRequest {
     pub(super) hello: Greeting,
     pub(super) claim: Option<Claim>,
 }
 
 /// A decision as it is sent. Daemons of version 0.2.0 ignore the other members.
 #[derive(Serialize, Deserialize)]
-struct Response {
+struct WireJoinResponse {
     #[serde(flatten)]
     decision: Decision,
     /// With a welcome: further members, in case its sender fails before it has listed them all.
@@ -66,7 +66,7 @@ struct Response {
     others: Vec<Member>,
 }
 
-/// As many of these members as fit into a [`Response`].
+/// As many of these members as fit into a [`WireJoinResponse`].
 pub(crate) fn some_of<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<Member> {
     let mut bytes = 0;
     let fitting = members.take_while(|member| {
@@ -78,10 +78,10 @@ pub(crate) fn some_of<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<Memb
 
 /// Asks the machines behind a name, one after the other. They may include this one, empty ones, and
 /// those of another cluster. A member asks only one, and skips those that it is connected to.
-pub(super) async fn ask_any(
+pub(super) async fn request_any(
     seed: &str,
-    seeds: &Seeds,
-    shared: &Shared,
+    seeds: &JoinSeeds,
+    shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
     let ours = shared.view();
     let mut left = address::look_up_all(&address::seen_from(&ours.hello.address, seed)).await?;
@@ -92,7 +92,7 @@ pub(super) async fn ask_any(
     let mut outcomes = Vec::new();
     while !left.is_empty() {
         outcomes.push(match take_reachable(&mut left, &ours).await {
-            Ok(address) => ask(&address.to_string(), seeds, shared).await,
+            Ok(address) => request(&address.to_string(), seeds, shared).await,
             Err(error) => Err(error),
         });
         if shared.view.borrow().hello.cluster.is_some() {
@@ -105,7 +105,7 @@ pub(super) async fn ask_any(
 /// Removes the first address that accepts a connection, or all if none does.
 async fn take_reachable(
     left: &mut Vec<SocketAddr>,
-    ours: &View,
+    ours: &ClusterView,
 ) -> Result<SocketAddr, HandshakeError> {
     let all = std::mem::take(left);
     if let [only] = all[..] {
@@ -115,7 +115,7 @@ async fn take_reachable(
     let reached = stream.peer_addr()?;
     // The kernel replaces a wildcard address, which must not be tried for ever.
     left.extend(all.iter().filter(|it| **it != reached && all.contains(&reached)));
-    let is_itself = Channel::open(stream, ours.key.dial()?).await?.peer == ours.key.public;
+    let is_itself = TlsChannel::open(stream, ours.key.dial()?).await?.peer == ours.key.public;
     if is_itself { Err(HelloError::Itself.into()) } else { Ok(reached) }
 }
 
@@ -133,20 +133,20 @@ fn relevance(outcome: &Result<(), HandshakeError>) -> u8 {
 }
 
 /// Asks at an address until there is an answer. Only one address is asked at a time.
-pub(super) async fn ask(
+pub(super) async fn request(
     address: &str,
-    seeds: &Seeds,
-    shared: &Shared,
+    seeds: &JoinSeeds,
+    shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
     let _turn = shared.joining.lock().await;
     check_introduction(address, seeds, &shared.view()).await?;
     let begun = Instant::now();
-    while begun.elapsed() < PATIENCE {
+    while begun.elapsed() < JOIN_TIMEOUT {
         let ours = shared.view().with_purpose(Purpose::Join);
         let (reception, others) = apply(address, seeds, &ours).await?;
         let reception = match reception {
             Reception::Wait => {
-                let pause = (begun.elapsed() / 4).clamp(ASK_PAUSE_MIN, ASK_PAUSE_MAX);
+                let pause = (begun.elapsed() / 4).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
                 tokio::time::sleep(pause).await;
                 continue;
             }
@@ -163,7 +163,8 @@ pub(super) async fn ask(
         let _ = shared.inputs.send(PeerInput::Receptions(with_others(reception, others))).await;
         if is_welcome {
             // The hello to the next address must name this cluster.
-            let (mut views, has_joined) = (shared.views(), |it: &View| it.hello.cluster.is_some());
+            let (mut views, has_joined) =
+                (shared.views(), |it: &ClusterView| it.hello.cluster.is_some());
             let _ = tokio::time::timeout(SAVING_TIME_MAX, views.wait_for(has_joined)).await;
         }
         return Ok(());
@@ -183,15 +184,15 @@ fn with_others(reception: Reception, others: Vec<Member>) -> Vec<Reception> {
 /// That member would welcome it, and both sides would mix their logs.
 async fn check_introduction(
     address: &str,
-    seeds: &Seeds,
-    ours: &View,
+    seeds: &JoinSeeds,
+    ours: &ClusterView,
 ) -> Result<(), HandshakeError> {
     // A first generation has left nobody behind.
     let generation = ours.generation.filter(|it| it.has_left_behind(Generation::default()));
     let Some(generation) = generation.filter(|_| !seeds.introduced.is_empty()) else {
         return Ok(());
     };
-    let channel = Channel::connect(address, ours).await?;
+    let channel = TlsChannel::connect(address, ours).await?;
     let is_member = ours.relations.values().any(|relation| relation.has_key(channel.peer));
     if is_member || !seeds.trust(channel.peer, ours) {
         return Ok(());
@@ -210,10 +211,10 @@ async fn check_introduction(
 /// Asks once. Only a refusal is believed without a proof, or a key that this node knows.
 async fn apply(
     address: &str,
-    seeds: &Seeds,
-    ours: &View,
+    seeds: &JoinSeeds,
+    ours: &ClusterView,
 ) -> Result<(Reception, Vec<Member>), HandshakeError> {
-    let mut channel = Channel::connect(address, ours).await?;
+    let mut channel = TlsChannel::connect(address, ours).await?;
     let binding = channel.tls.binding(ours.key.public)?;
     // A member believes no token's proof: a removed member can still make that.
     let is_known = seeds.trust(channel.peer, ours);
@@ -230,8 +231,8 @@ async fn apply(
         index,
         proof: proof::of_newcomer(&secret, &binding),
     });
-    channel.say(Kind::Application, &Request { hello: ours.greeting(), claim }).await?;
-    let Response { decision: Decision { reception, proof }, others } =
+    channel.say(Kind::Application, &WireJoinRequest { hello: ours.greeting(), claim }).await?;
+    let WireJoinResponse { decision: Decision { reception, proof }, others } =
         match channel.hear_within(SAVING_TIME_MAX, |it| it.json_of(Kind::Decision)).await {
             Err(HandshakeError::Twin { .. }) if !is_known => return Err(HandshakeError::Unproven),
             heard => heard?,
@@ -249,10 +250,10 @@ async fn apply(
 
 /// Checks the proof of a node that wants to join, and lets the core answer.
 pub(super) async fn receive(
-    mut channel: Channel,
+    mut channel: TlsChannel,
     Application { hello, claim }: Application,
-    ours: &View,
-    shared: &Shared,
+    ours: &ClusterView,
+    shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
     // Whoever can't even name the cluster does not get as far as the core.
     match (ours.hello.cluster, hello.cluster.or(claim.as_ref().map(|it| it.cluster))) {
@@ -276,7 +277,7 @@ pub(super) async fn receive(
         shared.inputs.send(PeerInput::Newcomer { hello: Box::new(hello), ticket, answer }).await;
     let reception = tokio::time::timeout(SAVING_TIME_MAX, answered).await;
     let (reception, others) = reception.ok().and_then(Result::ok).ok_or(HandshakeError::Silent)?;
-    let response = Response { decision: Decision { reception, proof }, others };
+    let response = WireJoinResponse { decision: Decision { reception, proof }, others };
     channel.say(Kind::Decision, &response).await?;
     match (response.decision.reception, ticket.filter(|_| is_new)) {
         (Reception::Refused(Refusal { reason, is_final: true }), _) => {
@@ -316,7 +317,7 @@ mod tests {
             let others = some_of(vec![longest(address_bytes); 100].iter());
             assert!(others.len() >= 2);
             let mut bytes = Vec::new();
-            let response = Response { decision: decision.clone(), others };
+            let response = WireJoinResponse { decision: decision.clone(), others };
             frame::encode_json(Kind::Decision, &response, &mut bytes);
             let frame = frame::decode(&bytes, HELLO_BYTES_MAX).expect("sound").expect("whole");
             assert_eq!(frame.json_of(Kind::Decision), Ok(decision));

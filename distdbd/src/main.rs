@@ -58,34 +58,34 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
-use crate::agent::member_side::Host;
-use crate::args::{Args, Fsync, Settings};
+use crate::agent::member_side::AgentServer;
+use crate::args::{DaemonArgs, FsyncMode, ParsedCommandLine};
 use crate::connect::accept;
-use crate::connect::dial::Dialler;
-use crate::connect::rebind::Rebinder;
-use crate::control::agent_clients::Relayed;
-use crate::control::clients::Clients;
-use crate::control::limits::memory_budget::Budget;
-use crate::control::socket::{self, Access, Listener, Socket};
-use crate::control::{ClientInput, Control, metrics_port};
+use crate::connect::dial::PeerDialler;
+use crate::connect::rebind::PeerPortRebinder;
+use crate::control::agent_clients::AgentClientAcceptor;
+use crate::control::clients::ConnectedClients;
+use crate::control::limits::memory_budget::ClientMemoryBudget;
+use crate::control::socket::{self, ControlListener, ControlSocket, SocketPermissions};
+use crate::control::{ClientAcceptor, ClientInput, metrics_port};
 use crate::directories::SocketDir;
-use crate::disk::snapshot_writer::{Files, Snapshotter};
+use crate::disk::snapshot_writer::{SnapshotDir, SnapshotWriter};
 use crate::disk::write_queue::QueuedDisk;
 use crate::driver::Driver;
-use crate::driver::housekeeping::Chores;
-use crate::driver::requests::backup::Backups;
+use crate::driver::housekeeping::HousekeepingSchedule;
+use crate::driver::requests::backup::BackupStreams;
 use crate::driver::requests::bug_report;
-use crate::fault::Faults;
-use crate::join::seeds::{self, Seeds};
+use crate::fault::FaultInjector;
+use crate::join::seeds::{self, JoinSeeds};
 use crate::join::{discovery, own_address};
 use crate::observe::event_sink::EventSink;
-use crate::observe::request_metrics::Meter;
-use crate::peers::formation::Formation;
-use crate::peers::{Peers, Shared, View, address};
-use crate::process::descriptors::Descriptors;
-use crate::process::{Failure, Supervisor};
-use crate::startup::recover::Recover;
-use crate::startup::{Start, check_config, restore};
+use crate::observe::request_metrics::RequestMetrics;
+use crate::peers::formation::FormationState;
+use crate::peers::{ClusterView, PeerLinks, SharedPeerState, address};
+use crate::process::descriptors::DescriptorLimits;
+use crate::process::{DaemonError, SystemdNotifier};
+use crate::startup::recover::RecoverArgs;
+use crate::startup::{OpenedDataDir, check_config, restore};
 
 /// Returns memory to the system after clients have disconnected.
 #[global_allocator]
@@ -102,15 +102,19 @@ fn run_command() -> ExitCode {
     let at = words.windows(2).position(|pair| pair[0] != "--node" && pair[1] == "recover");
     if let Some(at) = at.filter(|at| *at == 0 || has_step) {
         words.remove(at + 1);
-        let command = Recover::command().mut_arg("listen", unused);
-        return conclude(args::read(command, &words), |it: &Recover| &it.args, Recover::run);
+        let command = RecoverArgs::command().mut_arg("listen", unused);
+        return conclude(
+            args::read(command, &words),
+            |it: &RecoverArgs| &it.args,
+            RecoverArgs::run,
+        );
     }
-    let mut command = Args::command();
+    let mut command = DaemonArgs::command();
     if words.iter().any(|word| word == "--restore-only") {
         // Nothing listens, so any text will do.
         command = command.mut_arg("listen", |it| it.value_parser(clap::value_parser!(String)));
     }
-    if agent::is_asked_for() {
+    if agent::is_requested() {
         command = command.mut_arg("listen", unused);
     }
     conclude(args::read(command, &words), |args| args, run)
@@ -123,14 +127,16 @@ fn unused(flag: clap::Arg) -> clap::Arg {
 
 /// Runs what the command line asks for, and says why it has failed.
 fn conclude<A>(
-    Settings { read, doubts, variables }: Settings<A>,
-    args_of: fn(&A) -> &Args,
-    run: fn(&A) -> Result<(), Failure>,
+    ParsedCommandLine { read, warnings, variables }: ParsedCommandLine<A>,
+    args_of: fn(&A) -> &DaemonArgs,
+    run: fn(&A) -> Result<(), DaemonError>,
 ) -> ExitCode {
-    let asked = match read {
-        Ok(asked) => asked,
+    let parsed = match read {
+        Ok(parsed) => parsed,
         Err(error) if error.use_stderr() => {
-            doubts.iter().for_each(|doubt| logging::last_words(&format!("warning: {doubt}\n")));
+            warnings
+                .iter()
+                .for_each(|warning| logging::last_words(&format!("warning: {warning}\n")));
             logging::last_words(&error.to_string());
             return ExitCode::from(78);
         }
@@ -140,23 +146,23 @@ fn conclude<A>(
             return ExitCode::SUCCESS;
         }
     };
-    let args = args_of(&asked);
-    logging::start_with_copy(args.log, args.log_level, || bug_report::LogEnd);
+    let args = args_of(&parsed);
+    logging::start_with_copy(args.log, args.log_level, || bug_report::LogTail);
     // They concern what was just typed, so no log level hides them.
     match tracing::enabled!(tracing::Level::WARN) {
-        true => doubts.iter().for_each(|doubt| tracing::warn!("{doubt}")),
-        false => doubts.iter().for_each(|doubt| tracing::error!("warning: {doubt}")),
+        true => warnings.iter().for_each(|warning| tracing::warn!("{warning}")),
+        false => warnings.iter().for_each(|warning| tracing::error!("warning: {warning}")),
     }
-    let outcome = panic::catch_unwind(AssertUnwindSafe(|| run(&asked)));
+    let outcome = panic::catch_unwind(AssertUnwindSafe(|| run(&parsed)));
     let failure = match outcome {
         Ok(Ok(())) => return ExitCode::SUCCESS,
         Ok(Err(failure)) => failure,
-        Err(_) => Failure::Broken(anyhow!(
+        Err(_) => DaemonError::Broken(anyhow!(
             "this is a bug in distdbd; please report it with the panic message above"
         )),
     };
     let mut message = format!("{:#}", failure.error());
-    if let Failure::Configuration(_) | Failure::Unready(_) = failure
+    if let DaemonError::Configuration(_) | DaemonError::Unready(_) = failure
         && let Some(sources) = variables.sources(&message)
     {
         let gap = if message.contains('\n') { "\n  " } else { " " };
@@ -166,20 +172,20 @@ fn conclude<A>(
     failure.exit_code()
 }
 
-fn run(args: &Args) -> Result<(), Failure> {
-    args.check().map_err(Failure::Configuration)?;
-    let runtime_dir = directories::runtime_dir(args).map_err(Failure::Configuration)?;
+fn run(args: &DaemonArgs) -> Result<(), DaemonError> {
+    args.check().map_err(DaemonError::Configuration)?;
+    let runtime_dir = directories::runtime_dir(args).map_err(DaemonError::Configuration)?;
     let socket_dir = runtime_dir.join(args.node.as_str());
-    let data_dir = directories::data_dir(args).map_err(Failure::Configuration)?;
+    let data_dir = directories::data_dir(args).map_err(DaemonError::Configuration)?;
     let socket_path = socket_dir.join(socket::NAME);
-    socket::check_path(&socket_path).map_err(Failure::Configuration)?;
-    let access = Access::new(args.socket_mode, args.socket_group.as_deref());
-    let access = access.map_err(Failure::Configuration)?;
-    let descriptors = Descriptors::take().map_err(Failure::Configuration)?;
+    socket::check_path(&socket_path).map_err(DaemonError::Configuration)?;
+    let access = SocketPermissions::new(args.socket_mode, args.socket_group.as_deref());
+    let access = access.map_err(DaemonError::Configuration)?;
+    let descriptors = DescriptorLimits::take().map_err(DaemonError::Configuration)?;
     if args.agent {
         return agent::run(args, &data_dir, (&socket_dir, access), descriptors);
     }
-    let seeds = seeds::for_member(args, &data_dir).map_err(Failure::Configuration)?;
+    let seeds = seeds::for_member(args, &data_dir).map_err(DaemonError::Configuration)?;
     if args.check_config {
         return check_config::check(args, &data_dir, (&socket_path, &access), &seeds);
     }
@@ -192,14 +198,14 @@ fn run(args: &Args) -> Result<(), Failure> {
         .enable_all()
         .build()
         .context("can't start the runtime")
-        .map_err(Failure::Broken)?;
+        .map_err(DaemonError::Broken)?;
     let outcome = runtime.block_on(async {
-        let socket_dir = SocketDir::open(socket_dir).map_err(Failure::at_start)?;
+        let socket_dir = SocketDir::open(socket_dir).map_err(DaemonError::at_start)?;
         let peer_port = PeerPort::open(args, start.found.identity.as_ref(), &socket_dir.path).await;
-        let peer_port = peer_port.map_err(Failure::at_start)?;
-        let scrapes = metrics_port::listen(args.metrics).await.map_err(Failure::at_start)?;
+        let peer_port = peer_port.map_err(DaemonError::at_start)?;
+        let scrapes = metrics_port::listen(args.metrics).await.map_err(DaemonError::at_start)?;
         // The control socket comes last, so that a client that finds it gets answers.
-        let socket = Socket::bind(socket_dir, access).map_err(Failure::at_start)?;
+        let socket = ControlSocket::bind(socket_dir, access).map_err(DaemonError::at_start)?;
         serve(args, start, seeds, peer_port, scrapes, socket, descriptors).await
     });
     // Do not wait for a snapshot that is being written or sent.
@@ -209,13 +215,13 @@ fn run(args: &Args) -> Result<(), Failure> {
 
 /// The port for peers, and the address that they are told.
 struct PeerPort {
-    listening: (TcpListener, Option<Rebinder>),
+    listening: (TcpListener, Option<PeerPortRebinder>),
     address: String,
 }
 
 impl PeerPort {
     async fn open(
-        args: &Args,
+        args: &DaemonArgs,
         identity: Option<&Identity>,
         socket_dir: &Path,
     ) -> anyhow::Result<Self> {
@@ -238,13 +244,16 @@ impl PeerPort {
         let file = socket_dir.join(directories::PEER_ADDRESS);
         directories::publish(&file, &format!("{bound}\n"))
             .with_context(|| format!("can't write {}", file.display()))?;
-        Ok(Self { listening: (listener, Rebinder::new(&args.listen, bound, file)), address })
+        Ok(Self {
+            listening: (listener, PeerPortRebinder::new(&args.listen, bound, file)),
+            address,
+        })
     }
 }
 
 /// If any free port will do, tries the node's previous one first: its peers know it, and find the
 /// node there even if all have restarted at the same time.
-async fn bind_again(args: &Args, identity: Option<&Identity>) -> Option<TcpListener> {
+async fn bind_again(args: &DaemonArgs, identity: Option<&Identity>) -> Option<TcpListener> {
     let host = args.listen.strip_suffix(":0")?;
     let known = identity?.broadcast.members.named(&args.node)?;
     let (_, port) = known.address.rsplit_once(':')?;
@@ -252,50 +261,54 @@ async fn bind_again(args: &Args, identity: Option<&Identity>) -> Option<TcpListe
 }
 
 async fn serve(
-    args: &Args,
-    Start { storage, found, keyring }: Start,
-    seeds: Seeds,
+    args: &DaemonArgs,
+    OpenedDataDir { storage, found, keyring }: OpenedDataDir,
+    seeds: JoinSeeds,
     peer_port: PeerPort,
     scrapes: Option<TcpListener>,
-    (socket, listener): (Socket, Listener),
-    descriptors: Descriptors,
-) -> Result<(), Failure> {
-    let signals = EndSignals::listen().context("can't handle signals").map_err(Failure::Broken)?;
+    (socket, listener): (ControlSocket, ControlListener),
+    descriptors: DescriptorLimits,
+) -> Result<(), DaemonError> {
+    let signals =
+        EndSignals::listen().context("can't handle signals").map_err(DaemonError::Broken)?;
     let disk_bytes = storage.disk().total_bytes();
     let mut node = startup::core(args, found, &storage, &keyring, disk_bytes, peer_port.address)?;
     let event_sink = open_event_sink(args, &mut node)?;
-    let faults = Faults::new(args.enable_faults);
-    let (view, view_receiver) = watch::channel(View::of(&node, &keyring.used));
-    let files = Files { path: Arc::from(storage.disk().path()), sync: args.fsync == Fsync::Always };
+    let faults = FaultInjector::new(args.enable_faults);
+    let (view, view_receiver) = watch::channel(ClusterView::of(&node, &keyring.used));
+    let files = SnapshotDir {
+        path: Arc::from(storage.disk().path()),
+        sync: args.fsync == FsyncMode::Always,
+    };
     let queued = storage.through(QueuedDisk::start).context("can't start the log writer");
-    let (storage, synced) = queued.map_err(Failure::Broken)?;
-    let (snapshotter, written) = Snapshotter::start(files.clone());
-    let formation = Formation::new(seeds.verifier(), args.initial_members.clone());
+    let (storage, synced) = queued.map_err(DaemonError::Broken)?;
+    let (snapshot_writer, written) = SnapshotWriter::start(files.clone());
+    let formation = FormationState::new(seeds.verifier(), args.initial_members.clone());
     let (shared, peer_inputs, dial_events) =
-        Shared::new(view_receiver, faults.clone(), files, descriptors.probes, formation);
-    let seeker = discovery::start(&seeds, &shared);
-    let dialler = Dialler::new(shared.clone(), seeds, dial_events);
+        SharedPeerState::new(view_receiver, faults.clone(), files, descriptors.probes, formation);
+    let discovery = discovery::start(&seeds, &shared);
+    let dialler = PeerDialler::new(shared.clone(), seeds, dial_events);
     let (inputs, client_inputs) = mpsc::channel(control::INPUTS_MAX);
     tokio::spawn(metrics_port::serve(scrapes, inputs.downgrade(), descriptors.scrapes));
     let (clients, relayed) = serve_clients(args, listener, &inputs, descriptors.clients);
-    let (host, registry) = Host::new(relayed.clone(), shared.clone());
+    let (host, registry) = AgentServer::new(relayed.clone(), shared.clone());
     tokio::spawn(accept::accept(peer_port.listening, host, descriptors));
     let driver = Driver {
         node,
         storage,
         synced,
         keyring,
-        chores: Chores::new(Instant::now()),
+        housekeeping: HousekeepingSchedule::new(Instant::now()),
         full_since: None,
-        loss: Default::default(),
-        snapshotter,
+        fencing: Default::default(),
+        snapshot_writer,
         written,
         origin: Instant::now(),
         clients,
         spare_answers: Vec::new(),
-        backups: Backups::new(inputs.clone()),
-        explaining: Default::default(),
-        guesses: Default::default(),
+        backups: BackupStreams::new(inputs.clone()),
+        pending_explains: Default::default(),
+        login_throttle: Default::default(),
         answers: inputs,
         fed: 0,
         jobs: Default::default(),
@@ -303,45 +316,45 @@ async fn serve(
         client_inputs,
         held: Default::default(),
         drained: shared.drained.clone(),
-        peers: Peers::new(shared),
+        peers: PeerLinks::new(shared),
         peer_inputs,
         newcomers: VecDeque::new(),
         secrets: BTreeMap::new(),
-        seeker,
+        discovery,
         view,
         is_view_behind: false,
         faults,
         socket,
         registry,
         client_writers: relayed.writers,
-        supervisor: Supervisor::default(),
+        supervisor: SystemdNotifier::default(),
         event_sink,
         settings: bug_report::settings(args),
-        ending: None,
+        shutdown: None,
     };
     drive(driver, dialler, signals).await
 }
 
 /// The node's clock continues after the last event in the trace.
-fn open_event_sink(args: &Args, node: &mut Node) -> Result<EventSink, Failure> {
+fn open_event_sink(args: &DaemonArgs, node: &mut Node) -> Result<EventSink, DaemonError> {
     let event_sink = EventSink::new(args.node.clone(), node.hello().node, args.trace.as_deref())
         .context("can't open the trace file of --trace")
-        .map_err(Failure::at_start)?;
+        .map_err(DaemonError::at_start)?;
     node.hear(event_sink.clock());
     Ok(event_sink)
 }
 
 /// Starts to accept clients. Returns the driver's view of them, and the way in for those of agents.
 fn serve_clients(
-    args: &Args,
-    listener: Listener,
+    args: &DaemonArgs,
+    listener: ControlListener,
     inputs: &mpsc::Sender<ClientInput>,
     clients_max: usize,
-) -> (Clients, Relayed) {
+) -> (ConnectedClients, AgentClientAcceptor) {
     let writers = TaskTracker::new();
-    let budget = Budget::with_user_limit(clients_max, args.user_limit);
+    let budget = ClientMemoryBudget::with_user_limit(clients_max, args.user_limit);
     let budget = Arc::new(budget);
-    let control = Control {
+    let control = ClientAcceptor {
         listener,
         node: args.node.clone(),
         inputs: inputs.clone(),
@@ -349,20 +362,28 @@ fn serve_clients(
         writers: writers.clone(),
     };
     tokio::spawn(control.accept());
-    let clients = Clients::new(Arc::clone(&budget), Meter::new(args.slow_request));
-    (clients, Relayed { node: args.node.clone(), inputs: inputs.clone(), budget, writers })
+    let clients =
+        ConnectedClients::new(Arc::clone(&budget), RequestMetrics::new(args.slow_request));
+    (
+        clients,
+        AgentClientAcceptor { node: args.node.clone(), inputs: inputs.clone(), budget, writers },
+    )
 }
 
 /// Runs until the node stops, or its invitation is denied.
-async fn drive(driver: Driver, dialler: Dialler, signals: EndSignals) -> Result<(), Failure> {
+async fn drive(
+    driver: Driver,
+    dialler: PeerDialler,
+    signals: EndSignals,
+) -> Result<(), DaemonError> {
     // As a normal task, the driver runs after the tasks of connections that have input, so that
     // their requests share a commit. The future that the runtime blocks on has no such order.
     let ended = tokio::select! {
         ended = tokio::spawn(driver.run(signals)) => ended,
         Ok(Some(reason)) = tokio::spawn(dialler.run()) => {
-            return Err(Failure::Configuration(anyhow!("can't join: {reason}")));
+            return Err(DaemonError::Configuration(anyhow!("can't join: {reason}")));
         }
     };
     let ended = ended.unwrap_or_else(|error| panic::resume_unwind(error.into_panic()));
-    ended.map_err(Failure::of_write)
+    ended.map_err(DaemonError::of_write)
 }

@@ -3,7 +3,7 @@
 //! ```text
 //!                                  ┌─▶ frame_decoder.rs ──▶ PeerInput ──▶ driver
 //!  handshake.rs ──▶ link.rs (TLS) ─┤
-//!                                  └─◀ sender.rs ◀── backlog.rs ◀── Peers::send
+//!                                  └─◀ sender.rs ◀── backlog.rs ◀── PeerLinks::send
 //! ```
 //!
 //! [`remote_report`], [`member_survey`] and [`snapshot_transfer`] use separate connections.
@@ -47,18 +47,18 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::disk::integrity::truncation::Length;
+use crate::disk::integrity::truncation::FileLength;
 use crate::disk::integrity::twin_mark;
-use crate::disk::snapshot_writer::Files;
-use crate::fault::Faults;
+use crate::disk::snapshot_writer::SnapshotDir;
+use crate::fault::FaultInjector;
 use crate::peers::dial_event::DialEvent;
-use crate::peers::formation::Formation;
-use crate::peers::link::backlog::Lane;
-use crate::peers::link::round_trip::Timing;
-use crate::peers::link::{Encoded, Link};
-use crate::peers::member_survey::Surveyed;
-use crate::peers::twin_detection::Verdict;
-use crate::peers::unknown_nodes::Strangers;
+use crate::peers::formation::FormationState;
+use crate::peers::link::backlog::MessageLane;
+use crate::peers::link::round_trip::PeerTiming;
+use crate::peers::link::{EncodedPeerMessage, PeerLink};
+use crate::peers::member_survey::SurveyedExplain;
+use crate::peers::twin_detection::TwinVerdict;
+use crate::peers::unknown_nodes::UnknownNodes;
 use crate::tls::NodeKey;
 
 /// The serial of inputs that come from another connection of a peer. They count for its current
@@ -70,25 +70,25 @@ const ANY_LINK: u64 = 0;
 const INPUTS_MAX: usize = 64;
 
 /// A node that waits for the answer to its request to join. A welcome comes with further members.
-pub(crate) type Newcomer = oneshot::Sender<(Reception, Vec<Member>)>;
+pub(crate) type JoinReplySender = oneshot::Sender<(Reception, Vec<Member>)>;
 
 /// Inputs from peers.
 #[derive(Debug)]
 pub(crate) enum PeerInput {
     /// A peer has passed the handshake.
-    Up { hello: Box<Hello>, link: Link },
+    Up { hello: Box<Hello>, link: PeerLink },
     /// It has sent messages, with this total size.
-    Messages { from: NodeId, serial: u64, messages: Stamped, bytes: usize },
+    Messages { from: NodeId, serial: u64, messages: StampedMessages, bytes: usize },
     /// A long message, or a snapshot, is still arriving.
     Receiving { from: NodeId, serial: u64 },
     /// It has dialled this node, so it has no link at its end, or it has a twin.
-    Knocked { from: NodeId, process: Option<ProcessId>, answer: oneshot::Sender<Verdict> },
+    Knocked { from: NodeId, process: Option<ProcessId>, answer: oneshot::Sender<TwinVerdict> },
     /// A member has proven that this node has a twin.
     Excluded,
     /// Its connection has ended.
     Down { from: NodeId, serial: u64 },
     /// A node asks to join the cluster.
-    Newcomer { hello: Box<Hello>, ticket: Option<Ticket>, answer: Newcomer },
+    Newcomer { hello: Box<Hello>, ticket: Option<Ticket>, answer: JoinReplySender },
     /// A member has answered this node's request to join. All are saved together.
     Receptions(Vec<Reception>),
     /// A step of a node with a cluster secret.
@@ -98,9 +98,9 @@ pub(crate) enum PeerInput {
     /// A member asks for this node's report.
     Inspected(Purpose, oneshot::Sender<Report>),
     /// A member asks only for this node's knowledge.
-    Asked(oneshot::Sender<Report>),
+    KnowledgeRequested(oneshot::Sender<Report>),
     /// The members were asked for an `explain`.
-    Surveyed(Box<Surveyed>),
+    Surveyed(Box<SurveyedExplain>),
     /// An agent should be enrolled, or its enrolment renewed.
     Enrol(Box<EnrolRequest>),
     /// A new key of this node is on the disk.
@@ -111,12 +111,12 @@ pub(crate) enum PeerInput {
     SnapshotSent { to: NodeId, index: Option<u64> },
     /// A peer's snapshot has arrived, and is on the disk, with the peer's Lamport clock at the time
     /// of sending.
-    SnapshotReceived { snapshot: Box<Snapshot>, clock: u64, length: Length },
+    SnapshotReceived { snapshot: Box<Snapshot>, clock: u64, length: FileLength },
 }
 
 /// Messages with the sender's Lamport clock.
 #[derive(Debug, Default)]
-pub(crate) struct Stamped {
+pub(crate) struct StampedMessages {
     pub(crate) messages: Vec<Message>,
     pub(crate) clock: u64,
     pub(crate) backup: Option<LastBackup>,
@@ -139,7 +139,7 @@ impl PeerInput {
             | Self::Receptions(_)
             | Self::Forming(_)
             | Self::Removed(_)
-            | Self::Asked(_)
+            | Self::KnowledgeRequested(_)
             | Self::Surveyed(_)
             | Self::Inspected(..)
             | Self::KeyMade(_)
@@ -154,7 +154,7 @@ impl PeerInput {
 /// The part of the node's state that the tasks of links need. Published again when it changes.
 /// Each attempt to connect takes a copy, so the tables are shared.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct View {
+pub(crate) struct ClusterView {
     /// How this node introduces itself.
     pub(crate) hello: Hello,
     /// The members to be connected with.
@@ -179,7 +179,7 @@ pub(crate) struct MemberView {
     pub(crate) votes: bool,
 }
 
-impl View {
+impl ClusterView {
     /// The current view of `node`.
     pub(crate) fn of(node: &Node, key: &NodeKey) -> Self {
         let member_view = |member: &Member| MemberView {
@@ -253,11 +253,11 @@ pub(crate) fn member_of(hello: &Hello) -> Member {
 
 /// Why members are not connected.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Troubles {
+pub(crate) struct LinkErrors {
     by_member: Arc<Mutex<BTreeMap<NodeId, String>>>,
 }
 
-impl Troubles {
+impl LinkErrors {
     pub(crate) fn set(&self, member: NodeId, trouble: String) {
         self.lock().insert(member, trouble);
     }
@@ -281,21 +281,21 @@ impl Troubles {
 
 /// State that all tasks of links share.
 #[derive(Debug, Clone)]
-pub(crate) struct Shared {
-    pub(crate) view: watch::Receiver<View>,
+pub(crate) struct SharedPeerState {
+    pub(crate) view: watch::Receiver<ClusterView>,
     /// The node's Lamport clock, as last set by the driver.
     clock: Arc<AtomicU64>,
     pub(crate) inputs: mpsc::Sender<PeerInput>,
     pub(crate) dial: mpsc::UnboundedSender<DialEvent>,
-    pub(crate) faults: Faults,
-    pub(crate) troubles: Troubles,
-    pub(crate) formation: Formation,
-    pub(crate) strangers: Strangers,
+    pub(crate) faults: FaultInjector,
+    pub(crate) link_errors: LinkErrors,
+    pub(crate) formation: FormationState,
+    pub(crate) strangers: UnknownNodes,
     /// The strangers from before a recovery.
-    pub(crate) left_behind: Strangers,
+    pub(crate) left_behind: UnknownNodes,
     /// The processes that stay out because they are twins, and still run.
-    pub(crate) twins: Strangers,
-    pub(crate) files: Files,
+    pub(crate) twins: UnknownNodes,
+    pub(crate) files: SnapshotDir,
     /// Cancelled if this node has a twin. It then makes no links.
     pub(crate) excluded: CancellationToken,
     /// Held while a member is asked to let this node join.
@@ -313,13 +313,13 @@ pub(crate) struct Shared {
     pub(crate) writers: TaskTracker,
 }
 
-impl Shared {
+impl SharedPeerState {
     pub(crate) fn new(
-        view: watch::Receiver<View>,
-        faults: Faults,
-        files: Files,
+        view: watch::Receiver<ClusterView>,
+        faults: FaultInjector,
+        files: SnapshotDir,
         probes_max: usize,
-        formation: Formation,
+        formation: FormationState,
     ) -> (Self, mpsc::Receiver<PeerInput>, mpsc::UnboundedReceiver<DialEvent>) {
         let (inputs, inputs_receiver) = mpsc::channel(INPUTS_MAX);
         let (dial, dial_receiver) = mpsc::unbounded_channel();
@@ -333,11 +333,11 @@ impl Shared {
             inputs,
             dial,
             faults,
-            troubles: Troubles::default(),
+            link_errors: LinkErrors::default(),
             formation,
-            strangers: Strangers::default(),
-            left_behind: Strangers::default(),
-            twins: Strangers::default(),
+            strangers: UnknownNodes::default(),
+            left_behind: UnknownNodes::default(),
+            twins: UnknownNodes::default(),
             files,
             excluded,
             joining: Arc::default(),
@@ -352,7 +352,7 @@ impl Shared {
     }
 
     /// The last published view, with the current Lamport clock.
-    pub(crate) fn view(&self) -> View {
+    pub(crate) fn view(&self) -> ClusterView {
         let mut view = self.view.borrow().clone();
         view.hello.clock = self.clock.load(Ordering::Relaxed);
         view
@@ -363,16 +363,16 @@ impl Shared {
     }
 
     /// A receiver that is notified when the view changes.
-    pub(crate) fn views(&self) -> watch::Receiver<View> {
+    pub(crate) fn views(&self) -> watch::Receiver<ClusterView> {
         self.view.clone()
     }
 }
 
 /// The driver's view of the links.
 #[derive(Debug)]
-pub(crate) struct Peers {
-    links: BTreeMap<NodeId, Link>,
-    shared: Shared,
+pub(crate) struct PeerLinks {
+    links: BTreeMap<NodeId, PeerLink>,
+    shared: SharedPeerState,
     /// The buffers for the message that is being sent, and for the clock.
     frame: Vec<u8>,
     stamp: Vec<u8>,
@@ -380,19 +380,19 @@ pub(crate) struct Peers {
     busy: Vec<NodeId>,
 }
 
-impl Peers {
-    pub(crate) fn new(shared: Shared) -> Self {
+impl PeerLinks {
+    pub(crate) fn new(shared: SharedPeerState) -> Self {
         let (links, frame, stamp, busy) = Default::default();
         Self { links, shared, frame, stamp, busy }
     }
 
     /// What the tasks around the links share.
-    pub(crate) fn shared(&self) -> &Shared {
+    pub(crate) fn shared(&self) -> &SharedPeerState {
         &self.shared
     }
 
     /// Adds a link to a peer that has none.
-    pub(crate) fn connect(&mut self, hello: &Hello, link: Link) {
+    pub(crate) fn connect(&mut self, hello: &Hello, link: PeerLink) {
         self.dialler(DialEvent::Linked(hello.node, hello.incarnation));
         self.links.insert(hello.node, link);
     }
@@ -430,7 +430,8 @@ impl Peers {
             frame::encode(message, frame);
             let is_streamed = matches!((to.as_slice(), node.raft()), ([peer], Some(raft))
                 if raft.is_streaming_to(*peer));
-            let mut encoded = Encoded { message, frame, stamp, is_streamed, parcel: None };
+            let mut encoded =
+                EncodedPeerMessage { message, frame, stamp, is_streamed, parcel: None };
             let is_beat = message.is_heartbeat();
             for peer in to.as_slice() {
                 match links.get_mut(peer) {
@@ -460,16 +461,16 @@ impl Peers {
     }
 
     /// Whether a process that has dialled as `peer` is a twin of the connected one.
-    pub(crate) fn judge(&mut self, peer: NodeId, caller: Option<ProcessId>) -> Verdict {
+    pub(crate) fn judge(&mut self, peer: NodeId, caller: Option<ProcessId>) -> TwinVerdict {
         // A caller without an id would not understand the proof.
-        self.links.get_mut(&peer).zip(caller).map_or(Verdict::Alone, |(link, caller)| {
-            link.rivals.judge(Instant::now(), caller, &mut link.pulses)
+        self.links.get_mut(&peer).zip(caller).map_or(TwinVerdict::Alone, |(link, caller)| {
+            link.twin_detector.judge(Instant::now(), caller, &mut link.pulses)
         })
     }
 
     /// What was measured of a peer; nothing if it is not connected.
-    pub(crate) fn timing(&self, peer: NodeId) -> Timing {
-        self.links.get(&peer).map(Link::timing).unwrap_or_default()
+    pub(crate) fn timing(&self, peer: NodeId) -> PeerTiming {
+        self.links.get(&peer).map(PeerLink::timing).unwrap_or_default()
     }
 
     /// Whether anything waited for any link when messages were last sent. Only sending adds to
@@ -479,12 +480,12 @@ impl Peers {
     }
 
     /// The size of the messages that wait in a lane of the link to `peer`.
-    pub(crate) fn bytes_for(&self, peer: NodeId, lane: Lane) -> usize {
+    pub(crate) fn bytes_for(&self, peer: NodeId, lane: MessageLane) -> usize {
         self.links.get(&peer).map_or(0, |link| link.bytes_in(lane))
     }
 
     /// The same of the link that has most.
-    pub(crate) fn most_bytes_in(&self, lane: Lane) -> usize {
+    pub(crate) fn most_bytes_in(&self, lane: MessageLane) -> usize {
         self.links.values().map(|link| link.bytes_in(lane)).max().unwrap_or(0)
     }
 

@@ -13,7 +13,7 @@ use sd_notify::NotifyState;
 
 /// Why the daemon can't run. This determines its exit code.
 #[derive(Debug)]
-pub(crate) enum Failure {
+pub(crate) enum DaemonError {
     /// 78: a person must correct flags, environment or files.
     Configuration(anyhow::Error),
     /// 71: the system is not ready yet. Start the daemon again later.
@@ -24,7 +24,7 @@ pub(crate) enum Failure {
     Broken(anyhow::Error),
 }
 
-impl Failure {
+impl DaemonError {
     /// Classifies an error before the node's files were touched. Most errors of the system are
     /// temporary: a network comes up, a port becomes free, a name server answers.
     pub(crate) fn at_start(error: anyhow::Error) -> Self {
@@ -83,12 +83,12 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reports to systemd, if it has started the daemon (`NOTIFY_SOCKET`). Errors are ignored.
 #[derive(Debug, Default)]
-pub(crate) struct Supervisor {
-    told: String,
-    told_at: Option<Instant>,
+pub(crate) struct SystemdNotifier {
+    sent_status: String,
+    sent_at: Option<Instant>,
 }
 
-impl Supervisor {
+impl SystemdNotifier {
     /// READY=1: the socket answers. There may be no quorum; STATUS= tells that.
     pub(crate) fn ready(&self) {
         notify(&[NotifyState::Ready]);
@@ -97,13 +97,13 @@ impl Supervisor {
     /// Reports the state in one line if it has changed. This is called again and again, so a report
     /// that comes too early is sent a little later.
     pub(crate) fn status(&mut self, summary: String) {
-        if self.told_at.is_some_and(|at| at.elapsed() < STATUS_INTERVAL) {
+        if self.sent_at.is_some_and(|at| at.elapsed() < STATUS_INTERVAL) {
             return;
         }
-        if self.told != summary {
+        if self.sent_status != summary {
             notify(&[NotifyState::Status(&summary)]);
-            self.told = summary;
-            self.told_at = Some(Instant::now());
+            self.sent_status = summary;
+            self.sent_at = Some(Instant::now());
         }
     }
 
@@ -128,17 +128,17 @@ mod tests {
     fn only_what_a_person_must_mend_is_called_a_wrong_configuration() {
         let code = |kind: ErrorKind| {
             let error = anyhow!(io::Error::from(kind)).context("listen for peers");
-            Failure::at_start(error).exit_code()
+            DaemonError::at_start(error).exit_code()
         };
         for kind in [ErrorKind::AddrInUse, ErrorKind::AddrNotAvailable, ErrorKind::StorageFull] {
             assert_eq!(code(kind), ExitCode::from(71), "{kind}");
         }
         // The error of a failed `getaddrinfo`.
-        let unknown = Failure::at_start(io::Error::other("failed to lookup address").into());
+        let unknown = DaemonError::at_start(io::Error::other("failed to lookup address").into());
         assert_eq!(unknown.exit_code(), ExitCode::from(71));
         for kind in [ErrorKind::PermissionDenied, ErrorKind::InvalidInput] {
             assert_eq!(code(kind), ExitCode::from(78), "{kind}");
         }
-        assert_eq!(Failure::at_start(anyhow!("in use")).exit_code(), ExitCode::from(78));
+        assert_eq!(DaemonError::at_start(anyhow!("in use")).exit_code(), ExitCode::from(78));
     }
 }

@@ -17,27 +17,27 @@ use common::node::{Identity, Node, ReplayError};
 use common::sizes::{LOG_KEPT_BYTES, SEGMENT_BYTES_MIN};
 use common::storage::Disk;
 
-use crate::args::{Args, Fsync};
+use crate::args::{DaemonArgs, FsyncMode};
 use crate::disk::integrity::twin_mark;
 use crate::disk::keyring::Keyring;
 use crate::disk::{self, DataDir, nocow_conversion};
-use crate::join::seeds::Seeds;
-use crate::process::Failure;
+use crate::join::seeds::JoinSeeds;
+use crate::process::DaemonError;
 
 /// What the data directory holds.
-pub(crate) struct Start {
+pub(crate) struct OpenedDataDir {
     pub(crate) storage: Storage<DataDir>,
     pub(crate) found: Scanned,
     pub(crate) keyring: Keyring,
 }
 
 /// Checks that a node without data can create a cluster, or join one.
-pub(crate) fn check_way_in(args: &Args, seeds: &Seeds) -> Result<(), Failure> {
+pub(crate) fn check_way_in(args: &DaemonArgs, seeds: &JoinSeeds) -> Result<(), DaemonError> {
     if args.bootstrap || seeds.token.is_some() || seeds.secret.is_some() {
         return Ok(());
     }
     let (node, listen) = (&args.node, &args.listen);
-    Err(Failure::Configuration(anyhow!(
+    Err(DaemonError::Configuration(anyhow!(
         "the data directory is empty; create a cluster, or join one with a token from \
          distdbctl member invite:\n  \
          distdbd --node {node} --listen {listen} --bootstrap\n  \
@@ -47,12 +47,15 @@ pub(crate) fn check_way_in(args: &Args, seeds: &Seeds) -> Result<(), Failure> {
 }
 
 /// Opens the data directory, and reads the node's files.
-pub(crate) fn read(args: &Args, path: &Path) -> Result<(Storage<DataDir>, Scanned), Failure> {
-    let sync = args.fsync == Fsync::Always;
+pub(crate) fn read(
+    args: &DaemonArgs,
+    path: &Path,
+) -> Result<(Storage<DataDir>, Scanned), DaemonError> {
+    let sync = args.fsync == FsyncMode::Always;
     let disk = DataDir::open(path.to_owned(), sync, args.moved)?;
     let converted = nocow_conversion::convert(path, sync, args.moved);
     let converted = converted.with_context(|| format!("can't rewrite files in {}", path.display()));
-    converted.map_err(Failure::at_start)?;
+    converted.map_err(DaemonError::at_start)?;
     let segment_bytes = args.segment_size.min((disk.total_bytes() / 32).max(SEGMENT_BYTES_MIN));
     let opened = Storage::scan(disk, &args.node, segment_bytes);
     let (storage, found, warnings) =
@@ -69,8 +72,12 @@ pub(crate) fn read(args: &Args, path: &Path) -> Result<(Storage<DataDir>, Scanne
 }
 
 /// The same, and decides between resuming, founding and joining.
-pub(crate) fn open(args: &Args, path: &Path, seeds: &Seeds) -> Result<Start, Failure> {
-    if args.fsync == Fsync::Never {
+pub(crate) fn open(
+    args: &DaemonArgs,
+    path: &Path,
+    seeds: &JoinSeeds,
+) -> Result<OpenedDataDir, DaemonError> {
+    if args.fsync == FsyncMode::Never {
         tracing::warn!(
             "--fsync never is for tests only: a system crash may lose acknowledged writes and let \
              this node vote twice in a term"
@@ -94,18 +101,18 @@ pub(crate) fn open(args: &Args, path: &Path, seeds: &Seeds) -> Result<Start, Fai
         let (id, mode) = (keyring.first_id(), args.mode.into());
         found.identity = Some(Identity::bootstrap(id, args.node.clone(), cluster, mode));
     }
-    Ok(Start { storage, found, keyring })
+    Ok(OpenedDataDir { storage, found, keyring })
 }
 
 /// The node's core, as it was found on a disk of this size.
 pub(crate) fn core(
-    args: &Args,
+    args: &DaemonArgs,
     found: Scanned,
     storage: &Storage<impl Disk>,
     keyring: &Keyring,
     disk_bytes: u64,
     address: String,
-) -> Result<Node, Failure> {
+) -> Result<Node, DaemonError> {
     let known = found.identity.as_ref().map(|identity| identity.broadcast.node);
     let keeping = args.keeping().on(disk_bytes);
     let log_kept_bytes = usize::try_from(keeping.log_bytes)
@@ -130,11 +137,11 @@ pub(crate) fn core(
         let is_unread = matches!(error, ReplayError::Storage(_));
         let what =
             if is_unread { "can't read the log" } else { "the data directory is inconsistent" };
-        Failure::Broken(anyhow!(error).context(what))
+        DaemonError::Broken(anyhow!(error).context(what))
     })?;
     if let Some(raft) = node.raft().filter(|raft| raft.is_outdated()) {
         let version = raft.version();
-        return Err(Failure::Configuration(anyhow!(
+        return Err(DaemonError::Configuration(anyhow!(
             "the cluster was upgraded to version {version}, and can't be downgraded; install the \
              newer distdbd"
         )));

@@ -82,7 +82,7 @@ impl NodeKey {
             kx_groups: vec![kx_group::X25519],
             ..rustls::crypto::ring::default_provider()
         });
-        let verifier = Arc::new(AnyKey(provider.signature_verification_algorithms));
+        let verifier = Arc::new(AnyKeyVerifier(provider.signature_verification_algorithms));
         let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .dangerous()
@@ -100,30 +100,30 @@ impl NodeKey {
         Ok(Self { public, client: Arc::new(client), server: Arc::new(server) })
     }
 
-    pub(crate) fn dial(&self) -> io::Result<Tls> {
+    pub(crate) fn dial(&self) -> io::Result<TlsSession> {
         self.dial_offering(Vec::new())
     }
 
-    pub(crate) fn dial_as_agent(&self) -> io::Result<Tls> {
+    pub(crate) fn dial_as_agent(&self) -> io::Result<TlsSession> {
         self.dial_offering(vec![AGENT_PROTOCOL.to_vec()])
     }
 
-    fn dial_offering(&self, protocols: Vec<Vec<u8>>) -> io::Result<Tls> {
+    fn dial_offering(&self, protocols: Vec<Vec<u8>>) -> io::Result<TlsSession> {
         let config = Arc::clone(&self.client);
         let unused = ServerName::try_from("distdb").expect("a host name");
-        Tls::of(ClientConnection::new_with_alpn(config, unused, protocols).map(Into::into))
+        TlsSession::of(ClientConnection::new_with_alpn(config, unused, protocols).map(Into::into))
     }
 
-    pub(crate) fn accept(&self) -> io::Result<Tls> {
-        Tls::of(ServerConnection::new(Arc::clone(&self.server)).map(Into::into))
+    pub(crate) fn accept(&self) -> io::Result<TlsSession> {
+        TlsSession::of(ServerConnection::new(Arc::clone(&self.server)).map(Into::into))
     }
 }
 
 /// The state of one connection, which its sender and its reader share.
 #[derive(Debug, Clone)]
-pub(crate) struct Tls(Arc<Mutex<Connection>>);
+pub(crate) struct TlsSession(Arc<Mutex<Connection>>);
 
-impl Tls {
+impl TlsSession {
     fn of(connection: Result<Connection, Error>) -> io::Result<Self> {
         let mut connection = connection.map_err(io::Error::other)?;
         connection.set_buffer_limit(None); // `seal` takes all out at once.
@@ -191,7 +191,7 @@ impl Tls {
 
 /// Accepts any Ed25519 key that has signed the handshake.
 #[derive(Debug)]
-struct AnyKey(WebPkiSupportedAlgorithms);
+struct AnyKeyVerifier(WebPkiSupportedAlgorithms);
 
 /// What the two traits of rustls have in common.
 macro_rules! verifies_signatures {
@@ -225,7 +225,7 @@ macro_rules! verifies_signatures {
     };
 }
 
-impl ServerCertVerifier for AnyKey {
+impl ServerCertVerifier for AnyKeyVerifier {
     verifies_signatures!();
 
     fn verify_server_cert(
@@ -240,7 +240,7 @@ impl ServerCertVerifier for AnyKey {
     }
 }
 
-impl ClientCertVerifier for AnyKey {
+impl ClientCertVerifier for AnyKeyVerifier {
     verifies_signatures!();
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
@@ -266,7 +266,7 @@ pub(crate) mod tests {
     }
 
     /// Both ends after their handshake.
-    pub(crate) fn pair(client: &NodeKey, server: &NodeKey) -> io::Result<(Tls, Tls)> {
+    pub(crate) fn pair(client: &NodeKey, server: &NodeKey) -> io::Result<(TlsSession, TlsSession)> {
         let (client, server) = (client.dial()?, server.accept()?);
         for (from, to) in [(&client, &server), (&server, &client), (&client, &server)] {
             to.open(&from.seal(&[]), &mut BytesMut::new())?;

@@ -27,7 +27,7 @@ use common::sizes::FRAME_BYTES_MAX;
 use tests::cluster::{LocalCluster, eventually};
 
 use kinds::STRANGER;
-use tls::{NodeKey, Tls};
+use tls::{NodeKey, TlsSession};
 
 static KEY: LazyLock<NodeKey> = LazyLock::new(tls::tests::key);
 
@@ -60,7 +60,7 @@ fn tell(address: &str, bytes: &[u8]) -> Vec<u8> {
     talk(TcpStream::connect(address).expect("it listens"), &KEY.dial().expect("a key"), bytes)
 }
 
-fn talk(mut stream: TcpStream, tls: &Tls, mut bytes: &[u8]) -> Vec<u8> {
+fn talk(mut stream: TcpStream, tls: &TlsSession, mut bytes: &[u8]) -> Vec<u8> {
     let (mut answer, mut sealed) = (BytesMut::new(), [0; 4_096]);
     loop {
         // It may hang up amid this, and then what it said before may be lost as well.

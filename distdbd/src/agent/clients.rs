@@ -15,12 +15,12 @@ use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::agent::link_state::{Client, State};
-use crate::args::Args;
+use crate::agent::link_state::{UplinkState, WaitingClient};
+use crate::args::DaemonArgs;
 use crate::control::connection::parse;
-use crate::control::limits::memory_budget::Budget;
+use crate::control::limits::memory_budget::ClientMemoryBudget;
 use crate::control::request_buffer::first_message;
-use crate::control::socket::{Listener, hangup};
+use crate::control::socket::{ControlListener, hangup};
 use crate::control::{ACCEPT_PAUSE, too_many};
 
 /// What a member allows an agent by default. Each local user gets a quarter.
@@ -32,18 +32,23 @@ const FAILOVER_TIME: Duration = Duration::from_secs(1);
 /// Without a link, a longer request is refused unread, and ends its connection.
 const REQUEST_BYTES_MAX: usize = 64 * 1024;
 
-pub(super) struct Clients {
-    budget: Budget,
-    state: watch::Receiver<State>,
+pub(super) struct AgentListener {
+    budget: ClientMemoryBudget,
+    state: watch::Receiver<UplinkState>,
 }
 
-impl Clients {
-    pub(super) fn new(args: &Args, descriptors: usize, state: watch::Receiver<State>) -> Self {
-        let budget = Budget::with_user_limit(descriptors.min(CONNECTIONS_MAX), args.user_limit);
+impl AgentListener {
+    pub(super) fn new(
+        args: &DaemonArgs,
+        descriptors: usize,
+        state: watch::Receiver<UplinkState>,
+    ) -> Self {
+        let budget =
+            ClientMemoryBudget::with_user_limit(descriptors.min(CONNECTIONS_MAX), args.user_limit);
         Self { budget, state }
     }
 
-    pub(super) async fn accept(self, mut listener: Listener) {
+    pub(super) async fn accept(self, mut listener: ControlListener) {
         loop {
             match listener.accept().await {
                 Ok(socket) => drop(self.admit(socket)), // If this fails, the client is gone.
@@ -61,17 +66,18 @@ impl Clients {
             let name = self.state.borrow().name.clone();
             return socket.into_std()?.write_all(&too_many(&self.budget, name));
         };
-        let client = Client { socket, uid, unsent: Default::default(), permit };
+        let client = WaitingClient { socket, uid, unsent: Default::default(), permit };
         tokio::spawn(serve(client, self.state.clone()));
         Ok(())
     }
 }
 
-async fn serve(mut client: Client, states: watch::Receiver<State>) -> io::Result<()> {
+async fn serve(mut client: WaitingClient, states: watch::Receiver<UplinkState>) -> io::Result<()> {
     let mut changes = states.clone();
     loop {
         let linked = async {
-            let is_open = |it: &State| it.link.as_ref().is_some_and(|(_, it)| !it.is_closed());
+            let is_open =
+                |it: &UplinkState| it.link.as_ref().is_some_and(|(_, it)| !it.is_closed());
             changes.wait_for(is_open).await.ok()?.link.clone()
         };
         let own = tokio::select! {
@@ -95,7 +101,7 @@ async fn serve(mut client: Client, states: watch::Receiver<State>) -> io::Result
 }
 
 /// The agent's own answer to a request.
-struct Answer {
+struct OfflineReply {
     id: Option<Id>,
     outcome: Result<Reply, Failure>,
     /// That of the request; `None` if the connection can't go on.
@@ -103,8 +109,11 @@ struct Answer {
 }
 
 /// Answers the next request, unless this is cancelled because there is a link.
-async fn answer(client: &mut Client, state: &watch::Receiver<State>) -> io::Result<Answer> {
-    let last = |failure| Ok(Answer { id: None, outcome: Err(failure), length: None });
+async fn answer(
+    client: &mut WaitingClient,
+    state: &watch::Receiver<UplinkState>,
+) -> io::Result<OfflineReply> {
+    let last = |failure| Ok(OfflineReply { id: None, outcome: Err(failure), length: None });
     let (call, length) = loop {
         match first_message(&client.unsent, 0) {
             Ok(Some(message)) => break (parse(message), Some(message.len() + 1)),
@@ -123,20 +132,20 @@ async fn answer(client: &mut Client, state: &watch::Receiver<State>) -> io::Resu
         Ok(call) => call,
         Err(error) => {
             let length = length.filter(|_| !error.close);
-            return Ok(Answer { id: error.id, outcome: Err(error.failure), length });
+            return Ok(OfflineReply { id: error.id, outcome: Err(error.failure), length });
         }
     };
-    let (patience, mut changes) = (patience(&call, &state.borrow()), state.clone());
+    let (link_timeout, mut changes) = (link_timeout(&call, &state.borrow()), state.clone());
     tokio::select! {
-        () = sleep(patience) => {}
+        () = sleep(link_timeout) => {}
         _ = changes.wait_for(|it| it.denial().is_some()) => {}
         () = hangup(&client.socket) => return Err(io::ErrorKind::BrokenPipe.into()),
     }
-    Ok(Answer { outcome: state.borrow().answer(&call.request), id: call.id, length })
+    Ok(OfflineReply { outcome: state.borrow().answer(&call.request), id: call.id, length })
 }
 
 /// How long a request waits for a link.
-fn patience(call: &Call, state: &State) -> Duration {
+fn link_timeout(call: &Call, state: &UplinkState) -> Duration {
     let timeout = call.timeout.unwrap_or(Duration::MAX);
     if matches!(&call.request, Request::Wait(it) if *it != Condition::Stopping) {
         return timeout;

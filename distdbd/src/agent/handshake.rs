@@ -15,11 +15,11 @@ use common::kv::agents::Secret;
 use common::peer::frame::Kind;
 use serde::{Deserialize, Serialize};
 
-use crate::agent::stream::Side;
-use crate::agent::tunnel::Tunnel;
+use crate::agent::stream::TunnelEnd;
+use crate::agent::tunnel::AgentTunnel;
 use crate::join::proof;
 use crate::peers::address;
-use crate::peers::handshake::{Channel, HandshakeError};
+use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::tls::NodeKey;
 
 /// How long a member may take to decide: it may have to wait for the log.
@@ -27,17 +27,17 @@ pub(super) const DECISION_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// The agent's first frame.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Application {
+pub(crate) struct AgentHello {
     pub(super) name: NodeName,
     /// Its cluster, and the log entry that enrolled it.
     pub(super) enrolled: Option<(ClusterId, u64)>,
-    pub(super) claim: Option<Claim>,
+    pub(super) claim: Option<AgentTokenClaim>,
     pub(super) absence_ms: u64,
 }
 
 /// What it shows of a token that it has not used yet.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Claim {
+pub(super) struct AgentTokenClaim {
     pub(super) cluster: ClusterId,
     pub(super) invitation: InvitationId,
     pub(super) index: u64,
@@ -46,14 +46,14 @@ pub(super) struct Claim {
 
 /// The member's answer.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Decision {
-    pub(super) outcome: Result<Welcome, Refusal>,
+pub(super) struct AgentAdmission {
+    pub(super) outcome: Result<AgentWelcome, Refusal>,
     /// For each of the agent's secrets, and for its token.
     pub(super) proofs: Vec<[u8; 32]>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Welcome {
+pub(crate) struct AgentWelcome {
     pub(crate) member: NodeName,
     pub(crate) is_fresh: bool,
     pub(crate) role: NodeName,
@@ -65,7 +65,7 @@ pub(crate) struct Welcome {
 
 /// What an enrolled agent knows, and stores.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Enrolled {
+pub(crate) struct StoredEnrolment {
     pub(crate) name: NodeName,
     pub(crate) cluster: ClusterId,
     pub(crate) index: u64,
@@ -77,33 +77,36 @@ pub(crate) struct Enrolled {
 
 /// An agent, as it presents itself.
 #[derive(Clone)]
-pub(crate) struct Applicant {
+pub(crate) struct AgentIdentity {
     pub(crate) name: NodeName,
     pub(crate) key: NodeKey,
     pub(crate) token: Option<Token>,
-    pub(crate) enrolled: Option<Enrolled>,
+    pub(crate) enrolled: Option<StoredEnrolment>,
     pub(crate) absence_ms: u64,
 }
 
-impl Applicant {
+impl AgentIdentity {
     /// Asks for a link at an address.
-    pub(crate) async fn apply(&self, address: &str) -> Result<(Tunnel, Welcome), Refusal> {
+    pub(crate) async fn apply(
+        &self,
+        address: &str,
+    ) -> Result<(AgentTunnel, AgentWelcome), Refusal> {
         self.exchange(address).await.map_err(Refusal::for_now)?
     }
 
     async fn exchange(
         &self,
         address: &str,
-    ) -> Result<Result<(Tunnel, Welcome), Refusal>, HandshakeError> {
+    ) -> Result<Result<(AgentTunnel, AgentWelcome), Refusal>, HandshakeError> {
         let mut channel =
-            Channel::open(address::connect(address).await?, self.key.dial_as_agent()?).await?;
+            TlsChannel::open(address::connect(address).await?, self.key.dial_as_agent()?).await?;
         let (binding, enrolled) = (channel.tls.binding(self.key.public)?, self.enrolled.as_ref());
         let used = enrolled.and_then(|it| it.invitation);
         let token = self.token.as_ref().filter(|token| used != Some(token.invitation));
-        let application = Application {
+        let application = AgentHello {
             name: self.name.clone(),
             enrolled: enrolled.map(|it| (it.cluster, it.index)),
-            claim: token.map(|&Token { secret, cluster, invitation, index, .. }| Claim {
+            claim: token.map(|&Token { secret, cluster, invitation, index, .. }| AgentTokenClaim {
                 cluster,
                 invitation,
                 index,
@@ -112,14 +115,14 @@ impl Applicant {
             absence_ms: self.absence_ms,
         };
         channel.say(Kind::Agent, &application).await?;
-        let Decision { outcome, proofs } =
+        let AgentAdmission { outcome, proofs } =
             channel.hear_within(DECISION_TIME_MAX * 2, |it| it.json_of(Kind::Agent)).await?;
         let proves = |secret| proofs.iter().any(|it| proof::is_of_member(secret, it, &binding));
         let has_key = |member: &Member| member.keys.contains(channel.peer);
         let is_member = token.is_some_and(|it| proves(&it.secret))
             || enrolled.is_some_and(|it| it.members.iter().any(has_key) || proves(&it.secret.0));
         Ok(match outcome {
-            Ok(welcome) if is_member => Ok((Tunnel::new(channel, Side::Agent), welcome)),
+            Ok(welcome) if is_member => Ok((AgentTunnel::new(channel, TunnelEnd::Agent), welcome)),
             Ok(_) => Err(Refusal::for_now("it can't prove that it is a member")),
             // A stranger must not end the work of an enrolled agent.
             Err(Refusal { reason, is_final }) => Err(Refusal {

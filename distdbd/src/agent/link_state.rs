@@ -15,47 +15,57 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::agent::handshake::{Applicant, Welcome};
-use crate::agent::member_search::Refusals;
-use crate::control::limits::memory_budget::Slot;
+use crate::agent::handshake::{AgentIdentity, AgentWelcome};
+use crate::agent::member_search::RefusalsByAddress;
+use crate::control::limits::memory_budget::ConnectionPermit;
 
 /// The most addresses that a one-line report names.
 const NAMED_MAX: usize = 5;
 
 /// A connection on its way to the link.
 #[derive(Debug)]
-pub(super) struct Client {
+pub(super) struct WaitingClient {
     pub(super) socket: UnixStream,
     pub(super) uid: u32,
     /// What was read, but not answered.
     pub(super) unsent: BytesMut,
-    pub(super) permit: Slot,
+    pub(super) permit: ConnectionPermit,
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct State {
+pub(super) struct UplinkState {
     pub(super) name: NodeName,
     cluster: Option<ClusterId>,
     /// The member, and the way to it.
-    pub(super) link: Option<(NodeName, mpsc::Sender<Client>)>,
+    pub(super) link: Option<(NodeName, mpsc::Sender<WaitingClient>)>,
     /// When the last link ended.
     pub(super) since: Instant,
     /// The result of the last search since then.
-    refusals: Refusals,
+    refusals: RefusalsByAddress,
 }
 
-impl State {
-    pub(super) fn new(Applicant { name, enrolled, .. }: &Applicant) -> Self {
+impl UplinkState {
+    pub(super) fn new(AgentIdentity { name, enrolled, .. }: &AgentIdentity) -> Self {
         let (name, cluster) = (name.clone(), enrolled.as_ref().map(|it| it.cluster));
-        Self { name, cluster, link: None, since: Instant::now(), refusals: Refusals::new() }
+        Self {
+            name,
+            cluster,
+            link: None,
+            since: Instant::now(),
+            refusals: RefusalsByAddress::new(),
+        }
     }
 
-    pub(super) fn on_linked(&mut self, welcome: &Welcome, clients: mpsc::Sender<Client>) {
-        (self.cluster, self.refusals) = (Some(welcome.cluster), Refusals::new());
+    pub(super) fn on_linked(
+        &mut self,
+        welcome: &AgentWelcome,
+        clients: mpsc::Sender<WaitingClient>,
+    ) {
+        (self.cluster, self.refusals) = (Some(welcome.cluster), RefusalsByAddress::new());
         self.link = Some((welcome.member.clone(), clients));
     }
 
-    pub(super) fn on_unlinked(&mut self, refusals: Refusals) {
+    pub(super) fn on_unlinked(&mut self, refusals: RefusalsByAddress) {
         if self.link.take().is_some() {
             self.since = Instant::now();
         }

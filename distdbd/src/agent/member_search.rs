@@ -6,26 +6,29 @@ use std::time::Duration;
 use common::cluster::joining::Refusal;
 use tokio::task::JoinSet;
 
-use crate::agent::handshake::{Applicant, Welcome};
-use crate::agent::tunnel::Tunnel;
+use crate::agent::handshake::{AgentIdentity, AgentWelcome};
+use crate::agent::tunnel::AgentTunnel;
 
 /// The head start of each address over the next, so that a silent one delays little.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-pub(super) struct Link {
-    pub(super) tunnel: Tunnel,
-    pub(super) welcome: Welcome,
+pub(super) struct MemberLink {
+    pub(super) tunnel: AgentTunnel,
+    pub(super) welcome: AgentWelcome,
     pub(super) address: String,
 }
 
 /// Why each address gave no link.
-pub(super) type Refusals = BTreeMap<String, Refusal>;
+pub(super) type RefusalsByAddress = BTreeMap<String, Refusal>;
 
 /// Returns the first link to a fresh member. Without one, returns any link once all addresses have
 /// had their head start: stale reads and the other modes need no leader.
-pub(super) async fn search(applicant: Applicant, addresses: Vec<String>) -> Result<Link, Refusals> {
+pub(super) async fn search(
+    applicant: AgentIdentity,
+    addresses: Vec<String>,
+) -> Result<MemberLink, RefusalsByAddress> {
     let (mut addresses, mut attempts) = (addresses.into_iter(), JoinSet::new());
-    let (mut refusals, mut stale) = (Refusals::new(), None);
+    let (mut refusals, mut stale) = (RefusalsByAddress::new(), None);
     loop {
         if let Some(address) = addresses.next() {
             let applicant = applicant.clone();
@@ -38,9 +41,11 @@ pub(super) async fn search(applicant: Applicant, addresses: Vec<String>) -> Resu
         };
         match ended {
             (Ok((tunnel, welcome)), address) if welcome.is_fresh => {
-                return Ok(Link { tunnel, welcome, address });
+                return Ok(MemberLink { tunnel, welcome, address });
             }
-            (Ok((tunnel, welcome)), address) => stale = Some(Link { tunnel, welcome, address }),
+            (Ok((tunnel, welcome)), address) => {
+                stale = Some(MemberLink { tunnel, welcome, address })
+            }
             (Err(refusal), address) if refusal.is_final => return Err([(address, refusal)].into()),
             (Err(refusal), address) => drop(refusals.insert(address, refusal)),
         }

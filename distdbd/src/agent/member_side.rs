@@ -26,13 +26,15 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::agent::handshake::{Application, Claim, DECISION_TIME_MAX, Decision, Welcome};
-use crate::agent::stream::Side;
-use crate::agent::tunnel::{BEAT_INTERVAL, Notice, Tunnel};
-use crate::control::agent_clients::{Agent, Relayed};
+use crate::agent::handshake::{
+    AgentAdmission, AgentHello, AgentTokenClaim, AgentWelcome, DECISION_TIME_MAX,
+};
+use crate::agent::stream::TunnelEnd;
+use crate::agent::tunnel::{AgentTunnel, BEAT_INTERVAL, TunnelControl};
+use crate::control::agent_clients::{AgentClientAcceptor, ConnectedAgent};
 use crate::join::proof;
-use crate::peers::handshake::{Channel, HandshakeError};
-use crate::peers::{PeerInput, Shared, member_of};
+use crate::peers::handshake::{HandshakeError, TlsChannel};
+use crate::peers::{PeerInput, SharedPeerState, member_of};
 
 /// The first pause of a handshake that waits for the log. It grows, because hundreds may wait.
 const LOOK_PAUSE: Duration = Duration::from_millis(10);
@@ -42,7 +44,7 @@ const LAST_ANSWERS_TIME: Duration = Duration::from_millis(100);
 
 /// The part of the node's state that the links to agents need.
 #[derive(Debug, Default)]
-pub(crate) struct Registry {
+pub(crate) struct AgentRegistry {
     agents: Arc<Agents>,
     now: Stamp,
     applied_index: u64,
@@ -51,7 +53,7 @@ pub(crate) struct Registry {
     is_leaving: bool,
 }
 
-impl Registry {
+impl AgentRegistry {
     /// Whether the node's agents have changed since the last update.
     pub(crate) fn is_behind(&self, node: &Node) -> bool {
         node.agents().is_some_and(|(agents, _)| !Arc::ptr_eq(agents, &self.agents))
@@ -67,28 +69,31 @@ impl Registry {
             self.members = members().cloned().collect();
         }
         let is_fresh = !is_leaving && node.is_fresh(now);
-        let is_news = has_other_members
+        let has_changed = has_other_members
             || is_fresh != self.is_fresh
             || agents.revocations() != self.agents.revocations();
         (self.agents, self.now) = (Arc::clone(agents), stamp);
         (self.is_fresh, self.is_leaving) = (is_fresh, is_leaving);
         self.applied_index = node.raft().map_or(0, Raft::applied_index);
-        is_news
+        has_changed
     }
 }
 
 /// Serves agents.
 #[derive(Debug, Clone)]
-pub(crate) struct Host {
-    registry: watch::Receiver<Registry>,
-    clients: Relayed,
-    pub(crate) shared: Shared,
+pub(crate) struct AgentServer {
+    registry: watch::Receiver<AgentRegistry>,
+    clients: AgentClientAcceptor,
+    pub(crate) shared: SharedPeerState,
 }
 
-impl Host {
+impl AgentServer {
     /// Also returns the registry, which the driver keeps up to date.
-    pub(crate) fn new(clients: Relayed, shared: Shared) -> (Self, watch::Sender<Registry>) {
-        let (sender, registry) = watch::channel(Registry::default());
+    pub(crate) fn new(
+        clients: AgentClientAcceptor,
+        shared: SharedPeerState,
+    ) -> (Self, watch::Sender<AgentRegistry>) {
+        let (sender, registry) = watch::channel(AgentRegistry::default());
         (Self { registry, clients, shared }, sender)
     }
 
@@ -100,8 +105,8 @@ impl Host {
     /// Answers an agent, and starts its link if it is enrolled.
     pub(crate) async fn receive(
         self,
-        mut channel: Channel,
-        Application { name, enrolled, claim, absence_ms }: Application,
+        mut channel: TlsChannel,
+        AgentHello { name, enrolled, claim, absence_ms }: AgentHello,
     ) -> Result<(), HandshakeError> {
         let ours = self.shared.view.borrow().hello.cluster;
         let Some(cluster) = ours else { return channel.refuse(HelloError::NoCluster).await };
@@ -109,18 +114,19 @@ impl Host {
         let enrolled = enrolled.filter(|(its, _)| *its == cluster).map(|(_, index)| index);
         let (key, binding) = (channel.peer, channel.tls.binding(channel.peer)?);
         let secret = Secret(rand::random());
-        let visit = EnrolRequest { name: name.clone(), key, invitation: None, secret, absence_ms };
-        let admitted = self.admit(&visit, enrolled, claim.as_ref(), &binding).await;
+        let request =
+            EnrolRequest { name: name.clone(), key, invitation: None, secret, absence_ms };
+        let admitted = self.admit(&request, enrolled, claim.as_ref(), &binding).await;
         let admitted = admitted.and_then(|it| {
             let (role, gone) = (it.role.clone(), CancellationToken::new());
-            let agent = Arc::new(Agent { name: name.clone(), role, key, gone });
+            let agent = Arc::new(ConnectedAgent { name: name.clone(), role, key, gone });
             let permit = self.clients.permit(&agent);
             Ok((it, agent, permit.ok_or_else(|| Refusal::for_now("it has too many clients"))?))
         });
         let secrets = admitted.iter().flat_map(|(it, ..)| it.secrets);
         let proofs = secrets.map(|secret| proof::of_holder(&secret.0, &binding));
         let proofs = proofs.chain(claim.and_then(|it| self.prove(&it, &binding))).collect();
-        let outcome = admitted.as_ref().map_err(Refusal::clone).map(|(it, ..)| Welcome {
+        let outcome = admitted.as_ref().map_err(Refusal::clone).map(|(it, ..)| AgentWelcome {
             member: self.clients.node.clone(),
             is_fresh: self.registry.borrow().is_fresh,
             role: it.role.clone(),
@@ -128,7 +134,7 @@ impl Host {
             index: it.index,
             secret: it.secrets[0],
         });
-        channel.say(Kind::Agent, &Decision { outcome, proofs }).await?;
+        channel.say(Kind::Agent, &AgentAdmission { outcome, proofs }).await?;
         let (enrolment, agent, permit) =
             admitted.map_err(|it| HandshakeError::Denied(format!("{name}: {}", it.reason)))?;
         if enrolled != Some(enrolment.index) {
@@ -136,15 +142,15 @@ impl Host {
         }
         self.clients.writers.clone().spawn(async move {
             let _held = (permit, agent.gone.clone().drop_guard());
-            let tunnel = Tunnel::new(channel, Side::Member);
-            let error = self.serve(tunnel, &agent, visit, enrolment.index).await;
+            let tunnel = AgentTunnel::new(channel, TunnelEnd::Member);
+            let error = self.serve(tunnel, &agent, request, enrolment.index).await;
             tracing::debug!(%name, %error, "the link to an agent has ended");
         });
         Ok(())
     }
 
     /// This member's proof of an invitation, if the agent's is right.
-    fn prove(&self, claim: &Claim, binding: &[u8; 32]) -> Option<[u8; 32]> {
+    fn prove(&self, claim: &AgentTokenClaim, binding: &[u8; 32]) -> Option<[u8; 32]> {
         let verifier = self.registry.borrow().agents.invitations().get(claim.invitation)?.verifier;
         proof::of_member(&verifier, &claim.proof, binding)
     }
@@ -153,9 +159,9 @@ impl Host {
     /// agent names, so a stale member never says that an agent is revoked.
     async fn admit(
         &self,
-        visit: &EnrolRequest,
+        request: &EnrolRequest,
         enrolled: Option<u64>,
-        claim: Option<&Claim>,
+        claim: Option<&AgentTokenClaim>,
         binding: &[u8; 32],
     ) -> Result<Enrolment, Refusal> {
         let needed = enrolled.max(claim.map(|it| it.index));
@@ -163,20 +169,20 @@ impl Host {
         let (begun, mut is_proposed) = (Instant::now(), false);
         while begun.elapsed() < DECISION_TIME_MAX {
             let invitation = claim.and_then(|it| self.prove(it, binding).map(|_| it.invitation));
-            let visit = EnrolRequest { invitation, ..visit.clone() };
+            let request = EnrolRequest { invitation, ..request.clone() };
             {
                 let registry = self.registry.borrow();
                 if registry.is_leaving {
                     return Err(Refusal::for_now("it is stopping, or has left its cluster"));
                 }
-                let known = registry.agents.get(&visit.name, visit.key, registry.now);
+                let known = registry.agents.get(&request.name, request.key, registry.now);
                 if let Some(known) = known.filter(|it| Some(it.index) >= enrolled) {
                     return Ok(known.clone());
                 }
                 if registry.applied_index >= needed {
-                    let checked = self.check_new(&registry, &visit, claim);
+                    let checked = self.check_new(&registry, &request, claim);
                     checked.map_err(|reason| Refusal { reason, is_final: registry.is_fresh })?;
-                    is_proposed = is_proposed || registry.is_fresh && self.propose(visit);
+                    is_proposed = is_proposed || registry.is_fresh && self.propose(request);
                 }
             }
             sleep(LOOK_PAUSE.max(begun.elapsed() / 8)).await;
@@ -186,37 +192,37 @@ impl Host {
 
     fn check_new(
         &self,
-        registry: &Registry,
-        visit: &EnrolRequest,
-        claim: Option<&Claim>,
+        registry: &AgentRegistry,
+        request: &EnrolRequest,
+        claim: Option<&AgentTokenClaim>,
     ) -> Result<(), String> {
-        if let Some(claim) = claim.filter(|_| visit.invitation.is_none()) {
+        if let Some(claim) = claim.filter(|_| request.invitation.is_none()) {
             return Err(match self.shared.view.borrow().invitations.get(claim.invitation) {
                 Some(_) => FOR_MEMBER.to_owned(),
                 None => Rejection::from(Denial::Unknown).to_string(),
             });
         }
-        registry.agents.check(visit, registry.now).map_err(|it| it.to_string())?;
-        if registry.members.iter().any(|member| member.name == visit.name) {
-            return Err(format!("a member is named {}; choose another --node", visit.name));
+        registry.agents.check(request, registry.now).map_err(|it| it.to_string())?;
+        if registry.members.iter().any(|member| member.name == request.name) {
+            return Err(format!("a member is named {}; choose another --node", request.name));
         }
         Ok(())
     }
 
     /// Returns whether the driver had space for it.
-    fn propose(&self, visit: EnrolRequest) -> bool {
-        self.shared.inputs.try_send(PeerInput::Enrol(Box::new(visit))).is_ok()
+    fn propose(&self, request: EnrolRequest) -> bool {
+        self.shared.inputs.try_send(PeerInput::Enrol(Box::new(request))).is_ok()
     }
 
     /// Runs a link while the enrolment of the entry at `index` lasts. Returns why it has ended.
     async fn serve(
         mut self,
-        mut tunnel: Tunnel,
-        agent: &Arc<Agent>,
-        visit: EnrolRequest,
+        mut tunnel: AgentTunnel,
+        agent: &Arc<ConnectedAgent>,
+        request: EnrolRequest,
         index: u64,
     ) -> io::Error {
-        let (mut beats, mut told, mut received) = (interval(BEAT_INTERVAL), None, None);
+        let (mut beats, mut last_sent, mut received) = (interval(BEAT_INTERVAL), None, None);
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
@@ -235,19 +241,20 @@ impl Host {
                     Err(error) => return error,
                 },
             }
-            let Registry { ref agents, now, ref members, is_fresh, .. } = *self.registry.borrow();
+            let AgentRegistry { ref agents, now, ref members, is_fresh, .. } =
+                *self.registry.borrow();
             let enrolment = agents.get(&agent.name, agent.key, now);
             let Some(enrolment) = enrolment.filter(|it| it.index == index) else {
                 return io::Error::other("it is no longer enrolled");
             };
-            tunnel.tell(Notice::Beat { is_fresh });
+            tunnel.send_control(TunnelControl::Beat { is_fresh });
             let roster = (Arc::clone(members), enrolment.secrets[0]);
-            if is_fresh && told.replace(roster.clone()).as_ref() != Some(&roster) {
-                tunnel.tell(Notice::Roster(roster.0, roster.1));
+            if is_fresh && last_sent.replace(roster.clone()).as_ref() != Some(&roster) {
+                tunnel.send_control(TunnelControl::Roster(roster.0, roster.1));
             }
             // An agent that has not got its new secret must not lose the previous one.
-            if received == Some(roster.1) && enrolment.is_due(now, visit.absence_ms) {
-                self.propose(EnrolRequest { secret: Secret(rand::random()), ..visit.clone() });
+            if received == Some(roster.1) && enrolment.is_due(now, request.absence_ms) {
+                self.propose(EnrolRequest { secret: Secret(rand::random()), ..request.clone() });
             }
         }
     }
@@ -261,18 +268,18 @@ const FOR_MEMBER: &str =
 
 /// Returns when the agent confirms a secret.
 async fn serve_clients(
-    tunnel: &mut Tunnel,
-    clients: &Relayed,
-    agent: &Arc<Agent>,
+    tunnel: &mut AgentTunnel,
+    clients: &AgentClientAcceptor,
+    agent: &Arc<ConnectedAgent>,
 ) -> io::Result<Secret> {
     loop {
         match tunnel.next().await? {
-            Notice::Open { stream, uid } => match clients.open(agent, uid) {
+            TunnelControl::Open { stream, uid } => match clients.open(agent, uid) {
                 Ok((socket, permit)) => tunnel.attach(stream, socket, BytesMut::new(), permit),
                 Err(line) => tunnel.refuse(stream, line),
             },
-            Notice::Received(secret) => return Ok(secret),
-            Notice::Beat { .. } | Notice::Roster(..) => {
+            TunnelControl::Received(secret) => return Ok(secret),
+            TunnelControl::Beat { .. } | TunnelControl::Roster(..) => {
                 return Err(io::Error::other("it sent a member's message"));
             }
         }

@@ -29,7 +29,7 @@ const LINGER: Duration = Duration::from_secs(1);
 
 /// A message about a stream.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Piece {
+pub(super) enum StreamMessage {
     Data(Bytes),
     /// So many bytes have left the window.
     Credit(usize),
@@ -41,14 +41,14 @@ pub(super) enum Piece {
 
 /// The end of a tunnel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Side {
+pub(super) enum TunnelEnd {
     Agent,
     Member,
 }
 
-pub(super) struct Stream {
+pub(super) struct TunnelStream {
     id: u64,
-    link: mpsc::Sender<(u64, Piece)>,
+    link: mpsc::Sender<(u64, StreamMessage)>,
     /// What has arrived for the socket, and whether that is all.
     inbox: Mutex<(Vec<u8>, bool)>,
     arrived: Notify,
@@ -56,24 +56,26 @@ pub(super) struct Stream {
     closed: CancellationToken,
 }
 
-impl Stream {
-    pub(super) fn new(id: u64, link: mpsc::Sender<(u64, Piece)>) -> Self {
+impl TunnelStream {
+    pub(super) fn new(id: u64, link: mpsc::Sender<(u64, StreamMessage)>) -> Self {
         let (inbox, arrived, closed) = Default::default();
         Self { id, link, inbox, arrived, window: Semaphore::new(WINDOW_BYTES), closed }
     }
 
     /// Takes a piece from the other side. Fails if that ignores the window.
-    pub(super) fn receive(&self, piece: Piece) -> io::Result<()> {
+    pub(super) fn receive(&self, piece: StreamMessage) -> io::Result<()> {
         let (bytes, is_finished) = &mut *self.inbox();
         let sent = WINDOW_BYTES.saturating_sub(self.window.available_permits());
         match piece {
-            Piece::Data(data) if bytes.len() + data.len() <= WINDOW_BYTES => bytes.extend(&*data),
-            Piece::Credit(count) if count <= sent => self.window.add_permits(count),
-            Piece::Data(_) | Piece::Credit(_) => {
+            StreamMessage::Data(data) if bytes.len() + data.len() <= WINDOW_BYTES => {
+                bytes.extend(&*data)
+            }
+            StreamMessage::Credit(count) if count <= sent => self.window.add_permits(count),
+            StreamMessage::Data(_) | StreamMessage::Credit(_) => {
                 return Err(io::Error::other("it exceeded the window of a stream"));
             }
-            Piece::Finish => *is_finished = true,
-            Piece::Close => {
+            StreamMessage::Finish => *is_finished = true,
+            StreamMessage::Close => {
                 *is_finished = true;
                 self.closed.cancel();
             }
@@ -83,7 +85,7 @@ impl Stream {
     }
 
     /// Copies in both directions until either side has closed its socket.
-    pub(super) async fn pump(&self, mut socket: UnixStream, first: BytesMut, side: Side) {
+    pub(super) async fn pump(&self, mut socket: UnixStream, first: BytesMut, side: TunnelEnd) {
         let (reader, writer) = socket.split();
         // A client may read its last answers as slowly as it likes.
         let abandoned = async {
@@ -93,13 +95,13 @@ impl Stream {
         tokio::select! {
             () = self.send_all(reader, first, side) => {}
             () = self.write_all(writer) => {}
-            () = abandoned, if side == Side::Member => {}
+            () = abandoned, if side == TunnelEnd::Member => {}
         }
         drop(socket);
-        self.send(Piece::Close).await;
+        self.send(StreamMessage::Close).await;
     }
 
-    async fn send_all(&self, mut reader: ReadHalf<'_>, mut buffer: BytesMut, side: Side) {
+    async fn send_all(&self, mut reader: ReadHalf<'_>, mut buffer: BytesMut, side: TunnelEnd) {
         let mut size = IDLE_BYTES;
         loop {
             if buffer.is_empty() {
@@ -116,11 +118,11 @@ impl Stream {
             tokio::select! {
                 biased;
                 Ok(permits) = self.window.acquire_many(count) => permits.forget(),
-                () = abandoned, if side == Side::Agent => return,
+                () = abandoned, if side == TunnelEnd::Agent => return,
             }
-            self.send(Piece::Data(chunk.freeze())).await;
+            self.send(StreamMessage::Data(chunk.freeze())).await;
         }
-        self.send(Piece::Finish).await;
+        self.send(StreamMessage::Finish).await;
         hangup(reader.as_ref()).await;
     }
 
@@ -136,7 +138,7 @@ impl Stream {
             owed += bytes.len();
             drop(bytes);
             if owed >= WINDOW_BYTES / 4 {
-                self.send(Piece::Credit(std::mem::take(&mut owed))).await;
+                self.send(StreamMessage::Credit(std::mem::take(&mut owed))).await;
             }
             self.arrived.notified().await;
         }
@@ -144,7 +146,7 @@ impl Stream {
         self.closed.cancelled().await;
     }
 
-    async fn send(&self, piece: Piece) {
+    async fn send(&self, piece: StreamMessage) {
         // A tunnel that ends ends its pumps, too.
         let _ = self.link.send((self.id, piece)).await;
     }
@@ -160,9 +162,9 @@ mod tests {
 
     #[test]
     fn the_other_side_can_neither_overfill_the_window_nor_widen_it() {
-        let stream = Stream::new(1, mpsc::channel(1).0);
-        assert!(stream.receive(Piece::Data(vec![0; WINDOW_BYTES].into())).is_ok());
-        assert!(stream.receive(Piece::Data(vec![0].into())).is_err());
-        assert!(stream.receive(Piece::Credit(usize::MAX)).is_err());
+        let stream = TunnelStream::new(1, mpsc::channel(1).0);
+        assert!(stream.receive(StreamMessage::Data(vec![0; WINDOW_BYTES].into())).is_ok());
+        assert!(stream.receive(StreamMessage::Data(vec![0].into())).is_err());
+        assert!(stream.receive(StreamMessage::Credit(usize::MAX)).is_err());
     }
 }

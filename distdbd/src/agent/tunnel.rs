@@ -18,9 +18,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::agent::stream::{CHUNK_BYTES, Piece, Side, Stream};
-use crate::control::limits::memory_budget::Slot;
-use crate::peers::handshake::Channel;
+use crate::agent::stream::{CHUNK_BYTES, StreamMessage, TunnelEnd, TunnelStream};
+use crate::control::limits::memory_budget::ConnectionPermit;
+use crate::peers::handshake::TlsChannel;
 
 /// How often a member tells its agents how it is.
 pub(crate) const BEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,14 +38,14 @@ const UNSENT_BYTES_MAX: usize = 1024 * 1024;
 const UNACKNOWLEDGED_TIME_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Serialize, Deserialize)]
-pub(super) enum Message {
-    Stream(u64, Piece),
-    Notice(Notice),
+pub(super) enum TunnelMessage {
+    Stream(u64, StreamMessage),
+    Notice(TunnelControl),
 }
 
 /// A message for the owner of a tunnel.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Notice {
+pub(crate) enum TunnelControl {
     /// From the agent: a client has connected.
     Open { stream: u64, uid: u32 },
     /// From the member: whether it is ready, and hears from a leader.
@@ -57,21 +57,21 @@ pub(crate) enum Notice {
 }
 
 /// One end of a link. Dropping it closes the connections of all its clients.
-pub(crate) struct Tunnel {
-    channel: Channel,
-    side: Side,
+pub(crate) struct AgentTunnel {
+    channel: TlsChannel,
+    side: TunnelEnd,
     received: Vec<u8>,
     unsent: BytesMut,
-    streams: BTreeMap<u64, Arc<Stream>>,
+    streams: BTreeMap<u64, Arc<TunnelStream>>,
     /// Each returns the id of its stream.
     pumps: JoinSet<u64>,
-    sender: mpsc::Sender<(u64, Piece)>,
-    pieces: mpsc::Receiver<(u64, Piece)>,
+    sender: mpsc::Sender<(u64, StreamMessage)>,
+    pieces: mpsc::Receiver<(u64, StreamMessage)>,
     heard_at: Instant,
 }
 
-impl Tunnel {
-    pub(super) fn new(channel: Channel, side: Side) -> Self {
+impl AgentTunnel {
+    pub(super) fn new(channel: TlsChannel, side: TunnelEnd) -> Self {
         // Without this option, the kernel only takes longer.
         let _ = SockRef::from(&channel.stream).set_tcp_user_timeout(Some(UNACKNOWLEDGED_TIME_MAX));
         let (sender, pieces) = mpsc::channel(PIECES_MAX);
@@ -85,13 +85,19 @@ impl Tunnel {
         self.heard_at
     }
 
-    pub(crate) fn tell(&mut self, notice: Notice) {
-        self.send([Message::Notice(notice)]);
+    pub(crate) fn send_control(&mut self, control: TunnelControl) {
+        self.send([TunnelMessage::Notice(control)]);
     }
 
     /// Joins a socket to the stream `id`. `first` was read from it already.
-    pub(crate) fn attach(&mut self, id: u64, socket: UnixStream, first: BytesMut, permit: Slot) {
-        let (stream, side) = (Arc::new(Stream::new(id, self.sender.clone())), self.side);
+    pub(crate) fn attach(
+        &mut self,
+        id: u64,
+        socket: UnixStream,
+        first: BytesMut,
+        permit: ConnectionPermit,
+    ) {
+        let (stream, side) = (Arc::new(TunnelStream::new(id, self.sender.clone())), self.side);
         self.streams.insert(id, Arc::clone(&stream));
         self.pumps.spawn(async move {
             stream.pump(socket, first, side).await;
@@ -102,18 +108,21 @@ impl Tunnel {
 
     /// Ends a new stream with this line.
     pub(super) fn refuse(&mut self, id: u64, line: Vec<u8>) {
-        self.send([Piece::Data(line.into()), Piece::Close].map(|it| Message::Stream(id, it)));
+        self.send(
+            [StreamMessage::Data(line.into()), StreamMessage::Close]
+                .map(|it| TunnelMessage::Stream(id, it)),
+        );
     }
 
     /// Carries the streams until a notice arrives. Nothing is lost if it is cancelled.
-    pub(crate) async fn next(&mut self) -> io::Result<Notice> {
+    pub(crate) async fn next(&mut self) -> io::Result<TunnelControl> {
         let mut pieces = Vec::new();
         loop {
             if self.unsent.len() > UNSENT_BYTES_MAX {
                 return Err(io::Error::other("it does not read"));
             }
-            if let Some(notice) = self.take_frames()? {
-                return Ok(notice);
+            if let Some(control) = self.take_frames()? {
+                return Ok(control);
             }
             if self.received.len() == CHUNK_BYTES {
                 tokio::task::yield_now().await; // A flood leaves time for others.
@@ -131,22 +140,22 @@ impl Tunnel {
                 }
                 written = writer.write_buf(&mut self.unsent), if !is_sent => drop(written?),
                 _ = self.pieces.recv_many(&mut pieces, PIECES_MAX), if is_sent => {
-                    self.send(pieces.drain(..).map(|(id, piece)| Message::Stream(id, piece)));
+                    self.send(pieces.drain(..).map(|(id, piece)| TunnelMessage::Stream(id, piece)));
                 }
                 Some(id) = self.pumps.join_next() => drop(self.streams.remove(&id?)),
             }
         }
     }
 
-    fn take_frames(&mut self) -> io::Result<Option<Notice>> {
+    fn take_frames(&mut self) -> io::Result<Option<TunnelControl>> {
         let plain = &mut self.channel.rest;
         while let Some(frame) = frame::decode(plain, FRAME_BYTES_MAX).map_err(io::Error::other)? {
             let (length, message) = (frame.length, frame.message().map_err(io::Error::other)?);
             plain.advance(length);
             match message {
-                Message::Notice(notice) => return Ok(Some(notice)),
+                TunnelMessage::Notice(control) => return Ok(Some(control)),
                 // The stream may have ended at this side.
-                Message::Stream(id, piece) => {
+                TunnelMessage::Stream(id, piece) => {
                     self.streams.get(&id).map_or(Ok(()), |stream| stream.receive(piece))?;
                 }
             }
@@ -154,7 +163,7 @@ impl Tunnel {
         Ok(None)
     }
 
-    fn send(&mut self, messages: impl IntoIterator<Item = Message>) {
+    fn send(&mut self, messages: impl IntoIterator<Item = TunnelMessage>) {
         let mut plain = Vec::new();
         messages.into_iter().for_each(|message| frame::encode(&message, &mut plain));
         if self.unsent.is_empty() {
@@ -165,10 +174,10 @@ impl Tunnel {
 }
 
 /// An agent's clients still get the answers that have arrived.
-impl Drop for Tunnel {
+impl Drop for AgentTunnel {
     fn drop(&mut self) {
-        if self.side == Side::Agent {
-            self.streams.values().for_each(|stream| drop(stream.receive(Piece::Close)));
+        if self.side == TunnelEnd::Agent {
+            self.streams.values().for_each(|stream| drop(stream.receive(StreamMessage::Close)));
             self.pumps.detach_all();
         }
     }

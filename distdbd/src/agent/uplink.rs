@@ -14,12 +14,12 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::agent::handshake::{Applicant, Enrolled, Welcome};
-use crate::agent::link_state::{Client, State};
-use crate::agent::member_search::{Link, Refusals, search};
-use crate::agent::tunnel::{BEAT_INTERVAL, Notice};
+use crate::agent::handshake::{AgentIdentity, AgentWelcome, StoredEnrolment};
+use crate::agent::link_state::{UplinkState, WaitingClient};
+use crate::agent::member_search::{MemberLink, RefusalsByAddress, search};
+use crate::agent::tunnel::{BEAT_INTERVAL, TunnelControl};
 use crate::disk::agent_dir::AgentDir;
-use crate::process::Failure;
+use crate::process::DaemonError;
 
 /// The pause between searches grows with the outage, since a whole fleet searches together.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -34,31 +34,31 @@ const SAVE_PAUSE: Duration = Duration::from_secs(30);
 /// The most new clients that wait for the link's task.
 const CLIENTS_MAX: usize = 64;
 
-pub(super) struct Uplink {
-    applicant: Applicant,
+pub(super) struct AgentUplink {
+    applicant: AgentIdentity,
     /// Those of `--join` and its token.
     seeds: Vec<String>,
     election_timeout: Duration,
-    state: watch::Sender<State>,
+    state: watch::Sender<UplinkState>,
     /// What the directory should hold.
-    unsaved: watch::Sender<Option<Enrolled>>,
+    unsaved: watch::Sender<Option<StoredEnrolment>>,
 }
 
-impl Uplink {
+impl AgentUplink {
     pub(super) fn new(
-        applicant: Applicant,
+        applicant: AgentIdentity,
         seeds: Vec<String>,
         directory: AgentDir,
         election_timeout: Duration,
-    ) -> (Self, watch::Receiver<State>) {
-        let (state, states) = watch::channel(State::new(&applicant));
+    ) -> (Self, watch::Receiver<UplinkState>) {
+        let (state, states) = watch::channel(UplinkState::new(&applicant));
         let (unsaved, changes) = watch::channel(None);
         tokio::spawn(save(Arc::new(directory), changes));
         (Self { applicant, seeds, election_timeout, state, unsaved }, states)
     }
 
     /// Returns only if the token of a new agent is denied.
-    pub(super) async fn run(mut self) -> Failure {
+    pub(super) async fn run(mut self) -> DaemonError {
         let mut found = search(self.applicant.clone(), self.addresses(None)).await;
         loop {
             let refusals = match found {
@@ -72,7 +72,7 @@ impl Uplink {
             let state = self.state.borrow().clone();
             let pause = match state.denial() {
                 Some(reason) if self.applicant.enrolled.is_none() => {
-                    return Failure::Configuration(anyhow!("can't enrol: {reason}"));
+                    return DaemonError::Configuration(anyhow!("can't enrol: {reason}"));
                 }
                 // Asking again could only find a member that has missed the revocation.
                 Some(_) => return std::future::pending().await,
@@ -93,7 +93,7 @@ impl Uplink {
         all.into_iter().chain(seeds).filter(|it| Some(it.as_str()) != except).collect()
     }
 
-    fn report(&self, refusals: Refusals) {
+    fn report(&self, refusals: RefusalsByAddress) {
         let before = self.state.borrow().summary();
         self.state.send_modify(|state| state.on_unlinked(refusals));
         let summary = self.state.borrow().summary();
@@ -103,7 +103,7 @@ impl Uplink {
     }
 
     /// Uses a link until it ends. Returns the result of the search for the next one.
-    async fn follow(&mut self, link: Link) -> Result<Link, Refusals> {
+    async fn follow(&mut self, link: MemberLink) -> Result<MemberLink, RefusalsByAddress> {
         let (member, address) = (link.welcome.member.clone(), link.address.clone());
         tracing::info!(%member, address, role = %link.welcome.role, "connected to a member");
         self.on_welcome(&link.welcome);
@@ -112,7 +112,7 @@ impl Uplink {
             Ok(found) => return found,
             Err(error) => tracing::warn!(%member, %error, "lost the link to a member"),
         }
-        self.state.send_modify(|state| state.on_unlinked(Refusals::new()));
+        self.state.send_modify(|state| state.on_unlinked(RefusalsByAddress::new()));
         sleep_until(earliest).await;
         let mut addresses = self.addresses(Some(&address));
         addresses.push(address);
@@ -120,8 +120,11 @@ impl Uplink {
     }
 
     /// Succeeds if another member is better, or knows that this agent is revoked.
-    async fn relay(&mut self, link: Link) -> std::io::Result<Result<Link, Refusals>> {
-        let Link { mut tunnel, welcome, address } = link;
+    async fn relay(
+        &mut self,
+        link: MemberLink,
+    ) -> std::io::Result<Result<MemberLink, RefusalsByAddress>> {
+        let MemberLink { mut tunnel, welcome, address } = link;
         let (sender, mut clients) = mpsc::channel(CLIENTS_MAX);
         self.state.send_modify(|state| state.on_linked(&welcome, sender));
         let silence_max = BEAT_INTERVAL + self.election_timeout * 3 / 2;
@@ -130,19 +133,19 @@ impl Uplink {
             let heard_at = tunnel.heard_at();
             tokio::select! {
                 biased;
-                Some(Client { socket, uid, unsent, permit }) = clients.recv() => {
+                Some(WaitingClient { socket, uid, unsent, permit }) = clients.recv() => {
                     stream += 1;
-                    tunnel.tell(Notice::Open { stream, uid });
+                    tunnel.send_control(TunnelControl::Open { stream, uid });
                     tunnel.attach(stream, socket, unsent, permit);
                 }
                 Some(Ok(found)) = searches.join_next() => if is_reason_to_leave(&found) {
                     return Ok(found);
                 },
-                notice = tunnel.next() => match notice? {
-                    Notice::Beat { is_fresh: true } => {
+                control = tunnel.next() => match control? {
+                    TunnelControl::Beat { is_fresh: true } => {
                         (searches, pause) = (JoinSet::new(), self.election_timeout);
                     }
-                    Notice::Beat { is_fresh: false } if searches.is_empty() => {
+                    TunnelControl::Beat { is_fresh: false } if searches.is_empty() => {
                         let search = search(self.applicant.clone(), self.addresses(Some(&address)));
                         let paused = sleep(jittered(pause));
                         searches.spawn(async {
@@ -151,11 +154,11 @@ impl Uplink {
                         });
                         pause = LINKED_PAUSE_MAX.min(pause * 5 / 4);
                     }
-                    Notice::Roster(members, secret) => {
+                    TunnelControl::Roster(members, secret) => {
                         self.on_roster(members, secret);
-                        tunnel.tell(Notice::Received(secret));
+                        tunnel.send_control(TunnelControl::Received(secret));
                     }
-                    Notice::Beat { .. } | Notice::Open { .. } | Notice::Received(_) => {}
+                    TunnelControl::Beat { .. } | TunnelControl::Open { .. } | TunnelControl::Received(_) => {}
                 },
                 () = sleep_until(heard_at + silence_max) => if tunnel.heard_at() == heard_at {
                     return Err(std::io::Error::other("it is silent"));
@@ -164,11 +167,18 @@ impl Uplink {
         }
     }
 
-    fn on_welcome(&mut self, &Welcome { cluster, index, secret, .. }: &Welcome) {
-        let Applicant { name, token, enrolled, .. } = self.applicant.clone();
+    fn on_welcome(&mut self, &AgentWelcome { cluster, index, secret, .. }: &AgentWelcome) {
+        let AgentIdentity { name, token, enrolled, .. } = self.applicant.clone();
         let invitation = token.filter(|it| it.cluster == cluster).map(|it| it.invitation);
         let enrolled = match enrolled.filter(|it| (it.cluster, it.index) == (cluster, index)) {
-            None => Enrolled { name, cluster, index, invitation, secret, members: Arc::default() },
+            None => StoredEnrolment {
+                name,
+                cluster,
+                index,
+                invitation,
+                secret,
+                members: Arc::default(),
+            },
             Some(known) => known,
         };
         self.remember(Some(enrolled));
@@ -182,10 +192,10 @@ impl Uplink {
         if invitation != known.invitation {
             tracing::warn!("this agent is enrolled already, and will never use this token");
         }
-        self.remember(Some(Enrolled { invitation, members, secret, ..known }));
+        self.remember(Some(StoredEnrolment { invitation, members, secret, ..known }));
     }
 
-    fn remember(&mut self, enrolled: Option<Enrolled>) {
+    fn remember(&mut self, enrolled: Option<StoredEnrolment>) {
         if self.applicant.enrolled != enrolled {
             self.applicant.enrolled.clone_from(&enrolled);
             self.unsaved.send_replace(enrolled);
@@ -193,7 +203,7 @@ impl Uplink {
     }
 }
 
-fn is_reason_to_leave(found: &Result<Link, Refusals>) -> bool {
+fn is_reason_to_leave(found: &Result<MemberLink, RefusalsByAddress>) -> bool {
     match found {
         Ok(link) => link.welcome.is_fresh,
         Err(refusals) => refusals.values().any(|it| it.is_final),
@@ -205,7 +215,7 @@ fn jittered(pause: Duration) -> Duration {
 }
 
 /// No client waits for the agent's disk, and a full one stops nothing.
-async fn save(directory: Arc<AgentDir>, mut changes: watch::Receiver<Option<Enrolled>>) {
+async fn save(directory: Arc<AgentDir>, mut changes: watch::Receiver<Option<StoredEnrolment>>) {
     while changes.changed().await.is_ok() {
         let (directory, enrolled) = (Arc::clone(&directory), changes.borrow_and_update().clone());
         if let Ok(Err(error)) = spawn_blocking(move || directory.save(&enrolled)).await {

@@ -8,9 +8,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::agent::handshake::{Application, Decision, Enrolled};
-use crate::agent::stream::Piece;
-use crate::agent::tunnel::{Message, Notice};
+use crate::agent::handshake::{AgentAdmission, AgentHello, StoredEnrolment};
+use crate::agent::stream::StreamMessage;
+use crate::agent::tunnel::{TunnelControl, TunnelMessage};
 use crate::tls;
 
 #[test]
@@ -20,14 +20,14 @@ fn the_messages_of_a_tunnel_keep_their_bytes() {
     let roster = [Member { id: NodeId(5), name, address, epoch: 6, keys }];
     let listed = [&[1, 2, 1, 5, 1, b'n', 1, b'a', 6][..], &[3; 32], &[0], &[2; 32]].concat();
     for (message, expected) in [
-        (Message::Stream(7, Piece::Data(vec![9].into())), vec![0, 7, 0, 1, 9]),
-        (Message::Stream(7, Piece::Credit(9)), vec![0, 7, 1, 9]),
-        (Message::Stream(7, Piece::Finish), vec![0, 7, 2]),
-        (Message::Stream(7, Piece::Close), vec![0, 7, 3]),
-        (Message::Notice(Notice::Open { stream: 7, uid: 9 }), vec![1, 0, 7, 9]),
-        (Message::Notice(Notice::Beat { is_fresh: true }), vec![1, 1, 1]),
-        (Message::Notice(Notice::Roster(roster.into(), secret)), listed),
-        (Message::Notice(Notice::Received(secret)), [&[1, 3][..], &[2; 32]].concat()),
+        (TunnelMessage::Stream(7, StreamMessage::Data(vec![9].into())), vec![0, 7, 0, 1, 9]),
+        (TunnelMessage::Stream(7, StreamMessage::Credit(9)), vec![0, 7, 1, 9]),
+        (TunnelMessage::Stream(7, StreamMessage::Finish), vec![0, 7, 2]),
+        (TunnelMessage::Stream(7, StreamMessage::Close), vec![0, 7, 3]),
+        (TunnelMessage::Notice(TunnelControl::Open { stream: 7, uid: 9 }), vec![1, 0, 7, 9]),
+        (TunnelMessage::Notice(TunnelControl::Beat { is_fresh: true }), vec![1, 1, 1]),
+        (TunnelMessage::Notice(TunnelControl::Roster(roster.into(), secret)), listed),
+        (TunnelMessage::Notice(TunnelControl::Received(secret)), [&[1, 3][..], &[2; 32]].concat()),
     ] {
         let mut bytes = Vec::new();
         frame::encode(&message, &mut bytes);
@@ -40,7 +40,7 @@ fn the_messages_of_a_tunnel_keep_their_bytes() {
 fn the_handshake_and_the_enrolment_file_keep_their_fields() {
     let (id, bytes) = ("0000000000000007", [1_u8; 32]);
     assert_eq!(Kind::Agent as u8, 9);
-    assert_kept::<Application>(&json!({
+    assert_kept::<AgentHello>(&json!({
         "name": "a", "enrolled": [id, 3], "absence_ms": 300,
         "claim": { "cluster": id, "invitation": id, "index": 2, "proof": bytes },
     }));
@@ -48,10 +48,10 @@ fn the_handshake_and_the_enrolment_file_keep_their_fields() {
         "member": "n", "is_fresh": true, "role": "r", "cluster": id, "index": 3, "secret": bytes,
     }});
     for outcome in [welcome, json!({ "Err": { "reason": "no", "is_final": true } })] {
-        assert_kept::<Decision>(&json!({ "outcome": outcome, "proofs": [bytes] }));
+        assert_kept::<AgentAdmission>(&json!({ "outcome": outcome, "proofs": [bytes] }));
     }
     let keys = json!({ "current": bytes, "next": bytes });
-    assert_kept::<Enrolled>(&json!({
+    assert_kept::<StoredEnrolment>(&json!({
         "name": "a", "cluster": id, "index": 3, "invitation": id, "secret": bytes,
         "members": [{ "id": id, "name": "n", "address": "a", "epoch": 1, "keys": keys }],
     }));

@@ -5,7 +5,7 @@ use crate::process::descriptors;
 
 #[test]
 fn the_command_line_is_sound() {
-    Args::command().debug_assert();
+    DaemonArgs::command().debug_assert();
 }
 
 #[test]
@@ -22,7 +22,7 @@ fn help_names_the_bounds_of_a_node() {
 fn generated_flags_are_up_to_date() {
     let mut page = "<!-- `make manual` writes this from distdbd/src/args.rs. -->\n\n".to_owned();
     page += "| flag | meaning |\n|---|---|\n";
-    for arg in Args::command().get_arguments() {
+    for arg in DaemonArgs::command().get_arguments() {
         let (mut label, mut text) = (
             format!("`--{}`", arg.get_long().expect("a name")),
             format!("{}.", arg.get_help().expect("help")),
@@ -60,9 +60,9 @@ fn a_duration_without_a_unit_is_of_seconds() {
     assert_eq!(age("3600"), age("1h"));
 }
 
-fn parse(flags: &[&str]) -> Result<Args, clap::Error> {
+fn parse(flags: &[&str]) -> Result<DaemonArgs, clap::Error> {
     let always = ["distdbd", "--node", "node1", "--listen", "127.0.0.1:0"];
-    Args::try_parse_from(always.iter().chain(flags))
+    DaemonArgs::try_parse_from(always.iter().chain(flags))
 }
 
 #[test]
@@ -89,11 +89,11 @@ fn what_can_not_be_meant_is_refused() {
     }
 }
 
-fn settings(flags: &str) -> (Args, String) {
+fn settings(flags: &str) -> (DaemonArgs, String) {
     let words = format!("distdbd --node n --listen 127.0.0.1:0 {flags}");
     let words: Vec<_> = words.split(' ').map(OsString::from).collect();
-    let Settings { read, doubts, .. } = read(Args::command(), &words);
-    (read.expect(flags), doubts.concat())
+    let ParsedCommandLine { read, warnings, .. } = read(DaemonArgs::command(), &words);
+    (read.expect(flags), warnings.concat())
 }
 
 #[test]
@@ -106,11 +106,11 @@ fn ordinary_spellings_give_the_same_settings() {
 }
 
 #[test]
-fn a_number_that_may_be_in_another_unit_keeps_its_meaning_and_is_doubted() {
-    let (args, doubts) =
+fn a_number_that_may_be_in_another_unit_keeps_its_meaning_with_a_warning() {
+    let (args, warnings) =
         settings("--election-timeout 1000 --quota 2048 --history-age 24 --seat-after 5M");
     assert_eq!((args.election_timeout.as_secs(), args.quota), (1_000, 2_048));
     for spelling in ["1000ms", "2048M", "24h", "5m for minutes"] {
-        assert!(doubts.contains(spelling), "{spelling}: {doubts}");
+        assert!(warnings.contains(spelling), "{spelling}: {warnings}");
     }
 }

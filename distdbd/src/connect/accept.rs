@@ -15,16 +15,18 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::agent::handshake;
-use crate::agent::member_side::Host;
-use crate::connect::handshake_limits::{self, Handshake, Pending};
-use crate::connect::rebind::Rebinder;
+use crate::agent::member_side::AgentServer;
+use crate::connect::handshake_limits::{self, HandshakeLimiter, PendingHandshake};
+use crate::connect::rebind::PeerPortRebinder;
 use crate::join;
-use crate::join::node_inquiry::{self, Inquiry};
+use crate::join::node_inquiry::{self, NodeInfoRequest};
 use crate::peers::dial_event::DialEvent;
-use crate::peers::foreign_cluster::{self, Comparison};
-use crate::peers::handshake::{Channel, HandshakeError, announces_agent};
-use crate::peers::{Shared, link, member_of, remote_report, snapshot_transfer, twin_detection};
-use crate::process::descriptors::Descriptors;
+use crate::peers::foreign_cluster::{self, SameClusterQuery};
+use crate::peers::handshake::{HandshakeError, TlsChannel, announces_agent};
+use crate::peers::{
+    SharedPeerState, link, member_of, remote_report, snapshot_transfer, twin_detection,
+};
+use crate::process::descriptors::DescriptorLimits;
 
 /// The pause after a connection could not be accepted: most likely there is no free descriptor.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -40,17 +42,17 @@ const DENIALS_LOGGED_MAX: u32 = 16;
 
 /// Accepts until the process ends.
 pub(crate) async fn accept(
-    (mut listener, rebinder): (TcpListener, Option<Rebinder>),
-    host: Host,
-    descriptors: Descriptors,
+    (mut listener, rebinder): (TcpListener, Option<PeerPortRebinder>),
+    host: AgentServer,
+    descriptors: DescriptorLimits,
 ) {
     let (sender, mut listeners) = mpsc::channel(1);
     if let Some(rebinder) = rebinder {
         tokio::spawn(rebinder.run(host.shared.views(), sender));
     }
     widen_queue(&listener);
-    let mut pending = Pending::new(descriptors.handshakes, descriptors.agent_handshakes);
-    let refusals = Arc::new(Mutex::new(Refusals::default()));
+    let mut pending = HandshakeLimiter::new(descriptors.handshakes, descriptors.agent_handshakes);
+    let refusals = Arc::new(Mutex::new(RefusalLog::default()));
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -76,7 +78,7 @@ pub(crate) async fn accept(
                 refusals.lock().expect("no holder panics").log(from, &error);
             }
         });
-        pending.add(Handshake { source: from.ip(), task, is_agent }).await;
+        pending.add(PendingHandshake { source: from.ip(), task, is_agent }).await;
         // A handshake takes as long as dozens of requests, which get their turn in between.
         tokio::task::yield_now().await;
     }
@@ -89,41 +91,48 @@ fn widen_queue(listener: &TcpListener) {
 }
 
 /// The first frame of a connection.
-enum Opening {
-    Node(Box<join::Request>),
-    Question(Question),
-    Agent(handshake::Application),
+enum FirstFrame {
+    Node(Box<join::WireJoinRequest>),
+    Question(ClusterQuery),
+    Agent(handshake::AgentHello),
 }
 
-impl Opening {
+impl FirstFrame {
     fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
         if frame.kind == Kind::Agent {
             return frame.json().map(Self::Agent);
         }
-        if let Some(question) = Question::of(frame) {
-            return Ok(Self::Question(question));
+        if let Some(query) = ClusterQuery::of(frame) {
+            return Ok(Self::Question(query));
         }
         if frame.kind == Kind::Application {
             return frame.json().map(Self::Node);
         }
-        Ok(Self::Node(Box::new(join::Request { hello: frame.json_of(Kind::Hello)?, claim: None })))
+        Ok(Self::Node(Box::new(join::WireJoinRequest {
+            hello: frame.json_of(Kind::Hello)?,
+            claim: None,
+        })))
     }
 }
 
 /// The first frame of a connection that only asks a question.
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Question {
-    Inquiry(Box<Inquiry>),
-    Comparison(Comparison),
+enum ClusterQuery {
+    Inquiry(Box<NodeInfoRequest>),
+    Comparison(SameClusterQuery),
 }
 
-impl Question {
+impl ClusterQuery {
     fn of(frame: &Frame<'_>) -> Option<Self> {
         frame.json_of(Kind::Application).ok()
     }
 
-    async fn answer(self, channel: Channel, shared: &Shared) -> Result<(), HandshakeError> {
+    async fn answer(
+        self,
+        channel: TlsChannel,
+        shared: &SharedPeerState,
+    ) -> Result<(), HandshakeError> {
         match self {
             Self::Inquiry(it) => node_inquiry::answer(channel, *it, shared).await,
             Self::Comparison(it) => foreign_cluster::answer(channel, it, shared).await,
@@ -133,7 +142,7 @@ impl Question {
 
 async fn receive(
     stream: TcpStream,
-    host: Host,
+    host: AgentServer,
     is_agent: &AtomicBool,
 ) -> Result<(), HandshakeError> {
     if announces_agent(&stream).await? {
@@ -141,28 +150,28 @@ async fn receive(
         handshake_limits::give_way().await?;
     }
     let shared = &host.shared;
-    let is_for_agent = |join::Request { hello, claim }: &join::Request| {
+    let is_for_agent = |join::WireJoinRequest { hello, claim }: &join::WireJoinRequest| {
         hello.hello.cluster.is_none() && claim.iter().any(|it| host.has_invitation(it.invitation))
     };
-    let mut channel = Channel::open(stream, shared.key().accept()?).await?;
-    match channel.hear(Opening::read).await {
-        Ok(Opening::Agent(application)) => host.receive(channel, application).await,
-        Ok(Opening::Node(request)) if is_for_agent(&request) => {
+    let mut channel = TlsChannel::open(stream, shared.key().accept()?).await?;
+    match channel.hear(FirstFrame::read).await {
+        Ok(FirstFrame::Agent(application)) => host.receive(channel, application).await,
+        Ok(FirstFrame::Node(request)) if is_for_agent(&request) => {
             let reason = "the token is for an agent; add --agent".to_owned();
             let reception = Reception::Refused(Refusal { reason, is_final: true });
             channel.say(Kind::Decision, &Decision { reception, proof: None }).await
         }
-        Ok(Opening::Node(request)) => receive_node(channel, *request, shared).await,
-        Ok(Opening::Question(question)) => question.answer(channel, shared).await,
+        Ok(FirstFrame::Node(request)) => receive_node(channel, *request, shared).await,
+        Ok(FirstFrame::Question(query)) => query.answer(channel, shared).await,
         Err(HandshakeError::Ended) => Ok(()), // It only wanted to see this node's key.
         Err(error) => Err(error),
     }
 }
 
 async fn receive_node(
-    mut channel: Channel,
-    join::Request { hello: greeting, claim }: join::Request,
-    shared: &Shared,
+    mut channel: TlsChannel,
+    join::WireJoinRequest { hello: greeting, claim }: join::WireJoinRequest,
+    shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
     if shared.view().hello.cluster.is_none() && greeting.hello.cluster.is_some() {
         // The member that has admitted this node dials while the node is saving that.
@@ -223,7 +232,7 @@ async fn receive_node(
 }
 
 /// Whether a member that has a link asks for one. An idle link can end unnoticed.
-fn is_connected_already(theirs: &Hello, shared: &Shared) -> bool {
+fn is_connected_already(theirs: &Hello, shared: &SharedPeerState) -> bool {
     let ours = shared.view.borrow();
     matches!(theirs.purpose, Purpose::Messages | Purpose::Join)
         && theirs.cluster == ours.hello.cluster
@@ -232,13 +241,13 @@ fn is_connected_already(theirs: &Hello, shared: &Shared) -> bool {
 }
 
 #[derive(Default)]
-struct Refusals {
+struct RefusalLog {
     logged_at: Option<Instant>,
     since: u64,
     denials: u32,
 }
 
-impl Refusals {
+impl RefusalLog {
     fn log(&mut self, from: SocketAddr, error: &HandshakeError) {
         self.since += 1;
         if self.logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL) {

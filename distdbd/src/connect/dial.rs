@@ -18,10 +18,10 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::join;
-use crate::join::seeds::Seeds;
-use crate::peers::dial_event::{DialEvent, Target};
+use crate::join::seeds::JoinSeeds;
+use crate::peers::dial_event::{DialEvent, DialTarget};
 use crate::peers::handshake::{self, HandshakeError};
-use crate::peers::{PeerInput, Shared, link, twin_detection};
+use crate::peers::{PeerInput, SharedPeerState, link, twin_detection};
 
 /// The pause after the first failure; it doubles with each further one.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -49,11 +49,11 @@ const ABSENT_PAUSE: Duration = Duration::from_millis(100);
 const SEED_PAUSE: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
-struct State {
+struct DialState {
     address: String,
     /// False for a new member that has connected before this node has heard of it.
     is_wanted: bool,
-    phase: Phase,
+    phase: DialPhase,
     pause: Duration,
     /// How often in a row it has answered without a link being made.
     knocks: u32,
@@ -65,7 +65,7 @@ struct State {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Phase {
+enum DialPhase {
     Waiting(Instant),
     Trying,
     /// Since this time.
@@ -73,18 +73,18 @@ enum Phase {
 }
 
 /// Keeps this node connected to all members until the process ends, or is found to be a twin.
-pub(crate) struct Dialler {
-    shared: Shared,
-    seeds: Arc<Seeds>,
+pub(crate) struct PeerDialler {
+    shared: SharedPeerState,
+    seeds: Arc<JoinSeeds>,
     events: mpsc::UnboundedReceiver<DialEvent>,
-    targets: BTreeMap<Target, State>,
+    targets: BTreeMap<DialTarget, DialState>,
     linked: BTreeMap<NodeId, Incarnation>,
 }
 
-impl Dialler {
+impl PeerDialler {
     pub(crate) fn new(
-        shared: Shared,
-        seeds: Seeds,
+        shared: SharedPeerState,
+        seeds: JoinSeeds,
         events: mpsc::UnboundedReceiver<DialEvent>,
     ) -> Self {
         Self {
@@ -100,7 +100,7 @@ impl Dialler {
     pub(crate) async fn run(mut self) -> Option<String> {
         self.reconcile();
         while !self.shared.excluded.is_cancelled() {
-            let due = self.targets.values().filter_map(State::due).min();
+            let due = self.targets.values().filter_map(DialState::due).min();
             let wait = async {
                 match due {
                     Some(due) => tokio::time::sleep_until(due).await,
@@ -125,7 +125,7 @@ impl Dialler {
     }
 
     /// Whether joining has failed at all other addresses. A stranger may answer at any one of them.
-    fn is_last_hope(&self, seed: &Target) -> bool {
+    fn is_last_hope(&self, seed: &DialTarget) -> bool {
         !self.has_joined()
             && self.targets.iter().all(|(other, state)| other == seed || !state.trouble.is_empty())
     }
@@ -139,38 +139,41 @@ impl Dialler {
         let view = self.shared.view.borrow_and_update().clone();
         let has_joined = view.hello.cluster.is_some();
         let is_whole = view.members.values().all(|member| member.linked_at.is_some());
-        let crowd_pause = crowd_pause(view.members.len());
-        let mut wanted: BTreeMap<Target, String> = BTreeMap::new();
+        let size_pause = size_pause(view.members.len());
+        let mut wanted: BTreeMap<DialTarget, String> = BTreeMap::new();
         if has_joined {
             let members = view.members.iter();
-            wanted.extend(members.map(|(id, it)| (Target::Member(*id), it.address.clone())));
+            wanted.extend(members.map(|(id, it)| (DialTarget::Member(*id), it.address.clone())));
         }
-        let asks_seeds = if has_joined { !is_whole } else { !self.seeds.joins_by_secret() };
-        if asks_seeds {
+        let dials_seeds = if has_joined { !is_whole } else { !self.seeds.joins_by_secret() };
+        if dials_seeds {
             wanted.extend(
-                self.seeds.addresses.iter().map(|seed| (Target::Seed(seed.clone()), seed.clone())),
+                self.seeds
+                    .addresses
+                    .iter()
+                    .map(|seed| (DialTarget::Seed(seed.clone()), seed.clone())),
             );
         }
         self.targets.retain(|target, state| {
             state.is_wanted = wanted.contains_key(target);
-            state.is_wanted || state.phase == Phase::Trying
+            state.is_wanted || state.phase == DialPhase::Trying
         });
         for (target, address) in wanted {
             let linked = &self.linked;
             let is_linked = |id| linked.contains_key(id);
             let now = Instant::now();
             let phase = match &target {
-                Target::Member(id) if is_linked(id) => Phase::Linked(now),
+                DialTarget::Member(id) if is_linked(id) => DialPhase::Linked(now),
                 // The members' own addresses come first.
-                Target::Seed(_) if has_joined => Phase::Waiting(now + PAUSE_MAX),
+                DialTarget::Seed(_) if has_joined => DialPhase::Waiting(now + PAUSE_MAX),
                 // Most likely it dials this node, and need not be asked to.
-                Target::Member(id) if !view.hello.is_dialler_to(*id) => {
-                    Phase::Waiting(now + crowd_pause)
+                DialTarget::Member(id) if !view.hello.is_dialler_to(*id) => {
+                    DialPhase::Waiting(now + size_pause)
                 }
-                Target::Member(_) | Target::Seed(_) => Phase::Waiting(now),
+                DialTarget::Member(_) | DialTarget::Seed(_) => DialPhase::Waiting(now),
             };
-            let fresh = || State::new(address.clone(), phase);
-            let is_seed = matches!(target, Target::Seed(_));
+            let fresh = || DialState::new(address.clone(), phase);
+            let is_seed = matches!(target, DialTarget::Seed(_));
             let state = self.targets.entry(target).or_insert_with(fresh);
             state.is_wanted = true;
             if is_seed && has_joined {
@@ -187,20 +190,22 @@ impl Dialler {
     /// Decides which targets may be dialled rarely.
     fn slow_down(&mut self) {
         let view = self.shared.view.borrow();
-        self.shared.troubles.retain(|node| view.members.contains_key(node));
+        self.shared.link_errors.retain(|node| view.members.contains_key(node));
         let absent = || view.members.values().filter(|member| member.linked_at.is_none());
         let pause = ABSENT_PAUSE * u32::try_from(absent().count()).unwrap_or(0);
         let leads = view.leader == Some(view.hello.node);
         for (target, state) in &mut self.targets {
             let pause = match target {
                 _ if view.leader.is_none() => None,
-                Target::Seed(_) => absent().all(|member| !member.votes).then_some(SEED_PAUSE),
-                Target::Member(_) if leads && !state.was_linked => None,
-                Target::Member(id) => view.members.get(id).filter(|it| !it.votes).map(|_| pause),
+                DialTarget::Seed(_) => absent().all(|member| !member.votes).then_some(SEED_PAUSE),
+                DialTarget::Member(_) if leads && !state.was_linked => None,
+                DialTarget::Member(id) => {
+                    view.members.get(id).filter(|it| !it.votes).map(|_| pause)
+                }
             };
             let attempts = state.rare.map_or(0, |(_, attempts)| attempts);
             state.rare = pause.map(|pause| (pause, attempts));
-            if let (None, Phase::Waiting(due)) = (pause, &mut state.phase) {
+            if let (None, DialPhase::Waiting(due)) = (pause, &mut state.phase) {
                 *due = (Instant::now() + PAUSE_MAX).min(*due);
             }
         }
@@ -210,17 +215,17 @@ impl Dialler {
         match event {
             DialEvent::Linked(peer, incarnation) => {
                 self.linked.insert(peer, incarnation);
-                self.shared.troubles.clear(peer);
+                self.shared.link_errors.clear(peer);
                 // A member that has just connected to this node may not be among the targets yet.
-                if let Some(state) = self.targets.get_mut(&Target::Member(peer)) {
-                    state.phase = Phase::Linked(Instant::now());
+                if let Some(state) = self.targets.get_mut(&DialTarget::Member(peer)) {
+                    state.phase = DialPhase::Linked(Instant::now());
                     state.knocks = 0;
                     (state.was_linked, state.rare) = (true, None);
                 }
             }
             DialEvent::Unlinked(peer) => {
                 self.linked.remove(&peer);
-                if let Some(state) = self.targets.get_mut(&Target::Member(peer)) {
+                if let Some(state) = self.targets.get_mut(&DialTarget::Member(peer)) {
                     state.on_unlinked();
                 }
             }
@@ -231,14 +236,14 @@ impl Dialler {
         }
     }
 
-    fn on_tried(&mut self, target: Target, outcome: Result<(), HandshakeError>) {
+    fn on_tried(&mut self, target: DialTarget, outcome: Result<(), HandshakeError>) {
         let has_joined = self.has_joined();
         let Some(state) = self.targets.get_mut(&target) else { return };
         // A member has answered but is not linked yet: the one with the smaller id has to dial
         // back.
         let awaited = match target {
-            Target::Member(peer) if !self.linked.contains_key(&peer) => Some(peer),
-            Target::Member(_) | Target::Seed(_) => None,
+            DialTarget::Member(peer) if !self.linked.contains_key(&peer) => Some(peer),
+            DialTarget::Member(_) | DialTarget::Seed(_) => None,
         };
         state.knocks = if outcome.is_ok() && awaited.is_some() { state.knocks + 1 } else { 0 };
         let outcome = if state.knocks >= KNOCKS_MAX && state.pause == PAUSE_MAX {
@@ -249,13 +254,13 @@ impl Dialler {
         let has_failed = outcome.is_err();
         state.on_tried(&target, outcome, has_joined);
         if awaited.is_some() {
-            let pause = crowd_pause(self.shared.view.borrow().members.len());
+            let pause = size_pause(self.shared.view.borrow().members.len());
             state.wait_at_least(if has_failed { pause } else { pause.max(ANSWERED_PAUSE) });
         }
         if let Some(peer) = awaited
             && has_failed
         {
-            self.shared.troubles.set(peer, state.trouble.clone());
+            self.shared.link_errors.set(peer, state.trouble.clone());
         }
         if has_failed && !state.is_wanted {
             self.targets.remove(&target);
@@ -268,11 +273,11 @@ impl Dialler {
         if self.linked.get(&node) == Some(&incarnation) {
             return;
         }
-        let target = Target::Member(node);
-        let phase = Phase::Waiting(Instant::now());
-        let fresh = || State { is_wanted: false, ..State::new(String::new(), phase) };
+        let target = DialTarget::Member(node);
+        let phase = DialPhase::Waiting(Instant::now());
+        let fresh = || DialState { is_wanted: false, ..DialState::new(String::new(), phase) };
         let state = self.targets.entry(target).or_insert_with(fresh);
-        if state.phase != Phase::Trying {
+        if state.phase != DialPhase::Trying {
             state.address = address;
             state.phase = phase;
             self.try_due();
@@ -281,18 +286,18 @@ impl Dialler {
 
     fn try_due(&mut self) {
         let now = Instant::now();
-        let is_due = |state: &State| state.due().is_some_and(|due| due <= now);
+        let is_due = |state: &DialState| state.due().is_some_and(|due| due <= now);
         let due: Vec<_> = self.targets.iter().filter(|(_, state)| is_due(state)).collect();
         let due: Vec<_> = due.into_iter().map(|(t, s)| (t.clone(), s.address.clone())).collect();
         for (target, address) in due {
             if let Some(state) = self.targets.get_mut(&target) {
-                state.phase = Phase::Trying;
+                state.phase = DialPhase::Trying;
             }
             self.spawn(target, address);
         }
     }
 
-    fn spawn(&self, target: Target, address: String) {
+    fn spawn(&self, target: DialTarget, address: String) {
         let (shared, seeds) = (self.shared.clone(), Arc::clone(&self.seeds));
         let keeps_failing = self.targets.get(&target).is_some_and(|it| it.pause == PAUSE_MAX);
         let was_invited = seeds.token.is_some() || seeds.secret.is_some();
@@ -302,13 +307,13 @@ impl Dialler {
                 return;
             }
             let outcome = match target {
-                Target::Seed(_) => join::ask_any(&address, &seeds, &shared).await,
-                Target::Member(node) => match attempt(node, &address, &shared).await {
+                DialTarget::Seed(_) => join::request_any(&address, &seeds, &shared).await,
+                DialTarget::Member(node) => match attempt(node, &address, &shared).await {
                     // The member that welcomed this node has failed before it told this one.
                     Err(HandshakeError::RefusedBy(refused))
                         if is_stranded && refused.reason == HelloError::Stranger.to_string() =>
                     {
-                        join::ask(&address, &seeds, &shared).await
+                        join::request(&address, &seeds, &shared).await
                     }
                     outcome => outcome,
                 },
@@ -324,20 +329,20 @@ impl Dialler {
 }
 
 /// The shortest pause between two attempts, with so many other members.
-fn crowd_pause(members: usize) -> Duration {
+fn size_pause(members: usize) -> Duration {
     let many = u32::try_from(members.saturating_sub(FEW_MEMBERS)).unwrap_or(u32::MAX);
     MEMBER_PAUSE.saturating_mul(many).min(PAUSE_MAX)
 }
 
-impl State {
-    fn new(address: String, phase: Phase) -> Self {
+impl DialState {
+    fn new(address: String, phase: DialPhase) -> Self {
         Self {
             address,
             is_wanted: true,
             phase,
             pause: PAUSE_MIN,
             knocks: 0,
-            was_linked: matches!(phase, Phase::Linked(_)),
+            was_linked: matches!(phase, DialPhase::Linked(_)),
             rare: None,
             trouble: String::new(),
         }
@@ -345,19 +350,19 @@ impl State {
 
     fn due(&self) -> Option<Instant> {
         match self.phase {
-            Phase::Waiting(due) => Some(due),
-            Phase::Trying | Phase::Linked(_) => None,
+            DialPhase::Waiting(due) => Some(due),
+            DialPhase::Trying | DialPhase::Linked(_) => None,
         }
     }
 
     fn wait_at_least(&mut self, pause: Duration) {
-        if let Phase::Waiting(due) = &mut self.phase {
+        if let DialPhase::Waiting(due) = &mut self.phase {
             *due = (Instant::now() + pause).max(*due);
         }
     }
 
     fn hurry(&mut self) {
-        if let Phase::Waiting(due) = &mut self.phase {
+        if let DialPhase::Waiting(due) = &mut self.phase {
             *due = Instant::now();
             self.pause = PAUSE_MIN;
         }
@@ -366,7 +371,7 @@ impl State {
     /// Tries again soon. If the link was very short, waits longer, since something is wrong with
     /// it.
     fn on_unlinked(&mut self) {
-        if let Phase::Linked(since) = self.phase
+        if let DialPhase::Linked(since) = self.phase
             && since.elapsed() >= PAUSE_MAX
         {
             self.pause = PAUSE_MIN;
@@ -376,27 +381,32 @@ impl State {
     }
 
     fn wait(&mut self) {
-        self.phase = Phase::Waiting(Instant::now() + self.pause);
+        self.phase = DialPhase::Waiting(Instant::now() + self.pause);
         self.pause = (self.pause * 2).min(PAUSE_MAX);
     }
 
     /// Tries again later. If the attempt has led to a link, the driver reports that separately,
     /// before or after this.
-    fn on_tried(&mut self, target: &Target, outcome: Result<(), HandshakeError>, has_joined: bool) {
+    fn on_tried(
+        &mut self,
+        target: &DialTarget,
+        outcome: Result<(), HandshakeError>,
+        has_joined: bool,
+    ) {
         let trouble = outcome.err().map(|error| error.to_string()).unwrap_or_default();
-        let is_news = !trouble.is_empty() && trouble != self.trouble;
-        if is_news && !has_joined {
+        let is_new_error = !trouble.is_empty() && trouble != self.trouble;
+        if is_new_error && !has_joined {
             tracing::warn!(
                 address = self.address,
                 trouble,
                 "can't join through this address; retrying. Check that the member is running and \
                  that no firewall blocks it; if it has another address, use --join TOKEN,HOST:PORT"
             );
-        } else if is_news {
+        } else if is_new_error {
             tracing::info!(?target, address = self.address, trouble, "can't connect");
         }
         self.trouble = trouble;
-        if self.phase == Phase::Trying {
+        if self.phase == DialPhase::Trying {
             self.wait();
         }
         if let Some((pause, attempts)) = self.rare {
@@ -410,7 +420,11 @@ impl State {
 
 /// Connects to a member. If this node has the smaller id, the connection stays; if not, it only
 /// asks to be dialled back.
-async fn attempt(node: NodeId, address: &str, shared: &Shared) -> Result<(), HandshakeError> {
+async fn attempt(
+    node: NodeId,
+    address: &str,
+    shared: &SharedPeerState,
+) -> Result<(), HandshakeError> {
     let ours = shared.view();
     // Also before the handshake, or the member would count this node as connected for a moment.
     if ours.members.get(&node).is_some_and(|member| shared.faults.is_cut_off(&member.name)) {

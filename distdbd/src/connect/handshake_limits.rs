@@ -27,34 +27,35 @@ const ACCEPTS_PER_AGENT: usize = 4;
 /// Waits until an agent's handshake may begin. To fail here costs no cryptography.
 pub(super) async fn give_way() -> Result<(), HandshakeError> {
     static QUEUE: Mutex<()> = Mutex::const_new(());
-    let _first = timeout(WAIT_MAX, QUEUE.lock()).await.map_err(|_| HandshakeError::Crowded)?;
+    let _first =
+        timeout(WAIT_MAX, QUEUE.lock()).await.map_err(|_| HandshakeError::TooManyAgents)?;
     for _ in 0..ACCEPTS_PER_AGENT {
         yield_now().await;
     }
     Ok(())
 }
 
-pub(super) struct Handshake {
+pub(super) struct PendingHandshake {
     pub(super) source: IpAddr,
     pub(super) task: JoinHandle<()>,
     /// Set by the task.
     pub(super) is_agent: Arc<AtomicBool>,
 }
 
-pub(super) struct Pending {
-    others: Pool,
-    agents: Pool,
+pub(super) struct HandshakeLimiter {
+    others: HandshakePool,
+    agents: HandshakePool,
 }
 
-impl Pending {
+impl HandshakeLimiter {
     pub(super) fn new(others_max: usize, agents_max: usize) -> Self {
-        let pool = |open_max| Pool { open: Vec::new(), open_max };
+        let pool = |open_max| HandshakePool { open: Vec::new(), open_max };
         Self { others: pool(others_max), agents: pool(agents_max) }
     }
 
     /// Adds a handshake, and closes those that exceed a limit.
-    pub(super) async fn add(&mut self, new: Handshake) {
-        let is_agent = |it: &Handshake| it.is_agent.load(Ordering::Relaxed);
+    pub(super) async fn add(&mut self, new: PendingHandshake) {
+        let is_agent = |it: &PendingHandshake| it.is_agent.load(Ordering::Relaxed);
         while let Some(at) = self.others.open.iter().position(is_agent) {
             self.agents.add(self.others.open.remove(at)).await;
         }
@@ -62,14 +63,14 @@ impl Pending {
     }
 }
 
-struct Pool {
+struct HandshakePool {
     /// The oldest first.
-    open: Vec<Handshake>,
+    open: Vec<PendingHandshake>,
     open_max: usize,
 }
 
-impl Pool {
-    async fn add(&mut self, new: Handshake) {
+impl HandshakePool {
+    async fn add(&mut self, new: PendingHandshake) {
         let source = new.source;
         self.open.push(new);
         self.open.retain(|it| !it.task.is_finished());
@@ -101,7 +102,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_flood_displaces_only_its_own_handshakes() {
-        let mut pending = Pending::new(64, 64);
+        let mut pending = HandshakeLimiter::new(64, 64);
         pending.add(handshake(1, false)).await;
         for last in [2, 3, 4].into_iter().flat_map(|last| [last; 100]) {
             pending.add(handshake(last, false)).await;
@@ -114,7 +115,7 @@ mod tests {
 
     #[tokio::test]
     async fn agents_displace_only_agents_also_from_the_address_of_a_member() {
-        let (mut pending, member) = (Pending::new(64, 128), handshake(1, false));
+        let (mut pending, member) = (HandshakeLimiter::new(64, 128), handshake(1, false));
         let task = member.task.abort_handle();
         pending.add(member).await;
         for last in [1; 200].into_iter().chain(2..=255) {
@@ -131,7 +132,7 @@ mod tests {
             _ = &mut stalled => panic!("it has let nobody pass"),
             () = std::future::ready(()) => {}
         }
-        assert!(matches!(give_way().await, Err(HandshakeError::Crowded)));
+        assert!(matches!(give_way().await, Err(HandshakeError::TooManyAgents)));
         assert!(stalled.await.is_ok() && give_way().await.is_ok());
     }
 
@@ -139,8 +140,8 @@ mod tests {
         IpAddr::from([127, 0, 0, last])
     }
 
-    fn handshake(last: u8, is_agent: bool) -> Handshake {
+    fn handshake(last: u8, is_agent: bool) -> PendingHandshake {
         let task = tokio::spawn(std::future::pending());
-        Handshake { source: host(last), task, is_agent: Arc::new(is_agent.into()) }
+        PendingHandshake { source: host(last), task, is_agent: Arc::new(is_agent.into()) }
     }
 }

@@ -10,13 +10,13 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
 use crate::directories;
-use crate::peers::{View, address};
+use crate::peers::{ClusterView, address};
 
 /// The pause between two checks. A missing member is dialled, and so looked up, more often.
 const CHECK_PAUSE: Duration = Duration::from_secs(2);
 
 /// Keeps the peer port at an address of its name. The port number never changes.
-pub(crate) struct Rebinder {
+pub(crate) struct PeerPortRebinder {
     /// `HOST:PORT`, with the port that is bound.
     name: String,
     bound: SocketAddr,
@@ -24,7 +24,7 @@ pub(crate) struct Rebinder {
     file: PathBuf,
 }
 
-impl Rebinder {
+impl PeerPortRebinder {
     /// `None` if the listener never has to move.
     pub(crate) fn new(listen: &str, bound: SocketAddr, file: PathBuf) -> Option<Self> {
         // A link-local address counts as a name: an interface that is created again has a new index.
@@ -37,7 +37,7 @@ impl Rebinder {
     /// Sends each listener that replaces the previous one, until the process ends.
     pub(super) async fn run(
         mut self,
-        mut views: watch::Receiver<View>,
+        mut views: watch::Receiver<ClusterView>,
         listeners: mpsc::Sender<TcpListener>,
     ) {
         let mut logged = None;
@@ -98,7 +98,7 @@ impl Rebinder {
 }
 
 /// Whether another node may be trying to reach this one. An idle, healthy node makes no look-ups.
-fn may_be_sought(views: &mut watch::Receiver<View>) -> bool {
+fn may_be_sought(views: &mut watch::Receiver<ClusterView>) -> bool {
     let view = views.borrow_and_update();
     // A new invitation is among the changes.
     view.has_changed()
@@ -120,7 +120,8 @@ mod tests {
     #[test]
     fn only_a_listener_on_a_name_moves_and_it_keeps_its_port() {
         let name = |listen, bound| {
-            Rebinder::new(listen, parse(bound), PathBuf::new()).map(|rebinder| rebinder.name)
+            PeerPortRebinder::new(listen, parse(bound), PathBuf::new())
+                .map(|rebinder| rebinder.name)
         };
         assert_eq!(name("web1:0", "10.0.0.1:4711").as_deref(), Some("web1:4711"));
         assert_eq!(name("10.0.0.1:1", "10.0.0.1:1"), None);

@@ -18,9 +18,9 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::control::limits::flow_control::Flow;
-use crate::control::limits::memory_budget::{Budget, Slot};
-use crate::control::user_lookup::Peer;
+use crate::control::limits::flow_control::ClientFlowControl;
+use crate::control::limits::memory_budget::{ClientMemoryBudget, ConnectionPermit};
+use crate::control::user_lookup::ClientCredentials;
 use crate::control::{ClientInput, connection, too_many};
 
 /// The number of the next connection; those of the socket never get so high.
@@ -28,7 +28,7 @@ static CONNECTION: AtomicU64 = AtomicU64::new(1 << 48);
 
 /// An agent with a link to this node.
 #[derive(Debug)]
-pub(crate) struct Agent {
+pub(crate) struct ConnectedAgent {
     pub(crate) name: NodeName,
     pub(crate) role: NodeName,
     pub(crate) key: PublicKey,
@@ -36,8 +36,8 @@ pub(crate) struct Agent {
     pub(crate) gone: CancellationToken,
 }
 
-impl Agent {
-    /// What it has instead of a uid in the [`Budget`].
+impl ConnectedAgent {
+    /// What it has instead of a uid in the [`ClientMemoryBudget`].
     pub(super) fn account(&self) -> u64 {
         u64::from_be_bytes(*self.key.0.first_chunk().expect("it has more")) | 1 << 63
     }
@@ -96,27 +96,32 @@ impl Agent {
 
 /// The way of agents' clients to the driver.
 #[derive(Debug, Clone)]
-pub(crate) struct Relayed {
+pub(crate) struct AgentClientAcceptor {
     pub(crate) node: NodeName,
     pub(crate) inputs: mpsc::Sender<ClientInput>,
-    pub(crate) budget: Arc<Budget>,
+    pub(crate) budget: Arc<ClientMemoryBudget>,
     pub(crate) writers: TaskTracker,
 }
 
-impl Relayed {
+impl AgentClientAcceptor {
     /// Counts a descriptor as a connection of the agent.
-    pub(crate) fn permit(&self, agent: &Agent) -> Option<Slot> {
+    pub(crate) fn permit(&self, agent: &ConnectedAgent) -> Option<ConnectionPermit> {
         self.budget.connection(agent.account())
     }
 
     /// Serves a new client. Returns its end of the connection, or the line that refuses it.
-    pub(crate) fn open(&self, agent: &Arc<Agent>, uid: u32) -> Result<(UnixStream, Slot), Vec<u8>> {
+    pub(crate) fn open(
+        &self,
+        agent: &Arc<ConnectedAgent>,
+        uid: u32,
+    ) -> Result<(UnixStream, ConnectionPermit), Vec<u8>> {
         let Self { node, inputs, budget, writers } = self.clone();
         let refusal = || too_many(&budget, self.node.clone());
-        let permits = self.permit(agent).zip(Flow::of_agent(&budget, agent));
+        let permits = self.permit(agent).zip(ClientFlowControl::of_agent(&budget, agent));
         let (permit, flow) = permits.ok_or_else(refusal)?;
         let (ours, theirs) = UnixStream::pair().map_err(|_| refusal())?;
-        let (peer, number) = (Peer::claimed(uid), CONNECTION.fetch_add(1, Ordering::Relaxed));
+        let (peer, number) =
+            (ClientCredentials::claimed(uid), CONNECTION.fetch_add(1, Ordering::Relaxed));
         tokio::spawn(connection::serve(ours, peer, flow, number, node, inputs, &writers));
         Ok((theirs, permit))
     }

@@ -21,11 +21,11 @@ use rustc_hash::FxHashMap;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::control::limits::fair_scheduler::WINDOW_TIME_MAX;
-use crate::control::limits::flow_control::Flow;
-use crate::control::limits::memory_budget::{Budget, Taken};
+use crate::control::limits::flow_control::ClientFlowControl;
+use crate::control::limits::memory_budget::{ClientMemoryBudget, RequestPermits};
 use crate::control::reply_size::{SHORT_BYTES_MAX, bytes_of_line, bytes_of_reply};
-use crate::control::reply_writer::{Lines, Outgoing, Outlet, QUEUE_BYTES};
-use crate::observe::request_metrics::{Meter, Stopwatch};
+use crate::control::reply_writer::{EncodedLines, OutgoingLine, QUEUE_BYTES, ReplySender};
+use crate::observe::request_metrics::{RequestMetrics, RequestStopwatch};
 
 /// The most unread lines for each watch of a connection. A client with more is too slow, and its
 /// watch ends.
@@ -51,17 +51,17 @@ const LIST_TIME_MAX: Duration = Duration::from_secs(1);
 /// The driver's end of a connection. If it is dropped, the connection ends after everything was
 /// written.
 #[derive(Debug)]
-pub(crate) struct Client {
-    outlet: Outlet,
-    flow: Arc<Flow>,
+pub(crate) struct ClientConnection {
+    outlet: ReplySender,
+    flow: Arc<ClientFlowControl>,
     credentials: Option<PeerCredentials>,
     /// Lines that were not sent yet.
-    lines: VecDeque<Outgoing>,
+    lines: VecDeque<OutgoingLine>,
     /// Their approximate size.
     bytes: usize,
-    waiting: BTreeMap<u64, Waiting>,
+    waiting: BTreeMap<u64, UnansweredRequest>,
     /// The requests whose last lines are among `lines`.
-    answered: Vec<Waiting>,
+    answered: Vec<UnansweredRequest>,
     /// The number of watches among the waiting requests.
     watches: usize,
     /// Whether its latest request was a watch or a wait. The end of that is its last line.
@@ -70,34 +70,34 @@ pub(crate) struct Client {
 
 /// A request that was not completely answered.
 #[derive(Debug)]
-struct Waiting {
+struct UnansweredRequest {
     id: Option<Id>,
     /// `None` for a watch or a wait, which may take any amount of time.
-    stopwatch: Option<Stopwatch>,
+    stopwatch: Option<RequestStopwatch>,
     is_watch: bool,
     may_change: bool,
     /// Whether it is a watch that has got its reply.
     has_begun: bool,
     /// Set if the answer may be long: whether this node answers alone.
-    tells: Option<bool>,
+    long_reply: Option<bool>,
     /// It had a permit among the lists, and lost it because it took too long.
     is_displaced: bool,
     /// If a watch is ended here, the revision at which it can be resumed.
     resume: u64,
-    taken: Taken,
+    taken: RequestPermits,
 }
 
 /// All connections, with their waiting requests.
 #[derive(Debug)]
-pub(crate) struct Clients {
-    budget: Arc<Budget>,
-    pub(crate) meter: Meter,
-    clients: FxHashMap<u64, Client>,
+pub(crate) struct ConnectedClients {
+    budget: Arc<ClientMemoryBudget>,
+    pub(crate) meter: RequestMetrics,
+    clients: FxHashMap<u64, ClientConnection>,
     /// Connections with unsent lines of this commit.
     written_to: Vec<u64>,
     /// Other connections with unsent lines: long ones, for which clients may need time.
     later: VecDeque<u64>,
-    buffer: Lines,
+    buffer: EncodedLines,
     /// The number of waiting requests, without long ones.
     unanswered: usize,
     /// Requests of closed connections that the node still has.
@@ -110,15 +110,15 @@ pub(crate) struct Clients {
     time_slices: Vec<OwnedSemaphorePermit>,
 }
 
-impl Clients {
-    pub(crate) fn new(budget: Arc<Budget>, meter: Meter) -> Self {
+impl ConnectedClients {
+    pub(crate) fn new(budget: Arc<ClientMemoryBudget>, meter: RequestMetrics) -> Self {
         Self {
             budget,
             meter,
             clients: FxHashMap::default(),
             written_to: Vec::new(),
             later: VecDeque::new(),
-            buffer: Lines::default(),
+            buffer: EncodedLines::default(),
             unanswered: 0,
             abandoned: Vec::new(),
             lists: VecDeque::new(),
@@ -127,7 +127,7 @@ impl Clients {
         }
     }
 
-    pub(crate) fn open(&mut self, connection: u64, client: Client) {
+    pub(crate) fn open(&mut self, connection: u64, client: ClientConnection) {
         self.clients.insert(connection, client);
     }
 
@@ -156,12 +156,17 @@ impl Clients {
     /// Adds a request that waits for its answer. Returns `false` if its connection has already
     /// ended: then nobody is to be answered.
     #[must_use]
-    pub(crate) fn expect(&mut self, request: RequestId, call: &Call, mut taken: Taken) -> bool {
+    pub(crate) fn expect(
+        &mut self,
+        request: RequestId,
+        call: &Call,
+        mut taken: RequestPermits,
+    ) -> bool {
         let Some(client) = self.clients.get_mut(&request.connection) else { return false };
         let is_watch = call.request.is_watch();
         let read_at = taken.read_at.unwrap_or_else(Instant::now);
         let stopwatch = (!call.request.is_long()).then(|| self.meter.begin(&call.request, read_at));
-        let tells = call.request.tells().then(|| call.request.is_local());
+        let long_reply = call.request.tells().then(|| call.request.is_local());
         if taken.list.is_some() && !call.request.is_write() {
             self.lists.push_back((Instant::now(), request));
         }
@@ -173,13 +178,13 @@ impl Clients {
         let is_displaced = call.request.lists() && taken.list.is_none();
         // An injected fault is not stored, so it also works without a disk.
         let may_change = call.request.may_change() && !matches!(call.request, Request::Fault(_));
-        let waiting = Waiting {
+        let waiting = UnansweredRequest {
             id,
             stopwatch,
             is_watch,
             may_change,
             has_begun: false,
-            tells,
+            long_reply,
             is_displaced,
             resume,
             taken,
@@ -219,7 +224,7 @@ impl Clients {
             self.written_to.push(request.connection);
         }
         let (id, stopwatch, is_watch) = (waiting.id.clone(), waiting.stopwatch, waiting.is_watch);
-        let (tells, resume) = (waiting.tells.is_some(), waiting.resume);
+        let (long_reply, resume) = (waiting.long_reply.is_some(), waiting.resume);
         let has_permit = !waiting.is_displaced || {
             waiting.taken.list = client.flow.share.lists.try_take();
             waiting.taken.list.is_some()
@@ -243,7 +248,7 @@ impl Clients {
                 client.reply(id, header, Err(failure.retry_after_ms(100)));
             }
             Answer::Reply(header, outcome) => {
-                client.bytes += if tells { bytes_of_reply(&outcome) } else { 0 };
+                client.bytes += if long_reply { bytes_of_reply(&outcome) } else { 0 };
                 client.reply(id, header, outcome);
             }
             // It was sent all its changes before this revision, however old its last line is.
@@ -259,7 +264,11 @@ impl Clients {
     /// The same for a line of a watch, without the work that only its reply or its end needs.
     #[must_use]
     #[inline]
-    pub(crate) fn tell(&mut self, request: RequestId, line: WatchLine) -> Option<RequestId> {
+    pub(crate) fn send_watch_line(
+        &mut self,
+        request: RequestId,
+        line: WatchLine,
+    ) -> Option<RequestId> {
         let client = self.clients.get_mut(&request.connection)?;
         let is_usual = !matches!(line, WatchLine::End { .. }) && client.is_writable();
         let waiting = client.waiting.get_mut(&request.sequence)?;
@@ -290,7 +299,7 @@ impl Clients {
         self.free_permits();
         let mut queued = 0;
         for connection in std::mem::take(&mut self.written_to) {
-            let is_long = |client: &Client| client.bytes > SHORT_BYTES_MAX;
+            let is_long = |client: &ClientConnection| client.bytes > SHORT_BYTES_MAX;
             if queued >= QUEUE_BYTES || self.clients.get(&connection).is_some_and(is_long) {
                 self.later.push_back(connection);
             } else {
@@ -357,7 +366,7 @@ impl Clients {
     /// nothing for longest, of the user with the most.
     fn end_slowest(&mut self) {
         let behind = self.clients.iter().filter(|(_, client)| client.flow.is_behind());
-        let rank = |flow: &Flow| (Reverse(flow.unread.user_bytes()), flow.read_at());
+        let rank = |flow: &ClientFlowControl| (Reverse(flow.unread.user_bytes()), flow.read_at());
         let mut slow: Vec<_> = behind.map(|(id, it)| (rank(&it.flow), *id)).collect();
         slow.sort_unstable();
         for (_, connection) in slow {
@@ -389,10 +398,10 @@ impl Clients {
 
     /// Lets no client send anything more.
     pub(crate) fn close_inputs(&self) {
-        self.clients.values().for_each(Client::close_input);
+        self.clients.values().for_each(ClientConnection::close_input);
     }
 
-    /// Ends all connections. A last line with `failure` tells a client that its unanswered requests
+    /// Ends all connections. A last line with `failure` informs a client that its unanswered requests
     /// were not carried out, if that is so.
     pub(crate) fn finish(mut self, header: &Header, failure: &Failure) {
         while self.has_more() {
@@ -407,7 +416,7 @@ impl Clients {
     }
 }
 
-impl Waiting {
+impl UnansweredRequest {
     /// The last answer to a request that is given up.
     fn end(&self, header: &Header, mut failure: Failure) -> Answer {
         if self.has_begun {
@@ -421,10 +430,10 @@ impl Waiting {
     }
 }
 
-impl Client {
+impl ClientConnection {
     pub(super) fn new(
-        outlet: Outlet,
-        flow: Arc<Flow>,
+        outlet: ReplySender,
+        flow: Arc<ClientFlowControl>,
         credentials: Option<PeerCredentials>,
     ) -> Self {
         Self {
@@ -444,22 +453,22 @@ impl Client {
         self.outlet.close_input();
     }
 
-    fn flush(&mut self, buffer: &mut Lines) {
+    fn flush(&mut self, buffer: &mut EncodedLines) {
         self.outlet.send(&mut self.lines, buffer);
         if !self.lines.is_empty() {
             return;
         }
         self.bytes = 0;
         for answered in self.answered.drain(..) {
-            self.flow.asked.give_back(answered.taken.bytes);
-            if let Some(is_local) = answered.tells {
-                self.flow.tell(is_local);
+            self.flow.request_bytes.give_back(answered.taken.bytes);
+            if let Some(is_local) = answered.long_reply {
+                self.flow.on_long_reply(is_local);
             }
         }
     }
 
     fn reply(&mut self, id: Option<Id>, header: Header, outcome: Result<Reply, Failure>) {
-        self.lines.push_back(Outgoing::reply(id, header, outcome));
+        self.lines.push_back(OutgoingLine::reply(id, header, outcome));
     }
 
     #[inline]
@@ -468,7 +477,7 @@ impl Client {
         self.flow.watch_lines.fetch_add(1, Ordering::Relaxed);
         self.flow.watch_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.bytes += bytes;
-        self.lines.push_back(Outgoing::watch(line, bytes));
+        self.lines.push_back(OutgoingLine::watch(line, bytes));
     }
 
     fn is_writable(&self) -> bool {

@@ -21,15 +21,15 @@ use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 
 use crate::control::ClientInput;
-use crate::control::clients::Client;
-use crate::control::limits::fair_scheduler::Cost;
-use crate::control::limits::flow_control::Flow;
-use crate::control::limits::memory_budget::{REQUEST_BYTES, Taken, unless_wanted};
-use crate::control::limits::user_share::Permit;
-use crate::control::reply_writer::Outlet;
-use crate::control::request_buffer::{Incoming, first_message};
+use crate::control::clients::ClientConnection;
+use crate::control::limits::fair_scheduler::RequestCost;
+use crate::control::limits::flow_control::ClientFlowControl;
+use crate::control::limits::memory_budget::{REQUEST_BYTES, RequestPermits, unless_wanted};
+use crate::control::limits::user_share::UserPermit;
+use crate::control::reply_writer::ReplySender;
+use crate::control::request_buffer::{RequestBuffer, first_message};
 use crate::control::socket::{HANGUP_POLL, hangup};
-use crate::control::user_lookup::Peer;
+use crate::control::user_lookup::ClientCredentials;
 
 /// How long a request without a timeout waits for space.
 const ADMISSION_TIME_MAX: Duration = Duration::from_secs(5);
@@ -40,8 +40,8 @@ const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 /// Serves a client until it disconnects. A panic ends only this connection.
 pub(super) fn serve(
     stream: UnixStream,
-    peer: Peer,
-    flow: Arc<Flow>,
+    peer: ClientCredentials,
+    flow: Arc<ClientFlowControl>,
     connection: u64,
     node: NodeName,
     inputs: mpsc::Sender<ClientInput>,
@@ -50,19 +50,19 @@ pub(super) fn serve(
     let credentials = Some(peer.credentials);
     tracing::debug!(connection, ?credentials, "client connected");
     let (read_half, write_half) = stream.into_split();
-    let (outlet, writer) = Outlet::new(write_half, Arc::clone(&flow));
+    let (outlet, writer) = ReplySender::new(write_half, Arc::clone(&flow));
     let tasks = tasks.clone();
     async move {
         let user = match &flow.agent {
             Some(agent) => agent.user(peer.credentials.uid),
             None => flow.share.names.of_client(peer, node.clone()).await,
         };
-        let client = Client::new(outlet.clone(), Arc::clone(&flow), credentials);
+        let client = ClientConnection::new(outlet.clone(), Arc::clone(&flow), credentials);
         if inputs.send(ClientInput::Opened { connection, client }).await.is_err() {
             return; // The process ends.
         }
         tasks.spawn(writer.run());
-        let reader = Reader {
+        let reader = RequestReader {
             stream: read_half,
             connection,
             node,
@@ -86,20 +86,20 @@ pub(super) fn serve(
     }
 }
 
-struct Reader {
+struct RequestReader {
     stream: OwnedReadHalf,
     connection: u64,
     node: NodeName,
     sequence: u64,
-    outlet: Outlet,
+    outlet: ReplySender,
     inputs: mpsc::Sender<ClientInput>,
-    flow: Arc<Flow>,
+    flow: Arc<ClientFlowControl>,
     user: Arc<User>,
 }
 
 /// Whether to go on reading the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Next {
+enum ReadLoopAction {
     Read,
     /// The client has finished sending.
     Finish,
@@ -110,62 +110,62 @@ enum Next {
     Leave,
 }
 
-impl Reader {
+impl RequestReader {
     async fn run(mut self) {
         // Frees the buffer before waiting for anything.
         match self.read_lines().await {
-            Next::Read | Next::Leave => {}
-            Next::Finish => self.finish().await,
-            Next::Close => self.close().await,
-            Next::GiveWay => self.give_way().await,
+            ReadLoopAction::Read | ReadLoopAction::Leave => {}
+            ReadLoopAction::Finish => self.finish().await,
+            ReadLoopAction::Close => self.close().await,
+            ReadLoopAction::GiveWay => self.give_way().await,
         }
     }
 
     /// Reads until the client stops sending, or is not allowed to continue.
-    async fn read_lines(&mut self) -> Next {
-        let mut incoming = Incoming::default();
+    async fn read_lines(&mut self) -> ReadLoopAction {
+        let mut incoming = RequestBuffer::default();
         loop {
             let next = self.take_lines(&mut incoming).await;
-            if next != Next::Read {
+            if next != ReadLoopAction::Read {
                 return next;
             }
             incoming.make_space(&self.flow.share).await;
-            let Incoming { bytes, permit, .. } = &mut incoming;
+            let RequestBuffer { bytes, permit, .. } = &mut incoming;
             match unless_wanted(permit.as_ref(), pin!(self.stream.read_buf(bytes))).await {
-                None => return Next::GiveWay,
-                Some(Ok(0)) if incoming.bytes.is_empty() => return Next::Finish,
+                None => return ReadLoopAction::GiveWay,
+                Some(Ok(0)) if incoming.bytes.is_empty() => return ReadLoopAction::Finish,
                 Some(Ok(0)) if self.flow.is_input_closed.load(Ordering::Relaxed) => {
-                    return Next::Finish;
+                    return ReadLoopAction::Finish;
                 }
                 Some(Ok(0)) if frame::is_frame(&incoming.bytes) => {
                     self.refuse(Failure::bad_request("the input ends within a frame"));
-                    return Next::Close;
+                    return ReadLoopAction::Close;
                 }
                 // The last line may lack its newline.
                 Some(Ok(0)) => incoming.bytes.push(b'\n'),
                 Some(Ok(_)) => {}
-                Some(Err(_)) => return Next::Leave,
+                Some(Err(_)) => return ReadLoopAction::Leave,
             }
         }
     }
 
     /// Handles all complete lines and frames.
-    async fn take_lines(&mut self, incoming: &mut Incoming) -> Next {
-        let Incoming { bytes, searched, permit, .. } = incoming;
+    async fn take_lines(&mut self, incoming: &mut RequestBuffer) -> ReadLoopAction {
+        let RequestBuffer { bytes, searched, permit, .. } = incoming;
         let mut taken = 0;
         while *searched < bytes.len() {
             // A request without an id is answered before the next is looked at. Most clients wait
             // for that themselves, and then this task need not wake for the answer.
             let answered = self.until(|flow| flow.nameless.load(Ordering::Relaxed) == 0);
             if unless_wanted(permit.as_ref(), pin!(answered)).await.is_none() {
-                return Next::GiveWay;
+                return ReadLoopAction::GiveWay;
             }
             let line = match first_message(&bytes[taken..], *searched - taken) {
                 Ok(Some(line)) => line,
                 Ok(None) => break,
                 Err(reason) => {
                     self.refuse(Failure::bad_request(reason));
-                    return Next::Close;
+                    return ReadLoopAction::Close;
                 }
             };
             taken += line.len() + 1;
@@ -176,13 +176,13 @@ impl Reader {
             let call = self.flow.share.throttle.paced(line.len(), || parse(line)).await;
             let next = unless_wanted(permit.as_ref(), pin!(self.on_line(line, call))).await;
             match next {
-                Some(Next::Read) => {}
+                Some(ReadLoopAction::Read) => {}
                 Some(next) => return next,
-                None => return Next::GiveWay,
+                None => return ReadLoopAction::GiveWay,
             }
         }
         incoming.consume(taken);
-        Next::Read
+        ReadLoopAction::Read
     }
 
     /// Other clients needed the permit of this connection's long line. The refusal has no id, so it
@@ -197,7 +197,11 @@ impl Reader {
         self.close().await;
     }
 
-    async fn on_line(&mut self, line: &[u8], call: Result<Box<Call>, Box<LineError>>) -> Next {
+    async fn on_line(
+        &mut self,
+        line: &[u8],
+        call: Result<Box<Call>, Box<LineError>>,
+    ) -> ReadLoopAction {
         let mut call = match call {
             Ok(call) => call,
             Err(error) => {
@@ -205,7 +209,7 @@ impl Reader {
                 // Who does not read the refusals can't add to them.
                 self.until(|flow| flow.unread.allows(flow.unread.bytes())).await;
                 self.decline(line, id, failure).await;
-                return if close { Next::Close } else { self.await_capacity().await };
+                return if close { ReadLoopAction::Close } else { self.await_capacity().await };
             }
         };
         call.user = Some(Arc::clone(&self.user));
@@ -232,73 +236,76 @@ impl Reader {
         self.flow.outstanding.fetch_add(1, Ordering::Relaxed);
         self.flow.nameless.fetch_add(usize::from(is_nameless), Ordering::Relaxed);
         if call.request.tells() {
-            self.flow.ask(call.request.is_local());
+            self.flow.expect_long_reply(call.request.is_local());
         }
         if self.inputs.send(ClientInput::Request { id, call, taken }).await.is_err() {
-            return Next::Close;
+            return ReadLoopAction::Close;
         }
         self.await_capacity().await
     }
 
     /// Takes space for a request, and waits until it is its user's turn.
-    async fn await_admission(&self, line: &[u8], call: &Call) -> Option<Taken> {
+    async fn await_admission(&self, line: &[u8], call: &Call) -> Option<RequestPermits> {
         let (read_at, request, share) = (Some(Instant::now()), &call.request, &self.flow.share);
         let mut taken = match request.is_watch() {
-            true => Taken::for_watch(share, line.len())?,
+            true => RequestPermits::for_watch(share, line.len())?,
             false => self.await_space(line, call).await?,
         };
         let is_costly = taken.list.is_some() || request.administers();
-        let cost = if is_costly { Cost::HIGH } else { Cost::of(line) };
+        let cost = if is_costly { RequestCost::HIGH } else { RequestCost::of(line) };
         if !request.is_long() && !request.is_local() {
             taken.in_flight = Some(share.throttle.window(cost, request.is_write()).await);
         }
-        Some(Taken { time_slice: share.throttle.time_slice(cost).await, read_at, ..taken })
+        Some(RequestPermits { time_slice: share.throttle.time_slice(cost).await, read_at, ..taken })
     }
 
     /// If there is not enough space, waits until other requests of the connection are answered.
-    async fn await_space(&self, line: &[u8], call: &Call) -> Option<Taken> {
+    async fn await_space(&self, line: &[u8], call: &Call) -> Option<RequestPermits> {
         if call.request.tells() {
             let is_local = call.request.is_local();
-            self.until(|flow| flow.may_tell(is_local)).await;
+            self.until(|flow| flow.allows_long_reply(is_local)).await;
         }
-        let (share, patience) = (&self.flow.share, call.timeout.unwrap_or(ADMISSION_TIME_MAX));
+        let (share, timeout) = (&self.flow.share, call.timeout.unwrap_or(ADMISSION_TIME_MAX));
         let request = match matches!(call.request, Request::Cancel(_)) {
-            true => Permit::default(), // It frees one.
-            false => share.requests.take_within(patience.min(ADMISSION_TIME_MAX)).await?,
+            true => UserPermit::default(), // It frees one.
+            false => share.requests.take_within(timeout.min(ADMISSION_TIME_MAX)).await?,
         };
-        let list = if call.request.lists() {
-            Some(share.lists.take_within(patience).await?)
-        } else {
-            None
-        };
+        let list =
+            if call.request.lists() { Some(share.lists.take_within(timeout).await?) } else { None };
         let bytes = line.len() + REQUEST_BYTES;
-        let mut is_admitted = self.flow.asked.take(bytes);
+        let mut is_admitted = self.flow.request_bytes.take(bytes);
         if !is_admitted {
             let taken = self.until(|flow| {
-                is_admitted = flow.asked.take(bytes);
+                is_admitted = flow.request_bytes.take(bytes);
                 is_admitted || flow.outstanding.load(Ordering::Relaxed) == 0
             });
             let _ = tokio::time::timeout(ADMISSION_TIME_MAX, taken).await;
         }
-        is_admitted.then(|| Taken { bytes, list, _request: request, ..Taken::default() })
+        is_admitted.then(|| RequestPermits {
+            bytes,
+            list,
+            _request: request,
+            ..RequestPermits::default()
+        })
     }
 
     /// Answers a line without the driver. Reading it was work, too, so it takes a time slice.
     async fn decline(&self, line: &[u8], id: Option<Id>, failure: Failure) {
         self.reply(id, failure);
-        if let Some(_time_slice) = self.flow.share.throttle.time_slice(Cost::of(line)).await {
+        if let Some(_time_slice) = self.flow.share.throttle.time_slice(RequestCost::of(line)).await
+        {
             tokio::task::yield_now().await;
         }
     }
 
     /// Waits until there are fewer unanswered requests than allowed.
-    async fn await_capacity(&self) -> Next {
+    async fn await_capacity(&self) -> ReadLoopAction {
         self.until(|flow| flow.outstanding.load(Ordering::Relaxed) < OUTSTANDING_MAX).await;
-        Next::Read
+        ReadLoopAction::Read
     }
 
     /// Every wait of the reader goes through here, so none outlasts the client.
-    async fn until(&self, mut is_so: impl FnMut(&Flow) -> bool) {
+    async fn until(&self, mut is_so: impl FnMut(&ClientFlowControl) -> bool) {
         while !is_so(&self.flow) {
             tokio::select! {
                 biased;
@@ -334,7 +341,7 @@ impl Reader {
     /// must read everything in time. If not, it is disconnected, since it would take up space and a
     /// descriptor forever.
     async fn close(&self) {
-        let is_written = |flow: &Flow| flow.outstanding.load(Ordering::Relaxed) == 0;
+        let is_written = |flow: &ClientFlowControl| flow.outstanding.load(Ordering::Relaxed) == 0;
         let _ = tokio::time::timeout(CLOSE_TIME_MAX, self.until(is_written)).await;
         if let Err(error) = self.outlet.end() {
             tracing::warn!(self.connection, %error, "can't close a connection");

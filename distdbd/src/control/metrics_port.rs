@@ -29,14 +29,14 @@ pub(crate) async fn serve(
     open_max: usize,
 ) {
     let Some(listener) = listener else { return };
-    probes::serve(listener, open_max, move |probe| ask(inputs.clone(), probe)).await;
+    probes::serve(listener, open_max, move |probe| forward(inputs.clone(), probe)).await;
 }
 
-async fn ask(inputs: mpsc::WeakSender<ClientInput>, probe: Probe) -> Result<String, String> {
+async fn forward(inputs: mpsc::WeakSender<ClientInput>, probe: Probe) -> Result<String, String> {
     let (answer, text) = oneshot::channel();
-    let asked = async {
+    let forwarded = async {
         inputs.upgrade()?.send(ClientInput::Scraped(probe, answer)).await.ok()?;
         text.await.ok()
     };
-    asked.await.unwrap_or_else(|| Err("the node is stopping".to_owned()))
+    forwarded.await.unwrap_or_else(|| Err("the node is stopping".to_owned()))
 }

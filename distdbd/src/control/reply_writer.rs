@@ -15,7 +15,7 @@ use nix::sys::socket::{Shutdown, shutdown};
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::mpsc;
 
-use crate::control::limits::flow_control::Flow;
+use crate::control::limits::flow_control::ClientFlowControl;
 
 /// Lines are written in blocks of this size, even if there are more.
 const WRITE_BYTES: usize = 64 * 1024;
@@ -25,10 +25,10 @@ pub(super) const QUEUE_BYTES: usize = 1024 * 1024;
 
 /// A line on its way to a client. It is small, because a commit may have tens of thousands.
 #[derive(Debug)]
-pub(crate) enum Outgoing {
+pub(crate) enum OutgoingLine {
     /// A reply.
     Reply(Box<(Option<Id>, Header, Result<Reply, Failure>)>),
-    /// The fields of [`WatchLine::Events`], with its share of [`Flow::watch_bytes`].
+    /// The fields of [`WatchLine::Events`], with its share of [`ClientFlowControl::watch_bytes`].
     Events {
         id: Option<Id>,
         events: Events,
@@ -41,7 +41,7 @@ pub(crate) enum Outgoing {
     Watch(Box<WatchLine>, usize),
 }
 
-impl Outgoing {
+impl OutgoingLine {
     pub(super) fn reply(id: Option<Id>, header: Header, outcome: Result<Reply, Failure>) -> Self {
         Self::Reply(Box::new((id, header, outcome)))
     }
@@ -68,22 +68,22 @@ impl Outgoing {
 
 /// Lines that wait until the client has read the earlier ones.
 #[derive(Debug)]
-enum Queued {
-    Lines(Lines),
+enum QueuedLines {
+    Lines(EncodedLines),
     /// Lines of watches, with their size. They are not encoded yet, because other watches may share
     /// their events.
-    Watch(VecDeque<Outgoing>, usize),
+    Watch(VecDeque<OutgoingLine>, usize),
 }
 
 /// Encoded lines, with the requests that they answer and their share of the watches' counters.
 #[derive(Debug, Default)]
-pub(crate) struct Lines {
+pub(crate) struct EncodedLines {
     pub(super) bytes: Vec<u8>,
     pub(super) requests: usize,
     pub(super) nameless: usize,
     pub(super) watch_lines: usize,
     pub(super) watch_bytes: usize,
-    /// Their share of [`Flow::unread`].
+    /// Their share of [`ClientFlowControl::unread`].
     unread: usize,
     /// How many of the bytes the socket has taken.
     sent: usize,
@@ -91,8 +91,8 @@ pub(crate) struct Lines {
     has_frames: bool,
 }
 
-impl Lines {
-    fn new(flow: &Flow) -> Self {
+impl EncodedLines {
+    fn new(flow: &ClientFlowControl) -> Self {
         Self { has_frames: flow.reads_frames.load(Ordering::Relaxed), ..Self::default() }
     }
 
@@ -117,9 +117,9 @@ impl Lines {
         self.bytes.len() >= WRITE_BYTES
     }
 
-    fn append(&mut self, line: Outgoing) {
+    fn append(&mut self, line: OutgoingLine) {
         match line {
-            Outgoing::Reply(reply) => {
+            OutgoingLine::Reply(reply) => {
                 let (id, header, outcome) = *reply;
                 if !matches!(outcome, Ok(Reply::Watch(_))) {
                     self.requests += 1;
@@ -127,10 +127,10 @@ impl Lines {
                 }
                 self.encode(|bytes| ReplyLine::new(id, header, outcome).append_to(bytes));
             }
-            Outgoing::Events { id, events, revision, more, mode, bytes } => {
+            OutgoingLine::Events { id, events, revision, more, mode, bytes } => {
                 self.append_watch(&WatchLine::Events { id, events, revision, more, mode }, bytes);
             }
-            Outgoing::Watch(line, bytes) => self.append_watch(&line, bytes),
+            OutgoingLine::Watch(line, bytes) => self.append_watch(&line, bytes),
         }
         self.bytes.push(b'\n');
     }
@@ -147,33 +147,33 @@ impl Lines {
 
     /// Returns the lines of watches that do not fit: with ids and escapes, they may be many times
     /// as long as they count.
-    fn append_queued(&mut self, queued: Queued) -> Option<Queued> {
+    fn append_queued(&mut self, queued: QueuedLines) -> Option<QueuedLines> {
         let (unread, mut rest) = (self.unread + queued.bytes(), None);
         match queued {
-            Queued::Lines(lines) if self.bytes.is_empty() => *self = lines,
-            Queued::Lines(lines) => {
+            QueuedLines::Lines(lines) if self.bytes.is_empty() => *self = lines,
+            QueuedLines::Lines(lines) => {
                 self.bytes.extend(lines.unsent());
                 self.requests += lines.requests;
                 self.nameless += lines.nameless;
                 self.watch_lines += lines.watch_lines;
                 self.watch_bytes += lines.watch_bytes;
             }
-            Queued::Watch(mut lines, mut bytes) => {
+            QueuedLines::Watch(mut lines, mut bytes) => {
                 while !self.is_full()
                     && let Some(line) = lines.pop_front()
                 {
                     bytes -= line.watch_bytes().unwrap_or(0);
                     self.append(line);
                 }
-                rest = (!lines.is_empty()).then_some(Queued::Watch(lines, bytes));
+                rest = (!lines.is_empty()).then_some(QueuedLines::Watch(lines, bytes));
             }
         }
-        self.unread = unread - rest.as_ref().map_or(0, Queued::bytes);
+        self.unread = unread - rest.as_ref().map_or(0, QueuedLines::bytes);
         rest
     }
 
     /// Removes all lines, and keeps the memory unless they were long.
-    fn clear(&mut self, flow: &Flow) {
+    fn clear(&mut self, flow: &ClientFlowControl) {
         let mut bytes = std::mem::take(&mut self.bytes);
         bytes.clear();
         bytes.shrink_to(QUEUE_BYTES);
@@ -181,7 +181,7 @@ impl Lines {
     }
 }
 
-impl Queued {
+impl QueuedLines {
     /// The approximate memory that it takes; never 0.
     fn bytes(&self) -> usize {
         match self {
@@ -193,51 +193,51 @@ impl Queued {
 
 /// The driver's side of the way to a client.
 #[derive(Debug, Clone)]
-pub(crate) struct Outlet {
+pub(crate) struct ReplySender {
     stream: Arc<OwnedWriteHalf>,
-    queue: mpsc::UnboundedSender<Queued>,
-    flow: Arc<Flow>,
+    queue: mpsc::UnboundedSender<QueuedLines>,
+    flow: Arc<ClientFlowControl>,
 }
 
-impl Outlet {
+impl ReplySender {
     /// Also returns the writer of its queue, which the caller must run.
-    pub(super) fn new(stream: OwnedWriteHalf, flow: Arc<Flow>) -> (Self, Writer) {
+    pub(super) fn new(stream: OwnedWriteHalf, flow: Arc<ClientFlowControl>) -> (Self, ReplyWriter) {
         let stream = Arc::new(stream);
         let (queue, lines) = mpsc::unbounded_channel();
-        let writer = Writer { stream: Arc::clone(&stream), flow: Arc::clone(&flow), lines };
+        let writer = ReplyWriter { stream: Arc::clone(&stream), flow: Arc::clone(&flow), lines };
         (Self { stream, queue, flow }, writer)
     }
 
     /// Encodes a line, and queues it.
-    pub(super) fn push(&self, line: Outgoing) {
-        let mut lines = Lines::new(&self.flow);
+    pub(super) fn push(&self, line: OutgoingLine) {
+        let mut lines = EncodedLines::new(&self.flow);
         lines.append(line);
-        self.queue(Queued::Lines(lines));
+        self.queue(QueuedLines::Lines(lines));
     }
 
     /// Queues a failure for something that was not counted as a request.
     pub(super) fn refuse(&self, id: Option<Id>, header: Header, failure: Failure) {
         self.flow.outstanding.fetch_add(1, Ordering::Relaxed);
         self.flow.nameless.fetch_add(usize::from(id.is_none()), Ordering::Relaxed);
-        self.push(Outgoing::reply(id, header, Err(failure)));
+        self.push(OutgoingLine::reply(id, header, Err(failure)));
     }
 
     /// Queues the first line, and if it is of a watch, as many further ones as fill a block.
-    fn push_first(&self, lines: &mut VecDeque<Outgoing>) {
+    fn push_first(&self, lines: &mut VecDeque<OutgoingLine>) {
         let (mut count, mut bytes) = (0, 0);
         while bytes < WRITE_BYTES
-            && let Some(more) = lines.get(count).and_then(Outgoing::watch_bytes)
+            && let Some(more) = lines.get(count).and_then(OutgoingLine::watch_bytes)
         {
             (count, bytes) = (count + 1, bytes + more);
         }
         if count > 0 {
-            self.queue(Queued::Watch(lines.drain(..count).collect(), bytes));
+            self.queue(QueuedLines::Watch(lines.drain(..count).collect(), bytes));
         } else if let Some(reply) = lines.pop_front() {
             self.push(reply);
         }
     }
 
-    fn queue(&self, queued: Queued) {
+    fn queue(&self, queued: QueuedLines) {
         if !self.flow.is_behind() {
             self.flow.note_read();
         }
@@ -248,7 +248,7 @@ impl Outlet {
 
     /// Writes as many lines as the socket accepts, and queues more. The rest stays with the caller:
     /// it may have any length, and takes little memory before it is encoded.
-    pub(super) fn send(&self, lines: &mut VecDeque<Outgoing>, buffer: &mut Lines) {
+    pub(super) fn send(&self, lines: &mut VecDeque<OutgoingLine>, buffer: &mut EncodedLines) {
         let bytes_max = self.flow.unread.bytes() + QUEUE_BYTES;
         while !self.flow.is_behind() && !lines.is_empty() {
             buffer.clear(&self.flow);
@@ -262,7 +262,7 @@ impl Outlet {
             if buffer.unsent().is_empty() {
                 self.flow.count(buffer);
             } else {
-                self.queue(Queued::Lines(buffer.take_unsent()));
+                self.queue(QueuedLines::Lines(buffer.take_unsent()));
             }
         }
         while self.flow.unread.bytes() < bytes_max && !lines.is_empty() {
@@ -284,18 +284,18 @@ impl Outlet {
 }
 
 /// Writes what is queued.
-pub(super) struct Writer {
+pub(super) struct ReplyWriter {
     stream: Arc<OwnedWriteHalf>,
-    flow: Arc<Flow>,
-    lines: mpsc::UnboundedReceiver<Queued>,
+    flow: Arc<ClientFlowControl>,
+    lines: mpsc::UnboundedReceiver<QueuedLines>,
 }
 
-impl Writer {
+impl ReplyWriter {
     /// Writes until the driver and the reader have dropped their ends, or the client disconnects.
     pub(super) async fn run(mut self) {
         let mut rest = None;
         while let Some(first) = if rest.is_some() { rest } else { self.lines.recv().await } {
-            let mut buffer = Lines::new(&self.flow);
+            let mut buffer = EncodedLines::new(&self.flow);
             rest = buffer.append_queued(first);
             while !buffer.is_full() {
                 let Ok(next) = self.lines.try_recv() else { break };
@@ -333,35 +333,35 @@ mod tests {
     use tokio::net::UnixStream;
 
     use super::*;
-    use crate::control::limits::memory_budget::Budget;
+    use crate::control::limits::memory_budget::ClientMemoryBudget;
 
     const LINE_BYTES: usize = 300;
 
-    fn reply(id: u64) -> Outgoing {
+    fn reply(id: u64) -> OutgoingLine {
         let header = Header::of("node1".parse().expect("a name"));
         let reply = Reply::Cancel(Cancelled { cancelled: true });
-        Outgoing::reply(Some(Id::Unsigned(id)), header, Ok(reply))
+        OutgoingLine::reply(Some(Id::Unsigned(id)), header, Ok(reply))
     }
 
     /// Runs of watch lines that fill several blocks, with replies between them.
-    fn line(id: u64) -> Outgoing {
+    fn line(id: u64) -> OutgoingLine {
         let (name, events) = (Some(Id::Unsigned(id)), Events::new(Vec::new()));
         let line = match id % 500 {
             0..100 => return reply(id),
             100..110 => WatchLine::Progress { id: name, progress: id },
             _ => WatchLine::Events { id: name, events, revision: id, more: false, mode: None },
         };
-        Outgoing::watch(line, LINE_BYTES)
+        OutgoingLine::watch(line, LINE_BYTES)
     }
 
     #[test]
     fn lines_with_long_ids_are_encoded_one_block_at_a_time() {
         let id = serde_json::from_value(serde_json::json!("\u{1}".repeat(1_024))).ok();
         let line = WatchLine::Progress { id, progress: 1 };
-        let lines = (0..100).map(|_| Outgoing::watch(line.clone(), 0)).collect();
-        let (mut rest, mut written, mut unread) = (Some(Queued::Watch(lines, 100)), 0, 0);
+        let lines = (0..100).map(|_| OutgoingLine::watch(line.clone(), 0)).collect();
+        let (mut rest, mut written, mut unread) = (Some(QueuedLines::Watch(lines, 100)), 0, 0);
         while let Some(queued) = rest {
-            let mut buffer = Lines::default();
+            let mut buffer = EncodedLines::default();
             rest = buffer.append_queued(queued);
             assert!((6_000..WRITE_BYTES + 7_000).contains(&buffer.bytes.len()));
             (written, unread) = (written + buffer.watch_lines, unread + buffer.unread);
@@ -377,13 +377,14 @@ mod tests {
         const REPLIES: usize = LINES / 5;
         let (ours, theirs) = UnixStream::pair().expect("sockets");
         let (_read_half, write_half) = ours.into_split();
-        let flow = Flow::new(&Arc::new(Budget::new(1)), 0).expect("a permit");
+        let flow =
+            ClientFlowControl::new(&Arc::new(ClientMemoryBudget::new(1)), 0).expect("a permit");
         flow.outstanding.store(REPLIES, Ordering::Relaxed);
         flow.watch_lines.store(LINES - REPLIES, Ordering::Relaxed);
         flow.watch_bytes.store((LINES - REPLIES) * LINE_BYTES, Ordering::Relaxed);
-        let (outlet, writer) = Outlet::new(write_half, Arc::clone(&flow));
+        let (outlet, writer) = ReplySender::new(write_half, Arc::clone(&flow));
         let writing = tokio::spawn(writer.run());
-        let mut buffer = Lines::default();
+        let mut buffer = EncodedLines::default();
         for first in (0..LINES as u64).step_by(400) {
             outlet.send(&mut (first..first + 400).map(line).collect(), &mut buffer);
             tokio::task::yield_now().await;

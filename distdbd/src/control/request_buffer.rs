@@ -3,8 +3,8 @@
 use common::ops::frame;
 use common::sizes::LINE_BYTES_MAX;
 
-use crate::control::limits::memory_budget::LongLine;
-use crate::control::limits::user_share::Share;
+use crate::control::limits::memory_budget::LongLinePermit;
+use crate::control::limits::user_share::UserShare;
 
 /// The size of the first read. Each connection has such a buffer, idle or not.
 const FIRST_BYTES: usize = 1024;
@@ -14,16 +14,16 @@ const SHORT_LINE_BYTES: usize = 4 * 1024;
 
 /// Bytes that were received but not handled yet.
 #[derive(Default)]
-pub(super) struct Incoming {
+pub(super) struct RequestBuffer {
     pub(super) bytes: Vec<u8>,
     /// No line or frame ends before this position.
     pub(super) searched: usize,
-    pub(super) permit: Option<LongLine>,
+    pub(super) permit: Option<LongLinePermit>,
     /// Whether the permit and the buffer are for the frame at its start.
     is_sized: bool,
 }
 
-impl Incoming {
+impl RequestBuffer {
     /// Removes the bytes that were handled. The rest is no complete line or frame.
     pub(super) fn consume(&mut self, handled: usize) {
         self.bytes.drain(..handled);
@@ -33,7 +33,7 @@ impl Incoming {
 
     /// Makes space for the next read. Waits for a permit if the line is long, and frees it after
     /// the line.
-    pub(super) async fn make_space(&mut self, share: &Share) {
+    pub(super) async fn make_space(&mut self, share: &UserShare) {
         let Self { bytes, permit, is_sized, .. } = self;
         let frame = frame::length(bytes).filter(|length| *length >= SHORT_LINE_BYTES);
         let is_begun = *is_sized && frame.is_some();
@@ -43,7 +43,7 @@ impl Incoming {
         }
         if let Some(length) = frame {
             if permit.is_none() {
-                *permit = Some(LongLine::take(share).await);
+                *permit = Some(LongLinePermit::take(share).await);
             }
             // One read gets the rest, and so little of what follows that the permit is freed.
             *is_sized = true;
@@ -53,7 +53,7 @@ impl Incoming {
             return;
         }
         if permit.is_none() && bytes.len() >= SHORT_LINE_BYTES {
-            *permit = Some(LongLine::take(share).await);
+            *permit = Some(LongLinePermit::take(share).await);
         }
         let more = bytes.len().max(FIRST_BYTES).min(LINE_BYTES_MAX + 1 - bytes.len());
         bytes.reserve_exact(more);

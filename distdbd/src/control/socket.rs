@@ -27,9 +27,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(900);
 pub(crate) const NAME: &str = "control.sock";
 
 /// A listening control socket. Its file is removed when this is dropped.
-pub(crate) struct Socket {
+pub(crate) struct ControlSocket {
     directory: SocketDir,
-    access: Access,
+    access: SocketPermissions,
     /// The device and inode of the file; `None` once the daemon has removed it.
     file: Option<(u64, u64)>,
     checked: Instant,
@@ -38,13 +38,13 @@ pub(crate) struct Socket {
     successors: mpsc::Sender<UnixListener>,
 }
 
-/// Accepts the clients of a [`Socket`], also after that was created again.
-pub(crate) struct Listener {
+/// Accepts the clients of a [`ControlSocket`], also after that was created again.
+pub(crate) struct ControlListener {
     current: UnixListener,
     successors: mpsc::Receiver<UnixListener>,
 }
 
-impl Listener {
+impl ControlListener {
     pub(crate) async fn accept(&mut self) -> io::Result<tokio::net::UnixStream> {
         loop {
             tokio::select! {
@@ -69,12 +69,12 @@ pub(crate) async fn hangup(stream: &tokio::net::UnixStream) {
 }
 
 /// Who may connect.
-pub(crate) struct Access {
+pub(crate) struct SocketPermissions {
     pub(crate) mode: u32,
     pub(crate) group: Option<Gid>,
 }
 
-impl Access {
+impl SocketPermissions {
     pub(crate) fn new(mode: u32, group: Option<&str>) -> anyhow::Result<Self> {
         let Some(group) = group else {
             return Ok(Self { mode, group: None });
@@ -122,18 +122,18 @@ pub(crate) fn check_vacant(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-impl Socket {
+impl ControlSocket {
     pub(crate) fn bind(
         mut directory: SocketDir,
-        access: Access,
-    ) -> anyhow::Result<(Self, Listener)> {
+        access: SocketPermissions,
+    ) -> anyhow::Result<(Self, ControlListener)> {
         directory.remember();
         let path = directory.path.join(NAME);
         let (current, (sender, successors)) = (listen(&path, &access)?, mpsc::channel(1));
         let (file, checked) = (Some(file_id(&path)?), Instant::now());
         let socket =
             Self { directory, access, file, checked, has_failed: false, successors: sender };
-        Ok((socket, Listener { current, successors }))
+        Ok((socket, ControlListener { current, successors }))
     }
 
     /// Creates the file and its directory again, if they are gone. It checks only now and then.
@@ -175,7 +175,7 @@ impl Socket {
 }
 
 /// Listens at `path`. A socket left behind by a dead daemon is replaced, one in use is not.
-fn listen(path: &Path, access: &Access) -> anyhow::Result<UnixListener> {
+fn listen(path: &Path, access: &SocketPermissions) -> anyhow::Result<UnixListener> {
     let shown = path.display().to_string();
     let temporary = path.with_extension("new");
     check_vacant(path)?;
@@ -209,7 +209,7 @@ fn bind_privately(path: &Path) -> io::Result<UnixListener> {
 }
 
 /// Sets the socket's group and mode before it gets its name.
-fn finish(temporary: &Path, path: &Path, access: &Access) -> anyhow::Result<()> {
+fn finish(temporary: &Path, path: &Path, access: &SocketPermissions) -> anyhow::Result<()> {
     if let Some(group) = access.group {
         std::os::unix::fs::chown(temporary, None, Some(group.as_raw()))
             .with_context(|| format!("can't change its group to {group}"))?;
@@ -219,7 +219,7 @@ fn finish(temporary: &Path, path: &Path, access: &Access) -> anyhow::Result<()> 
     Ok(())
 }
 
-impl Drop for Socket {
+impl Drop for ControlSocket {
     fn drop(&mut self) {
         self.remove();
     }
@@ -229,8 +229,8 @@ impl Drop for Socket {
 mod tests {
     use super::*;
 
-    fn access() -> Access {
-        Access { mode: 0o600, group: None }
+    fn access() -> SocketPermissions {
+        SocketPermissions { mode: 0o600, group: None }
     }
 
     /// P9: a path that is too long is an error, not another path.

@@ -22,12 +22,12 @@ const KEPT: Duration = Duration::from_secs(10);
 
 /// The ids of a client at the time of connecting: `SO_PEERCRED` and `SO_PEERGROUPS`.
 #[derive(Debug)]
-pub(super) struct Peer {
+pub(super) struct ClientCredentials {
     pub(super) credentials: PeerCredentials,
     groups: Vec<u32>,
 }
 
-impl Peer {
+impl ClientCredentials {
     /// A client on another machine, with the uid that its agent reports.
     pub(super) fn claimed(uid: u32) -> Self {
         Self { credentials: PeerCredentials { uid, gid: u32::MAX, pid: 0 }, groups: Vec::new() }
@@ -47,27 +47,31 @@ impl Peer {
 
 /// The look-ups for the clients of one uid, one at a time, and the last result.
 #[derive(Debug, Default)]
-pub(crate) struct Names(Mutex<Option<Known>>);
+pub(crate) struct UserNameCache(Mutex<Option<CachedUser>>);
 
 #[derive(Debug)]
-struct Known {
+struct CachedUser {
     at: Instant,
     groups: Vec<u32>,
     user: Arc<User>,
 }
 
-impl Names {
+impl UserNameCache {
     /// The user of a connection.
-    pub(super) async fn of_client(&self, peer: Peer, node: NodeName) -> Arc<User> {
+    pub(super) async fn of_client(&self, peer: ClientCredentials, node: NodeName) -> Arc<User> {
         let (uid, groups) = (peer.credentials.uid, peer.groups);
         let mut known = self.0.lock().await;
-        let is_valid =
-            |it: &&Known| it.user.is_privileged || it.groups == groups && it.at.elapsed() < KEPT;
+        let is_valid = |it: &&CachedUser| {
+            it.user.is_privileged || it.groups == groups && it.at.elapsed() < KEPT
+        };
         if let Some(known) = known.as_ref().filter(is_valid) {
             return Arc::clone(&known.user);
         }
-        let find =
-            move || Known { user: Arc::new(user(uid, &groups, &node)), groups, at: Instant::now() };
+        let find = move || CachedUser {
+            user: Arc::new(user(uid, &groups, &node)),
+            groups,
+            at: Instant::now(),
+        };
         Arc::clone(&known.insert(spawn_blocking(find).await.expect("a look-up ends")).user)
     }
 

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::directories;
-use crate::disk::temp_file::Temporary;
+use crate::disk::temp_file::TempFile;
 use crate::tls::NodeKey;
 
 const KEY: &str = "agent.key";
@@ -38,7 +38,7 @@ impl AgentDir {
     }
 
     fn write(&self, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
-        let written = Temporary::create(&self.path, name, true)
+        let written = TempFile::create(&self.path, name, true)
             .and_then(|mut file| file.write(bytes).and_then(|()| file.rename(name)));
         written.with_context(|| format!("can't write {}", self.path.join(name).display()))
     }

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow};
 use common::identity::{Keys, NodeId, PublicKey};
 
-use crate::disk::temp_file::Temporary;
-use crate::process::Failure;
+use crate::disk::temp_file::TempFile;
+use crate::process::DaemonError;
 use crate::tls::NodeKey;
 
 pub(super) const CURRENT: &str = "key";
@@ -27,18 +27,18 @@ pub(crate) struct Keyring {
 impl Keyring {
     /// Reads the keys by which a member is `known`. Any other node gets a key that has never been a
     /// member's: it has lost that member's votes. It keeps the one that it has tried to join with.
-    pub(crate) fn open(directory: &Path, known: Option<Keys>) -> Result<Self, Failure> {
+    pub(crate) fn open(directory: &Path, known: Option<Keys>) -> Result<Self, DaemonError> {
         let (directory, mut next) = (directory.to_owned(), read(directory, NEXT)?);
         let Some(known) = known else {
             let used = next.map_or_else(|| write_next(&directory), Ok);
-            let used = used.context("can't store the node's key").map_err(Failure::at_start)?;
+            let used = used.context("can't store the node's key").map_err(DaemonError::at_start)?;
             next = Some(used.clone());
             return Ok(Self { directory, used, next, made: None });
         };
         let held = [read(&directory, CURRENT)?, next.clone()];
         let find = |key, file| {
             held.iter().flatten().find(|it| it.public == key).cloned().ok_or_else(|| {
-                Failure::Broken(anyhow!(
+                DaemonError::Broken(anyhow!(
                     "{} is missing or damaged; restore it, or empty the directory and join with a \
                      token from distdbctl member invite --name NAME",
                     directory.join(file).display()
@@ -93,12 +93,14 @@ impl Keyring {
 }
 
 /// `None` if the file is missing or holds no key.
-fn read(directory: &Path, file: &str) -> Result<Option<NodeKey>, Failure> {
+fn read(directory: &Path, file: &str) -> Result<Option<NodeKey>, DaemonError> {
     let path = directory.join(file);
     match fs::read(&path) {
         Ok(bytes) => Ok(NodeKey::read(&bytes).ok()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(Failure::at_start(anyhow!(error).context(path.display().to_string()))),
+        Err(error) => {
+            Err(DaemonError::at_start(anyhow!(error).context(path.display().to_string())))
+        }
     }
 }
 
@@ -109,7 +111,7 @@ fn write_next(directory: &Path) -> io::Result<NodeKey> {
 }
 
 fn store_next(directory: &Path, key: &[u8]) -> io::Result<()> {
-    let mut file = Temporary::create(directory, NEXT, true)?;
+    let mut file = TempFile::create(directory, NEXT, true)?;
     file.write(key)?;
     file.rename(NEXT)
 }

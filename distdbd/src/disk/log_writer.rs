@@ -11,11 +11,11 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use crate::disk::{DataDir, is_missing};
 
 /// One change of the directory. After an error, no further one is made.
-pub(super) type Change = Box<dyn FnOnce(&mut DataDir) -> io::Result<()> + Send>;
+pub(super) type DiskChange = Box<dyn FnOnce(&mut DataDir) -> io::Result<()> + Send>;
 
 /// Changes that are made in their order.
-pub(super) struct Job {
-    pub(super) changes: Vec<Change>,
+pub(super) struct LogWriterJob {
+    pub(super) changes: Vec<DiskChange>,
     /// The records among them, whose end the loop is told of.
     pub(super) group: Option<Group>,
     /// A fault that slows the disk.
@@ -24,7 +24,7 @@ pub(super) struct Job {
 
 /// What the writer tells the loop.
 #[derive(Debug)]
-pub(crate) enum Synced {
+pub(crate) enum SyncOutcome {
     /// The group is durable, and took so long.
     Group(Group, Duration),
     /// A change has failed because this file, or the directory, was deleted or truncated. Later
@@ -34,7 +34,7 @@ pub(crate) enum Synced {
     Failed(io::Error),
 }
 
-impl Synced {
+impl SyncOutcome {
     /// The writer has ended without a word.
     pub(crate) fn ended() -> Self {
         Self::Failed(io::Error::other("the log writer has panicked"))
@@ -45,19 +45,21 @@ impl Synced {
 const SYNCED_MAX: usize = 4;
 
 /// Starts the thread. It ends when the sender is dropped and all jobs are done.
-pub(super) fn start(disk: DataDir) -> io::Result<(mpsc::Sender<Job>, Receiver<Synced>)> {
-    let ((jobs, coming), (told, synced)) = (mpsc::channel(), channel(SYNCED_MAX));
+pub(super) fn start(
+    disk: DataDir,
+) -> io::Result<(mpsc::Sender<LogWriterJob>, Receiver<SyncOutcome>)> {
+    let ((jobs, coming), (outcomes, synced)) = (mpsc::channel(), channel(SYNCED_MAX));
     thread::Builder::new()
         .name("log writer".to_owned())
-        .spawn(move || run(disk, &coming, &told))?;
+        .spawn(move || run(disk, &coming, &outcomes))?;
     Ok((jobs, synced))
 }
 
-fn run(mut disk: DataDir, jobs: &mpsc::Receiver<Job>, told: &Sender<Synced>) {
+fn run(mut disk: DataDir, jobs: &mpsc::Receiver<LogWriterJob>, outcomes: &Sender<SyncOutcome>) {
     // The loop ends only when the process does.
-    let tell = |synced| drop(told.blocking_send(synced));
+    let report = |synced| drop(outcomes.blocking_send(synced));
     let mut is_lost = false;
-    for Job { changes, group, delay } in jobs {
+    for LogWriterJob { changes, group, delay } in jobs {
         let begun = Instant::now();
         if !delay.is_zero() {
             thread::sleep(delay);
@@ -65,13 +67,13 @@ fn run(mut disk: DataDir, jobs: &mpsc::Receiver<Job>, told: &Sender<Synced>) {
         if !is_lost && let Err(error) = changes.into_iter().try_for_each(|it| it(&mut disk)) {
             let any = is_missing(&error).then_some("*");
             let Some(file) = disk.lost_file(false).or(any) else {
-                return tell(Synced::Failed(error));
+                return report(SyncOutcome::Failed(error));
             };
             is_lost = true;
-            tell(Synced::Lost(file));
+            report(SyncOutcome::Lost(file));
         }
         if let Some(group) = group {
-            tell(Synced::Group(group, begun.elapsed()));
+            report(SyncOutcome::Group(group, begun.elapsed()));
         }
     }
 }

@@ -9,7 +9,7 @@ use common::node::files::RECORD;
 use common::storage::{TEMPORARY, is_full};
 
 use crate::disk::nocow::{self, SEGMENT_PREFIX};
-use crate::disk::temp_file::Temporary;
+use crate::disk::temp_file::TempFile;
 
 /// Only the current segment of the log and the next one are still written.
 const OPEN_SEGMENTS: usize = 2;
@@ -42,8 +42,8 @@ pub(crate) fn convert(directory: &Path, sync: bool, is_moved: bool) -> io::Resul
 }
 
 /// Writes all bytes again. `io::copy` would let the file system share the blocks.
-fn copy(file: File, directory: &Path, name: &str, sync: bool) -> io::Result<Temporary> {
-    let mut temporary = Temporary::create(directory, name, sync)?;
+fn copy(file: File, directory: &Path, name: &str, sync: bool) -> io::Result<TempFile> {
+    let mut temporary = TempFile::create(directory, name, sync)?;
     // Root may start a node on the files of its service's user. Others can't give files away.
     let owner = file.metadata()?;
     let _ = fchown(temporary.file(), Some(owner.uid()), Some(owner.gid()));

@@ -5,9 +5,9 @@ use std::io::{self, Seek};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
-use crate::disk::integrity::truncation::Length;
+use crate::disk::integrity::truncation::FileLength;
 use crate::disk::nocow::SEGMENT_PREFIX;
-use crate::disk::segments::direct_io::Direct;
+use crate::disk::segments::direct_io::DirectIoSegment;
 
 #[derive(Debug)]
 pub(super) struct OpenFile {
@@ -15,7 +15,7 @@ pub(super) struct OpenFile {
     file: File,
     inode: u64,
     /// The same file, if it is a segment that takes direct I/O.
-    direct: Option<Direct>,
+    direct: Option<DirectIoSegment>,
 }
 
 impl OpenFile {
@@ -23,7 +23,8 @@ impl OpenFile {
     pub(super) fn open(directory: &Path, name: &str, sync: bool) -> io::Result<Self> {
         let path = directory.join(name);
         let file = OpenOptions::new().write(true).open(&path)?;
-        let direct = (sync && name.starts_with(SEGMENT_PREFIX)).then(|| Direct::open(&path));
+        let direct =
+            (sync && name.starts_with(SEGMENT_PREFIX)).then(|| DirectIoSegment::open(&path));
         let inode = file.metadata()?.ino();
         Ok(Self { name: name.to_owned(), file, inode, direct: direct.flatten() })
     }
@@ -49,8 +50,8 @@ impl OpenFile {
     }
 
     /// It seeks, because after a `stat` Linux updates the file's timestamps at the next write.
-    pub(super) fn length(&mut self) -> io::Result<Length> {
-        Ok(Length { inode: self.inode, bytes: self.file.seek(io::SeekFrom::End(0))? })
+    pub(super) fn length(&mut self) -> io::Result<FileLength> {
+        Ok(FileLength { inode: self.inode, bytes: self.file.seek(io::SeekFrom::End(0))? })
     }
 
     pub(super) fn metadata(&self) -> io::Result<Metadata> {

@@ -8,9 +8,9 @@ use crate::disk::DataDir;
 
 /// Opening a log repairs what a crash has left. This disk leaves that to the next start.
 #[derive(Debug)]
-pub(crate) struct Untouched(pub(crate) DataDir);
+pub(crate) struct ReadOnlyDisk(pub(crate) DataDir);
 
-impl Disk for Untouched {
+impl Disk for ReadOnlyDisk {
     fn files(&self) -> io::Result<Vec<String>> {
         self.0.files()
     }

@@ -9,8 +9,8 @@ use common::raft_mode::snapshot::Snapshot;
 use common::storage::Owner;
 use common::storage::snapshot::{Content, Kind, SnapshotError};
 
-use crate::disk::integrity::truncation::Length;
-use crate::disk::temp_file::Temporary;
+use crate::disk::integrity::truncation::FileLength;
+use crate::disk::temp_file::TempFile;
 
 /// The size of a read.
 const READ_BYTES: usize = 256 * 1024;
@@ -22,9 +22,9 @@ pub(crate) fn write<C: Content>(
     owner: Owner,
     snapshot: &C,
     sync: bool,
-) -> io::Result<Length> {
+) -> io::Result<FileLength> {
     let name = C::KIND.name(snapshot.mark());
-    let mut temporary = Temporary::create(directory, &name, sync)?;
+    let mut temporary = TempFile::create(directory, &name, sync)?;
     temporary.write(&C::KIND.header(owner))?;
     for frame in snapshot.frames() {
         temporary.write(&frame)?;
@@ -45,18 +45,18 @@ pub(crate) fn frames(directory: &Path, owner: Owner, index: u64) -> Result<File,
 /// A snapshot that is being received from a peer. If this is dropped before the end, its file is
 /// removed.
 #[derive(Debug)]
-pub(crate) struct Incoming {
+pub(crate) struct IncomingSnapshot {
     owner: Owner,
-    temporary: Temporary,
+    temporary: TempFile,
 }
 
-impl Incoming {
+impl IncomingSnapshot {
     /// Creates the file, with this node's header.
     pub(crate) fn begin(directory: &Path, owner: Owner, sync: bool) -> io::Result<Self> {
         // The file of an aborted transfer may still be open when the next one begins.
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let name = format!("snapshot-incoming-{}", COUNT.fetch_add(1, Ordering::Relaxed));
-        let mut temporary = Temporary::create(directory, &name, sync)?;
+        let mut temporary = TempFile::create(directory, &name, sync)?;
         temporary.write(&Kind::Raft.header(owner))?;
         Ok(Self { owner, temporary })
     }
@@ -66,7 +66,7 @@ impl Incoming {
         self.temporary.write(bytes)
     }
 
-    pub(crate) fn length(&self) -> io::Result<Length> {
+    pub(crate) fn length(&self) -> io::Result<FileLength> {
         self.temporary.length()
     }
 

@@ -13,7 +13,7 @@ use common::storage::{Owner, is_full};
 use tokio::sync::mpsc;
 
 use crate::disk;
-use crate::disk::integrity::truncation::Length;
+use crate::disk::integrity::truncation::FileLength;
 
 /// How long after a failure for lack of space the node is told, and then tries the next snapshot.
 /// The pause grows with each failure, and with the time that the attempt took, since a large
@@ -27,17 +27,17 @@ const SPACE_PAUSE_SHARE: u32 = 64;
 const OUTCOMES_MAX: usize = 4;
 
 /// How far a written snapshot goes; `None` if there was no free space, or its file was lost.
-pub(crate) type Written = io::Result<(Kind, Option<(u64, Length)>)>;
+pub(crate) type SnapshotWriteResult = io::Result<(Kind, Option<(u64, FileLength)>)>;
 
 /// The files of this node, for tasks that read and write snapshots in the background.
 #[derive(Debug, Clone)]
-pub(crate) struct Files {
+pub(crate) struct SnapshotDir {
     pub(crate) path: Arc<Path>,
     /// False with `--fsync never`.
     pub(crate) sync: bool,
 }
 
-impl Files {
+impl SnapshotDir {
     /// The index of the newest snapshot of Lab 3, the only one that is sent to peers.
     pub(crate) fn newest_snapshot(&self) -> io::Result<Option<u64>> {
         let mut newest = None;
@@ -51,14 +51,14 @@ impl Files {
 
 /// Accepts snapshots to be written.
 #[derive(Debug)]
-pub(crate) struct Snapshotter {
+pub(crate) struct SnapshotWriter {
     snapshots: mpsc::UnboundedSender<(Owner, Snapshot)>,
 }
 
-impl Snapshotter {
+impl SnapshotWriter {
     /// Starts the task. The channel returns for each snapshot how far it goes, or why the disk has
     /// failed.
-    pub(crate) fn start(files: Files) -> (Self, mpsc::Receiver<Written>) {
+    pub(crate) fn start(files: SnapshotDir) -> (Self, mpsc::Receiver<SnapshotWriteResult>) {
         let (snapshots, coming) = mpsc::unbounded_channel();
         let (outcomes, outcomes_receiver) = mpsc::channel(OUTCOMES_MAX);
         tokio::spawn(run(files, coming, outcomes));
@@ -72,9 +72,9 @@ impl Snapshotter {
 }
 
 async fn run(
-    files: Files,
+    files: SnapshotDir,
     mut coming: mpsc::UnboundedReceiver<(Owner, Snapshot)>,
-    outcomes: mpsc::Sender<Written>,
+    outcomes: mpsc::Sender<SnapshotWriteResult>,
 ) {
     let mut waiting = VecDeque::new();
     let mut pauses = [SPACE_PAUSE_MIN; 2];
@@ -126,9 +126,9 @@ fn put(waiting: &mut VecDeque<(Owner, Snapshot)>, next: (Owner, Snapshot)) {
 
 /// Writes a snapshot, if there is free space for it. It is written and dropped on a separate
 /// thread.
-fn write<C: Content>(files: &Files, owner: Owner, snapshot: &C) -> Written {
+fn write<C: Content>(files: &SnapshotDir, owner: Owner, snapshot: &C) -> SnapshotWriteResult {
     let mark = snapshot.mark();
-    match disk::snapshot::write(&files.path, owner, snapshot, files.sync) {
+    match disk::snapshot_file::write(&files.path, owner, snapshot, files.sync) {
         Ok(length) => {
             tracing::info!(kind = ?C::KIND, mark, bytes = length.bytes, "wrote a snapshot");
             Ok((C::KIND, Some((mark, length))))
@@ -183,7 +183,7 @@ mod tests {
     #[tokio::test]
     async fn a_deleted_directory_is_no_failure_of_the_disk() {
         let path = Arc::from(tempfile::tempdir().expect("a directory").path());
-        let (snapshotter, mut outcomes) = Snapshotter::start(Files { path, sync: false });
+        let (snapshotter, mut outcomes) = SnapshotWriter::start(SnapshotDir { path, sync: false });
         snapshotter.write(Owner { cluster: ClusterId(1), node: NodeId(2) }, raft(5));
         assert_eq!(outcomes.recv().await.expect("it runs").ok(), Some((Kind::Raft, None)));
     }
@@ -192,8 +192,8 @@ mod tests {
     #[tokio::test]
     async fn the_newest_of_each_kind_is_written() {
         let dir = tempfile::tempdir().expect("a directory");
-        let files = Files { path: Arc::from(dir.path()), sync: false };
-        let (snapshotter, mut outcomes) = Snapshotter::start(files.clone());
+        let files = SnapshotDir { path: Arc::from(dir.path()), sync: false };
+        let (snapshotter, mut outcomes) = SnapshotWriter::start(files.clone());
         let owner = Owner { cluster: ClusterId(1), node: NodeId(2) };
         // There is only one thread, so nothing is taken before this waits.
         for snapshot in [raft(5), raft(7), causal(3), raft(9), causal(20)] {

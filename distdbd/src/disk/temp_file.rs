@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use common::storage::TEMPORARY;
 use nix::fcntl::OFlag;
 
-use crate::disk::integrity::truncation::Length;
+use crate::disk::integrity::truncation::FileLength;
 use crate::disk::nocow;
-use crate::disk::segments::rename_reserve::Ballast;
+use crate::disk::segments::rename_reserve::RenameSpaceReserve;
 
 /// How many bytes are written between two syncs. A single sync of a long file would delay those of
 /// the log.
@@ -18,7 +18,7 @@ const SYNC_BYTES: usize = 4 * 1024 * 1024;
 
 /// A file that is being written. It is removed if this is dropped before [`Self::rename`].
 #[derive(Debug)]
-pub(super) struct Temporary {
+pub(super) struct TempFile {
     directory: PathBuf,
     path: PathBuf,
     file: File,
@@ -26,10 +26,10 @@ pub(super) struct Temporary {
     bytes: u64,
     unsynced: usize,
     is_named: bool,
-    pub(super) ballast: Ballast,
+    pub(super) rename_reserve: RenameSpaceReserve,
 }
 
-impl Temporary {
+impl TempFile {
     /// Creates the file that will be called `name`.
     pub(super) fn create(directory: &Path, name: &str, sync: bool) -> io::Result<Self> {
         let path = directory.join(format!("{name}{TEMPORARY}"));
@@ -41,8 +41,17 @@ impl Temporary {
         }
         let file = options.open(&path)?;
         nocow::prepare(&file, name);
-        let (directory, ballast) = (directory.to_owned(), Ballast::default());
-        Ok(Self { directory, path, file, sync, bytes: 0, unsynced: 0, is_named: false, ballast })
+        let (directory, rename_reserve) = (directory.to_owned(), RenameSpaceReserve::default());
+        Ok(Self {
+            directory,
+            path,
+            file,
+            sync,
+            bytes: 0,
+            unsynced: 0,
+            is_named: false,
+            rename_reserve,
+        })
     }
 
     pub(super) fn file(&self) -> &File {
@@ -50,8 +59,8 @@ impl Temporary {
     }
 
     /// The length that it must have by now.
-    pub(super) fn length(&self) -> io::Result<Length> {
-        Ok(Length { bytes: self.bytes, ..Length::of(&self.file.metadata()?) })
+    pub(super) fn length(&self) -> io::Result<FileLength> {
+        Ok(FileLength { bytes: self.bytes, ..FileLength::of(&self.file.metadata()?) })
     }
 
     /// Appends bytes.
@@ -76,13 +85,13 @@ impl Temporary {
             let message = format!("{} was truncated", self.path.display());
             return Err(io::Error::new(io::ErrorKind::NotFound, message));
         }
-        self.ballast.rename(&self.path, &self.directory.join(name))?;
+        self.rename_reserve.rename(&self.path, &self.directory.join(name))?;
         self.is_named = true;
         if self.sync { File::open(&self.directory)?.sync_all() } else { Ok(()) }
     }
 }
 
-impl Drop for Temporary {
+impl Drop for TempFile {
     fn drop(&mut self) {
         if !self.is_named {
             // If this fails, the next start removes the file.

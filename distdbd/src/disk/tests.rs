@@ -17,7 +17,7 @@ use common::storage::{Owner, Save, TEMPORARY, is_full};
 use common::term::{EntryId, Index, Term};
 
 use super::*;
-use crate::disk::snapshot_file::Incoming;
+use crate::disk::snapshot_file::IncomingSnapshot;
 
 const OWNER: Owner = Owner { cluster: ClusterId(1), node: NodeId(2) };
 const SMALL: u64 = 64 * 1024;
@@ -26,7 +26,7 @@ fn name() -> NodeName {
     "node1".parse().expect("a name")
 }
 
-fn try_open(path: &Path) -> Result<(Storage<DataDir>, Found), Failure> {
+fn try_open(path: &Path) -> Result<(Storage<DataDir>, Found), DaemonError> {
     let disk = DataDir::open(path.to_owned(), true, false)?;
     let opened = Storage::open(disk, &name(), SMALL);
     let (storage, found, _) = opened.map_err(|error| failure(path, &name(), error))?;
@@ -98,7 +98,7 @@ fn a_segment_is_allocated_beside_the_running_node() {
     use std::os::unix::fs::MetadataExt;
     let dir = tempfile::tempdir().expect("a directory");
     let disk = DataDir::open(dir.path().to_owned(), true, false).expect("empty");
-    let (mut disk, _synced) = queued::QueuedDisk::start(disk).expect("a thread");
+    let (mut disk, _synced) = write_queue::QueuedDisk::start(disk).expect("a thread");
     assert!(!disk.prepare("wal-1", 8 << 20).expect("free space"));
     disk.create("wal-1", 9 << 20).expect("it takes over what it has begun");
     disk.write("wal-1", 0, b"first").expect("queued");
@@ -155,7 +155,7 @@ fn a_write_to_a_truncated_or_deleted_file_reports_the_loss() {
     for (file, left, expected) in cases {
         let dir = tempfile::tempdir().expect("a directory");
         let disk = DataDir::open(dir.path().to_owned(), true, false).expect("empty");
-        let (mut disk, mut synced) = queued::QueuedDisk::start(disk).expect("a thread");
+        let (mut disk, mut synced) = write_queue::QueuedDisk::start(disk).expect("a thread");
         disk.replace(RECORD, &[1; 200]).expect("queued");
         disk.create("wal-1", SMALL).and_then(|()| disk.write("wal-1", 0, b"a")).expect("queued");
         disk.create("wal-2", 200).and_then(|()| disk.create("wal-2", SMALL)).expect("it grows");
@@ -169,10 +169,10 @@ fn a_write_to_a_truncated_or_deleted_file_reports_the_loss() {
         disk.write(file, SMALL - 1, b"z").expect("queued");
         disk.wait();
         drop(disk);
-        let told = synced.blocking_recv();
+        let outcome = synced.blocking_recv();
         assert!(
-            matches!(told, Some(writer::Synced::Lost(it)) if it == expected),
-            "{file}: {told:?}"
+            matches!(outcome, Some(log_writer::SyncOutcome::Lost(it)) if it == expected),
+            "{file}: {outcome:?}"
         );
     }
 }
@@ -181,15 +181,15 @@ fn a_write_to_a_truncated_or_deleted_file_reports_the_loss() {
 fn a_snapshot_or_key_that_is_truncated_before_its_first_listing_is_noticed() {
     let dir = tempfile::tempdir().expect("a directory");
     let disk = DataDir::open(dir.path().to_owned(), true, false).expect("empty");
-    let (mut disk, _synced) = queued::QueuedDisk::start(disk).expect("a thread");
+    let (mut disk, _synced) = write_queue::QueuedDisk::start(disk).expect("a thread");
     let files = [Kind::Raft.name(7), keyring::CURRENT.to_owned()];
     files.iter().for_each(|file| fs::write(dir.path().join(file), "12").expect("free space"));
     disk.remove_snapshots(Kind::Raft, 7).expect("queued");
-    let (tell, intact) = std::sync::mpsc::channel();
+    let (result_sender, intact) = std::sync::mpsc::channel();
     disk.queue(move |disk| {
         disk.on_new_key();
         files.iter().for_each(|file| truncate(&disk.path.join(file), 1));
-        tell.send(disk.lengths.intact(&disk.path, &files)).map_err(io::Error::other)
+        result_sender.send(disk.lengths.intact(&disk.path, &files)).map_err(io::Error::other)
     });
     disk.wait();
     assert_eq!(intact.try_recv(), Ok(Vec::new()));
@@ -198,7 +198,7 @@ fn a_snapshot_or_key_that_is_truncated_before_its_first_listing_is_noticed() {
 #[test]
 fn a_snapshot_that_is_truncated_while_it_is_written_gets_no_name() {
     let (dir, name) = (tempfile::tempdir().expect("a directory"), Kind::Raft.name(7));
-    let mut file = Temporary::create(dir.path(), &name, true).expect("free space");
+    let mut file = TempFile::create(dir.path(), &name, true).expect("free space");
     file.write(b"first").expect("free space");
     truncate(&dir.path().join(format!("{name}{TEMPORARY}")), 1);
     file.write(b"second").expect("free space");
@@ -211,9 +211,9 @@ fn a_new_snapshot_that_is_lost_replaces_nothing() {
     for is_deleted in [false, true] {
         let dir = tempfile::tempdir().expect("a directory");
         let disk = DataDir::open(dir.path().to_owned(), true, false).expect("empty");
-        let (mut disk, mut synced) = queued::QueuedDisk::start(disk).expect("a thread");
+        let (mut disk, mut synced) = write_queue::QueuedDisk::start(disk).expect("a thread");
         let [old, new] = [5, 7].map(|mark| {
-            let length = snapshot::write(dir.path(), OWNER, &snapshot_at(mark), false);
+            let length = snapshot_file::write(dir.path(), OWNER, &snapshot_at(mark), false);
             disk.on_snapshot(Kind::Raft.name(mark), length.expect("free space"));
             dir.path().join(Kind::Raft.name(mark))
         });
@@ -224,7 +224,7 @@ fn a_new_snapshot_that_is_lost_replaces_nothing() {
         disk.remove_snapshots(Kind::Raft, 7).expect("queued");
         disk.wait();
         assert!(old.exists());
-        assert!(matches!(synced.blocking_recv(), Some(writer::Synced::Lost(_))));
+        assert!(matches!(synced.blocking_recv(), Some(log_writer::SyncOutcome::Lost(_))));
     }
 }
 
@@ -237,7 +237,7 @@ fn truncate(path: &Path, bytes: u64) {
 fn d6_a_directory_in_use_is_refused() {
     let dir = tempfile::tempdir().expect("a directory");
     let _held = open(dir.path());
-    assert!(matches!(try_open(dir.path()), Err(Failure::Configuration(_))));
+    assert!(matches!(try_open(dir.path()), Err(DaemonError::Configuration(_))));
 }
 
 /// D8, M4: a directory of another node or a later version ends the process with 78, a damaged one
@@ -254,7 +254,7 @@ fn d8_a_foreign_and_a_damaged_directory_are_refused_untouched() {
     let disk = DataDir::open(dir.path().to_owned(), true, false).expect("free");
     let error = Storage::open(disk, &stranger, SMALL).expect_err("another's");
     let refused = failure(dir.path(), &stranger, error);
-    assert!(matches!(&refused, Failure::Configuration(_)));
+    assert!(matches!(&refused, DaemonError::Configuration(_)));
     assert!(refused.error().to_string().contains("belongs to node1, not to node2"));
     let mut damaged = bytes.clone();
     damaged[20] ^= 1;
@@ -262,10 +262,10 @@ fn d8_a_foreign_and_a_damaged_directory_are_refused_untouched() {
     drop(open(dir.path())); // There is a copy.
     damaged[bytes.len() / 2 + 20] ^= 1;
     fs::write(&file, &damaged).expect("written");
-    assert!(matches!(try_open(dir.path()), Err(Failure::Broken(_))));
+    assert!(matches!(try_open(dir.path()), Err(DaemonError::Broken(_))));
     let later = [b"distdb\0\x09", &bytes[8..]].concat();
     fs::write(&file, &later).expect("written");
-    assert!(matches!(try_open(dir.path()), Err(Failure::Configuration(_))));
+    assert!(matches!(try_open(dir.path()), Err(DaemonError::Configuration(_))));
     assert_eq!(fs::read(&file).expect("there"), later);
 }
 
@@ -277,14 +277,14 @@ fn r18_a_snapshot_arrives_whole_or_not_at_all() {
     fs::create_dir(&from).expect("made");
     fs::create_dir(&to).expect("made");
     let sent = snapshot_at(7);
-    let bytes = snapshot::write(&from, OWNER, &sent, true).expect("free space").bytes;
+    let bytes = snapshot_file::write(&from, OWNER, &sent, true).expect("free space").bytes;
     let mut frames = Vec::new();
-    let mut file = snapshot::frames(&from, OWNER, 7).expect("its own");
+    let mut file = snapshot_file::frames(&from, OWNER, 7).expect("its own");
     file.read_to_end(&mut frames).expect("read");
     assert_eq!(frames.len() as u64 + 64, bytes);
     let receiver = Owner { node: NodeId(3), ..OWNER };
     let receive = |parts: &[&[u8]]| {
-        let mut incoming = Incoming::begin(&to, receiver, true).expect("free space");
+        let mut incoming = IncomingSnapshot::begin(&to, receiver, true).expect("free space");
         parts.iter().for_each(|part| incoming.write(part).expect("free space"));
         incoming.finish()
     };
@@ -296,7 +296,7 @@ fn r18_a_snapshot_arrives_whole_or_not_at_all() {
     let received = receive(&[most, rest]).expect("whole");
     assert_eq!((received.last, received.state), (sent.last, sent.state));
     assert_eq!(names(&to), ["snapshot-0000000000000007"]);
-    assert!(matches!(snapshot::frames(&to, OWNER, 7), Err(SnapshotError::Foreign(_))));
+    assert!(matches!(snapshot_file::frames(&to, OWNER, 7), Err(SnapshotError::Foreign(_))));
 }
 
 /// D4: the disk's errors for "full" are recognised.

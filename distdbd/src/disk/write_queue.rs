@@ -19,39 +19,41 @@ use common::storage::snapshot::Kind;
 use common::storage::{Disk, Needed};
 
 use crate::disk::DataDir;
-use crate::disk::integrity::truncation::Length;
-use crate::disk::log_writer::{self, Change, Job, Synced};
-use crate::disk::segments::preallocation::{self, Filling, Growth, Spare};
+use crate::disk::integrity::truncation::FileLength;
+use crate::disk::log_writer::{self, DiskChange, LogWriterJob, SyncOutcome};
+use crate::disk::segments::preallocation::{
+    self, SegmentGrowth, SegmentPreallocation, SpareSegment,
+};
 
 /// A data directory whose changes are made in the background.
 pub(crate) struct QueuedDisk {
     path: PathBuf,
     sync: bool,
-    jobs: Sender<Job>,
+    jobs: Sender<LogWriterJob>,
     /// The changes that the writer was not given yet.
-    changes: Vec<Change>,
-    filling: Option<Filling>,
-    spare: Option<Spare>,
+    changes: Vec<DiskChange>,
+    filling: Option<SegmentPreallocation>,
+    spare: Option<SpareSegment>,
     /// Whether the sync of its new size is among `changes`.
     has_grown: bool,
     /// Whether the last reservation has failed.
     was_refused: bool,
-    listing: Listing,
+    listing: DataDirListing,
     listed_at: Instant,
     /// The listing that the writer was asked for.
-    coming: Option<Receiver<Listing>>,
+    coming: Option<Receiver<DataDirListing>>,
 }
 
 /// What the writer has found in the directory.
 #[derive(Debug)]
-struct Listing {
+struct DataDirListing {
     /// With their sizes.
     files: Vec<(String, u64)>,
     free_bytes: u64,
     missing: Option<String>,
 }
 
-impl Listing {
+impl DataDirListing {
     fn of(disk: &mut DataDir, needed: &Needed, needs_key: bool) -> io::Result<Self> {
         if let Some(file) = disk.lost_file(needs_key) {
             let missing = Some(file.to_owned());
@@ -73,8 +75,8 @@ impl QueuedDisk {
     /// Starts the log writer. The receiver tells when groups are durable.
     pub(crate) fn start(
         mut disk: DataDir,
-    ) -> io::Result<(Self, tokio::sync::mpsc::Receiver<Synced>)> {
-        let listing = Listing::of(&mut disk, &Needed::default(), false)?;
+    ) -> io::Result<(Self, tokio::sync::mpsc::Receiver<SyncOutcome>)> {
+        let listing = DataDirListing::of(&mut disk, &Needed::default(), false)?;
         let (path, sync) = (disk.path.clone(), disk.sync);
         let (jobs, synced) = log_writer::start(disk)?;
         let (changes, filling, spare, has_grown, was_refused, coming) = Default::default();
@@ -115,8 +117,11 @@ impl QueuedDisk {
             self.has_grown = false;
             let delay = group.map_or(Duration::ZERO, |_| delay);
             // If the writer has ended, it has told why.
-            let _ =
-                self.jobs.send(Job { changes: std::mem::take(&mut self.changes), group, delay });
+            let _ = self.jobs.send(LogWriterJob {
+                changes: std::mem::take(&mut self.changes),
+                group,
+                delay,
+            });
         }
     }
 
@@ -154,16 +159,17 @@ impl QueuedDisk {
 
     /// Asks for a listing after the changes so far, which leave the `needed` files.
     pub(crate) fn list(&mut self, needed: Needed, needs_key: bool) {
-        let (tell, coming) = mpsc::channel();
+        let (result_sender, coming) = mpsc::channel();
         (self.coming, self.listed_at) = (Some(coming), Instant::now());
         self.queue(move |disk| {
-            let _ = Listing::of(disk, &needed, needs_key).map(|listing| tell.send(listing));
+            let _ = DataDirListing::of(disk, &needed, needs_key)
+                .map(|listing| result_sender.send(listing));
             Ok(())
         });
     }
 
     /// Tells the writer how long a new snapshot is.
-    pub(crate) fn on_snapshot(&mut self, file: String, length: Length) {
+    pub(crate) fn on_snapshot(&mut self, file: String, length: FileLength) {
         self.queue(move |disk| {
             disk.lengths.insert(file, length);
             Ok(())
@@ -179,7 +185,7 @@ impl QueuedDisk {
     ) {
         // Its handle would keep the space after the segment is removed.
         let spare = self.spare.take_if(|it| it.name == file);
-        self.changes.extend(spare.and_then(Spare::into_last_growth));
+        self.changes.extend(spare.and_then(SpareSegment::into_last_growth));
         if let Some(filling) = &mut self.filling {
             filling.pace.on_logged(length);
         }
@@ -190,21 +196,22 @@ impl QueuedDisk {
     /// Makes `file` the next segment, with at least so many bytes.
     fn reserve(&mut self, file: &str, bytes: u64) -> io::Result<()> {
         // After a refusal, success can't be assumed.
-        let patience = if self.was_refused { Duration::MAX } else { preallocation::WAIT_MAX };
+        let timeout = if self.was_refused { Duration::MAX } else { preallocation::WAIT_MAX };
         if let Some(filling) = self.filling.take_if(|it| it.name == file) {
-            self.add_spare(filling.take(patience)?);
+            self.add_spare(filling.take(timeout)?);
         }
         let Some(spare) = self.spare.as_mut().filter(|it| it.name == file) else {
             // There is no time for zeros.
-            let filling = Filling::begin(self.path.clone(), file, bytes, 0, self.sync)?;
-            self.add_spare(filling.take(patience)?);
+            let filling =
+                SegmentPreallocation::begin(self.path.clone(), file, bytes, 0, self.sync)?;
+            self.add_spare(filling.take(timeout)?);
             return Ok(());
         };
         // After an error, it was longer for a moment, and the writer may have listed it then.
-        match spare.grow(bytes, patience).inspect_err(|_| self.record_spare())? {
-            Growth::Unchanged => return Ok(()),
-            Growth::Done => {}
-            Growth::Running(end) => {
+        match spare.grow(bytes, timeout).inspect_err(|_| self.record_spare())? {
+            SegmentGrowth::Unchanged => return Ok(()),
+            SegmentGrowth::Done => {}
+            SegmentGrowth::Running(end) => {
                 self.changes.push(end);
                 self.has_grown = false;
             }
@@ -214,7 +221,7 @@ impl QueuedDisk {
         if std::mem::replace(&mut self.has_grown, true) { Ok(()) } else { self.sync(file) }
     }
 
-    fn add_spare(&mut self, (spare, naming): (Spare, Change)) {
+    fn add_spare(&mut self, (spare, naming): (SpareSegment, DiskChange)) {
         self.changes.push(naming);
         (self.spare, self.has_grown) = (Some(spare), false);
         self.record_spare();
@@ -259,7 +266,8 @@ impl Disk for QueuedDisk {
             Some(filling) if filling.name == file => {}
             _ if is_begun => {}
             _ => {
-                let filling = Filling::begin(self.path.clone(), file, bytes, bytes, self.sync);
+                let filling =
+                    SegmentPreallocation::begin(self.path.clone(), file, bytes, bytes, self.sync);
                 self.filling = Some(filling?);
                 return Ok(false);
             }

@@ -17,7 +17,7 @@ use common::raft::Raft;
 
 use crate::control::ClientInput;
 use crate::driver::{Driver, shutdown};
-use crate::peers::link::backlog::Lane;
+use crate::peers::link::backlog::MessageLane;
 
 /// If more bytes than this wait for one peer, it is better that writers wait than that the peer
 /// loses writes. A peer that accepts nothing is disconnected after an election timeout.
@@ -35,7 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What an input waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Gate {
+enum BackpressureGate {
     /// Only for earlier inputs of its connection.
     Open,
     Broadcast,
@@ -47,19 +47,19 @@ enum Gate {
 ///
 /// Invariant: each connection in `inputs` is once in `turns`, at the gate of its first input.
 #[derive(Default)]
-pub(crate) struct Held {
-    inputs: BTreeMap<u64, VecDeque<(Gate, ClientInput)>>,
-    turns: BTreeMap<Gate, VecDeque<u64>>,
+pub(crate) struct HeldClientInputs {
+    inputs: BTreeMap<u64, VecDeque<(BackpressureGate, ClientInput)>>,
+    turns: BTreeMap<BackpressureGate, VecDeque<u64>>,
     /// When each request is refused, unless it waits for a condition.
     deadlines: BTreeSet<(Instant, RequestId)>,
 }
 
-impl Held {
+impl HeldClientInputs {
     pub(super) fn is_empty(&self) -> bool {
         self.inputs.is_empty()
     }
 
-    fn hold(&mut self, connection: u64, gate: Gate, mut input: ClientInput) {
+    fn hold(&mut self, connection: u64, gate: BackpressureGate, mut input: ClientInput) {
         if let ClientInput::Request { call, taken, .. } = &mut input {
             taken.let_others_pass(call.request.is_write());
         }
@@ -71,7 +71,7 @@ impl Held {
         inputs.push_back((gate, input));
     }
 
-    fn release(&mut self, gate: Gate) -> Option<ClientInput> {
+    fn release(&mut self, gate: BackpressureGate) -> Option<ClientInput> {
         let connection = self.turns.get_mut(&gate)?.pop_front()?;
         let inputs = self.inputs.get_mut(&connection).expect("it has a turn");
         let (_, mut input) = inputs.pop_front().expect("it has a turn");
@@ -166,7 +166,7 @@ impl Driver {
             ClientInput::Request { id, call, .. } => {
                 (id.connection, gate_of(&self.node, &call.request, input.bytes()))
             }
-            ClientInput::Closed { connection } => (*connection, Gate::Open),
+            ClientInput::Closed { connection } => (*connection, BackpressureGate::Open),
             ClientInput::Opened { .. }
             | ClientInput::Answered { .. }
             | ClientInput::Scraped(..) => {
@@ -185,34 +185,39 @@ impl Driver {
         self.opened_gate().is_some()
     }
 
-    fn opened_gate(&self) -> Option<Gate> {
+    fn opened_gate(&self) -> Option<BackpressureGate> {
         let awaited = self.held.turns.iter().filter(|(_, turns)| !turns.is_empty());
         awaited.map(|(gate, _)| *gate).find(|gate| self.is_open(*gate))
     }
 
-    fn is_open(&self, gate: Gate) -> bool {
+    fn is_open(&self, gate: BackpressureGate) -> bool {
         let leader = self.node.raft().and_then(Raft::leader);
-        let forwarded = || leader.map_or(0, |leader| self.peers.bytes_for(leader, Lane::Asks));
+        let forwarded =
+            || leader.map_or(0, |leader| self.peers.bytes_for(leader, MessageLane::Requests));
         let is_long_waiting =
-            self.held.turns.get(&Gate::ForwardLong).is_some_and(|it| !it.is_empty());
+            self.held.turns.get(&BackpressureGate::ForwardLong).is_some_and(|it| !it.is_empty());
         match gate {
-            Gate::Open => true,
-            Gate::Broadcast => self.peers.most_bytes_in(Lane::Broadcast) <= QUEUED_BYTES_MAX,
+            BackpressureGate::Open => true,
+            BackpressureGate::Broadcast => {
+                self.peers.most_bytes_in(MessageLane::Broadcast) <= QUEUED_BYTES_MAX
+            }
             // Steady short writes must not keep a long one out.
-            Gate::Forward if !is_long_waiting => forwarded() <= QUEUED_BYTES_MAX,
-            Gate::Forward | Gate::ForwardLong => forwarded() <= QUEUED_LONG_BYTES_MAX,
+            BackpressureGate::Forward if !is_long_waiting => forwarded() <= QUEUED_BYTES_MAX,
+            BackpressureGate::Forward | BackpressureGate::ForwardLong => {
+                forwarded() <= QUEUED_LONG_BYTES_MAX
+            }
         }
     }
 }
 
-fn gate_of(node: &Node, request: &Request, bytes: usize) -> Gate {
+fn gate_of(node: &Node, request: &Request, bytes: usize) -> BackpressureGate {
     if !request.is_write() {
-        return Gate::Open;
+        return BackpressureGate::Open;
     }
     match node.mode_of_write(request) {
-        Mode::Broadcast => Gate::Broadcast,
-        Mode::Causal => Gate::Open,
-        Mode::Raft if bytes > SHORT_BYTES_MAX => Gate::ForwardLong,
-        Mode::Raft => Gate::Forward,
+        Mode::Broadcast => BackpressureGate::Broadcast,
+        Mode::Causal => BackpressureGate::Open,
+        Mode::Raft if bytes > SHORT_BYTES_MAX => BackpressureGate::ForwardLong,
+        Mode::Raft => BackpressureGate::Forward,
     }
 }

@@ -10,7 +10,7 @@ use common::ops::cluster::Fact;
 use common::ops::status::{Health, MemberProgress};
 
 use crate::driver::Driver;
-use crate::peers::link::round_trip::Timing;
+use crate::peers::link::round_trip::PeerTiming;
 
 /// A sync that takes this long is reported, as by the alert `DistdbDiskSlow`.
 const SLOW_SYNC: Duration = Duration::from_millis(100);
@@ -23,23 +23,24 @@ const SLOW_ROUND_TRIP: Duration = Duration::from_millis(250);
 const SATURATED: Duration = Duration::from_secs(3);
 
 /// What this node has measured of a member.
-pub(super) struct Measured {
+pub(super) struct MemberMeasurements {
     pub(super) name: NodeName,
-    pub(super) timing: Timing,
+    pub(super) timing: PeerTiming,
     pub(super) has_fallen_back: bool,
 }
 
 impl Driver {
     pub(super) fn host_facts(&self) -> HostFacts {
         let (shared, members) = (self.peers.shared(), self.node.other_members());
-        let errors = members.filter_map(|it| Some((it.name.clone(), shared.troubles.of(it.id)?)));
+        let errors =
+            members.filter_map(|it| Some((it.name.clone(), shared.link_errors.of(it.id)?)));
         let mut host = HostFacts::default();
         host.wal_bytes = self.storage.wal_bytes();
         host.lacks_space_for_snapshot = shared.lacks_space.load(Ordering::Relaxed);
         host.warnings = self.findings();
         host.unknown_member = shared.formation.unknown.address(&self.view.borrow());
         host.link_errors = errors.collect();
-        let running = |it: Measured| Some((it.name, it.timing.running_sync?));
+        let running = |it: MemberMeasurements| Some((it.name, it.timing.running_sync?));
         host.running_syncs = self.measured().into_iter().filter_map(running).collect();
         host
     }
@@ -47,7 +48,7 @@ impl Driver {
     /// Logs when this node stalls, and when it has caught up again.
     pub(super) fn log_progress(&mut self, own: NodeId) {
         let progress = self.node.raft().map(|raft| raft.progress_of(own));
-        let is_logged = &mut self.chores.is_stall_logged;
+        let is_logged = &mut self.housekeeping.is_stall_logged;
         if progress == Some(MemberProgress::Stalled) && !std::mem::replace(is_logged, true) {
             tracing::warn!("this node is stalled; distdbctl explain shows why");
         } else if progress == Some(MemberProgress::CaughtUp) && std::mem::take(is_logged) {
@@ -77,9 +78,9 @@ impl Driver {
     }
 
     /// The other members.
-    pub(super) fn measured(&self) -> Vec<Measured> {
+    pub(super) fn measured(&self) -> Vec<MemberMeasurements> {
         let (now, raft) = (self.now(), self.node.raft());
-        let of = |id: NodeId, name: &NodeName| Measured {
+        let of = |id: NodeId, name: &NodeName| MemberMeasurements {
             name: name.clone(),
             timing: self.peers.timing(id),
             has_fallen_back: raft.is_some_and(|raft| raft.has_fallen_back(now, id)),
@@ -90,11 +91,11 @@ impl Driver {
     /// The facts for `explain`; none if all is well.
     pub(super) fn findings(&self) -> Vec<Fact> {
         let own = self.node.header().node;
-        let mut facts = Vec::from_iter(self.loss.finding(&own));
+        let mut facts = Vec::from_iter(self.fencing.finding(&own));
         facts.extend(self.twins().map(|is| fact("twin", is)));
         facts.extend(self.forming_facts());
         facts.extend(slow_disk(&own, self.node.sync_time(self.now())));
-        for Measured { name, timing, has_fallen_back } in self.measured() {
+        for MemberMeasurements { name, timing, has_fallen_back } in self.measured() {
             facts.extend(timing.sync.and_then(|sync| slow_disk(&name, sync)));
             if let Some(took) = timing.round_trip.filter(|took| *took >= SLOW_ROUND_TRIP) {
                 let ms = took.as_millis();

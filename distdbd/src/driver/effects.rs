@@ -15,7 +15,7 @@ use common::protocol::{
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::disk::log_writer::Synced;
+use crate::disk::log_writer::SyncOutcome;
 use crate::driver::Driver;
 use crate::driver::requests::invite;
 use crate::join::{self, address_check};
@@ -42,17 +42,17 @@ impl Driver {
     pub(super) fn commit(&mut self, mut effects: Effects<Node>) -> io::Result<bool> {
         self.check_free_space(0, &mut effects)?;
         let (now, was_syncing) = (self.now(), self.node.is_syncing());
-        let Submitted { mut outbox, delegated, group, .. } = match self.loss.has_happened() {
-            true => self.node.submit(now, effects, &mut self.loss)?,
+        let Submitted { mut outbox, delegated, group, .. } = match self.fencing.is_fenced() {
+            true => self.node.submit(now, effects, &mut self.fencing)?,
             false => self.node.submit(now, effects, &mut self.storage)?,
         };
         for job in self.node.take_jobs(STEP_COST_MAX) {
             self.jobs.spawn_blocking(|| job.run());
         }
-        let is_news = self.tell_peers(&mut outbox)?;
+        let has_changed = self.send_to_peers(&mut outbox)?;
         // A full disk is watched closely, so that writes resume as soon as it has space.
         if group.is_some() || was_syncing || self.full_since.is_some() {
-            self.chores.on_work(Instant::now());
+            self.housekeeping.on_work(Instant::now());
         }
         // The disk works while the clients are answered. Tasks may add changes to its job.
         let begins_early = group.is_some() && outbox.tasks.is_empty();
@@ -66,11 +66,11 @@ impl Driver {
         if !was_syncing && !begins_early {
             self.begin_writing(group);
         }
-        Ok(is_news || self.is_view_behind && self.node.is_identity_durable())
+        Ok(has_changed || self.is_view_behind && self.node.is_identity_durable())
     }
 
     fn begin_writing(&mut self, group: Option<Group>) {
-        self.ask_for_listing();
+        self.request_listing();
         self.storage.disk_mut().submit(group, self.faults.disk_delay());
     }
 
@@ -90,17 +90,17 @@ impl Driver {
 
     pub(super) fn on_synced(
         &mut self,
-        synced: Synced,
+        synced: SyncOutcome,
         effects: &mut Effects<Node>,
     ) -> io::Result<()> {
         match synced {
-            Synced::Group(group, took) => {
+            SyncOutcome::Group(group, took) => {
                 self.look_for_files(effects);
                 self.clients.meter.on_synced(took);
                 self.node.step(self.now(), Input::Durable(group), effects);
             }
-            Synced::Lost(file) => self.on_loss(file, effects),
-            Synced::Failed(error) => return Err(error),
+            SyncOutcome::Lost(file) => self.on_loss(file, effects),
+            SyncOutcome::Failed(error) => return Err(error),
         }
         Ok(())
     }
@@ -112,7 +112,7 @@ impl Driver {
         effects: &mut Effects<Node>,
     ) -> io::Result<()> {
         let is_known = self.full_since.is_some_and(|since| since.elapsed() < SPACE_INTERVAL);
-        if is_known || self.loss.has_happened() {
+        if is_known || self.fencing.is_fenced() {
             return Ok(());
         }
         let now = self.now();
@@ -129,17 +129,18 @@ impl Driver {
     }
 
     /// Takes the events, messages and disconnects. Returns whether the node's state has changed.
-    fn tell_peers(&mut self, outbox: &mut Outbox<Node>) -> io::Result<bool> {
+    fn send_to_peers(&mut self, outbox: &mut Outbox<Node>) -> io::Result<bool> {
         let (events, messages) = (take(&mut outbox.events), take(&mut outbox.messages));
         // The trace must have the events before their effects can be seen elsewhere.
-        let is_news = watchdog::at_disk(|| self.event_sink.observe(self.origin.elapsed(), events))?;
+        let has_changed =
+            watchdog::at_disk(|| self.event_sink.observe(self.origin.elapsed(), events))?;
         // A token may be used at once, so the peer port must know its invitation.
-        let is_news = is_news || !self.secrets.is_empty();
+        let has_changed = has_changed || !self.secrets.is_empty();
         self.peers.send(&self.node, self.now(), messages);
         for peer in outbox.disconnects.drain(..) {
             self.peers.disconnect(peer);
         }
-        Ok(is_news)
+        Ok(has_changed)
     }
 
     fn answer_all(&mut self, mut answers: Vec<(RequestId, Answer)>) {
@@ -162,15 +163,15 @@ impl Driver {
         let ended = match answer {
             Answer::Reply(header, outcome) => {
                 self.secrets.remove(&request);
-                let is_in_doubt = self.loss.has_happened() && self.clients.may_change(request);
+                let is_in_doubt = self.fencing.is_fenced() && self.clients.may_change(request);
                 let outcome = if is_in_doubt {
-                    self.loss.check_write(&outcome).and(outcome)
+                    self.fencing.check_write(&outcome).and(outcome)
                 } else {
                     outcome
                 };
                 self.clients.answer(request, Answer::Reply(header, outcome))
             }
-            Answer::Watch(line) => self.clients.tell(request, line),
+            Answer::Watch(line) => self.clients.send_watch_line(request, line),
         };
         if let Some(ended) = ended {
             let mut effects = Effects::default();
@@ -186,14 +187,14 @@ impl Driver {
             ReplyFacts::Invited { invitation, index } => {
                 Ok(invite::reply(invitation, index, *self.secrets.get(&request)?, &self.node))
             }
-            ReplyFacts::BackupAllowed(asked) => Err(self.begin_backup(request, asked).err()?),
+            ReplyFacts::BackupAllowed(params) => Err(self.begin_backup(request, params).err()?),
         };
         Some((request, Answer::Reply(header, outcome)))
     }
 
-    fn begin_backup(&mut self, request: RequestId, asked: Backup) -> Result<(), Failure> {
+    fn begin_backup(&mut self, request: RequestId, params: Backup) -> Result<(), Failure> {
         let source = self.node.backup_source(self.now())?;
-        self.backups.begin(request, asked, source)?;
+        self.backups.begin(request, params, source)?;
         self.node.keep_changes_after(self.backups.oldest_revision());
         Ok(())
     }
@@ -202,7 +203,7 @@ impl Driver {
     fn begin(&mut self, task: Task) -> io::Result<()> {
         match task {
             Task::WriteSnapshot(_) | Task::Release(..) | Task::MakeKey
-                if self.loss.has_happened() => {}
+                if self.fencing.is_fenced() => {}
             Task::WriteSnapshot(snapshot) => self.write(snapshot),
             Task::SendSnapshot(peer) => {
                 let address = self.address_of(peer).unwrap_or_default();
@@ -234,9 +235,9 @@ impl Driver {
 
     /// The log writer stores the key, after the rename of the previous one.
     fn make_key(&mut self) {
-        let (store, (tell, stored)) = (self.keyring.make_next(), oneshot::channel());
+        let (store, (sender, stored)) = (self.keyring.make_next(), oneshot::channel());
         self.storage.disk_mut().queue(move |_| {
-            let _ = tell.send(store.and_then(|store| store())); // The process may be ending.
+            let _ = sender.send(store.and_then(|store| store())); // The process may be ending.
             Ok(())
         });
         let inputs = self.peers.shared().inputs.clone();
@@ -253,7 +254,7 @@ impl Driver {
 
     fn write(&self, snapshot: Snapshot) {
         let owner = self.storage.owner().expect("there is a log, so there is an owner");
-        self.snapshotter.write(owner, snapshot);
+        self.snapshot_writer.write(owner, snapshot);
     }
 
     fn address_of(&self, peer: NodeId) -> Option<String> {

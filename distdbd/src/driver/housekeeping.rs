@@ -18,7 +18,7 @@ const IDLE_AGE: Duration = Duration::from_secs(1);
 pub(super) const SLEEP_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub(crate) struct Chores {
+pub(crate) struct HousekeepingSchedule {
     /// When the node last saved anything, or had a request.
     busy: Instant,
     reported: Instant,
@@ -27,7 +27,7 @@ pub(crate) struct Chores {
     pub(super) is_stall_logged: bool,
 }
 
-impl Chores {
+impl HousekeepingSchedule {
     pub(crate) fn new(now: Instant) -> Self {
         Self { busy: now, reported: now, wall_read: now, is_stall_logged: false }
     }
@@ -62,15 +62,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn work_makes_the_chores_frequent_until_the_node_is_idle_again() {
+    fn work_makes_housekeeping_frequent_until_the_node_is_idle_again() {
         let begun = Instant::now();
         let at = |ms| begun + Duration::from_millis(ms);
-        let mut chores = Chores::new(at(0));
-        chores.on_reported(at(5_000));
-        assert!(!chores.is_report_due(at(5_900)) && chores.is_report_due(at(6_000)));
-        assert_eq!(chores.listing_age(at(5_000)), IDLE_AGE);
-        chores.on_work(at(5_050));
-        assert!(!chores.is_report_due(at(5_050)) && chores.is_report_due(at(5_100)));
-        assert_eq!(chores.listing_age(at(5_050)), LISTING_AGE);
+        let mut housekeeping = HousekeepingSchedule::new(at(0));
+        housekeeping.on_reported(at(5_000));
+        assert!(!housekeeping.is_report_due(at(5_900)) && housekeeping.is_report_due(at(6_000)));
+        assert_eq!(housekeeping.listing_age(at(5_000)), IDLE_AGE);
+        housekeeping.on_work(at(5_050));
+        assert!(!housekeeping.is_report_due(at(5_050)) && housekeeping.is_report_due(at(5_100)));
+        assert_eq!(housekeeping.listing_age(at(5_050)), LISTING_AGE);
     }
 }

@@ -13,7 +13,7 @@ use nix::time::{ClockId, clock_gettime};
 
 use crate::disk;
 use crate::driver::Driver;
-use crate::driver::diagnostics::Measured;
+use crate::driver::diagnostics::MemberMeasurements;
 
 /// The failures that are the node's or the cluster's fault, not the client's.
 const FAILURES: [ErrorCode; 10] = [
@@ -35,7 +35,7 @@ const HOLDER_BYTES_MAX: usize = 64;
 
 impl Driver {
     pub(super) fn metrics(&self) -> String {
-        let (mut page, status) = (Page::default(), self.node.status(self.now()));
+        let (mut page, status) = (PrometheusPage::default(), self.node.status(self.now()));
         let help = "The version. If it differs between nodes, finish the upgrade.";
         page.family("distdb_build_info", "gauge", help);
         page.sample(format_args!("{{version=\"{}\"}}", env!("CARGO_PKG_VERSION")), 1);
@@ -48,9 +48,9 @@ impl Driver {
         page.text
     }
 
-    fn of_cluster(&self, status: &Status, page: &mut Page) {
+    fn of_cluster(&self, status: &Status, page: &mut PrometheusPage) {
         let help = "Whether this node serves clients. If 0, run distdbctl explain.";
-        page.gauge("distdb_ready", help, u8::from(status.ready && !self.loss.has_happened()));
+        page.gauge("distdb_ready", help, u8::from(status.ready && !self.fencing.is_fenced()));
         if let Some(raft_mode) = self.node.raft_mode() {
             let help = "Whether a leader is known. If 0, start the members that are down.";
             page.gauge("distdb_has_leader", help, u8::from(status.leader.is_some()));
@@ -80,13 +80,13 @@ impl Driver {
         of_peers("distdb_peer_lag_writes", help, PeerStatus::behind);
     }
 
-    fn of_delays(&self, page: &mut Page) {
+    fn of_delays(&self, page: &mut PrometheusPage) {
         let help = "This node's running sync, and each peer's disk and round trip. If high, run \
                     distdbctl explain.";
         page.family("distdb_delay_seconds", "gauge", help);
         page.sample("{part=\"running_sync\"}", self.node.syncing_for(self.now()).as_secs_f64());
         let mut measured = self.measured();
-        for Measured { name, timing, .. } in &measured {
+        for MemberMeasurements { name, timing, .. } in &measured {
             let parts = [("disk", timing.sync), ("link", timing.round_trip)];
             for (part, took) in parts.into_iter().filter_map(|(part, it)| Some((part, it?))) {
                 page.sample(
@@ -103,7 +103,7 @@ impl Driver {
         }
     }
 
-    fn of_data(&self, status: &Status, page: &mut Page) {
+    fn of_data(&self, status: &Status, page: &mut PrometheusPage) {
         let help = "Keys in all modes. If it only grows, find the writer with distdbctl top.";
         page.gauge("distdb_keys", help, status.keys);
         if let Some(raft) = &status.raft {
@@ -126,7 +126,7 @@ impl Driver {
         }
     }
 
-    fn of_requests(&self, page: &mut Page) {
+    fn of_requests(&self, page: &mut PrometheusPage) {
         let meter = &self.clients.meter;
         let help = "Time to answer a read. If high, look for \"slow request\" in the log.";
         page.histogram("distdb_read_duration_seconds", help, &meter.reads);
@@ -149,7 +149,7 @@ impl Driver {
         page.counter("distdb_connections_refused_total", help, refused);
     }
 
-    fn of_machine(&self, status: &Status, page: &mut Page) {
+    fn of_machine(&self, status: &Status, page: &mut PrometheusPage) {
         let help = "Time to write and sync the log. If high, give the node a faster disk.";
         page.histogram("distdb_disk_sync_duration_seconds", help, &self.clients.meter.syncs);
         let help = "The free part of the data's disk. If low, free space or delete keys.";
@@ -157,9 +157,9 @@ impl Driver {
         let help = "Whether writes are refused for lack of space. If 1, free space or delete keys.";
         page.gauge("distdb_disk_full", help, u8::from(status.disk_full));
         let help = "Whether the node's files were deleted. If 1, run distdbctl explain at once.";
-        page.gauge("distdb_files_lost", help, u8::from(self.loss.is_of_files()));
+        page.gauge("distdb_files_lost", help, u8::from(self.fencing.has_lost_files()));
         let help = "1 if this node or another member has a twin. If present, run distdbctl health.";
-        if self.loss.is_of_identity() || self.twins().next().is_some() {
+        if self.fencing.has_twin() || self.twins().next().is_some() {
             page.gauge("distdb_twin", help, 1);
         }
         let clock = Duration::from_millis(self.node.unix_ms(self.now()));
@@ -208,7 +208,7 @@ impl Driver {
 }
 
 /// The connected members that have not caught up, including this node.
-fn of_progress(status: &Status, page: &mut Page) {
+fn of_progress(status: &Status, page: &mut PrometheusPage) {
     let peers = status.peers.iter().map(|peer| (&peer.name, status.progress_of(peer)));
     let own = status.progress.map(|progress| (&status.node, progress));
     let mut behind: Vec<_> = own.into_iter().chain(peers).collect();
@@ -231,13 +231,13 @@ fn resident_bytes() -> Option<u64> {
 
 /// The text that is being written.
 #[derive(Default)]
-struct Page {
+struct PrometheusPage {
     text: String,
     /// The metric that samples are added to.
     name: &'static str,
 }
 
-impl Page {
+impl PrometheusPage {
     fn family(&mut self, name: &'static str, kind: &str, help: &str) {
         self.name = name;
         let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}");

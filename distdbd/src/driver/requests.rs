@@ -29,9 +29,9 @@ impl Driver {
     ) {
         let now = self.now();
         if let Some(outcome) = self
-            .answer_while_ending(&call.request)
-            .or_else(|| self.answer_after_loss(&call.request))
-            .or_else(|| self.guesses.check(&self.node, now, &call).err().map(Err))
+            .answer_during_shutdown(&call.request)
+            .or_else(|| self.answer_while_fenced(&call.request))
+            .or_else(|| self.login_throttle.check(&self.node, now, &call).err().map(Err))
         {
             return effects.answer(id, Answer::Reply(self.node.header(), outcome));
         }
@@ -51,8 +51,8 @@ impl Driver {
             Probe::Metrics => return Ok(self.metrics()),
             Probe::Live => return Ok(probes::OK.to_owned()),
             Probe::Ready => self
-                .answer_while_ending(&Request::Ready)
-                .or_else(|| self.answer_after_loss(&Request::Ready))
+                .answer_during_shutdown(&Request::Ready)
+                .or_else(|| self.answer_while_fenced(&Request::Ready))
                 .unwrap_or_else(|| Ok(self.node.ready(self.now()))),
         };
         match outcome {
@@ -78,14 +78,14 @@ impl Driver {
                 Reply::Status(Box::new(self.node.status_with(now, &self.host_facts())))
             }
             DaemonOp::Health => Reply::Health(self.health()),
-            DaemonOp::Explain(asked) if self.explains_later() => {
-                self.explain_later(id, asked.clone(), call.timeout);
+            DaemonOp::Explain(params) if self.explains_later() => {
+                self.explain_later(id, params.clone(), call.timeout);
                 return Ok(None);
             }
-            DaemonOp::Explain(asked) => {
-                Reply::Explain(Box::new(self.node.explain(now, asked, self.host_facts())))
+            DaemonOp::Explain(params) => {
+                Reply::Explain(Box::new(self.node.explain(now, params, self.host_facts())))
             }
-            DaemonOp::Init(asked) => return self.init(id, asked, call.timeout),
+            DaemonOp::Init(params) => return self.init(id, params, call.timeout),
             DaemonOp::Metrics => Reply::Metrics(Metrics { text: self.metrics() }),
             DaemonOp::Fault(fault) => {
                 let is_member =

@@ -31,28 +31,28 @@ const ADVICE: &str = "if no other node has the data, run distdbctl backup --read
 
 /// Whether the node still has its files, and its identity to itself.
 #[derive(Debug, Default)]
-pub(crate) struct Loss {
-    cause: Option<Cause>,
+pub(crate) struct SelfFencing {
+    cause: Option<FencingCause>,
 }
 
 #[derive(Debug)]
-enum Cause {
+enum FencingCause {
     /// What is missing, as a sentence.
     Files(String),
     Twin,
 }
 
-impl Loss {
-    pub(super) fn has_happened(&self) -> bool {
+impl SelfFencing {
+    pub(super) fn is_fenced(&self) -> bool {
         self.cause.is_some()
     }
 
-    pub(super) fn is_of_files(&self) -> bool {
-        matches!(self.cause, Some(Cause::Files(_)))
+    pub(super) fn has_lost_files(&self) -> bool {
+        matches!(self.cause, Some(FencingCause::Files(_)))
     }
 
-    pub(super) fn is_of_identity(&self) -> bool {
-        matches!(self.cause, Some(Cause::Twin))
+    pub(super) fn has_twin(&self) -> bool {
+        matches!(self.cause, Some(FencingCause::Twin))
     }
 
     /// The status line for systemd.
@@ -63,7 +63,7 @@ impl Loss {
     /// The warning for `top`. `own` is this node.
     pub(super) fn finding(&self, own: &NodeName) -> Option<Fact> {
         let is = format!("on {own}, {}", self.cause.as_ref()?.what());
-        let what = if self.is_of_files() { "lost files" } else { "twin" };
+        let what = if self.has_lost_files() { "lost files" } else { "twin" };
         Some(Fact { what: what.to_owned(), is, ok: false })
     }
 
@@ -110,7 +110,7 @@ impl Loss {
     }
 }
 
-impl Cause {
+impl FencingCause {
     fn state(&self) -> &'static str {
         match self {
             Self::Files(_) => "this node has lost its files",
@@ -144,9 +144,9 @@ impl Cause {
 }
 
 /// Nothing that the node does after the loss is confirmed to anybody.
-impl Save<Record> for Loss {
+impl Save<Record> for SelfFencing {
     fn save(&mut self, _: &[Record]) -> io::Result<()> {
-        assert!(self.has_happened(), "until then, the disk is used");
+        assert!(self.is_fenced(), "until then, the disk is used");
         Ok(())
     }
 }
@@ -154,8 +154,8 @@ impl Save<Record> for Loss {
 impl Driver {
     /// The outcome of a request that the loss decides.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others go by their kind")]
-    pub(super) fn answer_after_loss(&self, request: &Request) -> Option<Result<Reply, Failure>> {
-        let (cause, node, now) = (self.loss.cause.as_ref()?, &self.node, self.now());
+    pub(super) fn answer_while_fenced(&self, request: &Request) -> Option<Result<Reply, Failure>> {
+        let (cause, node, now) = (self.fencing.cause.as_ref()?, &self.node, self.now());
         let reply = match request {
             Request::Ready => Reply::Check(Check { ok: false, reason: cause.reason() }),
             Request::Health => {
@@ -163,15 +163,15 @@ impl Driver {
             }
             Request::Status => Reply::Status(Box::new(node.status_with(now, &self.host_facts()))),
             Request::Members => node.member_list(),
-            Request::Explain(asked) => {
-                Reply::Explain(Box::new(node.explain(now, asked, HostFacts::default())))
+            Request::Explain(params) => {
+                Reply::Explain(Box::new(node.explain(now, params, HostFacts::default())))
             }
             _ => {
                 return (!is_served_from_memory(node, request, cause))
                     .then(|| Err(cause.refusal()));
             }
         };
-        Some(Ok(self.loss.amend(&node.header().node, reply)))
+        Some(Ok(self.fencing.amend(&node.header().node, reply)))
     }
 
     /// Takes the log writer's listing of the files, if a new one has come.
@@ -182,9 +182,9 @@ impl Driver {
     }
 
     /// Asks for the next one, if that is due. It also has the free space.
-    pub(super) fn ask_for_listing(&mut self) {
-        let age = self.chores.listing_age(Instant::now());
-        if self.storage.disk().is_listing_older(age) && !self.loss.has_happened() {
+    pub(super) fn request_listing(&mut self) {
+        let age = self.housekeeping.listing_age(Instant::now());
+        if self.storage.disk().is_listing_older(age) && !self.fencing.is_fenced() {
             let (needed, needs_key) = (self.storage.needed(), self.keyring.is_settled());
             self.storage.disk_mut().list(needed, needs_key);
         }
@@ -193,15 +193,15 @@ impl Driver {
     pub(super) fn on_loss(&mut self, file: &str, effects: &mut Effects<Node>) {
         let path = self.storage.disk().path().join(file);
         let what = format!("{} was truncated, deleted or replaced", path.display());
-        self.withdraw(Cause::Files(what), effects);
+        self.withdraw(FencingCause::Files(what), effects);
     }
 
     pub(super) fn on_twin(&mut self, effects: &mut Effects<Node>) {
-        self.withdraw(Cause::Twin, effects);
+        self.withdraw(FencingCause::Twin, effects);
     }
 
-    fn withdraw(&mut self, cause: Cause, effects: &mut Effects<Node>) {
-        if self.loss.has_happened() {
+    fn withdraw(&mut self, cause: FencingCause, effects: &mut Effects<Node>) {
+        if self.fencing.is_fenced() {
             return;
         }
         let (what, advice) = (cause.what(), cause.advice());
@@ -212,7 +212,7 @@ impl Driver {
         for request in self.clients.end_long(&self.node.header(), &cause.refusal()) {
             self.node.step(self.now(), Input::Abandoned(request), effects);
         }
-        (self.loss.cause, self.full_since) = (Some(cause), None);
+        (self.fencing.cause, self.full_since) = (Some(cause), None);
         for peer in self.node.other_members().map(|member| member.id).collect::<Vec<_>>() {
             self.peers.disconnect(peer);
             self.node.step(self.now(), Input::PeerDown(peer), effects);
@@ -221,7 +221,7 @@ impl Driver {
 }
 
 /// Whether a request needs neither the disk nor a peer, and waits for no change.
-fn is_served_from_memory(node: &Node, request: &Request, cause: &Cause) -> bool {
+fn is_served_from_memory(node: &Node, request: &Request, cause: &FencingCause) -> bool {
     if request.is_long() || request.is_write() {
         return false;
     }
@@ -234,7 +234,7 @@ fn is_served_from_memory(node: &Node, request: &Request, cause: &Cause) -> bool 
             let is_alone =
                 node.raft().is_none_or(|it| it.configuration().majority() == 1 && it.leads());
             // The twin of the only voter goes on writing.
-            !is_linearizable || is_alone && !matches!(cause, Cause::Twin)
+            !is_linearizable || is_alone && !matches!(cause, FencingCause::Twin)
         }
     }
 }

@@ -25,7 +25,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::control::ClientInput;
-use crate::control::clients::Clients;
+use crate::control::clients::ConnectedClients;
 use crate::driver::Driver;
 
 const DRAINED_BY: Duration = Duration::from_millis(2_000);
@@ -49,15 +49,15 @@ const LAST_REQUEST_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// A shutdown that has begun.
 #[derive(Debug)]
-pub(crate) struct Ending {
+pub(crate) struct GracefulShutdown {
     begun: Instant,
     /// The deadline of the current step.
     until: Instant,
-    step: Step,
+    step: ShutdownPhase,
 }
 
 #[derive(Debug)]
-enum Step {
+enum ShutdownPhase {
     /// With the connections that were told, and are still open.
     Draining(BTreeSet<u64>),
     /// Retiring as the leader, or before a successor is known.
@@ -67,10 +67,14 @@ enum Step {
     Retiring,
 }
 
-impl Ending {
+impl GracefulShutdown {
     /// When the loop has to look at it again.
     pub(super) fn deadline(&self) -> Instant {
-        if let Step::PassingBack(until) = self.step { until.min(self.until) } else { self.until }
+        if let ShutdownPhase::PassingBack(until) = self.step {
+            until.min(self.until)
+        } else {
+            self.until
+        }
     }
 }
 
@@ -83,56 +87,65 @@ impl Driver {
     pub(super) fn on_signal(&mut self, signal: &'static str) {
         tracing::info!(signal, "shutting down");
         self.supervisor.stopping();
-        let (begun, step) = (Instant::now(), Step::Draining(BTreeSet::new()));
-        self.ending = Some(Ending { begun, until: begun + DRAINED_BY, step });
+        let (begun, step) = (Instant::now(), ShutdownPhase::Draining(BTreeSet::new()));
+        self.shutdown = Some(GracefulShutdown { begun, until: begun + DRAINED_BY, step });
     }
 
     /// Announces the stop, and retires once those who were told have left.
     pub(super) fn await_drain(&mut self, effects: &mut Effects<Node>) {
-        let Some(Ending { begun, until, step }) = &mut self.ending else { return };
-        let Step::Draining(told) = step else { return };
-        told.extend(self.node.announce_stop(effects));
-        told.retain(|connection| self.clients.is_connected(*connection));
-        if !told.is_empty() && Instant::now() < *until {
+        let Some(GracefulShutdown { begun, until, step }) = &mut self.shutdown else { return };
+        let ShutdownPhase::Draining(notified) = step else { return };
+        notified.extend(self.node.announce_stop(effects));
+        notified.retain(|connection| self.clients.is_connected(*connection));
+        if !notified.is_empty() && Instant::now() < *until {
             return;
         }
         let leads = self.node.raft().is_some_and(Raft::leads);
-        *step = if leads { Step::HandingOver } else { Step::Retiring };
+        *step = if leads { ShutdownPhase::HandingOver } else { ShutdownPhase::Retiring };
         *until = *begun + RETIRED_BY;
         self.socket.remove();
         self.node.step(self.now(), Input::Retire, effects);
     }
 
     /// The outcome of a request that the shutdown decides.
-    pub(super) fn answer_while_ending(&self, request: &Request) -> Option<Result<Reply, Failure>> {
-        let (step, reason) = (&self.ending.as_ref()?.step, refusal().message);
+    pub(super) fn answer_during_shutdown(
+        &self,
+        request: &Request,
+    ) -> Option<Result<Reply, Failure>> {
+        let (step, reason) = (&self.shutdown.as_ref()?.step, refusal().message);
         match (step, request) {
-            (Step::Draining(_), Request::Ready) => {
+            (ShutdownPhase::Draining(_), Request::Ready) => {
                 Some(Ok(Reply::Check(Check { ok: false, reason })))
             }
-            (Step::Draining(_), Request::Status) => {
+            (ShutdownPhase::Draining(_), Request::Status) => {
                 let mut status = self.node.status_with(self.now(), &self.host_facts());
                 (status.ready, status.reason) = (false, reason);
                 Some(Ok(Reply::Status(Box::new(status))))
             }
-            (Step::Draining(_), Request::Health) => {
+            (ShutdownPhase::Draining(_), Request::Health) => {
                 Some(Ok(Reply::Health(Health { ok: false, reason, backup_age_ms: None })))
             }
             // A script that waits for the restarted node must not get this one's answer.
             (
-                Step::Draining(_),
+                ShutdownPhase::Draining(_),
                 Request::Explain(_) | Request::Wait(Synced | Members(_) | Leader),
             ) => Some(Err(refusal())),
-            (Step::Draining(_), _) => None,
-            (Step::HandingOver | Step::PassingBack(_) | Step::Retiring, _) => Some(Err(refusal())),
+            (ShutdownPhase::Draining(_), _) => None,
+            (
+                ShutdownPhase::HandingOver
+                | ShutdownPhase::PassingBack(_)
+                | ShutdownPhase::Retiring,
+                _,
+            ) => Some(Err(refusal())),
         }
     }
 
     /// The member at `address` refuses this node as removed. That is also how the survivor of a
     /// recovery answers, and this node's data may be the better copy. So nothing is saved.
     pub(super) fn on_shut_out(&mut self, address: &str, effects: &mut Effects<Node>) {
-        let is_news = self.node.raft().is_some_and(|raft| raft.standing() != Standing::Removed);
-        if is_news {
+        let is_first_notice =
+            self.node.raft().is_some_and(|raft| raft.standing() != Standing::Removed);
+        if is_first_notice {
             let member = self.node.other_members().find(|member| member.address == address);
             let by = member.map_or(address, |member| member.name.as_str());
             tracing::warn!("{by} says that this node was removed");
@@ -159,24 +172,31 @@ impl Driver {
         self.supervisor.removed();
         self.supervisor.stopping();
         self.socket.remove();
-        let begun = self.ending.as_ref().map_or_else(Instant::now, |ending| ending.begun);
-        self.ending = Some(Ending { begun, until: begun + LEFT_BY, step: Step::Retiring });
+        let begun = self.shutdown.as_ref().map_or_else(Instant::now, |shutdown| shutdown.begun);
+        self.shutdown =
+            Some(GracefulShutdown { begun, until: begun + LEFT_BY, step: ShutdownPhase::Retiring });
     }
 
     /// Whether the loop can end: there is nothing left to hand over or to answer, or no time.
     pub(super) fn may_end(&mut self) -> bool {
-        let Some(Ending { until, step, .. }) = &mut self.ending else { return false };
+        let Some(GracefulShutdown { until, step, .. }) = &mut self.shutdown else { return false };
         let (now, node) = (Instant::now(), &self.node);
         let is_alone = !node.other_members().any(|member| node.is_connected(member.id));
         let is_led = !node.is_handing_over() && node.raft().and_then(Raft::leader).is_some();
         match *step {
-            Step::Draining(_) => return false,
-            Step::HandingOver | Step::PassingBack(_) if is_alone => *step = Step::Retiring,
-            Step::HandingOver if is_led => *step = Step::PassingBack(now + PASS_BACK_TIME),
-            Step::PassingBack(until) if until <= now => *step = Step::Retiring,
-            Step::HandingOver | Step::PassingBack(_) | Step::Retiring => {}
+            ShutdownPhase::Draining(_) => return false,
+            ShutdownPhase::HandingOver | ShutdownPhase::PassingBack(_) if is_alone => {
+                *step = ShutdownPhase::Retiring
+            }
+            ShutdownPhase::HandingOver if is_led => {
+                *step = ShutdownPhase::PassingBack(now + PASS_BACK_TIME)
+            }
+            ShutdownPhase::PassingBack(until) if until <= now => *step = ShutdownPhase::Retiring,
+            ShutdownPhase::HandingOver
+            | ShutdownPhase::PassingBack(_)
+            | ShutdownPhase::Retiring => {}
         }
-        let is_done = matches!(step, Step::Retiring)
+        let is_done = matches!(step, ShutdownPhase::Retiring)
             && (is_alone || !node.is_handing_over() && !node.owes_answers())
             && self.clients.are_answered();
         is_done || *until <= now
@@ -184,7 +204,7 @@ impl Driver {
 
     /// Answers the remaining clients, and sends everything.
     pub(super) async fn end(mut self, mut signals: EndSignals) -> io::Result<()> {
-        let begun = self.ending.as_ref().expect("the loop has ended").begun;
+        let begun = self.shutdown.as_ref().expect("the loop has ended").begun;
         // After a pause of the process, the answers still get their time.
         let begun = Instant::now().checked_sub(RETIRED_BY).map_or(begun, |it| it.max(begun));
         let mut effects = Effects::default();
@@ -221,7 +241,11 @@ impl Driver {
 }
 
 /// Refuses each request that a client has managed to send, and ends the connections.
-async fn dismiss(mut clients: Clients, mut inputs: mpsc::Receiver<ClientInput>, header: Header) {
+async fn dismiss(
+    mut clients: ConnectedClients,
+    mut inputs: mpsc::Receiver<ClientInput>,
+    header: Header,
+) {
     clients.close_inputs();
     let mut until = Instant::now() + LAST_REQUEST_TIME_MAX;
     while let Ok(Some(input)) = timeout_at(until, inputs.recv()).await {

@@ -17,14 +17,14 @@ use tokio::time::{Instant, Sleep};
 /// A deadline is distant from here on.
 const DISTANT: Duration = Duration::from_millis(30);
 
-pub(super) struct Alarm {
+pub(super) struct EventLoopTimer {
     near: Pin<Box<Sleep>>,
     is_near_set: bool,
     /// `None` if the kernel has refused it; then tokio has all deadlines.
     distant: Option<KernelTimer>,
 }
 
-impl Alarm {
+impl EventLoopTimer {
     pub(super) fn new() -> Self {
         let near = Box::pin(tokio::time::sleep(Duration::ZERO));
         Self { near, is_near_set: false, distant: KernelTimer::new().ok() }
@@ -94,22 +94,22 @@ mod tests {
 
     #[tokio::test]
     async fn it_rings_once_for_each_deadline_near_or_distant() {
-        let mut alarm = Alarm::new();
-        assert!(alarm.distant.is_some());
+        let mut loop_timer = EventLoopTimer::new();
+        assert!(loop_timer.distant.is_some());
         for wait in [DISTANT, DISTANT, Duration::from_millis(2), DISTANT] {
             let now = Instant::now();
-            alarm.set(now, now + wait, false);
-            let rung = tokio::time::timeout(Duration::from_secs(30), alarm.rung()).await;
+            loop_timer.set(now, now + wait, false);
+            let rung = tokio::time::timeout(Duration::from_secs(30), loop_timer.rung()).await;
             assert!(rung.is_ok() && now.elapsed() >= wait, "{wait:?}");
         }
     }
 
     #[tokio::test]
     async fn only_a_quiet_node_postpones_it() {
-        let (mut alarm, now) = (Alarm::new(), Instant::now());
+        let (mut loop_timer, now) = (EventLoopTimer::new(), Instant::now());
         let mut due_after = |seconds, is_quiet| {
-            alarm.set(now, now + Duration::from_secs(seconds), is_quiet);
-            alarm.distant.as_ref().and_then(|timer| timer.due).map(|due| (due - now).as_secs())
+            loop_timer.set(now, now + Duration::from_secs(seconds), is_quiet);
+            loop_timer.distant.as_ref().and_then(|timer| timer.due).map(|due| (due - now).as_secs())
         };
         let dues =
             [due_after(2, false), due_after(3, false), due_after(3, true), due_after(1, false)];

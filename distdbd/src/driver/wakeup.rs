@@ -9,17 +9,17 @@ use distdb_process::server::EndSignals;
 use tokio::time::Instant;
 
 use crate::control::ClientInput;
-use crate::disk::log_writer::Synced;
-use crate::disk::snapshot_writer::Written;
+use crate::disk::log_writer::SyncOutcome;
+use crate::disk::snapshot_writer::SnapshotWriteResult;
 use crate::driver::Driver;
 use crate::driver::effects::SPACE_INTERVAL;
 use crate::driver::housekeeping::SLEEP_MAX;
-use crate::driver::shutdown::Ending;
-use crate::driver::timer::Alarm;
+use crate::driver::shutdown::GracefulShutdown;
+use crate::driver::timer::EventLoopTimer;
 use crate::peers::PeerInput;
 
 /// How often to check whether a slow client has read the lines of its watches.
-const HUNGER_INTERVAL: Duration = Duration::from_millis(5);
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How long a busy node polls before it sleeps: being woken takes about as long. Polling for longer
 /// takes most of a core, and does not raise the rate of writes.
@@ -34,11 +34,11 @@ const SHORT_WAIT: Duration = Duration::from_millis(1);
 const QUIET_WAIT: Duration = Duration::from_millis(10);
 
 /// What the loop waits for.
-pub(super) enum Wake {
+pub(super) enum WakeReason {
     Peer(PeerInput),
     Client(ClientInput),
-    Written(Written),
-    Synced(Synced),
+    Written(SnapshotWriteResult),
+    Synced(SyncOutcome),
     /// A job of the core has ended. The next commit finds its result.
     Worked(Result<(), tokio::task::JoinError>),
     Deadline,
@@ -48,7 +48,7 @@ pub(super) enum Wake {
     Signal(&'static str),
 }
 
-impl Wake {
+impl WakeReason {
     /// How much it may add to the log, in bytes.
     pub(super) fn bytes(&self) -> usize {
         match self {
@@ -66,8 +66,8 @@ impl Wake {
 }
 
 /// What the loop keeps from one wait to the next.
-pub(super) struct Waiting {
-    alarm: Alarm,
+pub(super) struct LoopWaitState {
+    loop_timer: EventLoopTimer,
     /// How long the last wait took.
     waited: Duration,
     /// The short waits in a row.
@@ -78,34 +78,38 @@ pub(super) struct Waiting {
     may_poll: bool,
 }
 
-impl Waiting {
+impl LoopWaitState {
     pub(super) fn new(wait_max: Option<Duration>) -> Self {
         let wait_max = wait_max.unwrap_or(SLEEP_MAX).min(SLEEP_MAX);
         let may_poll = !thread::available_parallelism().is_ok_and(|cores| cores.get() == 1);
-        let (alarm, waited) = (Alarm::new(), Duration::ZERO);
-        Self { alarm, waited, short: 0, wait_max, may_poll }
+        let (loop_timer, waited) = (EventLoopTimer::new(), Duration::ZERO);
+        Self { loop_timer, waited, short: 0, wait_max, may_poll }
     }
 }
 
 impl Driver {
-    pub(super) async fn wait(&mut self, signals: &mut EndSignals, waiting: &mut Waiting) -> Wake {
+    pub(super) async fn wait(
+        &mut self,
+        signals: &mut EndSignals,
+        waiting: &mut LoopWaitState,
+    ) -> WakeReason {
         let deadline = self.node.deadline().map(|Time(since)| self.origin + since);
         let space_check = self.full_since.map(|since| since + SPACE_INTERVAL);
         let turn = self.clients.deadline().into_iter().chain(self.held.deadline()).min();
         let turn = turn.map(Instant::from_std);
-        let (is_hungry, is_writable) = self.hunger();
-        let look = (is_hungry && !is_writable).then(|| Instant::now() + HUNGER_INTERVAL);
-        let ending = self.ending.as_ref().map(Ending::deadline);
-        let deadlines = [deadline, space_check, look, turn, ending].into_iter().flatten();
+        let (is_catching_up, is_writable) = self.catch_up_state();
+        let look = (is_catching_up && !is_writable).then(|| Instant::now() + CATCH_UP_INTERVAL);
+        let shutdown = self.shutdown.as_ref().map(GracefulShutdown::deadline);
+        let deadlines = [deadline, space_check, look, turn, shutdown].into_iter().flatten();
         let deadline = deadlines.fold(Instant::now() + waiting.wait_max, Instant::min);
-        let Waiting { alarm, short, waited, may_poll, .. } = waiting;
+        let LoopWaitState { loop_timer, short, waited, may_poll, .. } = waiting;
         let (begun, has_work) = (Instant::now(), is_writable || self.clients.has_more());
-        alarm.set(begun, deadline, *waited >= QUIET_WAIT);
+        loop_timer.set(begun, deadline, *waited >= QUIET_WAIT);
         let has_work = has_work || self.can_release();
         if *may_poll && *short == SHORT_WAITS && !has_work {
             self.stay_awake(begun + AWAKE_TIME_MAX).await;
         }
-        let wake = self.select(signals, alarm, has_work).await;
+        let wake = self.select(signals, loop_timer, has_work).await;
         *waited = begun.elapsed();
         self.clients.meter.idle += *waited;
         *short = if *waited < SHORT_WAIT { SHORT_WAITS.min(*short + 1) } else { 0 };
@@ -116,22 +120,22 @@ impl Driver {
     async fn select(
         &mut self,
         signals: &mut EndSignals,
-        alarm: &mut Alarm,
+        loop_timer: &mut EventLoopTimer,
         has_work: bool,
-    ) -> Wake {
+    ) -> WakeReason {
         tokio::select! {
             biased;
-            name = signals.next() => Wake::Signal(name),
+            name = signals.next() => WakeReason::Signal(name),
             // Before the inputs: under load, polling always finds one.
-            synced = self.synced.recv() => Wake::Synced(synced.unwrap_or_else(Synced::ended)),
-            Some(outcome) = self.written.recv() => Wake::Written(outcome),
-            Some(ended) = self.jobs.join_next() => Wake::Worked(ended),
-            Some(input) = self.peer_inputs.recv() => Wake::Peer(input),
-            Some(input) = self.client_inputs.recv() => Wake::Client(input),
-            () = alarm.rung() => Wake::Deadline,
-            () = self.drained.notified(), if !self.held.is_empty() => Wake::Drained,
+            synced = self.synced.recv() => WakeReason::Synced(synced.unwrap_or_else(SyncOutcome::ended)),
+            Some(outcome) = self.written.recv() => WakeReason::Written(outcome),
+            Some(ended) = self.jobs.join_next() => WakeReason::Worked(ended),
+            Some(input) = self.peer_inputs.recv() => WakeReason::Peer(input),
+            Some(input) = self.client_inputs.recv() => WakeReason::Client(input),
+            () = loop_timer.rung() => WakeReason::Deadline,
+            () = self.drained.notified(), if !self.held.is_empty() => WakeReason::Drained,
             // Let the tasks of all connections run before the next part.
-            () = tokio::task::yield_now(), if has_work => Wake::Writable,
+            () = tokio::task::yield_now(), if has_work => WakeReason::Writable,
         }
     }
 
@@ -149,9 +153,9 @@ impl Driver {
     }
 
     /// Whether there are watches that lack changes, and whether any of their clients is writable.
-    fn hunger(&self) -> (bool, bool) {
-        let mut hungry = self.node.catching_up().peekable();
-        let is_hungry = hungry.peek().is_some();
-        (is_hungry, hungry.any(|connection| self.clients.is_writable(connection)))
+    fn catch_up_state(&self) -> (bool, bool) {
+        let mut lagging = self.node.catching_up().peekable();
+        let is_catching_up = lagging.peek().is_some();
+        (is_catching_up, lagging.any(|connection| self.clients.is_writable(connection)))
     }
 }

@@ -10,12 +10,12 @@ fn name(text: &str) -> NodeName {
 
 #[test]
 fn a_fault_works_on_its_peer_and_its_way_until_healed() {
-    let faults = Faults::new(true);
+    let faults = FaultInjector::new(true);
     let cut = fault(FaultKind::Partition, &["b"], Direction::In);
     faults.apply(Some(&cut), |_| true).expect("enabled");
-    assert_eq!(faults.fate(&name("b"), Heading::In).copies, 0);
-    assert_eq!(faults.fate(&name("b"), Heading::Out), Fate::FAIR);
-    assert_eq!(faults.fate(&name("c"), Heading::In), Fate::FAIR);
+    assert_eq!(faults.delivery(&name("b"), FrameDirection::In).copies, 0);
+    assert_eq!(faults.delivery(&name("b"), FrameDirection::Out), FrameDelivery::NORMAL);
+    assert_eq!(faults.delivery(&name("c"), FrameDirection::In), FrameDelivery::NORMAL);
     assert!(faults.is_cut_off(&name("b")) && !faults.is_cut_off(&name("c")));
     let heal = fault(FaultKind::Heal, &[], Direction::Both);
     assert_eq!(faults.apply(Some(&heal), |_| true).expect("enabled").faults, []);
@@ -24,19 +24,19 @@ fn a_fault_works_on_its_peer_and_its_way_until_healed() {
 
 #[test]
 fn the_later_of_a_kind_replaces_the_earlier() {
-    let faults = Faults::new(true);
+    let faults = FaultInjector::new(true);
     for probability in [0.3, 1.0] {
         let drop = fault(FaultKind::Drop(probability), &["b"], Direction::Both);
         faults.apply(Some(&drop), |_| true).expect("enabled");
     }
     let active = faults.apply(None, |_| true).expect("enabled").faults;
     assert_eq!(active.len(), 1);
-    assert_eq!(faults.fate(&name("b"), Heading::Out).copies, 0);
+    assert_eq!(faults.delivery(&name("b"), FrameDirection::Out).copies, 0);
 }
 
 #[test]
 fn a_slow_disk_is_none_of_the_links_matter() {
-    let faults = Faults::new(true);
+    let faults = FaultInjector::new(true);
     let slow = fault(FaultKind::Disk(Duration::from_secs(3)), &[], Direction::Both);
     let active = faults.apply(Some(&slow), |_| true).expect("enabled").faults;
     assert_eq!(active.first().and_then(|fault| fault.amount), Some(3_000.0));
@@ -49,7 +49,7 @@ fn a_slow_disk_is_none_of_the_links_matter() {
 
 #[test]
 fn a_clock_is_fast_or_slow_until_healed() {
-    let faults = Faults::new(true);
+    let faults = FaultInjector::new(true);
     for ms in [3_600_000, -3_600_000] {
         let clock = fault(FaultKind::Clock(ms), &[], Direction::Both);
         let active = faults.apply(Some(&clock), |_| true).expect("enabled").faults;
@@ -66,9 +66,9 @@ fn a_clock_is_fast_or_slow_until_healed() {
 
 #[test]
 fn nobody_makes_faults_who_was_not_allowed_to() {
-    let denied = Faults::new(false).apply(None, |_| true).expect_err("not enabled");
+    let denied = FaultInjector::new(false).apply(None, |_| true).expect_err("not enabled");
     assert_eq!(denied.code, ErrorCode::Denied);
     let stranger = fault(FaultKind::Partition, &["x"], Direction::Both);
-    let refused = Faults::new(true).apply(Some(&stranger), |_| false).expect_err("unknown");
+    let refused = FaultInjector::new(true).apply(Some(&stranger), |_| false).expect_err("unknown");
     assert_eq!(refused.code, ErrorCode::BadRequest);
 }

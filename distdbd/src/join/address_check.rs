@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use common::identity::{NodeId, PublicKey};
 
-use crate::peers::handshake::{Channel, HandshakeError};
-use crate::peers::{PeerInput, Shared};
+use crate::peers::handshake::{HandshakeError, TlsChannel};
+use crate::peers::{PeerInput, SharedPeerState};
 
 /// Dials the address, and reports the result to the driver. Nothing is changed on either side.
-pub(crate) fn start(node: NodeId, key: PublicKey, address: String, shared: Shared) {
+pub(crate) fn start(node: NodeId, key: PublicKey, address: String, shared: SharedPeerState) {
     let permit = Arc::clone(&shared.probes).try_acquire_owned();
     tokio::spawn(async move {
         let outcome = match permit {
@@ -26,7 +26,11 @@ pub(crate) fn start(node: NodeId, key: PublicKey, address: String, shared: Share
     });
 }
 
-async fn probe(address: &str, key: PublicKey, shared: &Shared) -> Result<(), HandshakeError> {
-    let channel = Channel::connect(address, &shared.view()).await?;
+async fn probe(
+    address: &str,
+    key: PublicKey,
+    shared: &SharedPeerState,
+) -> Result<(), HandshakeError> {
+    let channel = TlsChannel::connect(address, &shared.view()).await?;
     if channel.peer == key { Ok(()) } else { Err(HandshakeError::Another) }
 }

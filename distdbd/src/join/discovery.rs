@@ -12,15 +12,15 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::join::seeds::Seeds;
+use crate::join::seeds::JoinSeeds;
 use crate::join::{self, node_inquiry, proof};
-use crate::peers::{PeerInput, Shared, View, address, foreign_cluster};
+use crate::peers::{ClusterView, PeerInput, SharedPeerState, address, foreign_cluster};
 
 /// The most `init` requests in the queue, and the most that a round serves.
 const REQUESTS_MAX: usize = 64;
 
 /// The most addresses that are asked at the same time.
-const ASKING_MAX: usize = 32;
+const QUERIES_MAX: usize = 32;
 
 /// The pause between rounds while a candidate is at work, and otherwise.
 const REPEAT_PAUSE: Duration = Duration::from_millis(50);
@@ -30,7 +30,7 @@ const WAIT_PAUSE: Duration = Duration::from_millis(400);
 const ADDRESS_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long `init` tries before it refuses: the seeds may have been started a moment ago.
-const INIT_PATIENCE: Duration = Duration::from_millis(1_500);
+const INIT_RETRY_TIME: Duration = Duration::from_millis(1_500);
 
 /// The longest pause before the secret is offered again.
 const OFFER_PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -44,9 +44,12 @@ pub(crate) struct InitRequest {
 }
 
 /// Starts the task, if the node has a secret. Returns where `init` goes, if the task seeks a cluster.
-pub(crate) fn start(seeds: &Seeds, shared: &Shared) -> Option<mpsc::Sender<InitRequest>> {
+pub(crate) fn start(
+    seeds: &JoinSeeds,
+    shared: &SharedPeerState,
+) -> Option<mpsc::Sender<InitRequest>> {
     let ((sender, queue), seeks) = (mpsc::channel(REQUESTS_MAX), seeds.joins_by_secret());
-    let mut seeker = Seeker {
+    let mut discovery = ClusterDiscovery {
         secret: seeds.secret?,
         seeds: seeds.addresses.clone(),
         shared: shared.clone(),
@@ -55,19 +58,19 @@ pub(crate) fn start(seeds: &Seeds, shared: &Shared) -> Option<mpsc::Sender<InitR
         logged: String::new(),
     };
     tokio::spawn(async move {
-        let cluster = if seeks { seeker.seek().await } else { joined(&seeker.shared).await };
-        seeker.report(cluster, false);
-        let Seeker { seeds, shared, queue, .. } = &mut seeker;
+        let cluster = if seeks { discovery.seek().await } else { joined(&discovery.shared).await };
+        discovery.report(cluster, false);
+        let ClusterDiscovery { seeds, shared, queue, .. } = &mut discovery;
         let watching = foreign_cluster::watch_seeds(seeds, shared);
         tokio::join!(offer_secret(shared), watching, report_all(queue, cluster));
     });
     seeks.then_some(sender)
 }
 
-struct Seeker {
+struct ClusterDiscovery {
     secret: Secret,
     seeds: Vec<String>,
-    shared: Shared,
+    shared: SharedPeerState,
     queue: mpsc::Receiver<InitRequest>,
     /// Those that the current round serves.
     requests: Vec<InitRequest>,
@@ -75,7 +78,7 @@ struct Seeker {
     logged: String,
 }
 
-impl Seeker {
+impl ClusterDiscovery {
     /// Runs rounds until the node has a cluster.
     async fn seek(&mut self) -> ClusterId {
         let mut pause = Duration::ZERO;
@@ -112,7 +115,7 @@ impl Seeker {
             Verdict::Repeat => return REPEAT_PAUSE,
             Verdict::Create => self.create().await,
             Verdict::Join(cluster, addresses) => self.join(cluster, &addresses).await,
-            Verdict::Wait(obstacle) => self.wait(&obstacle).await,
+            Verdict::Wait(wait_reason) => self.wait(&wait_reason).await,
         }
         WAIT_PAUSE + ADDRESS_PAUSE * u32::try_from(round.size()).expect("a round is limited")
     }
@@ -125,7 +128,7 @@ impl Seeker {
         if cluster == drawn {
             tracing::info!(%cluster, "created a new cluster");
         }
-        let _ = timeout(INIT_PATIENCE, offer_secret(&self.shared)).await;
+        let _ = timeout(INIT_RETRY_TIME, offer_secret(&self.shared)).await;
         self.report(cluster, cluster == drawn);
     }
 
@@ -133,11 +136,11 @@ impl Seeker {
         self.report(cluster, false);
         let (secret, invitation) = (self.secret.0, proof::verifier(&self.secret.0).id());
         let token = Token { secret, cluster, invitation, index: 0, addresses: Vec::new() };
-        let seeds = Seeds { token: Some(token), ..Seeds::default() };
+        let seeds = JoinSeeds { token: Some(token), ..JoinSeeds::default() };
         // Any one member may be cut off from the leader.
         let address = &addresses[rand::random_range(0..addresses.len())];
         let outcome = tokio::select! {
-            outcome = join::ask(address, &seeds, &self.shared) => outcome,
+            outcome = join::request(address, &seeds, &self.shared) => outcome,
             () = report_all(&mut self.queue, cluster) => return,
         };
         if let Err(error) = outcome {
@@ -145,14 +148,14 @@ impl Seeker {
         }
     }
 
-    async fn wait(&mut self, obstacle: &WaitReason) {
-        if let WaitReason::UnknownSecret(cluster) = obstacle {
+    async fn wait(&mut self, wait_reason: &WaitReason) {
+        if let WaitReason::UnknownSecret(cluster) = wait_reason {
             self.report(*cluster, false);
         }
-        for request in self.requests.extract_if(.., |it| it.since.elapsed() >= INIT_PATIENCE) {
-            let _ = request.answer.send(Err(obstacle.clone())); // Its client may be gone.
+        for request in self.requests.extract_if(.., |it| it.since.elapsed() >= INIT_RETRY_TIME) {
+            let _ = request.answer.send(Err(wait_reason.clone())); // Its client may be gone.
         }
-        self.announce(obstacle.to_string(), obstacle.is_expected()).await;
+        self.announce(wait_reason.to_string(), wait_reason.is_expected()).await;
     }
 
     async fn announce(&mut self, reason: String, is_expected: bool) {
@@ -177,7 +180,12 @@ fn waiting(reason: &impl ToString) -> PeerInput {
 }
 
 /// Asks each address of each seed, and those that they name.
-async fn canvass(intent: Intent, seeds: &[String], secret: Secret, shared: &Shared) -> Round {
+async fn canvass(
+    intent: Intent,
+    seeds: &[String],
+    secret: Secret,
+    shared: &SharedPeerState,
+) -> Round {
     let own = shared.view().hello;
     let mut round = shared.formation.lock().begin(&own, intent);
     for seed in seeds {
@@ -186,18 +194,18 @@ async fn canvass(intent: Intent, seeds: &[String], secret: Secret, shared: &Shar
             Err(error) => round.add_unresolved(seed.clone(), error.to_string()),
         }
     }
-    let mut asking = JoinSet::new();
+    let mut queries = JoinSet::new();
     loop {
-        while asking.len() < ASKING_MAX
+        while queries.len() < QUERIES_MAX
             && let Some(address) = round.take_unasked()
         {
-            let (card, shared) = (round.card().clone(), shared.clone());
-            asking.spawn(async move {
-                (node_inquiry::ask(&address, card, secret, &shared).await, address)
+            let (info, shared) = (round.card().clone(), shared.clone());
+            queries.spawn(async move {
+                (node_inquiry::query(&address, info, secret, &shared).await, address)
             });
         }
-        match asking.join_next().await {
-            Some(Ok((sighting, address))) => round.record(&address, sighting),
+        match queries.join_next().await {
+            Some(Ok((result, address))) => round.record(&address, result),
             Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Some(Err(_)) => std::future::pending().await, // The process is ending.
             None => return round,
@@ -206,7 +214,7 @@ async fn canvass(intent: Intent, seeds: &[String], secret: Secret, shared: &Shar
 }
 
 /// Waits until the node's cluster is on its disk.
-async fn joined(shared: &Shared) -> ClusterId {
+async fn joined(shared: &SharedPeerState) -> ClusterId {
     let mut views = shared.views();
     let found = views.wait_for(|it| it.hello.cluster.is_some()).await.map(|it| it.hello.cluster);
     match found {
@@ -223,9 +231,9 @@ async fn report_all(queue: &mut mpsc::Receiver<InitRequest>, cluster: ClusterId)
 }
 
 /// Offers the node's secret until the cluster has one. It may lack a leader, or version 3.
-async fn offer_secret(shared: &Shared) {
+async fn offer_secret(shared: &SharedPeerState) {
     let Some(secret) = shared.formation.secret else { return };
-    let is_settled = |view: &View| !view.invitations.would_adopt(secret.id());
+    let is_settled = |view: &ClusterView| !view.invitations.would_adopt(secret.id());
     let (mut views, mut pause) = (shared.views(), REPEAT_PAUSE);
     while shared.inputs.send(PeerInput::Forming(Step::Offer(secret))).await.is_ok() {
         if timeout(pause, views.wait_for(is_settled)).await.is_ok() {

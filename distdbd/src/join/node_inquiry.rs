@@ -1,4 +1,4 @@
-//! Asks a node for its card. Both sides prove that they know the secret, as for a join.
+//! Requests the [`NodeInfo`] of a node. Both sides prove that they know the secret, as for a join.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ use common::peer::frame::Kind;
 use serde::{Deserialize, Serialize};
 
 use crate::join::proof;
-use crate::peers::handshake::{Channel, HandshakeError};
-use crate::peers::{Shared, twin_detection};
+use crate::peers::handshake::{HandshakeError, TlsChannel};
+use crate::peers::{SharedPeerState, twin_detection};
 
 /// Enough for the most contacts with the longest addresses.
 const ANSWER_BYTES_MAX: usize = 2 * MEMBERS_MAX * ADDRESS_BYTES_MAX;
@@ -24,7 +24,7 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 /// Versions before 0.4.0 read it as a request to join without a token. Their refusal shows whether
 /// they have a cluster.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Inquiry {
+pub(crate) struct NodeInfoRequest {
     hello: Hello,
     card: NodeInfo,
     secret: InvitationId,
@@ -32,21 +32,21 @@ pub(crate) struct Inquiry {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Answer {
+struct NodeInfoReply {
     card: NodeInfo,
     contacts: Vec<Contact>,
     process: ProcessId,
     proof: [u8; 32],
 }
 
-pub(super) async fn ask(
+pub(super) async fn query(
     address: &str,
-    card: NodeInfo,
+    info: NodeInfo,
     secret: Secret,
-    shared: &Shared,
+    shared: &SharedPeerState,
 ) -> ProbeResult {
-    let own = card.node;
-    match exchange(address, card, secret, shared).await {
+    let own = info.node;
+    match exchange(address, info, secret, shared).await {
         Ok(answer) if answer.process == *twin_detection::PROCESS => ProbeResult::Itself,
         Ok(answer) if answer.card.node == own => ProbeResult::Unreachable(
             "it has this node's key, so empty the data directory that was copied".to_owned(),
@@ -64,26 +64,31 @@ pub(super) async fn ask(
 
 async fn exchange(
     address: &str,
-    card: NodeInfo,
+    info: NodeInfo,
     Secret(secret): Secret,
-    shared: &Shared,
-) -> Result<Answer, HandshakeError> {
+    shared: &SharedPeerState,
+) -> Result<NodeInfoReply, HandshakeError> {
     let ours = shared.view().with_purpose(Purpose::Join);
-    let mut channel = Channel::connect(address, &ours).await?;
+    let mut channel = TlsChannel::connect(address, &ours).await?;
     let binding = channel.tls.binding(ours.key.public)?;
     let (id, proof) = (proof::verifier(&secret).id(), proof::of_newcomer(&secret, &binding));
-    channel.say(Kind::Application, &Inquiry { hello: ours.hello, card, secret: id, proof }).await?;
+    channel
+        .say(
+            Kind::Application,
+            &NodeInfoRequest { hello: ours.hello, card: info, secret: id, proof },
+        )
+        .await?;
     let hearing = channel.hear_up_to(ANSWER_BYTES_MAX, |frame| frame.json_of(Kind::Decision));
     let heard = tokio::time::timeout(ANSWER_TIME_MAX, hearing).await;
-    let answer: Answer = heard.unwrap_or(Err(HandshakeError::Silent))?;
+    let answer: NodeInfoReply = heard.unwrap_or(Err(HandshakeError::Silent))?;
     let is_proven = proof::is_of_member(&secret, &answer.proof, &binding);
     is_proven.then_some(answer).ok_or(HandshakeError::Unproven)
 }
 
 pub(crate) async fn answer(
-    mut channel: Channel,
-    Inquiry { hello, card, secret, proof: theirs }: Inquiry,
-    shared: &Shared,
+    mut channel: TlsChannel,
+    NodeInfoRequest { hello, card, secret, proof: theirs }: NodeInfoRequest,
+    shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
     if shared.faults.is_cut_off(&hello.name) {
         return Err(HandshakeError::Fault);
@@ -98,6 +103,9 @@ pub(crate) async fn answer(
     let answer = shared.formation.lock().answer(&ours.hello, stored, &card);
     let Some((card, contacts)) = answer else { return Ok(()) };
     channel
-        .say(Kind::Decision, &Answer { card, contacts, process: *twin_detection::PROCESS, proof })
+        .say(
+            Kind::Decision,
+            &NodeInfoReply { card, contacts, process: *twin_detection::PROCESS, proof },
+        )
         .await
 }

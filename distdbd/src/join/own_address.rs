@@ -6,16 +6,16 @@ use anyhow::anyhow;
 use common::node::Identity;
 
 use crate::args::address::DEFAULT_PORT;
-use crate::args::{Args, defaults};
+use crate::args::{DaemonArgs, defaults};
 use crate::peers::address::{check_bind, is_loopback};
-use crate::process::Failure;
+use crate::process::DaemonError;
 
 /// The settings with both addresses. An advertised port 0 stands for the one that gets bound.
 pub(crate) fn complete(
-    args: &Args,
+    args: &DaemonArgs,
     seeds: &[String],
     identity: Option<&Identity>,
-) -> Result<Args, Failure> {
+) -> Result<DaemonArgs, DaemonError> {
     let mut args = args.clone();
     if args.secret_file.is_none() {
         return Ok(args);
@@ -31,7 +31,7 @@ pub(crate) fn complete(
         let targets: Vec<_> = seeds.iter().chain(others).collect();
         let host = detect(former, &targets, wildcard.is_some_and(|it| it.is_ipv4()));
         let host = host.ok_or_else(|| {
-            Failure::Unready(anyhow!(
+            DaemonError::Unready(anyhow!(
                 "can't determine this machine's address, because no address of --join resolves \
                  or has a route yet; check the network, or set --advertise HOST:PORT"
             ))
@@ -43,7 +43,7 @@ pub(crate) fn complete(
         let any = advertised.min().map_or(Ipv4Addr::UNSPECIFIED.into(), wildcard_for);
         args.listen = SocketAddr::new(any, port).to_string();
     }
-    args.check().map_err(Failure::Configuration)?;
+    args.check().map_err(DaemonError::Configuration)?;
     Ok(args)
 }
 

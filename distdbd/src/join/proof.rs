@@ -2,44 +2,48 @@
 //!
 //! As in SCRAM (RFC 5802 §3), the newcomer masks the secret with an HMAC under the secret's hash. A
 //! member has only that hash: enough to check the proof and to answer it, but not to make one. Both
-//! proofs cover the [`binding`](crate::tls::Tls::binding), so they are useless on another
+//! proofs cover the [`binding`](crate::tls::TlsSession::binding), so they are useless on another
 //! connection.
 
 use common::invitation::Verifier;
 use ring::{digest, hmac};
 use subtle::ConstantTimeEq;
 
-type Block = [u8; 32];
+type HmacBlock = [u8; 32];
 
-pub(crate) fn verifier(secret: &Block) -> Verifier {
+pub(crate) fn verifier(secret: &HmacBlock) -> Verifier {
     Verifier(digest::digest(&digest::SHA256, secret).as_ref().try_into().expect("256 bits"))
 }
 
-pub(crate) fn of_newcomer(secret: &Block, binding: &Block) -> Block {
+pub(crate) fn of_newcomer(secret: &HmacBlock, binding: &HmacBlock) -> HmacBlock {
     mask(secret, &verifier(secret), binding)
 }
 
 /// The member's proof, if that of the newcomer is right.
-pub(crate) fn of_member(known: &Verifier, theirs: &Block, binding: &Block) -> Option<Block> {
+pub(crate) fn of_member(
+    known: &Verifier,
+    theirs: &HmacBlock,
+    binding: &HmacBlock,
+) -> Option<HmacBlock> {
     let shown = verifier(&mask(theirs, known, binding));
     bool::from(shown.0.ct_eq(&known.0)).then(|| sign(known, "member", binding))
 }
 
 /// The same from a member that has the secret itself.
-pub(crate) fn of_holder(secret: &Block, binding: &Block) -> Block {
+pub(crate) fn of_holder(secret: &HmacBlock, binding: &HmacBlock) -> HmacBlock {
     sign(&verifier(secret), "member", binding)
 }
 
-pub(crate) fn is_of_member(secret: &Block, theirs: &Block, binding: &Block) -> bool {
+pub(crate) fn is_of_member(secret: &HmacBlock, theirs: &HmacBlock, binding: &HmacBlock) -> bool {
     theirs.ct_eq(&of_holder(secret, binding)).into()
 }
 
-fn mask(block: &Block, verifier: &Verifier, binding: &Block) -> Block {
+fn mask(block: &HmacBlock, verifier: &Verifier, binding: &HmacBlock) -> HmacBlock {
     let mask = sign(verifier, "newcomer", binding);
     std::array::from_fn(|at| block[at] ^ mask[at])
 }
 
-fn sign(verifier: &Verifier, role: &str, binding: &Block) -> Block {
+fn sign(verifier: &Verifier, role: &str, binding: &HmacBlock) -> HmacBlock {
     let key = hmac::Key::new(hmac::HMAC_SHA256, &verifier.0);
     hmac::sign(&key, &[role.as_bytes(), binding].concat()).as_ref().try_into().expect("256 bits")
 }

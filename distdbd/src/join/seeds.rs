@@ -14,14 +14,14 @@ use common::invitation::token::Token;
 use common::node::files::RECORD;
 use common::text::{self, unquoted};
 
-use crate::args::{Args, address};
+use crate::args::{DaemonArgs, address};
 use crate::disk::agent_dir;
 use crate::join::proof;
-use crate::peers::View;
+use crate::peers::ClusterView;
 
 /// Where a node asks to join, and with what.
 #[derive(Default)]
-pub(crate) struct Seeds {
+pub(crate) struct JoinSeeds {
     pub(crate) token: Option<Token>,
     pub(crate) secret: Option<Secret>,
     pub(crate) addresses: Vec<String>,
@@ -29,7 +29,7 @@ pub(crate) struct Seeds {
     pub(crate) introduced: Vec<(NodeId, String)>,
 }
 
-impl Seeds {
+impl JoinSeeds {
     /// Whether an empty node uses its secret. A token takes precedence.
     pub(crate) fn joins_by_secret(&self) -> bool {
         self.secret.is_some() && self.token.is_none()
@@ -40,7 +40,11 @@ impl Seeds {
     }
 
     /// Whether it is a member's key. An introduction counts only until this node knows better.
-    pub(super) fn trust(&self, key: PublicKey, View { relations, .. }: &View) -> bool {
+    pub(super) fn trust(
+        &self,
+        key: PublicKey,
+        ClusterView { relations, .. }: &ClusterView,
+    ) -> bool {
         relations.values().any(|relation| relation.has_key(key))
             || self
                 .introduced
@@ -50,7 +54,7 @@ impl Seeds {
 }
 
 /// Reads `--join`, `--join-file` and `--secret-file`. A node with data starts whatever they say.
-pub(crate) fn for_member(args: &Args, data_dir: &Path) -> anyhow::Result<Seeds> {
+pub(crate) fn for_member(args: &DaemonArgs, data_dir: &Path) -> anyhow::Result<JoinSeeds> {
     ensure!(
         !agent_dir::exists(data_dir),
         "{} belongs to an agent; add --agent, or empty the directory",
@@ -59,7 +63,7 @@ pub(crate) fn for_member(args: &Args, data_dir: &Path) -> anyhow::Result<Seeds> 
     if data_dir.join(RECORD).exists() {
         let seeds = read_seeds(args).inspect_err(|error| tracing::info!("ignored: {error:#}"));
         let secret = read_secret(args).inspect_err(|error| tracing::warn!("ignored: {error:#}"));
-        return Ok(Seeds { secret: secret.unwrap_or_default(), ..seeds.unwrap_or_default() });
+        return Ok(JoinSeeds { secret: secret.unwrap_or_default(), ..seeds.unwrap_or_default() });
     }
     let secret = read_secret(args)?;
     let joins = !args.join.is_empty() || args.join_file.is_some();
@@ -72,7 +76,7 @@ pub(crate) fn for_member(args: &Args, data_dir: &Path) -> anyhow::Result<Seeds> 
         "--restore creates a cluster and --join joins one; restore on one node, and let the others \
          join it"
     );
-    let seeds = Seeds { secret, ..read_seeds(args)? };
+    let seeds = JoinSeeds { secret, ..read_seeds(args)? };
     ensure!(
         !(args.bootstrap && args.initial_members.is_some()),
         "--bootstrap creates a cluster without waiting for --initial-members; use only one of them"
@@ -85,7 +89,7 @@ pub(crate) fn for_member(args: &Args, data_dir: &Path) -> anyhow::Result<Seeds> 
     Ok(seeds)
 }
 
-fn read_secret(args: &Args) -> anyhow::Result<Option<Secret>> {
+fn read_secret(args: &DaemonArgs) -> anyhow::Result<Option<Secret>> {
     let Some(path) = &args.secret_file else { return Ok(None) };
     let name = format!("--secret-file {}", path.display());
     ensure!(!name.contains(secret::PREFIX), "--secret-file takes a path, not the secret itself");
@@ -115,7 +119,7 @@ fn join_words(text: &str) -> impl Iterator<Item = &str> {
     words.filter(|word| !word.is_empty())
 }
 
-pub(crate) fn read_seeds(args: &Args) -> anyhow::Result<Seeds> {
+pub(crate) fn read_seeds(args: &DaemonArgs) -> anyhow::Result<JoinSeeds> {
     let mut text = args.join.join(",");
     if let Some(path) = &args.join_file {
         let file = File::open(path).and_then(|file| text::read(file, JOIN_FILE_BYTES_MAX));
@@ -123,7 +127,7 @@ pub(crate) fn read_seeds(args: &Args) -> anyhow::Result<Seeds> {
         text += "\n";
         text += &String::from_utf8_lossy(&file);
     }
-    let mut seeds = Seeds::default();
+    let mut seeds = JoinSeeds::default();
     for word in join_words(&text) {
         if let Some((member, address)) = word.split_once('@') {
             let member = serde_json::from_value(serde_json::json!(member.split_once('.')));

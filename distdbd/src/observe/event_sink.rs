@@ -11,27 +11,27 @@ use common::ops;
 use common::ops::admin::Recent;
 use common::storage::is_full;
 
-use crate::observe::flight_recorder::Recorder;
-use crate::observe::trace_file::Trace;
+use crate::observe::flight_recorder::FlightRecorder;
+use crate::observe::trace_file::TraceFile;
 
 /// The receivers of events.
 #[derive(Debug)]
 pub(crate) struct EventSink {
     node: NodeName,
     id: NodeId,
-    recorder: Recorder,
-    trace: Option<Trace>,
-    names: Names,
+    recorder: FlightRecorder,
+    trace: Option<TraceFile>,
+    names: NodeNameCache,
 }
 
 /// The names of other nodes, for people, each with the number of its last mention.
 #[derive(Debug, Default)]
-struct Names {
+struct NodeNameCache {
     known: BTreeMap<NodeId, (NodeName, u64)>,
     mentions: u64,
 }
 
-impl Names {
+impl NodeNameCache {
     /// Far more than a cluster has members. Beyond it, the node mentioned longest ago goes by its id.
     const MAX: usize = 4_096;
 
@@ -53,8 +53,14 @@ impl Names {
 
 impl EventSink {
     pub(crate) fn new(node: NodeName, id: NodeId, trace: Option<&Path>) -> io::Result<Self> {
-        let trace = trace.map(Trace::open).transpose()?;
-        Ok(Self { node, id, recorder: Recorder::default(), trace, names: Names::default() })
+        let trace = trace.map(TraceFile::open).transpose()?;
+        Ok(Self {
+            node,
+            id,
+            recorder: FlightRecorder::default(),
+            trace,
+            names: NodeNameCache::default(),
+        })
     }
 
     /// The Lamport clock in the last line of the trace: the node continues from there.
@@ -78,30 +84,30 @@ impl EventSink {
             Some(outcome) => outcome?,
             None => {}
         }
-        let mut has_news = false;
+        let mut has_changed = false;
         for observed in events {
             self.names.learn(&observed.event);
             log(&self.names, &observed.event);
-            has_news |= observed.event.is_news();
+            has_changed |= observed.event.is_news();
             self.recorder.take(at, observed);
         }
-        Ok(has_news)
+        Ok(has_changed)
     }
 
     /// The recent events.
     pub(crate) fn recent(&self, now: Duration, recent: Recent) -> ops::trace::Trace {
-        self.recorder.tell((&self.node, self.id), now, recent)
+        self.recorder.query((&self.node, self.id), now, recent)
     }
 
     /// The last events about links, roles and members.
-    pub(crate) fn news(&self, limit: usize) -> Vec<serde_json::Value> {
-        self.recorder.news((&self.node, self.id), limit)
+    pub(crate) fn state_changes(&self, limit: usize) -> Vec<serde_json::Value> {
+        self.recorder.state_changes((&self.node, self.id), limit)
     }
 }
 
 /// Logs changes of state. Events of single writes are only logged at level trace.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are about raft mode")]
-fn log(names: &Names, event: &Event) {
+fn log(names: &NodeNameCache, event: &Event) {
     let of = |peer| names.of(peer);
     match event {
         Event::Start { incarnation } => tracing::info!(incarnation = incarnation.0, "started"),
@@ -144,7 +150,7 @@ fn log(names: &Names, event: &Event) {
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the rest is about single writes")]
-fn log_raft(names: &Names, event: &Event) {
+fn log_raft(names: &NodeNameCache, event: &Event) {
     let of = |peer| names.of(peer);
     match event {
         Event::BecomePreCandidate { term } => tracing::info!(term, "no contact with a leader"),
@@ -204,7 +210,7 @@ fn log_raft(names: &Names, event: &Event) {
     }
 }
 
-fn log_causal(names: &Names, event: &CausalEvent) {
+fn log_causal(names: &NodeNameCache, event: &CausalEvent) {
     let of = |peer| names.of(peer);
     match event {
         CausalEvent::Suspect { peer } => {

@@ -21,38 +21,46 @@ const EVENTS_MAX: usize = 4_096;
 const ANSWER_EVENTS_MAX: usize = 4_096;
 
 #[derive(Debug, Default)]
-pub(crate) struct Recorder {
+pub(crate) struct FlightRecorder {
     /// Events about links, roles and members.
-    news: VecDeque<Recorded>,
-    routine: VecDeque<Recorded>,
+    state_changes: VecDeque<RecordedEvent>,
+    routine: VecDeque<RecordedEvent>,
     seq: u64,
 }
 
 #[derive(Debug)]
-struct Recorded {
+struct RecordedEvent {
     seq: u64,
     /// Since the daemon's start.
     at: Duration,
     observed: Observed,
 }
 
-impl Recorder {
+impl FlightRecorder {
     pub(crate) fn take(&mut self, at: Duration, observed: Observed) {
         self.seq += 1;
-        let events = if observed.event.is_news() { &mut self.news } else { &mut self.routine };
+        let events =
+            if observed.event.is_news() { &mut self.state_changes } else { &mut self.routine };
         if events.len() == EVENTS_MAX {
             events.pop_front();
         }
-        events.push_back(Recorded { seq: self.seq, at, observed });
+        events.push_back(RecordedEvent { seq: self.seq, at, observed });
     }
 
     /// The last events about links, roles and members.
-    pub(crate) fn news(&self, node: (&NodeName, NodeId), limit: usize) -> Vec<serde_json::Value> {
-        self.news.range(self.news.len().saturating_sub(limit)..).map(|it| it.line(node)).collect()
+    pub(crate) fn state_changes(
+        &self,
+        node: (&NodeName, NodeId),
+        limit: usize,
+    ) -> Vec<serde_json::Value> {
+        self.state_changes
+            .range(self.state_changes.len().saturating_sub(limit)..)
+            .map(|it| it.line(node))
+            .collect()
     }
 
     /// The requested events, in the order in which they were observed.
-    pub(crate) fn tell(
+    pub(crate) fn query(
         &self,
         node: (&NodeName, NodeId),
         now: Duration,
@@ -60,18 +68,19 @@ impl Recorder {
     ) -> Trace {
         let since = last.map_or(Duration::ZERO, |last| now.saturating_sub(last));
         let limit = limit.unwrap_or(ANSWER_EVENTS_MAX).min(ANSWER_EVENTS_MAX);
-        let recent = |events: &VecDeque<Recorded>| {
+        let recent = |events: &VecDeque<RecordedEvent>| {
             events.len() - events.partition_point(|recorded| recorded.at < since)
         };
-        let mut news = self.news.iter().rev().take(recent(&self.news)).peekable();
+        let mut state_changes =
+            self.state_changes.iter().rev().take(recent(&self.state_changes)).peekable();
         let mut routine = self.routine.iter().rev().take(recent(&self.routine)).peekable();
         let (mut newest_first, mut bytes) = (Vec::new(), 0);
         while newest_first.len() < limit {
-            let is_news = match (news.peek(), routine.peek()) {
+            let is_state_change = match (state_changes.peek(), routine.peek()) {
                 (Some(one), Some(other)) => one.seq > other.seq,
                 (one, _) => one.is_some(),
             };
-            let next = if is_news { news.next() } else { routine.next() };
+            let next = if is_state_change { state_changes.next() } else { routine.next() };
             let Some(recorded) = next else { break };
             let line = recorded.line(node);
             bytes += line.to_string().len() + 1;
@@ -81,12 +90,12 @@ impl Recorder {
             newest_first.push(line);
         }
         newest_first.reverse();
-        let kept = (self.news.len() + self.routine.len()) as u64;
+        let kept = (self.state_changes.len() + self.routine.len()) as u64;
         Trace { events: newest_first, now_us: micros(now), forgotten: self.seq - kept }
     }
 }
 
-impl Recorded {
+impl RecordedEvent {
     fn line(&self, node: (&NodeName, NodeId)) -> serde_json::Value {
         let line = Line::new(node, self.seq, micros(self.at), &self.observed);
         serde_json::to_value(line).expect("events are numbers and strings")
@@ -101,10 +110,15 @@ mod tests {
 
     use super::*;
 
-    fn tell(recorder: &Recorder, now: u64, last: Option<u64>, limit: Option<usize>) -> Vec<Value> {
+    fn query(
+        recorder: &FlightRecorder,
+        now: u64,
+        last: Option<u64>,
+        limit: Option<usize>,
+    ) -> Vec<Value> {
         let recent = Recent { last: last.map(Duration::from_secs), limit };
         let name = "n1".parse().expect("a name");
-        recorder.tell((&name, NodeId(1)), Duration::from_secs(now), recent).events
+        recorder.query((&name, NodeId(1)), Duration::from_secs(now), recent).events
     }
 
     fn numbers(events: &[Value]) -> Vec<u64> {
@@ -112,8 +126,8 @@ mod tests {
     }
 
     #[test]
-    fn news_outlive_what_is_routine_and_all_is_told_in_order() {
-        let mut recorder = Recorder::default();
+    fn state_changes_outlive_routine_events_and_all_come_in_order() {
+        let mut recorder = FlightRecorder::default();
         let started = Event::Start { incarnation: Incarnation(1) };
         recorder.take(Duration::from_secs(1), Observed { lamport: 1, event: started });
         for index in 0..2 * EVENTS_MAX as u64 {
@@ -123,12 +137,12 @@ mod tests {
         let lost = Event::StepDown { term: 3 };
         recorder.take(Duration::from_secs(9), Observed { lamport: 9_000, event: lost });
         let last = 2 * EVENTS_MAX as u64 + 2;
-        assert_eq!(numbers(&tell(&recorder, 10, None, Some(2))), [last - 1, last]);
-        assert_eq!(numbers(&tell(&recorder, 10, Some(5), None)), [last]);
-        assert_eq!(tell(&recorder, 10, None, None).len(), ANSWER_EVENTS_MAX);
-        assert_eq!(recorder.news[0].seq, 1);
+        assert_eq!(numbers(&query(&recorder, 10, None, Some(2))), [last - 1, last]);
+        assert_eq!(numbers(&query(&recorder, 10, Some(5), None)), [last]);
+        assert_eq!(query(&recorder, 10, None, None).len(), ANSWER_EVENTS_MAX);
+        assert_eq!(recorder.state_changes[0].seq, 1);
         let name = "n1".parse().expect("a name");
-        let all = recorder.tell((&name, NodeId(1)), Duration::from_secs(10), Recent::default());
+        let all = recorder.query((&name, NodeId(1)), Duration::from_secs(10), Recent::default());
         assert_eq!((all.forgotten, all.now_us), (EVENTS_MAX as u64, 10_000_000));
     }
 }

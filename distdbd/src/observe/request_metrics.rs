@@ -23,7 +23,7 @@ const RECENT_TIME: Duration = Duration::from_secs(5);
 
 /// Everything since the start of the process.
 #[derive(Debug, Default)]
-pub(crate) struct Meter {
+pub(crate) struct RequestMetrics {
     /// A request that takes longer is logged.
     slow_after: Duration,
     pub(crate) reads: Histogram,
@@ -46,7 +46,7 @@ pub(crate) struct Meter {
 
 /// The beginning of a request.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Stopwatch {
+pub(crate) struct RequestStopwatch {
     op: &'static str,
     kind: Kind,
     read_at: Instant,
@@ -55,13 +55,13 @@ pub(crate) struct Stopwatch {
     idle: Duration,
 }
 
-impl Meter {
+impl RequestMetrics {
     pub(crate) fn new(slow_after: Duration) -> Self {
         Self { slow_after, ..Self::default() }
     }
 
     /// Begins to time a request whose line was read at `read_at`.
-    pub(crate) fn begin(&mut self, request: &Request, read_at: Instant) -> Stopwatch {
+    pub(crate) fn begin(&mut self, request: &Request, read_at: Instant) -> RequestStopwatch {
         let only_reads = request.kind() == Kind::Write && !request.is_write();
         let (op, kind) = (request.name(), if only_reads { Kind::Read } else { request.kind() });
         let key = request.key().cloned().map(Selection::Key);
@@ -71,7 +71,7 @@ impl Meter {
             }
             self.recent.push_back((read_at, keys));
         }
-        Stopwatch { op, kind, read_at, queued: read_at.elapsed(), idle: self.idle }
+        RequestStopwatch { op, kind, read_at, queued: read_at.elapsed(), idle: self.idle }
     }
 
     /// Counts a sync.
@@ -81,7 +81,7 @@ impl Meter {
     }
 
     /// Counts an answer.
-    pub(crate) fn end(&mut self, begun: Stopwatch, failure: Option<ErrorCode>) {
+    pub(crate) fn end(&mut self, begun: RequestStopwatch, failure: Option<ErrorCode>) {
         if let Some(code) = failure {
             *self.failures.entry(code).or_default() += 1;
         }
@@ -102,7 +102,7 @@ impl Meter {
         }
     }
 
-    fn log_slow(&mut self, begun: Stopwatch, took: Duration, failure: Option<ErrorCode>) {
+    fn log_slow(&mut self, begun: RequestStopwatch, took: Duration, failure: Option<ErrorCode>) {
         if self.logged.is_some_and(|(at, _)| at.elapsed() < LOG_INTERVAL) {
             return;
         }
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn the_busiest_prefixes_come_first_and_are_soon_forgotten() {
-        let (mut meter, begun) = (Meter::default(), Instant::now());
+        let (mut meter, begun) = (RequestMetrics::default(), Instant::now());
         for key in ["a/b/c/1", "a/b/2", "a/b/3", "d/1", "d/2", "e"].repeat(5) {
             meter.begin(&Request::get(Key::try_from(key).expect("a key"), None), begun);
         }

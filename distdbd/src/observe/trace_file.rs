@@ -22,7 +22,7 @@ const BEGINNING: &[u8] = b"{\"v\":2,";
 const LINE_BYTES_MAX: u64 = 1024 * 1024;
 
 #[derive(Debug)]
-pub(crate) struct Trace {
+pub(crate) struct TraceFile {
     file: BufWriter<File>,
     seq: u64,
     /// The Lamport clock of the last line.
@@ -31,12 +31,12 @@ pub(crate) struct Trace {
 
 /// The last line, as far as a restart needs it.
 #[derive(Deserialize)]
-struct Last {
+struct LastTraceLine {
     v: u32,
     lc: u64,
 }
 
-impl Trace {
+impl TraceFile {
     /// Continues the file of the previous process. An incomplete last line is removed.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         let mut file =
@@ -93,7 +93,7 @@ fn end_of(file: &mut File) -> io::Result<(u64, u64)> {
 fn clock_of(lines: &[u8]) -> io::Result<u64> {
     let Some(lines) = lines.strip_suffix(b"\n") else { return Ok(0) };
     let line = lines.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
-    match serde_json::from_slice::<Last>(line) {
+    match serde_json::from_slice::<LastTraceLine>(line) {
         Ok(last) if last.v == Line::VERSION => Ok(last.lc),
         Ok(_) | Err(_) => Err(no_trace()),
     }
@@ -119,12 +119,12 @@ mod tests {
     fn a_trace_goes_on_where_a_killed_process_has_left_it() {
         let dir = tempfile::tempdir().expect("a directory");
         let (path, name) = (dir.path().join("trace"), "n1".parse().expect("a name"));
-        let mut trace = Trace::open(&path).expect("free space");
+        let mut trace = TraceFile::open(&path).expect("free space");
         assert_eq!(trace.clock, 0);
         trace.write((&name, NodeId(1)), Duration::ZERO, &started(7)).expect("free space");
         let whole = std::fs::read_to_string(&path).expect("there");
         std::fs::write(&path, format!("{whole}{{\"v\":2,\"l")).expect("free space");
-        let mut trace = Trace::open(&path).expect("it is one");
+        let mut trace = TraceFile::open(&path).expect("it is one");
         assert_eq!(trace.clock, 7);
         trace.write((&name, NodeId(1)), Duration::ZERO, &started(8)).expect("free space");
         let both = std::fs::read_to_string(&path).expect("there");
@@ -137,7 +137,7 @@ mod tests {
         let path = dir.path().join("trace");
         for theirs in ["precious", "precious\n", "{\"v\":1}\n"] {
             std::fs::write(&path, theirs).expect("free space");
-            assert!(Trace::open(&path).is_err());
+            assert!(TraceFile::open(&path).is_err());
             assert_eq!(std::fs::read_to_string(&path).expect("there"), theirs);
         }
     }

@@ -14,12 +14,12 @@ pub(crate) enum DialEvent {
     /// A peer with a larger id wants to be dialled back.
     Knocked { node: NodeId, incarnation: Incarnation, address: String },
     /// An attempt has ended. If it led to a link, the driver reports that.
-    Tried(Target, Result<(), HandshakeError>),
+    Tried(DialTarget, Result<(), HandshakeError>),
 }
 
 /// Whom to dial.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Target {
+pub(crate) enum DialTarget {
     /// Any node at this address.
     Seed(String),
     /// This member.

@@ -14,8 +14,8 @@ use ring::hmac;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use crate::peers::handshake::{Channel, HandshakeError};
-use crate::peers::{Shared, View, address};
+use crate::peers::handshake::{HandshakeError, TlsChannel};
+use crate::peers::{ClusterView, SharedPeerState, address};
 
 /// One finding is enough to alert the operator; a few show the extent.
 const FINDINGS_MAX: usize = 4;
@@ -60,7 +60,7 @@ pub(crate) struct UnknownMember(Arc<Mutex<Option<(String, PublicKey)>>>);
 
 impl UnknownMember {
     /// `None` if there is none, or if this node has learned of it since.
-    pub(crate) fn address(&self, ours: &View) -> Option<String> {
+    pub(crate) fn address(&self, ours: &ClusterView) -> Option<String> {
         self.lock().clone().filter(|(_, key)| !is_known(*key, ours)).map(|(address, _)| address)
     }
 
@@ -69,13 +69,13 @@ impl UnknownMember {
     }
 }
 
-fn is_known(key: PublicKey, ours: &View) -> bool {
+fn is_known(key: PublicKey, ours: &ClusterView) -> bool {
     key == ours.key.public || ours.relations.values().any(|relation| relation.has_key(key))
 }
 
 /// Asks whether the receiver is in another cluster than the sender. An empty node answers null.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Comparison {
+pub(crate) struct SameClusterQuery {
     cluster_hash: Vec<u8>,
     /// Of the member that the sender expects there. A node of another name answers "no".
     name_hash: Option<Vec<u8>>,
@@ -84,21 +84,21 @@ pub(crate) struct Comparison {
 /// Whether the other end says that it is in another cluster, and has this name if one is given.
 /// `None` if it has no cluster, or does not answer.
 pub(super) async fn is_foreign(
-    mut channel: Channel,
-    ours: &View,
+    mut channel: TlsChannel,
+    ours: &ClusterView,
     name: Option<&NodeName>,
 ) -> Option<bool> {
     let binding = channel.tls.binding(ours.key.public).ok()?;
     let cluster_hash = hash(&ours.hello.cluster?, &binding);
     let name_hash = name.map(|name| hash(name, &binding));
-    channel.say(Kind::Application, &Comparison { cluster_hash, name_hash }).await.ok()?;
+    channel.say(Kind::Application, &SameClusterQuery { cluster_hash, name_hash }).await.ok()?;
     channel.hear(|frame| frame.json_of(Kind::Decision)).await.ok()?
 }
 
 pub(crate) async fn answer(
-    mut channel: Channel,
-    Comparison { cluster_hash, name_hash }: Comparison,
-    shared: &Shared,
+    mut channel: TlsChannel,
+    SameClusterQuery { cluster_hash, name_hash }: SameClusterQuery,
+    shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
     let (own, binding) = (shared.view.borrow().hello.clone(), channel.tls.binding(channel.peer)?);
     let is_foreign = own.cluster.is_some_and(|it| hash(&it, &binding) != cluster_hash)
@@ -115,7 +115,7 @@ pub(crate) async fn answer(
 }
 
 /// Checks the seeds that are not connected members, until the process ends.
-pub(crate) async fn watch_seeds(seeds: &[String], shared: &Shared) {
+pub(crate) async fn watch_seeds(seeds: &[String], shared: &SharedPeerState) {
     while !seeds.is_empty() {
         let (mut addresses, ours) = (Vec::new(), shared.view());
         for seed in seeds.iter().filter(|seed| !ours.is_linked_at(seed)) {
@@ -125,7 +125,7 @@ pub(crate) async fn watch_seeds(seeds: &[String], shared: &Shared) {
         shared.formation.unknown.lock().take_if(|(at, _)| !addresses.contains(at));
         let pause = SEED_PAUSE * u32::try_from(addresses.len().max(1)).unwrap_or(1);
         for address in addresses {
-            let answer = match Channel::connect(&address, &ours).await {
+            let answer = match TlsChannel::connect(&address, &ours).await {
                 Ok(channel) => Some(channel.peer).zip(is_foreign(channel, &ours, None).await),
                 Err(_) => None,
             };

@@ -12,7 +12,7 @@ use crate::peers::foreign_cluster::{ForeignClusters, UnknownMember};
 
 /// What the peer port, the seeker and the driver share.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Formation {
+pub(crate) struct FormationState {
     /// That of `--secret-file`.
     pub(crate) secret: Option<Verifier>,
     pub(crate) foreign: ForeignClusters,
@@ -20,7 +20,7 @@ pub(crate) struct Formation {
     forming: Arc<Mutex<Forming>>,
 }
 
-impl Formation {
+impl FormationState {
     pub(crate) fn new(secret: Option<Verifier>, initial: Option<BTreeSet<NodeName>>) -> Self {
         Self {
             secret,

@@ -14,8 +14,8 @@ use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::peers::{View, address, foreign_cluster};
-use crate::tls::{self, Tls};
+use crate::peers::{ClusterView, address, foreign_cluster};
+use crate::tls::{self, TlsSession};
 
 /// How long each step of a handshake may take.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(2);
@@ -77,12 +77,12 @@ pub(crate) enum HandshakeError {
     #[error("it offered a snapshot while another is being received")]
     Busy,
     #[error("too many agents connect at once; this one will try again")]
-    Crowded,
+    TooManyAgents,
 }
 
 /// A refusal as it is sent. Versions before 0.4.0 ignore the twin.
 #[derive(Serialize, Deserialize)]
-struct Refusal {
+struct HandshakeRefusal {
     #[serde(flatten)]
     refused: Refused,
     /// The address of a process that is proven to run as the same member as the dialler.
@@ -90,8 +90,8 @@ struct Refusal {
     twin: Option<String>,
 }
 
-impl From<Refusal> for HandshakeError {
-    fn from(Refusal { refused, twin }: Refusal) -> Self {
+impl From<HandshakeRefusal> for HandshakeError {
+    fn from(HandshakeRefusal { refused, twin }: HandshakeRefusal) -> Self {
         match twin {
             Some(twin) => Self::Twin { reason: refused.reason, twin },
             None => Self::RefusedBy(refused),
@@ -108,9 +108,9 @@ fn in_words(error: &io::Error) -> String {
 pub(crate) async fn dial(
     node: NodeId,
     address: &str,
-    ours: &View,
-) -> Result<(Channel, Greeting), HandshakeError> {
-    let mut channel = Channel::connect(address, ours).await?;
+    ours: &ClusterView,
+) -> Result<(TlsChannel, Greeting), HandshakeError> {
+    let mut channel = TlsChannel::connect(address, ours).await?;
     if !ours.knows(node, channel.peer) {
         let name = ours.members.get(&node).map(|member| &member.name);
         let is_foreign =
@@ -141,23 +141,26 @@ pub(crate) async fn announces_agent(stream: &TcpStream) -> Result<bool, Handshak
 }
 
 /// An encrypted connection.
-pub(crate) struct Channel {
+pub(crate) struct TlsChannel {
     pub(crate) stream: TcpStream,
-    pub(crate) tls: Tls,
+    pub(crate) tls: TlsSession,
     /// The key that the other side has proven.
     pub(crate) peer: PublicKey,
     /// What was decrypted, but not taken yet.
     pub(crate) rest: BytesMut,
 }
 
-impl Channel {
-    pub(crate) async fn connect(address: &str, ours: &View) -> Result<Self, HandshakeError> {
+impl TlsChannel {
+    pub(crate) async fn connect(address: &str, ours: &ClusterView) -> Result<Self, HandshakeError> {
         let address = address::seen_from(&ours.hello.address, address);
         Self::open(address::connect(&address).await?, ours.key.dial()?).await
     }
 
     /// Does the TLS handshake.
-    pub(crate) async fn open(mut stream: TcpStream, tls: Tls) -> Result<Self, HandshakeError> {
+    pub(crate) async fn open(
+        mut stream: TcpStream,
+        tls: TlsSession,
+    ) -> Result<Self, HandshakeError> {
         stream.set_nodelay(true)?;
         // A kernel without this option only queues more.
         let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
@@ -201,7 +204,7 @@ impl Channel {
     /// Tells the other side that its twin runs at this address.
     pub(crate) async fn refuse_twin(mut self, twin: String) -> Result<(), HandshakeError> {
         let refused = Refused { reason: HelloError::Copy.to_string(), is_removed: false };
-        self.say(Kind::Refused, &Refusal { refused, twin: Some(twin) }).await
+        self.say(Kind::Refused, &HandshakeRefusal { refused, twin: Some(twin) }).await
     }
 
     /// Waits for one frame.
@@ -221,19 +224,19 @@ impl Channel {
         self.hear_frame(HANDSHAKE_TIME_MAX, bytes_max, decode).await
     }
 
-    /// The same as [`Self::hear`] for a frame that may take up to `patience`.
+    /// The same as [`Self::hear`] for a frame that may take up to `time_limit`.
     pub(crate) async fn hear_within<T>(
         &mut self,
-        patience: Duration,
+        time_limit: Duration,
         decode: impl Fn(&Frame<'_>) -> Result<T, FrameError>,
     ) -> Result<T, HandshakeError> {
-        within(patience, self.hear_frame(patience, HELLO_BYTES_MAX, decode)).await
+        within(time_limit, self.hear_frame(time_limit, HELLO_BYTES_MAX, decode)).await
     }
 
-    /// A peer that does not begin the frame within `patience` is silent.
+    /// A peer that does not begin the frame within `time_limit` is silent.
     async fn hear_frame<T>(
         &mut self,
-        patience: Duration,
+        time_limit: Duration,
         bytes_max: usize,
         decode: impl Fn(&Frame<'_>) -> Result<T, FrameError>,
     ) -> Result<T, HandshakeError> {
@@ -241,13 +244,13 @@ impl Channel {
         loop {
             if let Some(frame) = frame::decode(&self.rest, bytes_max)? {
                 if frame.kind == Kind::Refused {
-                    return Err(frame.json::<Refusal>()?.into());
+                    return Err(frame.json::<HandshakeRefusal>()?.into());
                 }
                 let (length, what) = (frame.length, decode(&frame)?);
                 self.rest.advance(length);
                 return Ok(what);
             }
-            let time_max = if budget == 2 * bytes_max { patience } else { STALL_TIME_MAX };
+            let time_max = if budget == 2 * bytes_max { time_limit } else { STALL_TIME_MAX };
             let sealed = within(time_max, read(&mut self.stream, &mut budget)).await?;
             self.tls.open(&sealed, &mut self.rest)?;
         }

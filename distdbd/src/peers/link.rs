@@ -23,17 +23,17 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::fault::{Fate, Faults, Heading};
-use crate::peers::handshake::Channel;
-use crate::peers::link::backlog::{Lane, Parcel, SHORT_FRAME_BYTES_MAX};
-use crate::peers::link::busy_time::Busy;
-use crate::peers::link::frame_decoder::Incoming;
-use crate::peers::link::receive_progress::Arrival;
-use crate::peers::link::round_trip::{Pulses, Timing};
-use crate::peers::link::sender::Outgoing;
-use crate::peers::twin_detection::Rivals;
-use crate::peers::{PeerInput, Shared};
-use crate::tls::Tls;
+use crate::fault::{FaultInjector, FrameDelivery, FrameDirection};
+use crate::peers::handshake::TlsChannel;
+use crate::peers::link::backlog::{MessageLane, QueuedFrame, SHORT_FRAME_BYTES_MAX};
+use crate::peers::link::busy_time::LinkBusyTime;
+use crate::peers::link::frame_decoder::PeerFrameDecoder;
+use crate::peers::link::receive_progress::ReceiveProgress;
+use crate::peers::link::round_trip::{PeerTiming, RoundTripMeter};
+use crate::peers::link::sender::LinkSender;
+use crate::peers::twin_detection::TwinDetector;
+use crate::peers::{PeerInput, SharedPeerState};
+use crate::tls::TlsSession;
 
 /// Frames are written together up to this size. If the socket fills up, nothing can overtake them.
 const PIECE_BYTES_MAX: usize = 64 * 1024;
@@ -46,35 +46,39 @@ const READ_BYTES: usize = 64 * 1024;
 
 /// The driver's end of a connection. If it is dropped, the connection ends.
 #[derive(Debug)]
-pub(crate) struct Link {
+pub(crate) struct PeerLink {
     pub(crate) name: NodeName,
     /// Unique among all links of the process.
     pub(crate) serial: u64,
     /// Frames that are written together; only while the link is idle.
     piece: Vec<u8>,
-    outgoing: Arc<Outgoing>,
-    pub(super) pulses: Pulses,
-    pub(super) rivals: Rivals,
-    receiving: Arc<Busy>,
+    outgoing: Arc<LinkSender>,
+    pub(super) pulses: RoundTripMeter,
+    pub(super) twin_detector: TwinDetector,
+    receiving: Arc<LinkBusyTime>,
     guard: Option<DropGuard>,
 }
 
 /// A message for one or more links.
-pub(super) struct Encoded<'a> {
+pub(super) struct EncodedPeerMessage<'a> {
     pub(crate) message: &'a Message,
     pub(super) frame: &'a [u8],
     /// The frame with the sender's clock.
     pub(super) stamp: &'a [u8],
-    /// See [`Parcel::new`].
+    /// See [`QueuedFrame::new`].
     pub(super) is_streamed: bool,
     /// Made for the first link at which it has to wait.
-    pub(super) parcel: Option<Parcel>,
+    pub(super) parcel: Option<QueuedFrame>,
 }
 
-impl Link {
+impl PeerLink {
     /// Sends a message, at the next `flush` at the latest. `faults` is set if any is active.
-    pub(crate) fn send(&mut self, encoded: &mut Encoded<'_>, faults: Option<&Faults>) {
-        let Encoded { message, frame, stamp, is_streamed, parcel } = encoded;
+    pub(crate) fn send(
+        &mut self,
+        encoded: &mut EncodedPeerMessage<'_>,
+        faults: Option<&FaultInjector>,
+    ) {
+        let EncodedPeerMessage { message, frame, stamp, is_streamed, parcel } = encoded;
         // Only the backlog sends fragments.
         let is_long = frame.len() > SHORT_FRAME_BYTES_MAX;
         if is_long {
@@ -82,11 +86,13 @@ impl Link {
         }
         if self.piece.is_empty() {
             if is_long || faults.is_some() || !self.outgoing.is_idle() {
-                let fate = faults.map_or(Fate::FAIR, |it| it.fate(&self.name, Heading::Out));
+                let delivery = faults.map_or(FrameDelivery::NORMAL, |it| {
+                    it.delivery(&self.name, FrameDirection::Out)
+                });
                 let parcel =
-                    parcel.get_or_insert_with(|| Parcel::new(message, frame, *is_streamed));
-                for _ in 0..fate.copies {
-                    self.outgoing.queue(parcel.clone(), stamp, fate.delay);
+                    parcel.get_or_insert_with(|| QueuedFrame::new(message, frame, *is_streamed));
+                for _ in 0..delivery.copies {
+                    self.outgoing.queue(parcel.clone(), stamp, delivery.delay);
                 }
                 return;
             }
@@ -101,9 +107,9 @@ impl Link {
     /// Sends a heartbeat, with a pulse if one is due. `sync` is the time of this node's syncs.
     pub(super) fn send_beat(
         &mut self,
-        beat: &mut Encoded<'_>,
+        beat: &mut EncodedPeerMessage<'_>,
         sync: Duration,
-        faults: Option<&Faults>,
+        faults: Option<&FaultInjector>,
     ) {
         let Some(pulse) = self.pulses.next(Instant::now(), sync) else {
             return self.send(beat, faults);
@@ -111,7 +117,7 @@ impl Link {
         let mut frames = Vec::new();
         frame::encode_pulse(&pulse, &mut frames);
         frames.extend_from_slice(beat.frame);
-        self.send(&mut Encoded { frame: &frames, parcel: None, ..*beat }, faults);
+        self.send(&mut EncodedPeerMessage { frame: &frames, parcel: None, ..*beat }, faults);
     }
 
     pub(super) fn flush(&mut self) {
@@ -123,7 +129,7 @@ impl Link {
     }
 
     /// The size of the messages that wait in a lane.
-    pub(super) fn bytes_in(&self, lane: Lane) -> usize {
+    pub(super) fn bytes_in(&self, lane: MessageLane) -> usize {
         self.outgoing.bytes_in(lane)
     }
 
@@ -131,9 +137,9 @@ impl Link {
         self.outgoing.is_idle()
     }
 
-    pub(super) fn timing(&self) -> Timing {
+    pub(super) fn timing(&self) -> PeerTiming {
         let (sending, receiving) = (self.outgoing.busy.time(), self.receiving.time());
-        Timing { sending, receiving, ..self.pulses.timing() }
+        PeerTiming { sending, receiving, ..self.pulses.timing() }
     }
 
     /// Lets the writer end the connection after it has sent everything, instead of when this is
@@ -148,9 +154,9 @@ impl Link {
 
 /// Starts the two tasks of a connection, and reports it to the driver.
 pub(crate) async fn start(
-    Channel { stream, tls, rest, .. }: Channel,
+    TlsChannel { stream, tls, rest, .. }: TlsChannel,
     Greeting { hello, process, .. }: Greeting,
-    shared: &Shared,
+    shared: &SharedPeerState,
 ) {
     static SERIALS: AtomicU64 = AtomicU64::new(1);
     let serial = SERIALS.fetch_add(1, Ordering::Relaxed);
@@ -158,15 +164,15 @@ pub(crate) async fn start(
     let cancelled = CancellationToken::new();
     let (read_half, write_half) = stream.into_split();
     let faults = shared.faults.clone();
-    let outgoing = Arc::new(Outgoing::new(write_half, tls.clone(), &hello, faults.clone()));
+    let outgoing = Arc::new(LinkSender::new(write_half, tls.clone(), &hello, faults.clone()));
     let busy = Arc::default();
-    let link = Link {
+    let link = PeerLink {
         name: name.clone(),
         serial,
         piece: Vec::new(),
         outgoing: Arc::clone(&outgoing),
-        pulses: Pulses::new(Instant::now()),
-        rivals: Rivals::new(process, hello.address.clone()),
+        pulses: RoundTripMeter::new(Instant::now()),
+        twin_detector: TwinDetector::new(process, hello.address.clone()),
         receiving: Arc::clone(&busy),
         guard: Some(cancelled.clone().drop_guard()),
     };
@@ -182,7 +188,8 @@ pub(crate) async fn start(
         }
     });
     let long_frames = Arc::clone(&shared.long_frames);
-    let reader = Reader { stream: read_half, tls, from, serial, name, faults, long_frames, busy };
+    let reader =
+        LinkReader { stream: read_half, tls, from, serial, name, faults, long_frames, busy };
     let inputs = shared.inputs.clone();
     tokio::spawn(async move {
         tokio::select! {
@@ -193,23 +200,23 @@ pub(crate) async fn start(
     });
 }
 
-struct Reader {
+struct LinkReader {
     stream: OwnedReadHalf,
-    tls: Tls,
+    tls: TlsSession,
     from: NodeId,
     serial: u64,
     name: NodeName,
-    faults: Faults,
+    faults: FaultInjector,
     long_frames: Arc<Semaphore>,
     /// Whether the last read has ended within a message.
-    busy: Arc<Busy>,
+    busy: Arc<LinkBusyTime>,
 }
 
-impl Reader {
+impl LinkReader {
     /// Runs until the connection or the driver ends.
     async fn run(mut self, mut buffer: BytesMut, inputs: &mpsc::Sender<PeerInput>) {
         let mut sealed = Vec::with_capacity(READ_BYTES);
-        let (mut incoming, mut arrival) = (Incoming::default(), Arrival::default());
+        let (mut incoming, mut arrival) = (PeerFrameDecoder::default(), ReceiveProgress::default());
         let (mut is_within_record, mut turn) = (false, 0);
         loop {
             let taken = match incoming.take(&mut buffer) {
@@ -261,7 +268,7 @@ impl Reader {
     async fn read(
         &mut self,
         sealed: &mut Vec<u8>,
-        arrival: &mut Arrival,
+        arrival: &mut ReceiveProgress,
         inputs: &mpsc::Sender<PeerInput>,
     ) -> io::Result<()> {
         let bytes = loop {
@@ -271,7 +278,7 @@ impl Reader {
             {
                 break read?;
             }
-            arrival.on_told(Instant::now());
+            arrival.on_notified(Instant::now());
             if !self.faults.is_cut_off(&self.name) {
                 // If the driver is that busy, the next report will do.
                 let _ =
@@ -290,9 +297,9 @@ impl Reader {
         let mut left = Vec::new();
         let mut delay = Duration::ZERO;
         for message in messages {
-            let fate = self.faults.fate(&self.name, Heading::In);
-            delay = delay.max(fate.delay);
-            left.extend((0..fate.copies).map(|_| message.clone()));
+            let delivery = self.faults.delivery(&self.name, FrameDirection::In);
+            delay = delay.max(delivery.delay);
+            left.extend((0..delivery.copies).map(|_| message.clone()));
         }
         tokio::time::sleep(delay).await;
         left

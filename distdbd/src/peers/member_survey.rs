@@ -17,34 +17,34 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::fault::Faults;
-use crate::peers::handshake::{Channel, HandshakeError};
-use crate::peers::{View, address, member_of};
+use crate::fault::FaultInjector;
+use crate::peers::handshake::{HandshakeError, TlsChannel};
+use crate::peers::{ClusterView, address, member_of};
 
 /// The most connections that are accepted while listening: each member dials once or twice.
 const ACCEPTED_MAX: usize = 4 * MEMBERS_MAX;
 
 /// An `explain` that has waited for the survey, until that was complete or the time was up.
 #[derive(Debug)]
-pub(crate) struct Surveyed {
+pub(crate) struct SurveyedExplain {
     pub(crate) id: RequestId,
-    pub(crate) asked: Explain,
+    pub(crate) params: Explain,
     pub(crate) survey: Survey,
     pub(crate) is_cut_short: bool,
 }
 
 /// A node that asks its members.
 #[derive(Debug, Clone)]
-pub(crate) struct Surveyor {
-    pub(crate) ours: View,
-    pub(crate) faults: Faults,
+pub(crate) struct MemberSurveyor {
+    pub(crate) ours: ClusterView,
+    pub(crate) faults: FaultInjector,
     /// How long a member has for each step: to connect, to prove its key, and to answer.
-    pub(crate) patience: Duration,
+    pub(crate) step_timeout: Duration,
 }
 
 /// A node that has dialled this one as a member.
 #[derive(Debug)]
-pub(crate) enum Caller {
+pub(crate) enum DiallingNode {
     /// Its key is known.
     Trusted(Member),
     Stranger(Member),
@@ -52,7 +52,7 @@ pub(crate) enum Caller {
     LeftBehind(Member),
 }
 
-impl Surveyor {
+impl MemberSurveyor {
     /// Asks all members at the same time, and those that they name as soon as they do.
     pub(crate) async fn complete(&self, survey: Survey) -> Survey {
         let progress = watch::Sender::new(survey);
@@ -62,14 +62,14 @@ impl Surveyor {
 
     /// The same for a survey that others read meanwhile.
     pub(crate) async fn fill(&self, survey: &watch::Sender<Survey>) {
-        let (mut asking, mut unasked) = (JoinSet::new(), Vec::new());
+        let (mut queries, mut unasked) = (JoinSet::new(), Vec::new());
         loop {
             survey.send_modify(|survey| unasked = survey.take_unasked());
             for member in unasked.drain(..) {
                 let surveyor = self.clone();
-                asking.spawn(async move { (surveyor.ask(&member).await, member) });
+                queries.spawn(async move { (surveyor.query(&member).await, member) });
             }
-            match asking.join_next().await {
+            match queries.join_next().await {
                 Some(Ok((Some(response), member))) => {
                     survey.send_modify(|survey| survey.record(member, response));
                 }
@@ -82,16 +82,16 @@ impl Surveyor {
 
     /// `None` if nothing listens at the member's address, or another program or node does, or a
     /// twin that stays out.
-    async fn ask(&self, member: &Member) -> Option<Response> {
+    async fn query(&self, member: &Member) -> Option<Response> {
         if self.faults.is_cut_off(&member.name) {
             return None;
         }
         // A slow name server must not make a running member look stopped.
         let address = address::seen_from(&self.ours.hello.address, &member.address);
         let addresses = address::look_up(&address).await.ok()?;
-        let stream = timeout(self.patience, address::race(addresses)).await.ok()?.ok()?;
-        let opening = Channel::open(stream, self.ours.key.dial().ok()?);
-        let channel = match timeout(self.patience, opening).await {
+        let stream = timeout(self.step_timeout, address::race(addresses)).await.ok()?.ok()?;
+        let opening = TlsChannel::open(stream, self.ours.key.dial().ok()?);
+        let channel = match timeout(self.step_timeout, opening).await {
             Ok(Ok(channel)) => channel,
             Ok(Err(HandshakeError::Silent)) | Err(_) => return Some(Response::Unresponsive),
             Ok(Err(_)) => return None,
@@ -99,7 +99,7 @@ impl Surveyor {
         if !member.keys.contains(channel.peer) {
             return None;
         }
-        Some(match timeout(self.patience, fetch(channel, &self.ours)).await {
+        Some(match timeout(self.step_timeout, fetch(channel, &self.ours)).await {
             Ok(Ok(Some(knowledge))) if knowledge.node == member.id => {
                 Response::Knows(Box::new(knowledge))
             }
@@ -113,9 +113,9 @@ impl Surveyor {
         })
     }
 
-    /// Reads the greetings of those that dial within `patience`, and answers none.
-    pub(crate) async fn listen(&self, listener: TcpListener) -> Vec<Caller> {
-        let (until, mut greetings) = (Instant::now() + self.patience, JoinSet::new());
+    /// Reads the greetings of those that dial within `step_timeout`, and answers none.
+    pub(crate) async fn listen(&self, listener: TcpListener) -> Vec<DiallingNode> {
+        let (until, mut greetings) = (Instant::now() + self.step_timeout, JoinSet::new());
         for _ in 0..ACCEPTED_MAX {
             let Ok(accepted) = timeout_at(until, listener.accept()).await else { break };
             if let Ok((stream, _)) = accepted {
@@ -127,19 +127,19 @@ impl Surveyor {
         greetings.join_all().await.into_iter().flatten().collect()
     }
 
-    async fn identify(&self, stream: TcpStream) -> Option<Caller> {
-        let mut channel = Channel::open(stream, self.ours.key.accept().ok()?).await.ok()?;
+    async fn identify(&self, stream: TcpStream) -> Option<DiallingNode> {
+        let mut channel = TlsChannel::open(stream, self.ours.key.accept().ok()?).await.ok()?;
         let greeting: Greeting = channel.hear(|frame| frame.json_of(Kind::Hello)).await.ok()?;
         let theirs = &greeting.hello;
         if theirs.keys.current != channel.peer {
             None
         } else if self.ours.is_unheard_of(theirs) {
             Some(match greeting.is_left_behind_by(self.ours.generation) {
-                true => Caller::LeftBehind(member_of(theirs)),
-                false => Caller::Stranger(member_of(theirs)),
+                true => DiallingNode::LeftBehind(member_of(theirs)),
+                false => DiallingNode::Stranger(member_of(theirs)),
             })
         } else {
-            self.ours.check(theirs).ok().map(|()| Caller::Trusted(member_of(theirs)))
+            self.ours.check(theirs).ok().map(|()| DiallingNode::Trusted(member_of(theirs)))
         }
     }
 }
@@ -157,8 +157,8 @@ pub(crate) async fn reacts(address: &str, within: Duration) -> bool {
 
 /// Asks for a member's knowledge. `None` if its report has none.
 pub(crate) async fn fetch(
-    mut channel: Channel,
-    ours: &View,
+    mut channel: TlsChannel,
+    ours: &ClusterView,
 ) -> Result<Option<Knowledge>, HandshakeError> {
     let mut greeting = ours.greeting();
     (greeting.hello.purpose, greeting.asks_knowledge) = (Purpose::Report, true);

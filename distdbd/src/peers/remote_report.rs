@@ -8,14 +8,14 @@ use common::peer::frame::Kind;
 use common::sizes::LINE_BYTES_MAX;
 use tokio::sync::oneshot;
 
-use crate::peers::handshake::{self, Channel, HandshakeError};
-use crate::peers::{PeerInput, Shared};
+use crate::peers::handshake::{self, HandshakeError, TlsChannel};
+use crate::peers::{PeerInput, SharedPeerState};
 
 pub(crate) async fn fetch(
     node: NodeId,
     address: String,
     purpose: Purpose,
-    shared: Shared,
+    shared: SharedPeerState,
 ) -> Result<Report, HandshakeError> {
     let ours = shared.view().with_purpose(purpose);
     let (mut channel, _) = handshake::dial(node, &address, &ours).await?;
@@ -23,13 +23,13 @@ pub(crate) async fn fetch(
 }
 
 pub(crate) async fn give(
-    mut channel: Channel,
+    mut channel: TlsChannel,
     theirs: &Greeting,
-    shared: &Shared,
+    shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
     let (answer, report) = oneshot::channel();
     let input = match theirs.asks_knowledge {
-        true => PeerInput::Asked(answer),
+        true => PeerInput::KnowledgeRequested(answer),
         false => PeerInput::Inspected(theirs.hello.purpose, answer),
     };
     let _ = shared.inputs.send(input).await;

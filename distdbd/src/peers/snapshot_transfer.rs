@@ -27,12 +27,12 @@ use common::storage::{Owner, is_full};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::disk::snapshot_file::{self, Incoming};
-use crate::fault::Rate;
-use crate::peers::handshake::{self, Channel, HandshakeError};
+use crate::disk::snapshot_file::{self, IncomingSnapshot};
+use crate::fault::BandwidthLimit;
+use crate::peers::handshake::{self, HandshakeError, TlsChannel};
 use crate::peers::link::receive_progress::RECEIVING_INTERVAL;
-use crate::peers::{ANY_LINK, PeerInput, Shared, View};
-use crate::tls::Tls;
+use crate::peers::{ANY_LINK, ClusterView, PeerInput, SharedPeerState};
+use crate::tls::TlsSession;
 
 /// A transfer without progress for this long has failed; the core then begins another one.
 const PROGRESS_TIME_MAX: Duration = Duration::from_secs(10);
@@ -46,7 +46,7 @@ const ANSWER_POLL: Duration = Duration::from_secs(1);
 
 /// Why a snapshot did not arrive.
 #[derive(Debug, thiserror::Error)]
-enum TransferError {
+enum SnapshotTransferError {
     #[error("{0}")]
     Handshake(#[from] HandshakeError),
     #[error("{0}")]
@@ -66,7 +66,7 @@ enum TransferError {
 }
 
 /// Sends the newest snapshot to a member, and reports the result to the driver.
-pub(crate) fn send(to: NodeId, address: String, shared: Shared) {
+pub(crate) fn send(to: NodeId, address: String, shared: SharedPeerState) {
     tokio::spawn(async move {
         let index = match dial_and_send(to, &address, &shared).await {
             Ok(index) => Some(index),
@@ -79,28 +79,33 @@ pub(crate) fn send(to: NodeId, address: String, shared: Shared) {
     });
 }
 
-async fn dial_and_send(to: NodeId, address: &str, shared: &Shared) -> Result<u64, TransferError> {
+async fn dial_and_send(
+    to: NodeId,
+    address: &str,
+    shared: &SharedPeerState,
+) -> Result<u64, SnapshotTransferError> {
     let ours = shared.view().with_purpose(Purpose::Snapshot);
     let (channel, Greeting { hello: theirs, .. }) = handshake::dial(to, address, &ours).await?;
-    let link = Transfer::new(channel, &theirs, shared)?;
+    let link = SnapshotConnection::new(channel, &theirs, shared)?;
     let (files, cluster) = (shared.files.clone(), ours.hello.cluster);
-    let owner = Owner { cluster: cluster.ok_or(TransferError::None)?, node: ours.hello.node };
+    let owner =
+        Owner { cluster: cluster.ok_or(SnapshotTransferError::None)?, node: ours.hello.node };
     let view = shared.views();
     let is_there = move || view.borrow().members.get(&to).is_some_and(|it| it.linked_at.is_some());
     let sending = tokio::task::spawn_blocking(move || {
-        let index = files.newest_snapshot()?.ok_or(TransferError::None)?;
+        let index = files.newest_snapshot()?.ok_or(SnapshotTransferError::None)?;
         link.send(index, snapshot_file::frames(&files.path, owner, index)?, is_there)?;
         Ok(index)
     });
-    sending.await.unwrap_or(Err(TransferError::Ended))
+    sending.await.unwrap_or(Err(SnapshotTransferError::Ended))
 }
 
 /// Receives a snapshot from the leader, unless another one is being received.
 pub(crate) fn receive(
-    channel: Channel,
+    channel: TlsChannel,
     theirs: &Hello,
-    ours: &View,
-    shared: &Shared,
+    ours: &ClusterView,
+    shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
     let (Some(cluster), true) = (ours.hello.cluster, ours.leader == Some(theirs.node)) else {
         return Err(HandshakeError::NoLeader);
@@ -108,7 +113,7 @@ pub(crate) fn receive(
     let permit = Arc::clone(&shared.receiving).try_acquire_owned();
     let permit = permit.map_err(|_| HandshakeError::Busy)?;
     let owner = Owner { cluster, node: ours.hello.node };
-    let link = Transfer::new(channel, theirs, shared)?;
+    let link = SnapshotConnection::new(channel, theirs, shared)?;
     tokio::spawn(take(link, theirs.clone(), owner, permit, shared.clone()));
     Ok(())
 }
@@ -119,30 +124,30 @@ pub(super) fn receiving() -> Arc<Semaphore> {
 }
 
 async fn take(
-    mut link: Transfer,
+    mut link: SnapshotConnection,
     Hello { node: from, name, clock, .. }: Hello,
     owner: Owner,
     permit: OwnedSemaphorePermit,
-    shared: Shared,
+    shared: SharedPeerState,
 ) {
     let (files, inputs) = (shared.files.clone(), shared.inputs.clone());
     let receiving = tokio::task::spawn_blocking(move || {
-        let mut incoming = Incoming::begin(&files.path, owner, files.sync)?;
+        let mut incoming = IncomingSnapshot::begin(&files.path, owner, files.sync)?;
         // On a thin link, the snapshot may crowd out the leader's heartbeats.
-        let tell = || drop(inputs.try_send(PeerInput::Receiving { from, serial: ANY_LINK }));
-        link.receive(&mut incoming, tell)?;
-        Ok::<_, TransferError>((incoming.length()?, incoming.finish()?, link))
+        let notify = || drop(inputs.try_send(PeerInput::Receiving { from, serial: ANY_LINK }));
+        link.receive(&mut incoming, notify)?;
+        Ok::<_, SnapshotTransferError>((incoming.length()?, incoming.finish()?, link))
     });
-    let outcome = match receiving.await.unwrap_or(Err(TransferError::Ended)) {
+    let outcome = match receiving.await.unwrap_or(Err(SnapshotTransferError::Ended)) {
         Ok((length, snapshot, link)) => {
             let index = snapshot.last.index.0;
             let input = PeerInput::SnapshotReceived { snapshot: Box::new(snapshot), clock, length };
             let handed = shared.inputs.send(input).await;
-            handed.map_err(|_| TransferError::Ended).and_then(|()| link.acknowledge(index))
+            handed.map_err(|_| SnapshotTransferError::Ended).and_then(|()| link.acknowledge(index))
         }
         Err(error) => Err(error),
     };
-    let lacks_space = matches!(&outcome, Err(TransferError::Io(it) | TransferError::Snapshot(SnapshotError::Io(it))) if is_full(it));
+    let lacks_space = matches!(&outcome, Err(SnapshotTransferError::Io(it) | SnapshotTransferError::Snapshot(SnapshotError::Io(it))) if is_full(it));
     shared.lacks_space.store(lacks_space, Ordering::Relaxed);
     if let Err(error) = outcome {
         tracing::warn!(peer = %name, %error, "snapshot transfer failed");
@@ -151,21 +156,21 @@ async fn take(
 }
 
 /// The connection of a transfer. Its operations block, so it needs its own thread.
-struct Transfer {
+struct SnapshotConnection {
     stream: TcpStream,
-    tls: Tls,
+    tls: TlsSession,
     /// What was decrypted, but not taken yet.
     rest: BytesMut,
     is_cut_off: Box<dyn Fn() -> bool + Send>,
     /// The limit that a fault sets.
-    rate: Box<dyn Fn() -> Option<Rate> + Send>,
+    rate: Box<dyn Fn() -> Option<BandwidthLimit> + Send>,
 }
 
-impl Transfer {
+impl SnapshotConnection {
     fn new(
-        Channel { stream, tls, rest, .. }: Channel,
+        TlsChannel { stream, tls, rest, .. }: TlsChannel,
         peer: &Hello,
-        shared: &Shared,
+        shared: &SharedPeerState,
     ) -> io::Result<Self> {
         let stream = stream.into_std()?;
         stream.set_nonblocking(false)?;
@@ -185,8 +190,8 @@ impl Transfer {
         Ok(Self { stream, tls, rest, is_cut_off, rate })
     }
 
-    fn check_peer(&self) -> Result<(), TransferError> {
-        if (self.is_cut_off)() { Err(TransferError::CutOff) } else { Ok(()) }
+    fn check_peer(&self) -> Result<(), SnapshotTransferError> {
+        if (self.is_cut_off)() { Err(SnapshotTransferError::CutOff) } else { Ok(()) }
     }
 
     /// Sends the frames of `file`, which may be removed meanwhile. Then waits for the answer as
@@ -196,11 +201,11 @@ impl Transfer {
         index: u64,
         mut file: File,
         is_there: impl Fn() -> bool,
-    ) -> Result<(), TransferError> {
+    ) -> Result<(), SnapshotTransferError> {
         let mut piece = vec![0; PIECE_BYTES];
         loop {
             let rate = (self.rate)();
-            let length = rate.map_or(PIECE_BYTES, Rate::slice_bytes).min(PIECE_BYTES);
+            let length = rate.map_or(PIECE_BYTES, BandwidthLimit::slice_bytes).min(PIECE_BYTES);
             let length = file.read(&mut piece[..length])?;
             if length == 0 {
                 break;
@@ -215,31 +220,39 @@ impl Transfer {
         self.hear(index, is_there)
     }
 
-    fn hear(mut self, index: u64, is_there: impl Fn() -> bool) -> Result<(), TransferError> {
+    fn hear(
+        mut self,
+        index: u64,
+        is_there: impl Fn() -> bool,
+    ) -> Result<(), SnapshotTransferError> {
         self.stream.set_read_timeout(Some(ANSWER_POLL))?;
         let mut piece = [0; ANSWER_BYTES_MAX];
         while is_there() {
             self.check_peer()?;
             let frame = frame::decode(&self.rest, ANSWER_BYTES_MAX);
-            if let Some(frame) = frame.map_err(|_| TransferError::Answer)? {
+            if let Some(frame) = frame.map_err(|_| SnapshotTransferError::Answer)? {
                 let is_it = frame.kind == Kind::Received
                     && frame.json::<Received>() == Ok(Received { index });
-                return if is_it { Ok(()) } else { Err(TransferError::Answer) };
+                return if is_it { Ok(()) } else { Err(SnapshotTransferError::Answer) };
             }
             match self.stream.read(&mut piece) {
-                Ok(0) => return Err(TransferError::Answer),
+                Ok(0) => return Err(SnapshotTransferError::Answer),
                 Ok(length) => self.tls.open(&piece[..length], &mut self.rest)?,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => return Err(error.into()),
             }
         }
-        Err(TransferError::Gone)
+        Err(SnapshotTransferError::Gone)
     }
 
     /// Writes received bytes to `incoming`, beginning with those that came after the hello. Calls
-    /// `tell` now and then while they arrive.
-    fn receive(&mut self, incoming: &mut Incoming, tell: impl Fn()) -> Result<(), TransferError> {
-        let (mut piece, mut told) = (vec![0; PIECE_BYTES], Instant::now());
+    /// `notify` now and then while they arrive.
+    fn receive(
+        &mut self,
+        incoming: &mut IncomingSnapshot,
+        notify: impl Fn(),
+    ) -> Result<(), SnapshotTransferError> {
+        let (mut piece, mut notified_at) = (vec![0; PIECE_BYTES], Instant::now());
         loop {
             incoming.write(&self.rest)?;
             self.rest.clear();
@@ -249,14 +262,14 @@ impl Transfer {
             }
             self.check_peer()?;
             self.tls.open(&piece[..length], &mut self.rest)?;
-            if told.elapsed() >= RECEIVING_INTERVAL {
-                told = Instant::now();
-                tell();
+            if notified_at.elapsed() >= RECEIVING_INTERVAL {
+                notified_at = Instant::now();
+                notify();
             }
         }
     }
 
-    fn acknowledge(mut self, index: u64) -> Result<(), TransferError> {
+    fn acknowledge(mut self, index: u64) -> Result<(), SnapshotTransferError> {
         let mut bytes = Vec::new();
         frame::encode_json(Kind::Received, &Received { index }, &mut bytes);
         // This is short enough for the socket's buffer.
@@ -310,11 +323,11 @@ mod tests {
         snapshot
     }
 
-    fn connected() -> (Transfer, Transfer) {
+    fn connected() -> (SnapshotConnection, SnapshotConnection) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("bound");
         let (client, server) = pair(&key(), &key()).expect("a handshake");
-        let transfer = |stream, tls| Transfer {
+        let transfer = |stream, tls| SnapshotConnection {
             stream,
             tls,
             rest: BytesMut::new(),
@@ -337,7 +350,7 @@ mod tests {
         let (sender, mut receiver) = connected();
         let file = snapshot_file::frames(&from, OWNER, 7).expect("its own");
         let sending = thread::spawn(move || sender.send(7, file, || true));
-        let mut incoming = Incoming::begin(&to, RECEIVER, false).expect("free space");
+        let mut incoming = IncomingSnapshot::begin(&to, RECEIVER, false).expect("free space");
         receiver.receive(&mut incoming, || ()).expect("it comes");
         let received = incoming.finish().expect("whole");
         assert_eq!((received.last, received.state), (sent.last, sent.state));
@@ -353,7 +366,8 @@ mod tests {
         let (mut sender, mut receiver) = connected();
         sender.stream.write_all(&sender.tls.seal(b"not all")).expect("space in the socket");
         drop(sender);
-        let mut incoming = Incoming::begin(dir.path(), RECEIVER, false).expect("free space");
+        let mut incoming =
+            IncomingSnapshot::begin(dir.path(), RECEIVER, false).expect("free space");
         receiver.receive(&mut incoming, || ()).expect("it comes");
         assert!(incoming.finish().is_err());
         assert_eq!(std::fs::read_dir(dir.path()).expect("a directory").count(), 0);

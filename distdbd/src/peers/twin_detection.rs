@@ -38,16 +38,16 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::disk::integrity::twin_mark;
 use crate::disk::is_missing;
-use crate::peers::handshake::{Channel, HandshakeError};
-use crate::peers::link::round_trip::Pulses;
-use crate::peers::{PeerInput, Shared, member_of};
+use crate::peers::handshake::{HandshakeError, TlsChannel};
+use crate::peers::link::round_trip::RoundTripMeter;
+use crate::peers::{PeerInput, SharedPeerState, member_of};
 
 /// Twins may have the same advertised address, and the same number of starts.
 pub(crate) static PROCESS: LazyLock<ProcessId> = LazyLock::new(|| ProcessId(rand::random()));
 
 /// What a link shows about a process that dials as its peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum TwinVerdict {
     /// No other process has a link.
     Alone,
     /// Another one has, but may be dead.
@@ -61,14 +61,14 @@ const CALLERS_MAX: usize = 16;
 
 /// The process at the other end of a link, and the others that have dialled as the same member.
 #[derive(Debug)]
-pub(super) struct Rivals {
+pub(super) struct TwinDetector {
     linked: Option<ProcessId>,
     address: String,
     /// Each with the time of its first call: on a slow link, the proof takes several calls.
     callers: VecDeque<(ProcessId, Instant)>,
 }
 
-impl Rivals {
+impl TwinDetector {
     pub(crate) fn new(linked: Option<ProcessId>, address: String) -> Self {
         Self { linked, address, callers: VecDeque::new() }
     }
@@ -77,21 +77,21 @@ impl Rivals {
         &mut self,
         now: Instant,
         caller: ProcessId,
-        pulses: &mut Pulses,
-    ) -> Verdict {
+        pulses: &mut RoundTripMeter,
+    ) -> TwinVerdict {
         if self.linked == Some(caller) {
-            return Verdict::Alone;
+            return TwinVerdict::Alone;
         }
         match self.callers.iter().find(|(known, _)| *known == caller) {
             Some((_, since)) if pulses.has_echo_after(*since) => {
-                Verdict::Twin(self.address.clone())
+                TwinVerdict::Twin(self.address.clone())
             }
-            Some(_) => Verdict::Open,
+            Some(_) => TwinVerdict::Open,
             None => {
                 self.callers.push_front((caller, now));
                 self.callers.truncate(CALLERS_MAX);
                 pulses.hurry();
-                Verdict::Open
+                TwinVerdict::Open
             }
         }
     }
@@ -104,20 +104,20 @@ const VERDICT_TIME_MAX: Duration = Duration::from_millis(1_200);
 const VERDICT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A member that has a link has dialled. Returns the address of its twin, if one is proven.
-pub(crate) async fn find(caller: &Greeting, shared: &Shared) -> Option<String> {
+pub(crate) async fn find(caller: &Greeting, shared: &SharedPeerState) -> Option<String> {
     let (from, process) = (caller.hello.node, caller.process);
-    let asking = async {
+    let polling = async {
         loop {
             let (answer, verdict) = oneshot::channel();
             shared.inputs.send(PeerInput::Knocked { from, process, answer }).await.ok()?;
             match verdict.await.ok()? {
-                Verdict::Alone => return None,
-                Verdict::Open => sleep(VERDICT_INTERVAL).await,
-                Verdict::Twin(address) => return Some(address),
+                TwinVerdict::Alone => return None,
+                TwinVerdict::Open => sleep(VERDICT_INTERVAL).await,
+                TwinVerdict::Twin(address) => return Some(address),
             }
         }
     };
-    timeout(VERDICT_TIME_MAX, asking).await.ok()?
+    timeout(VERDICT_TIME_MAX, polling).await.ok()?
 }
 
 /// How long the node waits for its mark before it reports that it is out. Its disk may hang.
@@ -127,7 +127,7 @@ const MARK_TIME_MAX: Duration = Duration::from_millis(500);
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The member at `by` has refused this process, whose twin runs at `twin`.
-pub(crate) async fn stay_out(by: &str, twin: &str, reason: &str, shared: &Shared) {
+pub(crate) async fn stay_out(by: &str, twin: &str, reason: &str, shared: &SharedPeerState) {
     if shared.excluded.is_cancelled() {
         return;
     }
@@ -162,7 +162,7 @@ async fn mark(directory: Arc<Path>) {
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Tells the members, until the process ends, that it stays out.
-pub(crate) fn announce(seeds: &[String], shared: &Shared) {
+pub(crate) fn announce(seeds: &[String], shared: &SharedPeerState) {
     let members = shared.view().members;
     let members = members.values().map(|member| member.address.clone());
     for address in members.chain(seeds.iter().cloned()).collect::<BTreeSet<_>>() {
@@ -176,10 +176,10 @@ pub(crate) fn announce(seeds: &[String], shared: &Shared) {
     }
 }
 
-async fn announce_to(address: &str, shared: &Shared) -> Result<(), HandshakeError> {
+async fn announce_to(address: &str, shared: &SharedPeerState) -> Result<(), HandshakeError> {
     // Earlier versions take it for a request for a report, which changes nothing.
     let ours = shared.view().with_purpose(Purpose::Report);
-    let mut channel = Channel::connect(address, &ours).await?;
+    let mut channel = TlsChannel::connect(address, &ours).await?;
     if !ours.relations.values().any(|relation| relation.has_key(channel.peer)) {
         return Err(HandshakeError::Another);
     }
@@ -190,7 +190,7 @@ async fn announce_to(address: &str, shared: &Shared) -> Result<(), HandshakeErro
 }
 
 /// Lists a twin that has proven its key, unless its member has been replaced.
-pub(crate) fn note(twin: &Hello, shared: &Shared) {
+pub(crate) fn note(twin: &Hello, shared: &SharedPeerState) {
     let (ours, member) = (shared.view.borrow(), member_of(twin));
     if ours.knows(twin.node, twin.keys.current) && member.is_plausible() {
         shared.twins.note(member);
@@ -205,19 +205,23 @@ mod tests {
     fn only_the_echo_of_a_pulse_from_after_the_call_proves_a_twin() {
         let begun = Instant::now();
         let at = |ms| begun + Duration::from_millis(ms);
-        let next = |end: &mut Pulses, ms| end.next(at(ms), Duration::ZERO).expect("it is due");
-        let (mut near, mut far) = (Pulses::new(at(0)), Pulses::new(at(0)));
-        let mut rivals = Rivals::new(Some(ProcessId(1)), "n3:7101".to_owned());
+        let next =
+            |end: &mut RoundTripMeter, ms| end.next(at(ms), Duration::ZERO).expect("it is due");
+        let (mut near, mut far) = (RoundTripMeter::new(at(0)), RoundTripMeter::new(at(0)));
+        let mut twin_detector = TwinDetector::new(Some(ProcessId(1)), "n3:7101".to_owned());
         far.hear(at(10), next(&mut near, 10));
         let buffered = next(&mut far, 20);
-        assert_eq!(rivals.judge(at(30), ProcessId(2), &mut near), Verdict::Open);
+        assert_eq!(twin_detector.judge(at(30), ProcessId(2), &mut near), TwinVerdict::Open);
         let challenge = next(&mut near, 40);
         near.hear(at(9_000), buffered);
-        assert_eq!(rivals.judge(at(9_000), ProcessId(2), &mut near), Verdict::Open);
+        assert_eq!(twin_detector.judge(at(9_000), ProcessId(2), &mut near), TwinVerdict::Open);
 
         far.hear(at(9_010), challenge);
         near.hear(at(9_030), next(&mut far, 9_020));
-        let verdicts = [1, 2, 3].map(|id| rivals.judge(at(9_040), ProcessId(id), &mut near));
-        assert_eq!(verdicts, [Verdict::Alone, Verdict::Twin("n3:7101".to_owned()), Verdict::Open]);
+        let verdicts = [1, 2, 3].map(|id| twin_detector.judge(at(9_040), ProcessId(id), &mut near));
+        assert_eq!(
+            verdicts,
+            [TwinVerdict::Alone, TwinVerdict::Twin("n3:7101".to_owned()), TwinVerdict::Open]
+        );
     }
 }

@@ -17,9 +17,9 @@ const KEPT_FOR: Duration = Duration::from_secs(3);
 
 /// The latest strangers, each with the time of its last call.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Strangers(Arc<Mutex<VecDeque<(Member, Instant)>>>);
+pub(crate) struct UnknownNodes(Arc<Mutex<VecDeque<(Member, Instant)>>>);
 
-impl Strangers {
+impl UnknownNodes {
     pub(crate) fn note(&self, stranger: Member) {
         let mut all = self.lock();
         all.retain(|(other, _)| other.id != stranger.id);

@@ -30,7 +30,7 @@ const MIN: u64 = 64;
 
 /// The limits for those who could otherwise take all descriptors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Descriptors {
+pub(crate) struct DescriptorLimits {
     pub(crate) clients: usize,
     pub(crate) handshakes: usize,
     pub(crate) agent_handshakes: usize,
@@ -38,7 +38,7 @@ pub(crate) struct Descriptors {
     pub(crate) scrapes: usize,
 }
 
-impl Descriptors {
+impl DescriptorLimits {
     /// Raises the limit of the process as far as allowed, and divides it.
     ///
     /// # Errors
@@ -81,14 +81,16 @@ mod tests {
     #[test]
     fn some_of_few_descriptors_are_left_for_members_and_files() {
         let shares = |limit| {
-            let Descriptors { clients, handshakes, probes, scrapes, .. } = Descriptors::of(limit);
+            let DescriptorLimits { clients, handshakes, probes, scrapes, .. } =
+                DescriptorLimits::of(limit);
             (clients, handshakes, probes, scrapes)
         };
         assert_eq!(shares(64), (16, 8, 8, 2));
         assert_eq!(shares(256), (64, 32, 32, 8));
         assert_eq!(shares(1_024), (512, 64, 32, 8));
         assert_eq!((shares(4_096).0, shares(65_536).0), (3_584, 64_000));
-        let for_agents = [64, 8_192, 12_288].map(|limit| Descriptors::of(limit).agent_handshakes);
+        let for_agents =
+            [64, 8_192, 12_288].map(|limit| DescriptorLimits::of(limit).agent_handshakes);
         assert_eq!(for_agents, [4, 64, 512]);
     }
 }

@@ -10,24 +10,24 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow};
 use common::node::files::RECORD;
 
-use crate::args::Args;
-use crate::control::socket::{self, Access};
+use crate::args::DaemonArgs;
+use crate::control::socket::{self, SocketPermissions};
 use crate::disk::integrity::twin_mark::{self, ADVICE, CAUSE};
 use crate::join::own_address;
-use crate::join::seeds::Seeds;
-use crate::observe::trace_file::Trace;
+use crate::join::seeds::JoinSeeds;
+use crate::observe::trace_file::TraceFile;
 use crate::peers::address;
-use crate::process::Failure;
+use crate::process::DaemonError;
 use crate::startup::{self, restore};
 use crate::{directories, disk};
 
-/// Every refusal is a [`Failure::Configuration`].
+/// Every refusal is a [`DaemonError::Configuration`].
 pub(crate) fn check(
-    args: &Args,
+    args: &DaemonArgs,
     data_dir: &Path,
-    (socket_path, access): (&Path, &Access),
-    seeds: &Seeds,
-) -> Result<(), Failure> {
+    (socket_path, access): (&Path, &SocketPermissions),
+    seeds: &JoinSeeds,
+) -> Result<(), DaemonError> {
     disk::check(data_dir, &args.node, args.moved)?;
     restore::check(args, data_dir)?;
     // Settings are often checked before the data is there, or on another machine.
@@ -45,20 +45,20 @@ pub(crate) fn check(
         return Ok(());
     }
     let args = &match own_address::complete(args, &seeds.addresses, None) {
-        Err(Failure::Unready(error)) => {
+        Err(DaemonError::Unready(error)) => {
             tracing::warn!("{error:#}; until this is fixed, distdbd exits with code 71");
-            Args { listen: "127.0.0.1:0".to_owned(), ..args.clone() }
+            DaemonArgs { listen: "127.0.0.1:0".to_owned(), ..args.clone() }
         }
         completed => completed?,
     };
-    check_serving(args, data_dir, socket_path, access).map_err(Failure::Configuration)
+    check_serving(args, data_dir, socket_path, access).map_err(DaemonError::Configuration)
 }
 
 fn check_serving(
-    args: &Args,
+    args: &DaemonArgs,
     data_dir: &Path,
     socket_path: &Path,
-    access: &Access,
+    access: &SocketPermissions,
 ) -> anyhow::Result<()> {
     directories::SocketDir::check(socket_path.parent().unwrap_or(socket_path))?;
     socket::check_vacant(socket_path)?;
@@ -69,7 +69,7 @@ fn check_serving(
         parent.is_some_and(|it| data_dir.starts_with(it) || socket_path.starts_with(it))
     };
     if let Some(path) = args.trace.as_ref().filter(|path| !is_created(path)) {
-        let checked = Trace::check(path);
+        let checked = TraceFile::check(path);
         checked.with_context(|| format!("can't open the trace file {}", path.display()))?;
     }
     if let Some(address) = args.metrics {
@@ -95,13 +95,13 @@ fn check_port(addresses: io::Result<Vec<SocketAddr>>, failure: &str) -> anyhow::
     let Some(error) = bound.err().filter(|it| it.kind() != ErrorKind::AddrInUse) else {
         return Ok(());
     };
-    match Failure::at_start(anyhow!(error).context(failure.to_owned())) {
-        Failure::Unready(error) => {
+    match DaemonError::at_start(anyhow!(error).context(failure.to_owned())) {
+        DaemonError::Unready(error) => {
             tracing::warn!("{error:#}; until this is fixed, distdbd exits with code 71");
             Ok(())
         }
-        Failure::Configuration(error) | Failure::Unwise(error) | Failure::Broken(error) => {
-            Err(error)
-        }
+        DaemonError::Configuration(error)
+        | DaemonError::Unwise(error)
+        | DaemonError::Broken(error) => Err(error),
     }
 }

@@ -19,20 +19,20 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::args::Args;
+use crate::args::DaemonArgs;
 use crate::disk::integrity::twin_mark;
 use crate::disk::keyring::Keyring;
-use crate::disk::read_only::Untouched;
+use crate::disk::read_only::ReadOnlyDisk;
 use crate::disk::{self, DataDir};
-use crate::fault::Faults;
+use crate::fault::FaultInjector;
 use crate::peers::address::seen_from;
-use crate::peers::member_survey::{Caller, Surveyor, reacts};
-use crate::peers::{self, View};
-use crate::process::Failure;
+use crate::peers::member_survey::{DiallingNode, MemberSurveyor, reacts};
+use crate::peers::{self, ClusterView};
+use crate::process::DaemonError;
 use crate::{directories, startup};
 
 /// How long a member has to show that it runs. Members dial a missing one each second.
-const PATIENCE: Duration = Duration::from_millis(1_500);
+const SURVEY_STEP_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// How long a member that accepts connections has to show that it is slow, and not frozen: a few
 /// syncs of a very slow disk.
@@ -44,7 +44,7 @@ const FROZEN_AFTER: Duration = Duration::from_secs(15);
 #[command(name = "distdbd recover", bin_name = "distdbd recover", max_term_width = 100)]
 #[command(group = ArgGroup::new("step").args(["plan", "apply"]).required(true))]
 #[command(after_help = "'distdbctl help recover' has the steps.")]
-pub(crate) struct Recover {
+pub(crate) struct RecoverArgs {
     /// Print this node's log summary. With the summaries of the others, print the plan. Changes
     /// nothing
     #[arg(long)]
@@ -60,21 +60,21 @@ pub(crate) struct Recover {
     #[arg(value_name = "SUMMARY")]
     summaries: Vec<LogSummary>,
     #[command(flatten)]
-    pub(crate) args: Args,
+    pub(crate) args: DaemonArgs,
 }
 
-impl Recover {
-    pub(crate) fn run(&self) -> Result<(), Failure> {
+impl RecoverArgs {
+    pub(crate) fn run(&self) -> Result<(), DaemonError> {
         let Self { args, .. } = self;
-        let path = directories::data_dir(args).map_err(Failure::Configuration)?;
+        let path = directories::data_dir(args).map_err(DaemonError::Configuration)?;
         if !path.join(RECORD).exists() {
             let message = anyhow!("{} has no data; use the node's usual flags", path.display());
-            return Err(Failure::Configuration(message));
+            return Err(DaemonError::Configuration(message));
         }
-        let disk = Untouched(DataDir::open(path.clone(), true, args.moved)?);
+        let disk = ReadOnlyDisk(DataDir::open(path.clone(), true, args.moved)?);
         let is_twin = twin_mark::exists(&path);
         if is_twin && !args.moved {
-            return Err(Failure::Configuration(anyhow!(
+            return Err(DaemonError::Configuration(anyhow!(
                 "{}. Its log may lack acknowledged writes. To use it anyway, make sure that the \
                  other never runs again, and add --moved",
                 twin_mark::CAUSE
@@ -84,14 +84,15 @@ impl Recover {
         let (storage, found, _) = opened.map_err(|it| disk::failure(&path, &args.node, it))?;
         let known = found.identity.as_ref().map(|identity| &identity.broadcast);
         let record = known.and_then(|it| it.members.named(&it.name)).cloned();
-        let record = record.context("this node has never run").map_err(Failure::Configuration)?;
+        let record =
+            record.context("this node has never run").map_err(DaemonError::Configuration)?;
         let keyring = Keyring::open(&path, Some(record.keys))?;
         let node = startup::core(args, found, &storage, &keyring, u64::MAX, record.address)?;
-        let summary = self.own_summary(&node).map_err(Failure::Configuration)?;
-        let surveyor = Surveyor {
-            ours: View::of(&node, &keyring.used),
-            faults: Faults::new(false),
-            patience: PATIENCE,
+        let summary = self.own_summary(&node).map_err(DaemonError::Configuration)?;
+        let surveyor = MemberSurveyor {
+            ours: ClusterView::of(&node, &keyring.used),
+            faults: FaultInjector::new(false),
+            step_timeout: SURVEY_STEP_TIMEOUT,
         };
         let (mut own, history) = (node.knowledge(), node.configuration_history());
         let mut survey = self.survey(&surveyor, &own)?;
@@ -108,11 +109,11 @@ impl Recover {
             self.print(&summary, &plan);
         }
         if let Some(objection) = plan.objection().filter(|it| self.is_stopped_by(it)) {
-            return Err(Failure::Unwise(objection.clone().into()));
+            return Err(DaemonError::Unwise(objection.clone().into()));
         }
         if self.apply {
             let owner = storage.owner().expect("it has a record");
-            disk::snapshot::write(&path, owner, &snapshot, true).map_err(Failure::of_write)?;
+            disk::snapshot_file::write(&path, owner, &snapshot, true).map_err(DaemonError::of_write)?;
             if is_twin {
                 twin_mark::clear(&path)?;
             }
@@ -170,12 +171,12 @@ impl Recover {
         }
     }
 
-    fn survey(&self, surveyor: &Surveyor, own: &Knowledge) -> Result<Survey, Failure> {
+    fn survey(&self, surveyor: &MemberSurveyor, own: &Knowledge) -> Result<Survey, DaemonError> {
         let runtime = runtime()?;
         let survey = runtime.block_on(async {
-            let asking = surveyor.clone();
+            let first_surveyor = surveyor.clone();
             let first = Survey::new(own);
-            let first = tokio::spawn(async move { asking.complete(first).await });
+            let first = tokio::spawn(async move { first_surveyor.complete(first).await });
             let callers = self.callers(surveyor).await;
             let first = first.await.unwrap_or_else(|it| std::panic::resume_unwind(it.into_panic()));
             if callers.as_ref().is_ok_and(Vec::is_empty) && !first.has_hearsay(own) {
@@ -186,9 +187,9 @@ impl Recover {
             let callers = callers.map_err(|error| second.set_listen_error(format!("{error:#}")));
             for caller in callers.unwrap_or_default() {
                 match caller {
-                    Caller::Trusted(member) => second.add_caller(member),
-                    Caller::Stranger(stranger) => strangers.push(stranger),
-                    Caller::LeftBehind(stranger) => left_behind.push(stranger),
+                    DiallingNode::Trusted(member) => second.add_caller(member),
+                    DiallingNode::Stranger(stranger) => strangers.push(stranger),
+                    DiallingNode::LeftBehind(stranger) => left_behind.push(stranger),
                 }
             }
             second.set_strangers(strangers);
@@ -205,7 +206,7 @@ impl Recover {
     ///
     /// It fails if the address is this machine's, but can't be used. A disk that was moved to
     /// another machine only gets a warning: nothing could be heard at its old address.
-    async fn callers(&self, surveyor: &Surveyor) -> anyhow::Result<Vec<Caller>> {
+    async fn callers(&self, surveyor: &MemberSurveyor) -> anyhow::Result<Vec<DiallingNode>> {
         let (listen, known) = (&self.args.listen, &surveyor.ours.hello.address);
         let address = if listen.is_empty() || listen.ends_with(":0") { known } else { listen };
         let began = Instant::now();
@@ -213,8 +214,8 @@ impl Recover {
             Ok(listener) => {
                 // Members look up the same name before each attempt, so a slow name server makes
                 // them dial less often.
-                let patience = surveyor.patience + began.elapsed();
-                Ok(Surveyor { patience, ..surveyor.clone() }.listen(listener).await)
+                let step_timeout = surveyor.step_timeout + began.elapsed();
+                Ok(MemberSurveyor { step_timeout, ..surveyor.clone() }.listen(listener).await)
             }
             Err(error) if matches!(error.kind(), AddrInUse | PermissionDenied) => {
                 bail!("can't listen on {address}: {}", error.kind())
@@ -232,7 +233,7 @@ impl Recover {
 
 /// Waits for the members that accept connections, but have not answered. Unless one of them reacts,
 /// they count as gone.
-fn give_up_frozen(survey: &mut Survey, own_address: &str) -> Result<(), Failure> {
+fn give_up_frozen(survey: &mut Survey, own_address: &str) -> Result<(), DaemonError> {
     let silent: Vec<_> = survey.responding(Response::Unresponsive).cloned().collect();
     let (names, seconds) = (silent.iter().map(|it| it.name.as_str()), FROZEN_AFTER.as_secs());
     let names = names.collect::<Vec<_>>().join(", ");
@@ -262,9 +263,9 @@ fn give_up_frozen(survey: &mut Survey, own_address: &str) -> Result<(), Failure>
     Ok(())
 }
 
-fn runtime() -> Result<Runtime, Failure> {
+fn runtime() -> Result<Runtime, DaemonError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.context("can't start the runtime").map_err(Failure::Broken)
+    runtime.context("can't start the runtime").map_err(DaemonError::Broken)
 }
 
 fn say(text: &impl fmt::Display) {

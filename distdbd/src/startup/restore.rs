@@ -16,17 +16,21 @@ use common::storage::{Owner, Save};
 use common::term::{EntryId, Index, Term};
 use common::time::show_unix_ms;
 
-use crate::args::{Args, Fsync};
+use crate::args::{DaemonArgs, FsyncMode};
 use crate::disk::integrity::old_format;
 use crate::disk::keyring::Keyring;
 use crate::disk::snapshot_file;
-use crate::join::seeds::Seeds;
-use crate::process::Failure;
-use crate::startup::{self, Start};
+use crate::join::seeds::JoinSeeds;
+use crate::process::DaemonError;
+use crate::startup::{self, OpenedDataDir};
 
 /// Opens the data directory. If it is empty and there is a backup to restore, fills it first.
-pub(crate) fn open(args: &Args, path: &Path, seeds: &Seeds) -> Result<Start, Failure> {
-    let Some((Restored { contents, reached, .. }, doubts)) = wanted(args, path)? else {
+pub(crate) fn open(
+    args: &DaemonArgs,
+    path: &Path,
+    seeds: &JoinSeeds,
+) -> Result<OpenedDataDir, DaemonError> {
+    let Some((Restored { contents, reached, .. }, warnings)) = wanted(args, path)? else {
         return startup::open(args, path, seeds);
     };
     let (hash, revision) = (contents.hash(), contents.state.revision);
@@ -39,11 +43,11 @@ pub(crate) fn open(args: &Args, path: &Path, seeds: &Seeds) -> Result<Start, Fai
         (contents.state, contents.causal) = (raft.state.clone(), causal.clone());
     }
     if contents.hash() != hash {
-        return Err(Failure::Broken(anyhow!("the restored data differs from the backup")));
+        return Err(DaemonError::Broken(anyhow!("the restored data differs from the backup")));
     }
     let (time, hash) = (show_unix_ms(contents.unix_ms), format!("{hash:016x}"));
     tracing::info!(revision, %time, %hash, "restored a backup, and created a new cluster");
-    doubts.iter().for_each(|doubt| tracing::warn!("{doubt}"));
+    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     if args.restore_only && contents.broadcast.keys() > 0 {
         tracing::warn!(
             keys = contents.broadcast.keys(),
@@ -56,20 +60,20 @@ pub(crate) fn open(args: &Args, path: &Path, seeds: &Seeds) -> Result<Start, Fai
 }
 
 /// Restores the backup only in memory.
-pub(crate) fn check(args: &Args, path: &Path) -> Result<(), Failure> {
-    let doubts = wanted(args, path)?.map(|(_, doubts)| doubts);
-    doubts.iter().flatten().for_each(|doubt| tracing::warn!("{doubt}"));
+pub(crate) fn check(args: &DaemonArgs, path: &Path) -> Result<(), DaemonError> {
+    let warnings = wanted(args, path)?.map(|(_, warnings)| warnings);
+    warnings.iter().flatten().for_each(|warning| tracing::warn!("{warning}"));
     Ok(())
 }
 
 /// Reads the backup, if there is one and the data directory is empty.
-fn wanted(args: &Args, path: &Path) -> Result<Option<(Restored, Vec<Doubt>)>, Failure> {
+fn wanted(args: &DaemonArgs, path: &Path) -> Result<Option<(Restored, Vec<Doubt>)>, DaemonError> {
     let Some(backup) = &args.restore else { return Ok(None) };
     if path.join(RECORD).exists() {
         old_format::check(path)?;
         let why = format!("{} is not empty, so the backup is not restored", path.display());
         if args.restore_only {
-            return Err(Failure::Configuration(anyhow!(why)));
+            return Err(DaemonError::Configuration(anyhow!(why)));
         }
         tracing::warn!(
             "--restore is ignored: {why}. Remove the flag, or a reinstall creates a second cluster"
@@ -78,7 +82,7 @@ fn wanted(args: &Args, path: &Path) -> Result<Option<(Restored, Vec<Doubt>)>, Fa
     }
     let restored =
         read(backup, args.at).with_context(|| format!("can't restore {}", backup.display()));
-    restored.map(Some).map_err(Failure::Configuration)
+    restored.map(Some).map_err(DaemonError::Configuration)
 }
 
 fn read(path: &Path, until: Option<Moment>) -> anyhow::Result<(Restored, Vec<Doubt>)> {
@@ -96,18 +100,18 @@ fn read(path: &Path, until: Option<Moment>) -> anyhow::Result<(Restored, Vec<Dou
 /// Writes the files of a founder. Its record comes last: until then the directory counts as empty.
 /// Returns the contents without what the files hold.
 fn write(
-    args: &Args,
+    args: &DaemonArgs,
     path: &Path,
     mut contents: Contents,
     reached: u64,
-) -> Result<Contents, Failure> {
+) -> Result<Contents, DaemonError> {
     let (mut storage, found) = startup::read(args, path)?;
     if found.identity.is_some() {
-        return Err(Failure::Configuration(anyhow!("{} is not empty", path.display())));
+        return Err(DaemonError::Configuration(anyhow!("{} is not empty", path.display())));
     }
     let keyring = Keyring::open(path, None)?;
     let owner = Owner { cluster: successor(&contents, rand::random()), node: keyring.first_id() };
-    let failed = |error| Failure::at_start(anyhow::Error::new(error).context("can't restore"));
+    let failed = |error| DaemonError::at_start(anyhow::Error::new(error).context("can't restore"));
     if contents.mode.has_log() {
         let empty = common::kv::state::State::new(contents.mode);
         let mut state = std::mem::replace(&mut contents.state, empty);
@@ -119,7 +123,7 @@ fn write(
                 .with_seats(args.seats.into());
         let (raft, sync) = (
             raft_mode::snapshot::Snapshot { last, configuration, state },
-            args.fsync == Fsync::Always,
+            args.fsync == FsyncMode::Always,
         );
         snapshot_file::write(path, owner, &raft, sync).map_err(failed)?;
         snapshot_file::write(path, owner, &std::mem::take(&mut contents.causal), sync)

@@ -10,26 +10,29 @@ use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 
 use super::*;
-use crate::control::limits::fair_scheduler::Cost;
+use crate::control::limits::fair_scheduler::RequestCost;
 
-fn connect(clients: &mut Clients, connection: u64) -> (UnixStream, Arc<Flow>) {
+fn connect(
+    clients: &mut ConnectedClients,
+    connection: u64,
+) -> (UnixStream, Arc<ClientFlowControl>) {
     let (ours, theirs) = UnixStream::pair().expect("sockets");
     let (_, write_half) = ours.into_split();
-    let flow = Flow::new(&clients.budget, 0).expect("a permit");
-    let (outlet, writer) = Outlet::new(write_half, Arc::clone(&flow));
+    let flow = ClientFlowControl::new(&clients.budget, 0).expect("a permit");
+    let (outlet, writer) = ReplySender::new(write_half, Arc::clone(&flow));
     tokio::spawn(writer.run());
-    clients.open(connection, Client::new(outlet, Arc::clone(&flow), None));
+    clients.open(connection, ClientConnection::new(outlet, Arc::clone(&flow), None));
     (theirs, flow)
 }
 
 fn answer(
-    clients: &mut Clients,
+    clients: &mut ConnectedClients,
     (connection, sequence): (u64, u64),
     request: Request,
     outcome: Result<Reply, Failure>,
 ) {
     let id = RequestId { connection, sequence };
-    assert!(clients.expect(id, &Call::new(request), Taken::default()));
+    assert!(clients.expect(id, &Call::new(request), RequestPermits::default()));
     let header = Header::of("node1".parse().expect("a name"));
     assert!(clients.answer(id, Answer::Reply(header, outcome)).is_none());
 }
@@ -45,11 +48,16 @@ fn key() -> Key {
 /// Otherwise each sync would have only the writes of one time slice.
 #[tokio::test]
 async fn a_request_frees_its_time_slice_after_its_round_without_an_answer() {
-    let mut clients = Clients::new(Arc::new(Budget::new(1_000)), Meter::default());
+    let mut clients =
+        ConnectedClients::new(Arc::new(ClientMemoryBudget::new(1_000)), RequestMetrics::default());
     let (_ends, share) = (connect(&mut clients, 1), clients.budget.share(70_001));
-    let take = || tokio::time::timeout(Duration::ZERO, share.throttle.time_slice(Cost::HIGH));
+    let take =
+        || tokio::time::timeout(Duration::ZERO, share.throttle.time_slice(RequestCost::HIGH));
     for sequence in 1..=3 {
-        let taken = Taken { time_slice: take().await.expect("it is free"), ..Taken::default() };
+        let taken = RequestPermits {
+            time_slice: take().await.expect("it is free"),
+            ..RequestPermits::default()
+        };
         let id = RequestId { connection: 1, sequence };
         assert!(clients.expect(id, &Call::new(Request::get(key(), None)), taken));
         assert!(take().await.is_err(), "this round is used up");
@@ -60,7 +68,8 @@ async fn a_request_frees_its_time_slice_after_its_round_without_an_answer() {
 /// Even after many answers of 1 MB.
 #[tokio::test]
 async fn a_short_answer_does_not_wait_for_long_ones() {
-    let mut clients = Clients::new(Arc::new(Budget::new(1_000)), Meter::default());
+    let mut clients =
+        ConnectedClients::new(Arc::new(ClientMemoryBudget::new(1_000)), RequestMetrics::default());
     let value = Value::try_from(vec![b'x'; VALUE_BYTES_MAX]).expect("it may be so long");
     let mut all = Vec::new();
     for connection in 1..=20 {
@@ -79,7 +88,8 @@ async fn a_short_answer_does_not_wait_for_long_ones() {
 /// The name of the leader, with a value of 1 MB, is sent to all waiting clients at the same time.
 #[tokio::test]
 async fn only_some_of_many_long_answers_are_written_at_a_time() {
-    let mut clients = Clients::new(Arc::new(Budget::new(1_000)), Meter::default());
+    let mut clients =
+        ConnectedClients::new(Arc::new(ClientMemoryBudget::new(1_000)), RequestMetrics::default());
     let (_theirs, flow) = connect(&mut clients, 1);
     let value = Value::try_from(vec![b'x'; VALUE_BYTES_MAX]).expect("it may be so long");
     let (value, value_b64) = split(value);
@@ -87,8 +97,8 @@ async fn only_some_of_many_long_answers_are_written_at_a_time() {
     let holder = Holder { found, token, value, value_b64, lease, holders, waiting };
     let leader = Request::Leader(Leader { after: Some(1), ..Leader::new(key()) });
     for sequence in 0..10 {
-        let told = Reply::Holder(holder.clone());
-        answer(&mut clients, (1, sequence), leader.clone(), Ok(told));
+        let reply = Reply::Holder(holder.clone());
+        answer(&mut clients, (1, sequence), leader.clone(), Ok(reply));
     }
     clients.flush();
     assert!(flow.unread.bytes() <= 3 * VALUE_BYTES_MAX, "{}", flow.unread.bytes());
@@ -101,7 +111,8 @@ async fn only_some_of_many_long_answers_are_written_at_a_time() {
 /// A client that does not read its answers is disconnected, and others are not affected.
 #[tokio::test]
 async fn who_reads_nothing_goes_before_others_suffer() {
-    let mut clients = Clients::new(Arc::new(Budget::new(1_000)), Meter::default());
+    let mut clients =
+        ConnectedClients::new(Arc::new(ClientMemoryBudget::new(1_000)), RequestMetrics::default());
     let (mut slow, unread) = connect(&mut clients, 1);
     let (mut other, _) = connect(&mut clients, 2);
     unread.unread.add(UNREAD_BYTES_MAX + 1);
@@ -116,12 +127,13 @@ async fn who_reads_nothing_goes_before_others_suffer() {
 /// it.
 #[tokio::test]
 async fn a_list_that_waits_for_long_gives_its_permit_to_others() {
-    let budget = Arc::new(Budget::new(16));
-    let mut clients = Clients::new(Arc::clone(&budget), Meter::default());
+    let budget = Arc::new(ClientMemoryBudget::new(16));
+    let mut clients = ConnectedClients::new(Arc::clone(&budget), RequestMetrics::default());
     let _client = connect(&mut clients, 1);
     let ids = [1, 2].map(|sequence| RequestId { connection: 1, sequence });
     for id in ids {
-        let taken = Taken { list: budget.share(0).lists.try_take(), ..Taken::default() };
+        let taken =
+            RequestPermits { list: budget.share(0).lists.try_take(), ..RequestPermits::default() };
         assert!(clients.expect(id, &Call::new(Request::List(Range::new())), taken));
     }
     tokio::time::sleep(LIST_TIME_MAX + Duration::from_millis(10)).await;
@@ -133,7 +145,7 @@ async fn a_list_that_waits_for_long_gives_its_permit_to_others() {
         let any = Reply::Cancel(Cancelled { cancelled: true });
         assert!(clients.answer(id, Answer::Reply(header, Ok(any))).is_none());
         others.pop();
-        matches!(clients.clients[&1].lines.back(), Some(Outgoing::Reply(it)) if it.2.is_ok())
+        matches!(clients.clients[&1].lines.back(), Some(OutgoingLine::Reply(it)) if it.2.is_ok())
     });
     assert_eq!(made, [false, true]);
 }

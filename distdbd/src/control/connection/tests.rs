@@ -1,17 +1,20 @@
 use tokio::io::AsyncWriteExt;
 
 use super::*;
-use crate::control::limits::memory_budget::Budget;
+use crate::control::limits::memory_budget::ClientMemoryBudget;
 
 /// Long enough to see that nothing more arrives.
 const QUIET: Duration = Duration::from_millis(50);
 
 /// A client's end, the driver's inputs from it, and the budget that it takes.
-fn connect() -> (UnixStream, mpsc::Receiver<ClientInput>, Arc<Budget>) {
+fn connect() -> (UnixStream, mpsc::Receiver<ClientInput>, Arc<ClientMemoryBudget>) {
     let (ours, theirs) = UnixStream::pair().expect("sockets");
     let (inputs, driver) = mpsc::channel(1_000);
-    let (node, budget) = ("node1".parse().expect("a name"), Arc::new(Budget::new(1)));
-    let (peer, flow) = (Peer::of(&ours).expect("ids"), Flow::new(&budget, 0).expect("a permit"));
+    let (node, budget) = ("node1".parse().expect("a name"), Arc::new(ClientMemoryBudget::new(1)));
+    let (peer, flow) = (
+        ClientCredentials::of(&ours).expect("ids"),
+        ClientFlowControl::new(&budget, 0).expect("a permit"),
+    );
     tokio::spawn(serve(ours, peer, flow, 1, node, inputs, &TaskTracker::new()));
     (theirs, driver, budget)
 }
@@ -19,7 +22,7 @@ fn connect() -> (UnixStream, mpsc::Receiver<ClientInput>, Arc<Budget>) {
 /// If answers may be long, a client that may not read them gets only as many requests accepted
 /// as it has space for.
 #[tokio::test]
-async fn what_may_be_told_at_length_is_asked_a_few_at_a_time() {
+async fn requests_with_long_replies_are_read_a_few_at_a_time() {
     for op in [
         "\"status\"",
         "\"members\"",
@@ -33,13 +36,13 @@ async fn what_may_be_told_at_length_is_asked_a_few_at_a_time() {
             let line = format!("{{\"id\":{id},\"op\":{op}}}\n");
             theirs.write_all(line.as_bytes()).await.expect("it is read");
         }
-        let mut asked = Vec::new();
+        let mut received = Vec::new();
         // On a busy machine, a pause before the first two requests does not mean that none follow.
         let pause_max = |count| if count < 2 { Duration::from_secs(30) } else { QUIET };
-        while let Ok(input) = tokio::time::timeout(pause_max(asked.len()), driver.recv()).await {
-            asked.extend(input);
+        while let Ok(input) = tokio::time::timeout(pause_max(received.len()), driver.recv()).await {
+            received.extend(input);
         }
-        assert!((2..10).contains(&asked.len()), "{op}: {}", asked.len());
+        assert!((2..10).contains(&received.len()), "{op}: {}", received.len());
     }
 }
 
@@ -98,11 +101,11 @@ async fn a_malformed_frame_is_refused_by_name_and_ends_the_connection() {
         (b"\xfb\0\0\0\x06\0\0\0\x02{}{", "does not end with a newline"),
         (b"\xfb\0\0\0\x06\0\0\0\x03{}\n", "do not add up"),
     ] {
-        let ((mut theirs, _driver, _), mut said) = (connect(), String::new());
+        let ((mut theirs, _driver, _), mut output) = (connect(), String::new());
         theirs.write_all(input).await.expect("it is read");
         theirs.shutdown().await.expect("it is open");
-        theirs.read_to_string(&mut said).await.expect("it ends");
-        assert!(said.contains("bad_request") && said.contains(why), "{said}");
+        theirs.read_to_string(&mut output).await.expect("it ends");
+        assert!(output.contains("bad_request") && output.contains(why), "{output}");
     }
 }
 
@@ -112,7 +115,7 @@ async fn giving_way_does_not_overtake_the_answer_to_a_request_without_id() {
     let (mut theirs, mut driver, budget) = connect();
     let put = format!("{{\"op\":\"put\",\"key\":\"k\",\"value\":\"{}\"}}", "v".repeat(6_000));
     theirs.write_all(format!("{put}\n{{\"op\":\"live\"}}\n").as_bytes()).await.expect("it is read");
-    let (_opened, _asked) = (driver.recv().await, driver.recv().await);
+    let (_opened, _request) = (driver.recv().await, driver.recv().await);
     let permits = &budget.share(0).long_lines;
     let _others: Vec<_> = std::iter::from_fn(|| permits.try_take()).collect();
     assert!(permits.take_within(ADMISSION_TIME_MAX).await.is_some(), "it gives way");

@@ -29,7 +29,7 @@ const JSON_BYTES: usize = 1024;
 const RAW_BYTES: usize = 4 * 1024;
 
 /// While others wait, a request counts so many times; less so for root.
-const CROWDED_COST: u32 = 8;
+const CONTENDED_COST: u32 = 8;
 
 /// While root is alone, its time slice is so many times as long, and short requests are free. Long
 /// ones would fill the loop's queue with seconds of work, ahead of every probe.
@@ -53,15 +53,15 @@ const LINGER: Duration = Duration::from_millis(10);
 
 /// The work for a request, in short requests.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Cost {
+pub(crate) struct RequestCost {
     time_slice: usize,
     window: usize,
 }
 
-impl Cost {
+impl RequestCost {
     /// For a request whose length says nothing about its work, such as a list.
     pub(crate) const HIGH: Self =
-        Self { time_slice: TIME_SLICE as usize, window: (WINDOW / CROWDED_COST) as usize };
+        Self { time_slice: TIME_SLICE as usize, window: (WINDOW / CONTENDED_COST) as usize };
 
     /// For a line or a frame.
     pub(crate) fn of(message: &[u8]) -> Self {
@@ -72,8 +72,8 @@ impl Cost {
 
 /// Knows which users are waiting.
 #[derive(Debug, Default)]
-pub(super) struct Crowd {
-    /// Each [`InFlight`] has a clone.
+pub(super) struct FairScheduler {
+    /// Each [`InFlightPermit`] has a clone.
     in_flight: Arc<()>,
     /// The last user that has sent a request, and when that last changed.
     latest: Mutex<(Option<u64>, Option<Instant>)>,
@@ -81,11 +81,11 @@ pub(super) struct Crowd {
 
 /// The time slice and the windows of one uid.
 #[derive(Debug)]
-pub(crate) struct Throttle {
-    crowd: Arc<Crowd>,
+pub(crate) struct UserThrottle {
+    scheduler: Arc<FairScheduler>,
     uid: u64,
     is_privileged: bool,
-    /// Each [`InFlight`] of this user has a clone.
+    /// Each [`InFlightPermit`] of this user has a clone.
     in_flight: Arc<()>,
     time_slice: Arc<Semaphore>,
     /// For reads and for writes, so that no read waits for a disk.
@@ -96,16 +96,16 @@ pub(crate) struct Throttle {
 
 /// A request in its window. Its user counts as waiting until this is dropped.
 #[derive(Debug)]
-pub(crate) struct InFlight {
+pub(crate) struct InFlightPermit {
     _counted: [Arc<()>; 2],
     _window: Option<OwnedSemaphorePermit>,
 }
 
-impl Throttle {
-    pub(super) fn new(crowd: &Arc<Crowd>, uid: u64, is_privileged: bool) -> Self {
+impl UserThrottle {
+    pub(super) fn new(scheduler: &Arc<FairScheduler>, uid: u64, is_privileged: bool) -> Self {
         let permits = |count: u32| Arc::new(Semaphore::new(count as usize));
         Self {
-            crowd: Arc::clone(crowd),
+            scheduler: Arc::clone(scheduler),
             uid,
             is_privileged,
             in_flight: Arc::default(),
@@ -116,7 +116,7 @@ impl Throttle {
     }
 
     /// Waits until the time slice has space for a request.
-    pub(crate) async fn time_slice(&self, cost: Cost) -> Option<OwnedSemaphorePermit> {
+    pub(crate) async fn time_slice(&self, cost: RequestCost) -> Option<OwnedSemaphorePermit> {
         let of_root =
             || u32::try_from(cost.time_slice / ROOT_TIME_SLICES).ok().filter(|it| *it > 0);
         let permits = self.permits(cost.time_slice).or_else(of_root)?.min(TIME_SLICE);
@@ -124,14 +124,14 @@ impl Throttle {
     }
 
     /// Waits until the window has space for a request.
-    pub(crate) async fn window(&self, cost: Cost, is_write: bool) -> InFlight {
+    pub(crate) async fn window(&self, cost: RequestCost, is_write: bool) -> InFlightPermit {
         let window = async {
             let permits = self.permits(cost.window)?.min(WINDOW);
             let window = Arc::clone(&self.windows[usize::from(is_write)]);
             timeout(WINDOW_WAIT_MAX, window.acquire_many_owned(permits)).await.ok()?.ok()
         };
-        let counted = [&self.in_flight, &self.crowd.in_flight].map(Arc::clone);
-        InFlight { _counted: counted, _window: window.await }
+        let counted = [&self.in_flight, &self.scheduler.in_flight].map(Arc::clone);
+        InFlightPermit { _counted: counted, _window: window.await }
     }
 
     /// Parses a line of so many bytes. That work can't be divided, so long lines are made rare
@@ -153,8 +153,8 @@ impl Throttle {
     /// What the work of so many short requests counts at the moment; `None` if it is free.
     fn permits(&self, cost: usize) -> Option<u32> {
         let factor = match self.do_others_wait() {
-            true if self.is_privileged => CROWDED_COST / 4,
-            true => CROWDED_COST,
+            true if self.is_privileged => CONTENDED_COST / 4,
+            true => CONTENDED_COST,
             false if self.is_privileged => return None,
             false => 1,
         };
@@ -162,13 +162,13 @@ impl Throttle {
     }
 
     fn do_others_wait(&self) -> bool {
-        let (last, changed) = &mut *self.crowd.latest.lock().expect("no holder panics");
+        let (last, changed) = &mut *self.scheduler.latest.lock().expect("no holder panics");
         if last.replace(self.uid).is_some_and(|last| last != self.uid) {
             *changed = Some(Instant::now());
         }
         changed.take_if(|at| at.elapsed() > LINGER);
         changed.is_some()
-            || Arc::strong_count(&self.crowd.in_flight) > Arc::strong_count(&self.in_flight)
+            || Arc::strong_count(&self.scheduler.in_flight) > Arc::strong_count(&self.in_flight)
     }
 }
 
@@ -183,7 +183,7 @@ mod tests {
     async fn a_window_shrinks_only_while_another_user_waits_and_still_holds_a_group() {
         let [user, other] = users();
         let alone = fill(&user, 11_000).len();
-        let waiting = other.window(Cost::HIGH, false).await;
+        let waiting = other.window(RequestCost::HIGH, false).await;
         end_linger(&user);
         assert!((64..=alone / 8).contains(&fill(&user, 11_000).len()));
         assert_eq!(fill(&user, 1_000_000).len(), 1);
@@ -195,32 +195,32 @@ mod tests {
     async fn a_full_window_holds_up_neither_reads_nor_other_users() {
         let [user, other] = users();
         let _flood = fill(&user, 50);
-        assert!(at_once(user.window(Cost::HIGH, false)).is_some());
-        assert!(at_once(user.time_slice(Cost::HIGH)).is_some());
-        assert!(at_once(other.window(Cost::HIGH, true)).is_some());
+        assert!(at_once(user.window(RequestCost::HIGH, false)).is_some());
+        assert!(at_once(user.time_slice(RequestCost::HIGH)).is_some());
+        assert!(at_once(other.window(RequestCost::HIGH, true)).is_some());
     }
 
     #[tokio::test]
     async fn few_long_requests_of_root_are_ahead_of_its_short_one() {
-        let root = Throttle::new(&Arc::default(), 0, true);
-        let long = || at_once(root.time_slice(Cost::of(&[b' '; 15_000])));
+        let root = UserThrottle::new(&Arc::default(), 0, true);
+        let long = || at_once(root.time_slice(RequestCost::of(&[b' '; 15_000])));
         let queued: Vec<_> = std::iter::from_fn(long).take(1_000).collect();
         assert_eq!(queued.len(), 32);
-        assert!(at_once(root.time_slice(Cost::of(b"{}"))).is_some());
+        assert!(at_once(root.time_slice(RequestCost::of(b"{}"))).is_some());
     }
 
-    fn users() -> [Throttle; 2] {
-        let crowd = Arc::default();
-        [70_001, 70_002].map(|uid| Throttle::new(&crowd, uid, false))
+    fn users() -> [UserThrottle; 2] {
+        let scheduler = Arc::default();
+        [70_001, 70_002].map(|uid| UserThrottle::new(&scheduler, uid, false))
     }
 
-    fn end_linger(user: &Throttle) {
-        *user.crowd.latest.lock().expect("no panic") = (None, None);
+    fn end_linger(user: &UserThrottle) {
+        *user.scheduler.latest.lock().expect("no panic") = (None, None);
     }
 
     /// As many writes of this length as need not wait.
-    fn fill(user: &Throttle, bytes: usize) -> Vec<InFlight> {
-        let cost = Cost::of(&vec![b' '; bytes]);
+    fn fill(user: &UserThrottle, bytes: usize) -> Vec<InFlightPermit> {
+        let cost = RequestCost::of(&vec![b' '; bytes]);
         std::iter::from_fn(|| at_once(user.window(cost, true))).collect()
     }
 

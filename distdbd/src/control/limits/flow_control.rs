@@ -7,31 +7,33 @@ use common::sizes::ANSWER_BYTES_MAX;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use crate::control::agent_clients::Agent;
-use crate::control::limits::memory_budget::{Budget, Part, Slot};
-use crate::control::limits::user_share::Share;
-use crate::control::reply_writer::Lines;
+use crate::control::agent_clients::ConnectedAgent;
+use crate::control::limits::memory_budget::{
+    ClientMemoryBudget, ConnectionBytes, ConnectionPermit,
+};
+use crate::control::limits::user_share::UserShare;
+use crate::control::reply_writer::EncodedLines;
 
 /// If a client has this much to read, now or soon, no more long answers are made for it.
-const TOLD_BYTES_MAX: usize = ANSWER_BYTES_MAX;
+const LONG_REPLIES_BYTES_MAX: usize = ANSWER_BYTES_MAX;
 
 /// The assumed length of a long answer before any is known.
-const ANSWER_BYTES: usize = TOLD_BYTES_MAX / 4;
+const ANSWER_BYTES: usize = LONG_REPLIES_BYTES_MAX / 4;
 
 /// The same after only short ones.
 const ANSWER_BYTES_MIN: usize = 64 * 1024;
 
 /// The queue of unread lines has no limit of its own: these counters limit it.
 #[derive(Debug)]
-pub(crate) struct Flow {
-    pub(crate) share: Arc<Share>,
+pub(crate) struct ClientFlowControl {
+    pub(crate) share: Arc<UserShare>,
     /// The agent that relays the connection.
-    pub(crate) agent: Option<Arc<Agent>>,
+    pub(crate) agent: Option<Arc<ConnectedAgent>>,
     /// The size of unanswered requests.
-    pub(crate) asked: Part,
+    pub(crate) request_bytes: ConnectionBytes,
     /// The size of the queue.
-    pub(crate) unread: Part,
-    /// When the client last read something, by the count of [`Flow::note_read`].
+    pub(crate) unread: ConnectionBytes,
+    /// When the client last read something, by the count of [`ClientFlowControl::note_read`].
     read_at: AtomicU64,
     /// Requests whose last line was not written yet. The reader limits their number.
     pub(crate) outstanding: AtomicUsize,
@@ -39,7 +41,7 @@ pub(crate) struct Flow {
     pub(crate) nameless: AtomicUsize,
     /// Unanswered requests whose answers may be long: those that may have to wait for other nodes,
     /// and those that this node answers at once.
-    telling: [AtomicUsize; 2],
+    long_replies: [AtomicUsize; 2],
     /// At least the length of the longest recent answers to these.
     answer_bytes: AtomicUsize,
     /// Lines of watches that were not written yet.
@@ -55,34 +57,37 @@ pub(crate) struct Flow {
     /// Whether the client has sent a frame, and so accepts them.
     pub(crate) reads_frames: AtomicBool,
     /// The connection's slot. It is held as long as any end of the socket.
-    _slot: Slot,
+    _slot: ConnectionPermit,
 }
 
-impl Flow {
+impl ClientFlowControl {
     /// `None` if the user may not have another connection.
-    pub(crate) fn new(budget: &Arc<Budget>, uid: u32) -> Option<Arc<Self>> {
+    pub(crate) fn new(budget: &Arc<ClientMemoryBudget>, uid: u32) -> Option<Arc<Self>> {
         Self::of(budget, uid.into()).map(Arc::new)
     }
 
     /// The same for a client of an agent.
-    pub(crate) fn of_agent(budget: &Budget, agent: &Arc<Agent>) -> Option<Arc<Self>> {
+    pub(crate) fn of_agent(
+        budget: &ClientMemoryBudget,
+        agent: &Arc<ConnectedAgent>,
+    ) -> Option<Arc<Self>> {
         let (flow, broken) = (Self::of(budget, agent.account())?, agent.gone.child_token());
         Some(Arc::new(Self { agent: Some(Arc::clone(agent)), broken, ..flow }))
     }
 
-    fn of(budget: &Budget, uid: u64) -> Option<Self> {
+    fn of(budget: &ClientMemoryBudget, uid: u64) -> Option<Self> {
         let slot = budget.connection(uid)?;
         let share = Arc::clone(&slot.share);
-        let (asked, unread) = budget.parts(&share);
+        let (request_bytes, unread) = budget.parts(&share);
         Some(Self {
             share,
             agent: None,
-            asked,
+            request_bytes,
             unread,
             read_at: AtomicU64::default(),
             outstanding: AtomicUsize::default(),
             nameless: AtomicUsize::default(),
-            telling: Default::default(),
+            long_replies: Default::default(),
             answer_bytes: AtomicUsize::new(ANSWER_BYTES),
             watch_lines: AtomicUsize::default(),
             watch_bytes: AtomicUsize::default(),
@@ -95,22 +100,22 @@ impl Flow {
     }
 
     /// Counts a request that may have a long answer.
-    pub(crate) fn ask(&self, is_local: bool) {
-        self.telling[usize::from(is_local)].fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn expect_long_reply(&self, is_local: bool) {
+        self.long_replies[usize::from(is_local)].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Counts the answer to such a request.
-    pub(crate) fn tell(&self, is_local: bool) {
-        self.telling[usize::from(is_local)].fetch_sub(1, Ordering::Relaxed);
+    pub(crate) fn on_long_reply(&self, is_local: bool) {
+        self.long_replies[usize::from(is_local)].fetch_sub(1, Ordering::Relaxed);
         let bytes = self.answer_bytes.load(Ordering::Relaxed);
         self.answer_bytes.store((bytes - bytes / 8).max(ANSWER_BYTES_MIN), Ordering::Relaxed);
     }
 
     /// Whether the client has little enough to read for another long answer.
-    pub(crate) fn may_tell(&self, is_local: bool) -> bool {
-        let telling = self.telling[usize::from(is_local)].load(Ordering::Relaxed);
-        let coming = telling * self.answer_bytes.load(Ordering::Relaxed);
-        self.unread.bytes() + coming < TOLD_BYTES_MAX
+    pub(crate) fn allows_long_reply(&self, is_local: bool) -> bool {
+        let long_replies = self.long_replies[usize::from(is_local)].load(Ordering::Relaxed);
+        let coming = long_replies * self.answer_bytes.load(Ordering::Relaxed);
+        self.unread.bytes() + coming < LONG_REPLIES_BYTES_MAX
     }
 
     /// Whether anything waits for the client to read.
@@ -130,7 +135,7 @@ impl Flow {
     }
 
     /// Counts lines that were written.
-    pub(crate) fn count(&self, lines: &Lines) {
+    pub(crate) fn count(&self, lines: &EncodedLines) {
         self.outstanding.fetch_sub(lines.requests, Ordering::Relaxed);
         self.nameless.fetch_sub(lines.nameless, Ordering::Relaxed);
         self.watch_lines.fetch_sub(lines.watch_lines, Ordering::Relaxed);

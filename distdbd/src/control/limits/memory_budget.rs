@@ -25,9 +25,9 @@ use common::sizes::{ASKED_BYTES_MAX, LISTS_MAX, LONG_LINES_MAX, UNREAD_BYTES_MAX
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use crate::control::limits::fair_scheduler::{Crowd, InFlight, Throttle};
-use crate::control::limits::user_share::{Permit, Pool, Share};
-use crate::control::user_lookup::Names;
+use crate::control::limits::fair_scheduler::{FairScheduler, InFlightPermit, UserThrottle};
+use crate::control::limits::user_share::{PermitPool, UserPermit, UserShare};
+use crate::control::user_lookup::UserNameCache;
 use crate::directories::is_privileged;
 
 /// How long a client may take to send a long line while others wait for its permit. Normal clients
@@ -57,48 +57,48 @@ const USERS_KEPT: usize = 256;
 
 /// The budget that is taken at the moment.
 #[derive(Debug)]
-pub(crate) struct Budget {
-    asked: Arc<AtomicUsize>,
+pub(crate) struct ClientMemoryBudget {
+    request_bytes: Arc<AtomicUsize>,
     unread: Arc<AtomicUsize>,
-    connections: Pool,
+    connections: PermitPool,
     pub(crate) connections_max: usize,
     /// The connections that found no permit.
     pub(crate) refused: AtomicUsize,
-    requests: Pool,
-    long_lines: Pool,
-    lists: Pool,
-    watches: Pool,
-    shares: Mutex<HashMap<u64, Arc<Share>>>,
-    crowd: Arc<Crowd>,
+    requests: PermitPool,
+    long_lines: PermitPool,
+    lists: PermitPool,
+    watches: PermitPool,
+    shares: Mutex<HashMap<u64, Arc<UserShare>>>,
+    scheduler: Arc<FairScheduler>,
 }
 
 /// The permit of a connection. It keeps its user's share from being forgotten.
 #[derive(Debug)]
-pub(crate) struct Slot {
-    _permit: Permit,
-    pub(crate) share: Arc<Share>,
+pub(crate) struct ConnectionPermit {
+    _permit: UserPermit,
+    pub(crate) share: Arc<UserShare>,
 }
 
 /// The budget that a request takes until it is answered.
 #[derive(Debug, Default)]
-pub(crate) struct Taken {
+pub(crate) struct RequestPermits {
     /// Its share of the connection's part.
     pub(crate) bytes: usize,
     /// A permit for an answer with many keys.
-    pub(crate) list: Option<Permit>,
+    pub(crate) list: Option<UserPermit>,
     /// Its place among the open requests, or the memory of a watch.
-    pub(crate) _request: Permit,
-    pub(crate) in_flight: Option<InFlight>,
+    pub(crate) _request: UserPermit,
+    pub(crate) in_flight: Option<InFlightPermit>,
     /// Its part of the user's time slice.
     pub(crate) time_slice: Option<OwnedSemaphorePermit>,
     /// When it began to wait for all this.
     pub(crate) read_at: Option<std::time::Instant>,
 }
 
-impl Taken {
+impl RequestPermits {
     /// Takes the memory for a watch with a line of so many bytes. It doesn't wait: the request that
     /// cancels another watch may be the next of the connection.
-    pub(crate) fn for_watch(share: &Share, line_bytes: usize) -> Option<Self> {
+    pub(crate) fn for_watch(share: &UserShare, line_bytes: usize) -> Option<Self> {
         // Its keys are in the watch, and in the index of watches.
         let permits = (REQUEST_BYTES + 2 * line_bytes).div_ceil(WATCH_PERMIT_BYTES);
         Some(Self { _request: share.watches.try_take_many(permits)?, ..Self::default() })
@@ -112,7 +112,7 @@ impl Taken {
     }
 }
 
-impl Budget {
+impl ClientMemoryBudget {
     /// A budget with the default of `--user-limit`.
     #[cfg(test)]
     pub(crate) fn new(connections: usize) -> Self {
@@ -123,31 +123,31 @@ impl Budget {
     pub(crate) fn with_user_limit(connections: usize, user_limit: usize) -> Self {
         let divided = 4 * user_limit;
         Self {
-            asked: Arc::default(),
+            request_bytes: Arc::default(),
             unread: Arc::default(),
-            connections: Pool::new(Some(connections), divided),
+            connections: PermitPool::new(Some(connections), divided),
             connections_max: connections,
             refused: AtomicUsize::new(0),
-            requests: Pool::new(None, divided),
-            long_lines: Pool::new(Some(LONG_LINES_MAX), LONG_LINES_MAX),
-            lists: Pool::new(Some(LISTS_MAX), LISTS_MAX),
-            watches: Pool::new(
+            requests: PermitPool::new(None, divided),
+            long_lines: PermitPool::new(Some(LONG_LINES_MAX), LONG_LINES_MAX),
+            lists: PermitPool::new(Some(LISTS_MAX), LISTS_MAX),
+            watches: PermitPool::new(
                 Some(WATCHES_BYTES_MAX / WATCH_PERMIT_BYTES),
                 divided * (WATCHES_BYTES_PER_REQUEST / WATCH_PERMIT_BYTES),
             ),
             shares: Mutex::default(),
-            crowd: Arc::default(),
+            scheduler: Arc::default(),
         }
     }
 
     /// A permit for one more connection of a user.
-    pub(crate) fn connection(&self, uid: u64) -> Option<Slot> {
+    pub(crate) fn connection(&self, uid: u64) -> Option<ConnectionPermit> {
         let share = self.share(uid);
-        Some(Slot { _permit: share.connections.try_take()?, share })
+        Some(ConnectionPermit { _permit: share.connections.try_take()?, share })
     }
 
     /// Numbers beyond those of uids stand for agents.
-    pub(crate) fn share(&self, uid: u64) -> Arc<Share> {
+    pub(crate) fn share(&self, uid: u64) -> Arc<UserShare> {
         let mut shares = self.shares.lock().expect("no holder panics");
         if let Some(share) = shares.get(&uid) {
             return Arc::clone(share);
@@ -156,24 +156,24 @@ impl Budget {
             shares.retain(|_, share| Arc::strong_count(share) > 1);
         }
         let is_privileged = u32::try_from(uid).is_ok_and(is_privileged);
-        let share = Share {
+        let share = UserShare {
             is_privileged,
-            names: Names::default(),
+            names: UserNameCache::default(),
             connections: self.connections.for_user(is_privileged),
             requests: self.requests.for_user(is_privileged),
             long_lines: self.long_lines.for_user(is_privileged),
             lists: self.lists.for_user(is_privileged),
-            asked: Arc::default(),
+            request_bytes: Arc::default(),
             unread: Arc::default(),
             watches: self.watches.for_user(is_privileged),
-            throttle: Throttle::new(&self.crowd, uid, is_privileged),
+            throttle: UserThrottle::new(&self.scheduler, uid, is_privileged),
         };
         Arc::clone(shares.entry(uid).or_insert(Arc::new(share)))
     }
 
     /// The empty counters of a new connection: for its requests, and for its unread answers.
-    pub(super) fn parts(&self, share: &Share) -> (Part, Part) {
-        let part = |all, user, all_max| Part {
+    pub(super) fn parts(&self, share: &UserShare) -> (ConnectionBytes, ConnectionBytes) {
+        let part = |all, user, all_max| ConnectionBytes {
             all: Arc::clone(all),
             all_max,
             user: Arc::clone(user),
@@ -181,7 +181,7 @@ impl Budget {
             own: AtomicUsize::new(0),
         };
         (
-            part(&self.asked, &share.asked, ASKED_BYTES_MAX),
+            part(&self.request_bytes, &share.request_bytes, ASKED_BYTES_MAX),
             part(&self.unread, &share.unread, UNREAD_BYTES_MAX),
         )
     }
@@ -204,7 +204,7 @@ impl Budget {
 
 /// A connection's share of a common counter. It is returned when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Part {
+pub(crate) struct ConnectionBytes {
     all: Arc<AtomicUsize>,
     all_max: usize,
     user: Arc<AtomicUsize>,
@@ -212,7 +212,7 @@ pub(crate) struct Part {
     own: AtomicUsize,
 }
 
-impl Part {
+impl ConnectionBytes {
     /// What all connections of its user have, in bytes.
     pub(crate) fn user_bytes(&self) -> usize {
         self.user.load(Ordering::Relaxed)
@@ -259,7 +259,7 @@ impl Part {
     }
 }
 
-impl Drop for Part {
+impl Drop for ConnectionBytes {
     fn drop(&mut self) {
         self.give_back(usize::MAX);
     }
@@ -267,13 +267,13 @@ impl Drop for Part {
 
 /// A permit for a long line.
 #[derive(Debug)]
-pub(crate) struct LongLine {
-    permit: Permit,
+pub(crate) struct LongLinePermit {
+    permit: UserPermit,
     since: Instant,
 }
 
-impl LongLine {
-    pub(crate) async fn take(share: &Share) -> Self {
+impl LongLinePermit {
+    pub(crate) async fn take(share: &UserShare) -> Self {
         Self { permit: share.long_lines.take().await, since: Instant::now() }
     }
 }
@@ -281,7 +281,7 @@ impl LongLine {
 /// Runs `future`. If it holds `permit` for too long while others wait for it, gives up and returns
 /// `None`.
 pub(crate) async fn unless_wanted<T>(
-    permit: Option<&LongLine>,
+    permit: Option<&LongLinePermit>,
     future: impl Future<Output = T>,
 ) -> Option<T> {
     let mut future = pin!(future);
@@ -302,17 +302,17 @@ mod tests {
 
     #[test]
     fn a_user_has_as_many_open_requests_as_its_limit() {
-        let share = Budget::with_user_limit(1, 5_000).share(70_001);
+        let share = ClientMemoryBudget::with_user_limit(1, 5_000).share(70_001);
         let taken: Vec<_> = std::iter::from_fn(|| share.requests.try_take()).collect();
         assert_eq!(taken.len(), 5_000);
     }
 
     #[test]
     fn watches_count_by_their_memory_and_keep_nothing_else_out() {
-        let budget = Budget::new(1);
+        let budget = ClientMemoryBudget::new(1);
         let fill = |uid, line_bytes| {
             let share = budget.share(uid);
-            std::iter::from_fn(|| Taken::for_watch(&share, line_bytes)).collect::<Vec<_>>()
+            std::iter::from_fn(|| RequestPermits::for_watch(&share, line_bytes)).collect::<Vec<_>>()
         };
         let (short, long) = (fill(70_001, 200), fill(70_002, 3_000));
         assert!((100_000..130_000).contains(&short.len()), "{}", short.len());
@@ -324,19 +324,21 @@ mod tests {
     /// such clients there is space for a short request.
     #[test]
     fn greedy_clients_leave_space_for_others() {
-        let budget = Budget::new(1);
+        let budget = ClientMemoryBudget::new(1);
         let greedy: Vec<_> = (0..1_000).map(|_| budget.parts(&budget.share(0)).0).collect();
         for part in &greedy {
             while part.take(5_000) {}
         }
         assert!(greedy[0].bytes() <= ASKED_BYTES_MAX / PARTS);
         assert!(budget.parts(&budget.share(0)).0.take(5_000));
-        assert!(budget.asked.load(Ordering::Relaxed) <= ASKED_BYTES_MAX + 1_001 * ALWAYS_BYTES);
+        assert!(
+            budget.request_bytes.load(Ordering::Relaxed) <= ASKED_BYTES_MAX + 1_001 * ALWAYS_BYTES
+        );
     }
 
     #[test]
     fn a_user_with_many_connections_leaves_another_space_for_the_longest_line() {
-        let budget = Budget::new(1);
+        let budget = ClientMemoryBudget::new(1);
         let greedy: Vec<_> = (0..1_000).map(|_| budget.parts(&budget.share(70_001)).0).collect();
         for part in &greedy {
             while part.take(5_000) {}
@@ -346,7 +348,7 @@ mod tests {
 
     #[test]
     fn what_a_client_had_is_free_when_it_has_gone() {
-        let budget = Budget::new(1);
+        let budget = ClientMemoryBudget::new(1);
         let (_, unread) = budget.parts(&budget.share(0));
         unread.add(UNREAD_BYTES_MAX + 1);
         assert!(budget.is_clogged());
@@ -362,14 +364,14 @@ mod tests {
     /// A line that stalls is given up only if others want its permit.
     #[tokio::test]
     async fn a_stalled_line_goes_when_others_want_its_memory() {
-        let budget = Budget::new(1);
-        let stalled = LongLine::take(&budget.share(0)).await;
+        let budget = ClientMemoryBudget::new(1);
+        let stalled = LongLinePermit::take(&budget.share(0)).await;
         let line = || unless_wanted(Some(&stalled), std::future::pending::<()>());
         let kept = tokio::time::timeout(LONG_LINE_TIME_MAX * 2, line()).await;
         assert!(kept.is_err(), "nobody wanted it");
         let mut others = Vec::new();
         for _ in 1..LONG_LINES_MAX {
-            others.push(LongLine::take(&budget.share(0)).await);
+            others.push(LongLinePermit::take(&budget.share(0)).await);
         }
         assert!(line().await.is_none());
     }

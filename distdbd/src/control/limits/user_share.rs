@@ -10,18 +10,18 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::control::limits::fair_scheduler::Throttle;
-use crate::control::user_lookup::Names;
+use crate::control::limits::fair_scheduler::UserThrottle;
+use crate::control::user_lookup::UserNameCache;
 
 /// A number of permits, for all users.
 #[derive(Debug)]
-pub(super) struct Pool {
+pub(super) struct PermitPool {
     all: Option<Arc<Semaphore>>,
     unprivileged: Arc<Semaphore>,
     quarter: usize,
 }
 
-impl Pool {
+impl PermitPool {
     /// There are `all` permits, if they are limited. Users get their quarters of `divided`.
     pub(super) fn new(all: Option<usize>, divided: usize) -> Self {
         let quarter = all.unwrap_or(divided).min(divided) / 4;
@@ -29,48 +29,48 @@ impl Pool {
         Self { all: all.map(permits), unprivileged: permits(3 * quarter), quarter }
     }
 
-    pub(super) fn for_user(&self, is_privileged: bool) -> Permits {
+    pub(super) fn for_user(&self, is_privileged: bool) -> UserSemaphores {
         let own = [Arc::new(Semaphore::new(self.quarter)), Arc::clone(&self.unprivileged)];
-        Permits(own.into_iter().filter(|_| !is_privileged).chain(self.all.clone()).collect())
+        UserSemaphores(own.into_iter().filter(|_| !is_privileged).chain(self.all.clone()).collect())
     }
 }
 
 /// The limits that a user has to pass for a permit, the narrowest first.
 #[derive(Debug)]
-pub(crate) struct Permits(Vec<Arc<Semaphore>>);
+pub(crate) struct UserSemaphores(Vec<Arc<Semaphore>>);
 
 /// A permit; it is free again when this is dropped.
 #[derive(Debug, Default)]
-pub(crate) struct Permit(Vec<OwnedSemaphorePermit>);
+pub(crate) struct UserPermit(Vec<OwnedSemaphorePermit>);
 
-impl Permits {
-    pub(crate) async fn take(&self) -> Permit {
-        let mut permit = Permit::default();
+impl UserSemaphores {
+    pub(crate) async fn take(&self) -> UserPermit {
+        let mut permit = UserPermit::default();
         for limit in &self.0 {
             permit.0.push(Arc::clone(limit).acquire_owned().await.expect("it is never closed"));
         }
         permit
     }
 
-    pub(crate) fn try_take(&self) -> Option<Permit> {
+    pub(crate) fn try_take(&self) -> Option<UserPermit> {
         self.try_take_many(1)
     }
 
-    pub(crate) fn try_take_many(&self, count: usize) -> Option<Permit> {
+    pub(crate) fn try_take_many(&self, count: usize) -> Option<UserPermit> {
         let count = u32::try_from(count).ok()?;
         let taken = self.0.iter().map(|limit| Arc::clone(limit).try_acquire_many_owned(count).ok());
-        taken.collect::<Option<_>>().map(Permit)
+        taken.collect::<Option<_>>().map(UserPermit)
     }
 
-    pub(crate) async fn take_within(&self, patience: Duration) -> Option<Permit> {
+    pub(crate) async fn take_within(&self, timeout: Duration) -> Option<UserPermit> {
         match self.try_take() {
-            None => tokio::time::timeout(patience, self.take()).await.ok(),
+            None => tokio::time::timeout(timeout, self.take()).await.ok(),
             taken => taken,
         }
     }
 }
 
-impl Permit {
+impl UserPermit {
     /// Whether somebody else may be waiting for it.
     pub(super) fn is_wanted(&self) -> bool {
         self.0.iter().any(|permit| permit.semaphore().available_permits() == 0)
@@ -79,18 +79,18 @@ impl Permit {
 
 /// What all connections of one uid share.
 #[derive(Debug)]
-pub(crate) struct Share {
+pub(crate) struct UserShare {
     pub(crate) is_privileged: bool,
-    pub(crate) names: Names,
-    pub(crate) connections: Permits,
-    pub(crate) requests: Permits,
-    pub(crate) long_lines: Permits,
-    pub(crate) lists: Permits,
-    pub(crate) watches: Permits,
+    pub(crate) names: UserNameCache,
+    pub(crate) connections: UserSemaphores,
+    pub(crate) requests: UserSemaphores,
+    pub(crate) long_lines: UserSemaphores,
+    pub(crate) lists: UserSemaphores,
+    pub(crate) watches: UserSemaphores,
     /// In bytes: its open requests, and its unread answers.
-    pub(crate) asked: Arc<AtomicUsize>,
+    pub(crate) request_bytes: Arc<AtomicUsize>,
     pub(crate) unread: Arc<AtomicUsize>,
-    pub(crate) throttle: Throttle,
+    pub(crate) throttle: UserThrottle,
 }
 
 #[cfg(test)]
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn a_user_gets_a_quarter_and_root_keeps_one() {
-        let pool = Pool::new(Some(16), 16);
+        let pool = PermitPool::new(Some(16), 16);
         let taken = [false, false, false, false, true].map(|is_privileged| {
             let permits = pool.for_user(is_privileged);
             std::iter::from_fn(|| permits.try_take()).collect::<Vec<_>>()

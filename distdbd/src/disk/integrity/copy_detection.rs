@@ -22,21 +22,21 @@ use rustix::fs::{AtFlags, StatxFlags, fstatvfs, statx};
 
 use crate::disk::integrity::twin_mark;
 use crate::disk::nocow::is_on_btrfs;
-use crate::process::Failure;
+use crate::process::DaemonError;
 
 /// Identifies a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Mark {
+struct FileIdentity {
     inode: u64,
     /// `None` if the file system does not know it.
     made_ns: Option<u128>,
     /// `None` if the file system has none.
-    subvolume: Option<Subvolume>,
+    subvolume: Option<SubvolumeId>,
 }
 
 /// Identifies a subvolume. Only two of the same kind can be compared: the kernel may have changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Subvolume {
+enum SubvolumeId {
     /// Its number, which `statx` reports since Linux 6.10.
     Number(u64),
     /// The `f_fsid` of btrfs, which is made of that number and the file system's UUID. On XFS and
@@ -44,26 +44,26 @@ enum Subvolume {
     Fsid(u64),
 }
 
-impl Mark {
+impl FileIdentity {
     fn of(file: &File) -> io::Result<Self> {
         let metadata = file.metadata()?;
         let made = metadata.created().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
         let made_ns = made.map(|since| since.as_nanos());
-        Ok(Self { inode: metadata.ino(), made_ns, subvolume: Subvolume::of(file) })
+        Ok(Self { inode: metadata.ino(), made_ns, subvolume: SubvolumeId::of(file) })
     }
 
     fn read(text: &str) -> Option<Self> {
         let mut words = text.split_whitespace();
         let inode = words.next()?.parse().ok()?;
         let made_ns = words.clone().next().and_then(|word| word.parse().ok());
-        Some(Self { inode, made_ns, subvolume: words.find_map(Subvolume::read) })
+        Some(Self { inode, made_ns, subvolume: words.find_map(SubvolumeId::read) })
     }
 
     fn line(self) -> String {
         let made = self.made_ns.map_or_else(String::new, |made| format!(" {made}"));
         let subvolume = match self.subvolume {
-            Some(Subvolume::Number(number)) => format!(" subvol={number:x}"),
-            Some(Subvolume::Fsid(fsid)) => format!(" fsid={fsid:x}"),
+            Some(SubvolumeId::Number(number)) => format!(" subvol={number:x}"),
+            Some(SubvolumeId::Fsid(fsid)) => format!(" fsid={fsid:x}"),
             None => String::new(),
         };
         padded(&format!("{}{made}{subvolume}", self.inode))
@@ -73,14 +73,14 @@ impl Mark {
         let is_other_time = self.made_ns.zip(other.made_ns).is_some_and(|(one, two)| one != two);
         let is_other_subvolume = matches!(
             self.subvolume.zip(other.subvolume),
-            Some((Subvolume::Number(one), Subvolume::Number(two))
-                | (Subvolume::Fsid(one), Subvolume::Fsid(two))) if one != two
+            Some((SubvolumeId::Number(one), SubvolumeId::Number(two))
+                | (SubvolumeId::Fsid(one), SubvolumeId::Fsid(two))) if one != two
         );
         self.inode == other.inode && !is_other_time && !is_other_subvolume
     }
 }
 
-impl Subvolume {
+impl SubvolumeId {
     fn of(file: &File) -> Option<Self> {
         /// `STATX_SUBVOL`, which rustix does not name.
         const SUBVOLUME: StatxFlags = StatxFlags::from_bits_retain(0x8000);
@@ -113,19 +113,21 @@ pub(crate) fn needed_mark(
     directory: &Path,
     lock: &mut File,
     is_moved: bool,
-) -> Result<Option<String>, Failure> {
+) -> Result<Option<String>, DaemonError> {
     let failed = |error| failure(directory, error);
-    let present = Mark::of(lock).map_err(failed)?;
+    let present = FileIdentity::of(lock).map_err(failed)?;
     let mut noted = String::new();
     lock.read_to_string(&mut noted).map_err(failed)?;
     if noted.starts_with(twin_mark::LINE) {
         return Ok(None);
     }
     // Earlier versions wrote the directory instead.
-    let is_of_directory = |noted: Mark| {
-        File::open(directory).and_then(|it| Mark::of(&it)).is_ok_and(|it| noted.is_of_same(it))
+    let is_of_directory = |noted: FileIdentity| {
+        File::open(directory)
+            .and_then(|it| FileIdentity::of(&it))
+            .is_ok_and(|it| noted.is_of_same(it))
     };
-    match Mark::read(&noted) {
+    match FileIdentity::read(&noted) {
         Some(noted) if noted.is_of_same(present) && noted.subvolume == present.subvolume => {
             return Ok(None);
         }
@@ -137,7 +139,7 @@ pub(crate) fn needed_mark(
 }
 
 /// The same, and writes the mark.
-pub(crate) fn check(directory: &Path, lock: &mut File, is_moved: bool) -> Result<(), Failure> {
+pub(crate) fn check(directory: &Path, lock: &mut File, is_moved: bool) -> Result<(), DaemonError> {
     let Some(mark) = needed_mark(directory, lock, is_moved)? else { return Ok(()) };
     match lock.write_all_at(mark.as_bytes(), 0).and_then(|()| lock.sync_all()) {
         // The next start can write it: a full disk is no reason not to start.
@@ -146,13 +148,13 @@ pub(crate) fn check(directory: &Path, lock: &mut File, is_moved: bool) -> Result
     }
 }
 
-fn failure(directory: &Path, error: io::Error) -> Failure {
-    Failure::at_start(anyhow!(error).context(directory.display().to_string()))
+fn failure(directory: &Path, error: io::Error) -> DaemonError {
+    DaemonError::at_start(anyhow!(error).context(directory.display().to_string()))
 }
 
-fn refusal(directory: &Path) -> Failure {
+fn refusal(directory: &Path) -> DaemonError {
     let shown = directory.display();
-    Failure::Configuration(anyhow!(
+    DaemonError::Configuration(anyhow!(
         "{shown} is a copy of another data directory, and only one of the two may be used:\n  \
          if the original has not run since it was copied, and never will, start once with \
          --moved\n  otherwise use an empty directory, and join as a new member with --join"
@@ -181,7 +183,7 @@ mod tests {
         check("one", false).expect("the same");
         let copied = fs::copy(parent.path().join("one/LOCK"), parent.path().join("two/LOCK"));
         copied.expect("copied");
-        assert!(matches!(check("two", false), Err(Failure::Configuration(_))));
+        assert!(matches!(check("two", false), Err(DaemonError::Configuration(_))));
         check("two", true).expect("moved");
         check("two", false).expect("the same");
         fs::rename(parent.path().join("one"), parent.path().join("other")).expect("renamed");
@@ -190,13 +192,13 @@ mod tests {
         fs::copy(&lock, &backup).expect("copied");
         fs::remove_file(&lock).expect("removed");
         fs::copy(&backup, &lock).expect("restored");
-        assert!(matches!(check("other", false), Err(Failure::Configuration(_))), "a backup");
+        assert!(matches!(check("other", false), Err(DaemonError::Configuration(_))), "a backup");
     }
 
     /// An upgrade of distdbd or of the kernel changes what is known of the subvolume.
     #[test]
     fn only_subvolumes_of_the_same_kind_are_compared() {
-        let mark = |word: &str| Mark::read(&format!("257 1000 {word}")).expect("a mark");
+        let mark = |word: &str| FileIdentity::read(&format!("257 1000 {word}")).expect("a mark");
         for (one, other, is_same) in [
             ("subvol=100", "subvol=100", true),
             ("subvol=100", "subvol=101", false),
@@ -206,7 +208,7 @@ mod tests {
         ] {
             let (one, other) = (mark(one), mark(other));
             assert_eq!([one.is_of_same(other), other.is_of_same(one)], [is_same; 2], "{one:?}");
-            assert_eq!(Mark::read(&one.line()), Some(one));
+            assert_eq!(FileIdentity::read(&one.line()), Some(one));
         }
     }
 }

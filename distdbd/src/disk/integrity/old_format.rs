@@ -7,20 +7,20 @@ use std::path::Path;
 use anyhow::anyhow;
 use common::node::files::RECORD;
 
-use crate::process::Failure;
+use crate::process::DaemonError;
 
 /// How the record of such a directory begins: magic and format.
 const FORMAT_2: [u8; 8] = *b"distdb\0\x02";
 
 /// Refuses such a directory, with the steps of the migration. It only reads, so that the old
 /// version finds the directory as it left it.
-pub(crate) fn check(directory: &Path) -> Result<(), Failure> {
+pub(crate) fn check(directory: &Path) -> Result<(), DaemonError> {
     let mut begin = [0; FORMAT_2.len()];
     let read = File::open(directory.join(RECORD)).and_then(|mut it| it.read_exact(&mut begin));
     if read.is_err() || begin != FORMAT_2 {
         return Ok(());
     }
-    Err(Failure::Configuration(anyhow!(
+    Err(DaemonError::Configuration(anyhow!(
         "{} has data format 2, of distdb 0.1, and was not changed. To migrate it:\n  \
          1. start the old distdbd on it, and on all other nodes; stop their clients\n  \
          2. on one node, run distdbctl sync, then this version's distdbctl backup FILE\n  \
@@ -44,7 +44,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         fs::write(directory.path().join(RECORD), b"distdb\0\x02rest").expect("written");
         let opened = DataDir::open(directory.path().to_owned(), true, false);
-        let Err(Failure::Configuration(error)) = opened else { panic!("{opened:?}") };
+        let Err(DaemonError::Configuration(error)) = opened else { panic!("{opened:?}") };
         let message = error.to_string();
         assert!(message.contains("distdbctl backup FILE") && message.contains("--restore FILE"));
         assert_eq!(fs::read_dir(directory.path()).expect("listed").count(), 1, "no LOCK is made");

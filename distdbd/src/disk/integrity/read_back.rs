@@ -20,33 +20,33 @@ const INTERVAL: Duration = Duration::from_millis(750);
 
 /// Samples of recent writes, by file.
 #[derive(Debug, Default)]
-pub(crate) struct ReadBack {
-    files: BTreeMap<String, Written>,
+pub(crate) struct ReadBackCheck {
+    files: BTreeMap<String, FileWriteSamples>,
     next_check: Option<Instant>,
 }
 
 #[derive(Debug)]
-struct Written {
-    first: Sample,
+struct FileWriteSamples {
+    first: WriteSample,
     /// The latest write of an earlier block: a direct write restores all of its own block.
-    settled: Sample,
-    latest: Sample,
+    settled: WriteSample,
+    latest: WriteSample,
     /// Those two as of the previous check. Later writes may have gone into the copy.
-    earlier: [Sample; 2],
+    earlier: [WriteSample; 2],
     /// The inode and its change time at that check. An unchanged file is not read.
     version: Option<(u64, i64, i64)>,
 }
 
 #[derive(Debug, Clone)]
-struct Sample {
+struct WriteSample {
     offset: u64,
     bytes: Vec<u8>,
 }
 
-impl ReadBack {
+impl ReadBackCheck {
     pub(crate) fn on_write(&mut self, name: &str, offset: u64, bytes: &[u8]) {
-        let latest = Sample { offset, bytes: bytes[..bytes.len().min(SAMPLE_BYTES)].to_vec() };
-        let is_untouched = |it: &Sample| it.offset + it.bytes.len() as u64 <= offset;
+        let latest = WriteSample { offset, bytes: bytes[..bytes.len().min(SAMPLE_BYTES)].to_vec() };
+        let is_untouched = |it: &WriteSample| it.offset + it.bytes.len() as u64 <= offset;
         match self.files.get_mut(name).filter(|file| is_untouched(&file.latest)) {
             Some(file) => {
                 let before = std::mem::replace(&mut file.latest, latest);
@@ -57,7 +57,7 @@ impl ReadBack {
             }
             None => {
                 let [first, settled, earlier @ ..] = [(); 4].map(|()| latest.clone());
-                let file = Written { first, settled, latest, earlier, version: None };
+                let file = FileWriteSamples { first, settled, latest, earlier, version: None };
                 self.files.insert(name.to_owned(), file);
             }
         }
@@ -81,7 +81,7 @@ impl ReadBack {
     }
 }
 
-impl Written {
+impl FileWriteSamples {
     fn check(&mut self, path: &Path) -> io::Result<bool> {
         let found = fs::metadata(path)?;
         let version = Some((found.ino(), found.ctime(), found.ctime_nsec()));
@@ -91,7 +91,8 @@ impl Written {
         let file = File::open(path)?;
         // Direct writes would have to evict what is read ahead.
         let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM);
-        for Sample { offset, bytes } in self.earlier.iter().chain([&self.first, &self.latest]) {
+        for WriteSample { offset, bytes } in self.earlier.iter().chain([&self.first, &self.latest])
+        {
             let read = &mut [0; SAMPLE_BYTES][..bytes.len()];
             file.read_exact_at(read, *offset)?;
             if read != bytes.as_slice() {
@@ -111,7 +112,7 @@ mod tests {
     fn an_older_copy_is_noticed_although_writes_go_on() {
         let directory = tempfile::tempdir().expect("a directory");
         let (path, start) = (directory.path().join("file"), Instant::now());
-        let (file, mut read_back) = (File::create(&path).expect("space"), ReadBack::default());
+        let (file, mut read_back) = (File::create(&path).expect("space"), ReadBackCheck::default());
         let mut write = |offset, bytes: &[u8], intervals| {
             file.write_all_at(bytes, offset).expect("space");
             read_back.on_write("file", offset, bytes);

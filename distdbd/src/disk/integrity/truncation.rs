@@ -8,38 +8,38 @@ use std::path::Path;
 
 /// The files of a directory as they were last seen.
 #[derive(Debug, Default)]
-pub(crate) struct Lengths {
-    seen: BTreeMap<String, Length>,
+pub(crate) struct KnownFileLengths {
+    seen: BTreeMap<String, FileLength>,
 }
 
 /// The length of one file; another may get its name later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Length {
+pub(crate) struct FileLength {
     pub(crate) inode: u64,
     pub(crate) bytes: u64,
 }
 
-impl Length {
+impl FileLength {
     pub(crate) fn of(file: &Metadata) -> Self {
         Self { inode: file.ino(), bytes: file.len() }
     }
 }
 
-impl Lengths {
-    pub(crate) fn is_truncated(&self, name: &str, found: Length) -> bool {
-        let was_longer = |seen: &Length| seen.inode == found.inode && seen.bytes > found.bytes;
+impl KnownFileLengths {
+    pub(crate) fn is_truncated(&self, name: &str, found: FileLength) -> bool {
+        let was_longer = |seen: &FileLength| seen.inode == found.inode && seen.bytes > found.bytes;
         found.bytes == 0 || self.seen.get(name).is_some_and(was_longer)
     }
 
     /// Sets the length that a file must have, whatever it had before.
     pub(crate) fn set(&mut self, directory: &Path, name: &str, bytes: u64) {
         if let Ok(found) = fs::metadata(directory.join(name)) {
-            self.seen.insert(name.to_owned(), Length { inode: found.ino(), bytes });
+            self.seen.insert(name.to_owned(), FileLength { inode: found.ino(), bytes });
         }
     }
 
     /// The same for a file that another thread has written.
-    pub(crate) fn insert(&mut self, name: String, length: Length) {
+    pub(crate) fn insert(&mut self, name: String, length: FileLength) {
         self.seen.insert(name, length);
     }
 
@@ -48,9 +48,9 @@ impl Lengths {
     pub(crate) fn record(&mut self, directory: &Path, name: &str) -> bool {
         // If it is gone, the next listing shows that.
         let Ok(found) = fs::metadata(directory.join(name)) else { return true };
-        let is_intact = !self.is_truncated(name, Length::of(&found));
+        let is_intact = !self.is_truncated(name, FileLength::of(&found));
         if is_intact {
-            self.seen.insert(name.to_owned(), Length::of(&found));
+            self.seen.insert(name.to_owned(), FileLength::of(&found));
         }
         is_intact
     }
@@ -74,7 +74,7 @@ mod tests {
         let write = |name: &str, text| fs::write(path.join(name), text).expect("there is space");
         let names = ["grown", "renewed", "allowed", "cut"].map(str::to_owned);
         names.iter().for_each(|name| write(name, "12"));
-        let mut lengths = Lengths::default();
+        let mut lengths = KnownFileLengths::default();
         assert_eq!(lengths.intact(path, &names), names);
         for (name, text) in [("grown", "123"), ("new", "1"), ("allowed", "1"), ("cut", "1")] {
             write(name, text);

@@ -15,7 +15,7 @@ use anyhow::Context;
 
 use crate::directories::LOCK;
 use crate::disk::integrity::copy_detection;
-use crate::process::Failure;
+use crate::process::DaemonError;
 
 const FILE: &str = "TWIN";
 
@@ -44,7 +44,7 @@ pub(crate) fn write(directory: &Path) -> io::Result<()> {
 }
 
 /// Removes the mark from a directory that this process has locked.
-pub(crate) fn clear(directory: &Path) -> Result<(), Failure> {
+pub(crate) fn clear(directory: &Path) -> Result<(), DaemonError> {
     let remove = || -> io::Result<File> {
         match fs::remove_file(directory.join(FILE)) {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -56,7 +56,7 @@ pub(crate) fn clear(directory: &Path) -> Result<(), Failure> {
         Ok(lock)
     };
     let lock = remove().with_context(|| format!("can't unmark {}", directory.display()));
-    copy_detection::check(directory, &mut lock.map_err(Failure::at_start)?, true)
+    copy_detection::check(directory, &mut lock.map_err(DaemonError::at_start)?, true)
 }
 
 fn open_lock(directory: &Path) -> io::Result<File> {

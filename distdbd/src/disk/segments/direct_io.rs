@@ -37,7 +37,7 @@ pub(super) const XFS_SUPER_MAGIC: FsType = FsType(0x5846_5342);
 /// Invariant: if `end` is set, the aligned part of `buffer` begins with the bytes of the file from
 /// the last block boundary up to `end`.
 #[derive(Debug)]
-pub(crate) struct Direct {
+pub(crate) struct DirectIoSegment {
     file: File,
     file_bytes: u64,
     /// All blocks before this offset have been written.
@@ -47,7 +47,7 @@ pub(crate) struct Direct {
     end: Option<u64>,
 }
 
-impl Direct {
+impl DirectIoSegment {
     /// Returns `None` if the file is better written through the page cache.
     pub(crate) fn open(path: &Path) -> Option<Self> {
         let mut options = OpenOptions::new();

@@ -16,11 +16,11 @@ use common::storage::Disk;
 use nix::errno::Errno;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise, posix_fallocate};
 
-use crate::disk::log_writer::Change;
+use crate::disk::log_writer::DiskChange;
 use crate::disk::segments::direct_io;
-use crate::disk::segments::rename_reserve::Ballast;
-use crate::disk::segments::zero_fill_pacing::{self, PIECE_BYTES, Pace};
-use crate::disk::temp_file::Temporary;
+use crate::disk::segments::rename_reserve::RenameSpaceReserve;
+use crate::disk::segments::zero_fill_pacing::{self, PIECE_BYTES, ZeroFillPacer};
+use crate::disk::temp_file::TempFile;
 
 /// How long the loop waits for a reservation: half of the default election timeout. A refusal must
 /// come sooner, although XFS and btrfs first write their caches. Ample free space is no reason to
@@ -30,19 +30,19 @@ pub(crate) const WAIT_MAX: Duration = Duration::from_millis(500);
 /// A segment that is being reserved and filled with zeros on a thread of its own. The first sync of
 /// blocks that are only reserved would cost an additional commit of the file system's journal.
 #[derive(Debug)]
-pub(crate) struct Filling {
+pub(crate) struct SegmentPreallocation {
     pub(crate) name: String,
     bytes: u64,
     begun: Instant,
     /// Tells when the space is reserved.
     reserved: Receiver<File>,
-    pub(crate) pace: Pace,
-    thread: JoinHandle<io::Result<Temporary>>,
+    pub(crate) pace: ZeroFillPacer,
+    thread: JoinHandle<io::Result<TempFile>>,
 }
 
 /// A segment that the log counts on.
 #[derive(Debug)]
-pub(crate) struct Spare {
+pub(crate) struct SpareSegment {
     pub(crate) name: String,
     /// `None` once a reservation has taken too long.
     file: Option<Arc<File>>,
@@ -52,16 +52,16 @@ pub(crate) struct Spare {
     promised: u64,
 }
 
-/// The outcome of [`Spare::grow`].
-pub(crate) enum Growth {
+/// The outcome of [`SpareSegment::grow`].
+pub(crate) enum SegmentGrowth {
     /// The length is as before.
     Unchanged,
     Done,
     /// The change waits for its end.
-    Running(Change),
+    Running(DiskChange),
 }
 
-impl Filling {
+impl SegmentPreallocation {
     /// Reserves `bytes`, and writes `zeros` bytes.
     pub(crate) fn begin(
         directory: PathBuf,
@@ -70,11 +70,11 @@ impl Filling {
         zeros: u64,
         sync: bool,
     ) -> io::Result<Self> {
-        let ((tell, reserved), own) = (mpsc::channel(), name.to_owned());
+        let ((result_sender, reserved), own) = (mpsc::channel(), name.to_owned());
         let (pace, pauses) = zero_fill_pacing::start();
         let thread = spawn(move || {
             let mut temporary = reserve(&directory, &own, bytes, sync)?;
-            let _ = tell.send(temporary.file().try_clone()?); // The loop may not have waited.
+            let _ = result_sender.send(temporary.file().try_clone()?); // The loop may not have waited.
             // Pacing evicts the zeros from the page cache, where buffered writes need them.
             let is_paced = sync && direct_io::suits(temporary.file());
             fill(&mut temporary, zeros, || is_paced && pauses.wait(zero_fill_pacing::PAUSE_MAX))
@@ -87,49 +87,49 @@ impl Filling {
         self.thread.is_finished()
     }
 
-    /// Waits until the space is reserved, or that has taken as long as `patience`. The change gives
+    /// Waits until the space is reserved, or that has taken as long as `timeout`. The change gives
     /// the file its name.
-    pub(crate) fn take(self, patience: Duration) -> io::Result<(Spare, Change)> {
+    pub(crate) fn take(self, timeout: Duration) -> io::Result<(SpareSegment, DiskChange)> {
         let Self { name, bytes, begun, reserved, pace, thread } = self;
         drop(pace);
-        let file = reserved.recv_timeout(patience.saturating_sub(begun.elapsed()));
+        let file = reserved.recv_timeout(timeout.saturating_sub(begun.elapsed()));
         let (own, has_failed) = (name.clone(), matches!(file, Err(RecvTimeoutError::Disconnected)));
-        let change: Change = if has_failed || thread.is_finished() {
+        let change: DiskChange = if has_failed || thread.is_finished() {
             let temporary = join(thread)?;
             Box::new(move |_| temporary.rename(&own))
         } else {
             Box::new(move |_| join(thread)?.rename(&own))
         };
-        Ok((Spare { name, file: file.ok().map(Arc::new), bytes, promised: bytes }, change))
+        Ok((SpareSegment { name, file: file.ok().map(Arc::new), bytes, promised: bytes }, change))
     }
 }
 
-impl Spare {
-    /// Reserves more space if it has less than `bytes`, and waits for that as long as `patience`.
-    pub(crate) fn grow(&mut self, bytes: u64, patience: Duration) -> io::Result<Growth> {
+impl SpareSegment {
+    /// Reserves more space if it has less than `bytes`, and waits for that as long as `timeout`.
+    pub(crate) fn grow(&mut self, bytes: u64, timeout: Duration) -> io::Result<SegmentGrowth> {
         let Some(file) = self.file.clone().filter(|_| bytes > self.bytes) else {
             self.promised = self.promised.max(bytes);
-            return Ok(Growth::Unchanged);
+            return Ok(SegmentGrowth::Unchanged);
         };
         let ((running, ended), before) = (mpsc::channel::<()>(), self.bytes);
         let thread = spawn(move || {
             let _running = running;
             allocate(&file, before, bytes).or_else(|error| file.set_len(before).and(Err(error)))
         })?;
-        let growth = if ended.recv_timeout(patience) == Err(RecvTimeoutError::Timeout) {
+        let growth = if ended.recv_timeout(timeout) == Err(RecvTimeoutError::Timeout) {
             self.file = None;
-            Growth::Running(Box::new(move |_| join(thread)))
+            SegmentGrowth::Running(Box::new(move |_| join(thread)))
         } else {
-            join(thread).map(|()| Growth::Done)?
+            join(thread).map(|()| SegmentGrowth::Done)?
         };
         (self.bytes, self.promised) = (bytes, bytes);
         Ok(growth)
     }
 
     /// The change that makes the promised length durable, if the file is shorter.
-    pub(crate) fn into_last_growth(self) -> Option<Change> {
+    pub(crate) fn into_last_growth(self) -> Option<DiskChange> {
         let Self { name, bytes, promised, .. } = self;
-        (promised > bytes).then(|| -> Change {
+        (promised > bytes).then(|| -> DiskChange {
             Box::new(move |disk| {
                 let file = File::options().write(true).open(disk.path.join(&name))?;
                 allocate(&file, bytes, promised)?;
@@ -148,9 +148,9 @@ pub(crate) fn create(directory: &Path, name: &str, bytes: u64, sync: bool) -> io
 }
 
 /// A full disk is noticed here, and not by a later write.
-fn reserve(directory: &Path, name: &str, bytes: u64, sync: bool) -> io::Result<Temporary> {
-    let mut temporary = Temporary::create(directory, name, sync)?;
-    temporary.ballast = Ballast::reserve(directory)?;
+fn reserve(directory: &Path, name: &str, bytes: u64, sync: bool) -> io::Result<TempFile> {
+    let mut temporary = TempFile::create(directory, name, sync)?;
+    temporary.rename_reserve = RenameSpaceReserve::reserve(directory)?;
     allocate(temporary.file(), 0, bytes).map(|()| temporary)
 }
 
@@ -166,7 +166,7 @@ fn allocate(file: &File, from: u64, to: u64) -> io::Result<()> {
 }
 
 /// Calls `pause` between the pieces; it returns whether they are still paced.
-fn fill(temporary: &mut Temporary, bytes: u64, pause: impl Fn() -> bool) -> io::Result<()> {
+fn fill(temporary: &mut TempFile, bytes: u64, pause: impl Fn() -> bool) -> io::Result<()> {
     static ZEROS: [u8; PIECE_BYTES] = [0; PIECE_BYTES];
     let mut left = bytes;
     while left > 0 {
@@ -210,7 +210,7 @@ mod tests {
         let (filling, resume) = hanging(move || reserve(&path, NAME, 4_096, true));
         let (mut spare, naming) = filling.take(Duration::ZERO).expect("success is assumed");
         for bytes in [8_192, 20_000, 10_000] {
-            assert!(matches!(spare.grow(bytes, Duration::MAX), Ok(Growth::Unchanged)));
+            assert!(matches!(spare.grow(bytes, Duration::MAX), Ok(SegmentGrowth::Unchanged)));
         }
         drop(resume);
         naming(&mut disk).expect("free space");
@@ -233,15 +233,15 @@ mod tests {
 
     /// Its thread does the work once the sender is dropped.
     fn hanging(
-        work: impl FnOnce() -> io::Result<Temporary> + Send + 'static,
-    ) -> (Filling, mpsc::Sender<()>) {
-        let ((resume, resumed), (tell, reserved)) = (mpsc::channel(), mpsc::channel());
+        work: impl FnOnce() -> io::Result<TempFile> + Send + 'static,
+    ) -> (SegmentPreallocation, mpsc::Sender<()>) {
+        let ((resume, resumed), (result_sender, reserved)) = (mpsc::channel(), mpsc::channel());
         let thread = spawn(move || {
-            let (_tell, _) = (tell, resumed.recv());
+            let (_result_sender, _) = (result_sender, resumed.recv());
             work()
         });
         let (name, begun, (pace, _)) = (NAME.to_owned(), Instant::now(), zero_fill_pacing::start());
         let thread = thread.expect("a thread");
-        (Filling { name, bytes: 4_096, begun, reserved, pace, thread }, resume)
+        (SegmentPreallocation { name, bytes: 4_096, begun, reserved, pace, thread }, resume)
     }
 }

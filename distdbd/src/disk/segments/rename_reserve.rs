@@ -14,9 +14,9 @@ use crate::disk::segments::direct_io::XFS_SUPER_MAGIC;
 
 /// A file without a name that only holds space, where that is needed.
 #[derive(Debug, Default)]
-pub(crate) struct Ballast(Option<File>);
+pub(crate) struct RenameSpaceReserve(Option<File>);
 
-impl Ballast {
+impl RenameSpaceReserve {
     /// Fails only if the disk is full.
     pub(crate) fn reserve(directory: &Path) -> io::Result<Self> {
         let bytes = match statfs(directory).map(|it| it.filesystem_type()) {

@@ -19,7 +19,7 @@ const SKIPS_MAX: usize = (1 << 30) / PIECE_BYTES;
 
 /// Shortens the pauses as the log grows. All pauses end when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct ZeroFillPacer {
     skips: SyncSender<()>,
     /// The bytes that have not ended a pause yet.
     logged: usize,
@@ -27,14 +27,14 @@ pub(crate) struct Pace {
 
 /// The pauses of the thread that writes the zeros.
 #[derive(Debug)]
-pub(super) struct Pauses(Receiver<()>);
+pub(super) struct ZeroFillPauses(Receiver<()>);
 
-pub(super) fn start() -> (Pace, Pauses) {
+pub(super) fn start() -> (ZeroFillPacer, ZeroFillPauses) {
     let (skips, pauses) = mpsc::sync_channel(SKIPS_MAX);
-    (Pace { skips, logged: 0 }, Pauses(pauses))
+    (ZeroFillPacer { skips, logged: 0 }, ZeroFillPauses(pauses))
 }
 
-impl Pace {
+impl ZeroFillPacer {
     pub(crate) fn on_logged(&mut self, bytes: usize) {
         self.logged += bytes;
         while self.logged >= LOGGED_BYTES {
@@ -44,7 +44,7 @@ impl Pace {
     }
 }
 
-impl Pauses {
+impl ZeroFillPauses {
     /// Waits until the next piece is due. Returns false once the log needs the segment.
     pub(super) fn wait(&self, at_most: Duration) -> bool {
         self.0.recv_timeout(at_most) != Err(RecvTimeoutError::Disconnected)

@@ -51,8 +51,8 @@ fn details(request: &Request) -> String {
         return shown;
     }
     // The whole hash is enough to impersonate the cluster.
-    if let Request::Secrets(asked) = request
-        && let Some(added) = asked.added()
+    if let Request::Secrets(params) = request
+        && let Some(added) = params.added()
     {
         return format!("add {}", added.id());
     }

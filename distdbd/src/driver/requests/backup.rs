@@ -25,19 +25,19 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// The backups of all connections.
 #[derive(Debug)]
-pub(crate) struct Backups {
-    threads: BTreeMap<u64, Sender<(RequestId, Order)>>,
+pub(crate) struct BackupStreams {
+    threads: BTreeMap<u64, Sender<(RequestId, BackupRequest)>>,
     /// The revision of each connection's last backup.
     revisions: BTreeMap<u64, u64>,
     pieces: tokio::sync::mpsc::Sender<ClientInput>,
 }
 
-enum Order {
+enum BackupRequest {
     Begin(Box<Source>, Backup),
     More(BackupMore),
 }
 
-impl Backups {
+impl BackupStreams {
     pub(crate) fn new(pieces: tokio::sync::mpsc::Sender<ClientInput>) -> Self {
         Self { threads: BTreeMap::new(), revisions: BTreeMap::new(), pieces }
     }
@@ -46,24 +46,25 @@ impl Backups {
     pub(crate) fn begin(
         &mut self,
         request: RequestId,
-        asked: Backup,
+        params: Backup,
         source: Source,
     ) -> Result<(), Failure> {
-        source.check(&asked)?;
+        source.check(&params)?;
         if !self.threads.contains_key(&request.connection) {
             let busy = || Failure::new(ErrorCode::Overloaded, "too many backups are in progress");
             if self.threads.len() >= BACKUPS_MAX {
                 return Err(busy().retry_after_ms(200));
             }
-            let (sender, orders) = mpsc::channel();
+            let (sender, requests) = mpsc::channel();
             let pieces = self.pieces.clone();
-            let giver = Giver { orders, pieces, request, bytes: Vec::new(), revision: 0 };
+            let encoder =
+                BackupEncoder { requests, pieces, request, bytes: Vec::new(), revision: 0 };
             let thread = std::thread::Builder::new().name("backup".to_owned());
-            thread.spawn(|| giver.run()).map_err(|_| busy())?;
+            thread.spawn(|| encoder.run()).map_err(|_| busy())?;
             self.threads.insert(request.connection, sender);
         }
         self.revisions.insert(request.connection, source.contents.state.revision);
-        self.order(request, Order::Begin(Box::new(source), asked))
+        self.forward(request, BackupRequest::Begin(Box::new(source), params))
     }
 
     /// The revision after which a connected client may ask for changes.
@@ -72,12 +73,12 @@ impl Backups {
     }
 
     pub(super) fn go_on(&self, request: RequestId, more: BackupMore) -> Result<(), Failure> {
-        self.order(request, Order::More(more))
+        self.forward(request, BackupRequest::More(more))
     }
 
-    fn order(&self, request: RequestId, order: Order) -> Result<(), Failure> {
+    fn forward(&self, request: RequestId, command: BackupRequest) -> Result<(), Failure> {
         let thread = self.threads.get(&request.connection);
-        thread.and_then(|thread| thread.send((request, order)).ok()).ok_or_else(none_open)
+        thread.and_then(|thread| thread.send((request, command)).ok()).ok_or_else(none_open)
     }
 
     pub(crate) fn on_closed(&mut self, connection: u64) {
@@ -92,8 +93,8 @@ fn none_open() -> Failure {
 }
 
 /// The thread of a connection.
-struct Giver {
-    orders: Receiver<(RequestId, Order)>,
+struct BackupEncoder {
+    requests: Receiver<(RequestId, BackupRequest)>,
     pieces: tokio::sync::mpsc::Sender<ClientInput>,
     /// The request that the next piece answers.
     request: RequestId,
@@ -101,15 +102,15 @@ struct Giver {
     revision: u64,
 }
 
-impl Giver {
+impl BackupEncoder {
     fn run(mut self) {
         let mut last: Option<(Box<Source>, Backup)> = None;
         loop {
-            let next = match self.next_order() {
-                Ok(Order::Begin(source, asked)) => Some((source, asked)),
-                Ok(Order::More(BackupMore { full })) => {
+            let next = match self.next_request() {
+                Ok(BackupRequest::Begin(source, params)) => Some((source, params)),
+                Ok(BackupRequest::More(BackupMore { full })) => {
                     let same = last.take().filter(|_| full);
-                    same.map(|(source, asked)| (source, Backup { since: None, ..asked }))
+                    same.map(|(source, params)| (source, Backup { since: None, ..params }))
                 }
                 Err(RecvTimeoutError::Timeout) => {
                     last = None;
@@ -117,26 +118,26 @@ impl Giver {
                 }
                 Err(RecvTimeoutError::Disconnected) => return,
             };
-            let Some((source, asked)) = next else {
+            let Some((source, params)) = next else {
                 self.answer(Err(none_open()));
                 continue;
             };
             (self.revision, self.bytes) = (source.contents.state.revision, Vec::new());
-            let written = source.write(&asked, last.as_ref().map(|(then, _)| &**then), &mut self);
-            last = written.ok().map(|()| (source, asked));
+            let written = source.write(&params, last.as_ref().map(|(then, _)| &**then), &mut self);
+            last = written.ok().map(|()| (source, params));
             if last.is_some() {
-                self.give(false);
+                self.send_piece(false);
             }
         }
     }
 
-    fn next_order(&mut self) -> Result<Order, RecvTimeoutError> {
-        let (request, order) = self.orders.recv_timeout(IDLE_TIME_MAX)?;
+    fn next_request(&mut self) -> Result<BackupRequest, RecvTimeoutError> {
+        let (request, command) = self.requests.recv_timeout(IDLE_TIME_MAX)?;
         self.request = request;
-        Ok(order)
+        Ok(command)
     }
 
-    fn give(&mut self, more: bool) {
+    fn send_piece(&mut self, more: bool) {
         let data_b64 = std::mem::take(&mut self.bytes).into();
         self.answer(Ok(BackupPiece { data_b64, more, revision: self.revision }));
     }
@@ -148,14 +149,14 @@ impl Giver {
     }
 }
 
-impl Write for Giver {
+impl Write for BackupEncoder {
     /// Waits for the client whenever a piece is full.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.bytes.len() == PIECE_BYTES {
-            self.give(true);
+            self.send_piece(true);
             while !matches!(
-                self.next_order().map_err(io::Error::other)?,
-                Order::More(BackupMore { full: false })
+                self.next_request().map_err(io::Error::other)?,
+                BackupRequest::More(BackupMore { full: false })
             ) {
                 self.answer(Err(Failure::bad_request(
                     "this connection already has an open backup",

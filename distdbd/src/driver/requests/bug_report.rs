@@ -12,7 +12,7 @@ use common::ops::reply::Reply;
 use common::protocol::RequestId;
 use serde_json::{Value, json};
 
-use crate::args::Args;
+use crate::args::DaemonArgs;
 use crate::control::ClientInput;
 use crate::driver::Driver;
 use crate::peers::remote_report;
@@ -21,7 +21,7 @@ use crate::peers::remote_report;
 const LINES_MAX: usize = 200;
 
 /// The most events about links, roles and members that `top` gets.
-const NEWS_MAX: usize = 32;
+const STATE_CHANGES_MAX: usize = 32;
 
 /// A longer line of the log is cut.
 const LINE_BYTES_MAX: usize = 1_024;
@@ -33,9 +33,9 @@ const HARMLESS: [&str; 10] =
 static LOG_END: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
 
 /// Keeps the last lines of the log. Each write is one line.
-pub(crate) struct LogEnd;
+pub(crate) struct LogTail;
 
-impl io::Write for LogEnd {
+impl io::Write for LogTail {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let mut lines = LOG_END.lock().expect("no holder panics");
         if lines.len() == LINES_MAX {
@@ -52,21 +52,25 @@ impl io::Write for LogEnd {
 }
 
 /// The flags, without the token, and without `--secret-file`: it may hold the secret by mistake.
-pub(crate) fn settings(args: &Args) -> Vec<String> {
-    let shown = format!("{:?}", Args { join: Vec::new(), secret_file: None, ..args.clone() });
-    let fields = shown.trim_start_matches("Args { ").trim_end_matches(" }");
+pub(crate) fn settings(args: &DaemonArgs) -> Vec<String> {
+    let shown = format!("{:?}", DaemonArgs { join: Vec::new(), secret_file: None, ..args.clone() });
+    let fields = shown.trim_start_matches("DaemonArgs { ").trim_end_matches(" }");
     fields.split(", ").filter(|it| !it.starts_with("secret_file:")).map(str::to_owned).collect()
 }
 
 impl Driver {
     /// `None` if another member is asked, and the answer comes later.
-    pub(super) fn inspect(&self, id: RequestId, asked: &Inspect) -> Option<Result<Reply, Failure>> {
-        let (own, has_keys) = (self.node.hello().name, asked.keys || asked.activity);
-        let purpose = if asked.activity { Purpose::Activity } else { Purpose::Report };
-        let told =
+    pub(super) fn inspect(
+        &self,
+        id: RequestId,
+        params: &Inspect,
+    ) -> Option<Result<Reply, Failure>> {
+        let (own, has_keys) = (self.node.hello().name, params.keys || params.activity);
+        let purpose = if params.activity { Purpose::Activity } else { Purpose::Report };
+        let to_reply =
             move |report| Reply::Report(if has_keys { report } else { without_keys(report) });
-        let Some(name) = asked.member.as_deref().filter(|name| *name != own.as_str()) else {
-            return Some(Ok(told(self.own_report(purpose))));
+        let Some(name) = params.member.as_deref().filter(|name| *name != own.as_str()) else {
+            return Some(Ok(to_reply(self.own_report(purpose))));
         };
         let Some(member) = self.node.other_members().find(|it| it.name.as_str() == name) else {
             return Some(Err(Failure::new(ErrorCode::NotFound, "no member has that name")));
@@ -77,7 +81,7 @@ impl Driver {
         tokio::spawn(async move {
             let silent =
                 |error| Failure::new(ErrorCode::Timeout, format!("can't reach {name}: {error}"));
-            let outcome = fetched.await.map(told).map_err(silent);
+            let outcome = fetched.await.map(to_reply).map_err(silent);
             // The receiver ends only when the process does.
             let _ = answers.send(ClientInput::Answered { id, outcome }).await;
         });
@@ -87,8 +91,8 @@ impl Driver {
     pub(crate) fn own_report(&self, purpose: Purpose) -> Report {
         let recent = Recent { last: None, limit: Some(LINES_MAX) };
         let mut report = if purpose == Purpose::Activity {
-            let news = self.event_sink.news(NEWS_MAX);
-            json!({ "activity": self.activity(), "news": news, "findings": self.findings() })
+            let state_changes = self.event_sink.state_changes(STATE_CHANGES_MAX);
+            json!({ "activity": self.activity(), "news": state_changes, "findings": self.findings() })
         } else {
             json!({
                 "version": env!("CARGO_PKG_VERSION"),
@@ -99,7 +103,7 @@ impl Driver {
         };
         let own = self.node.header().node;
         for (name, outcome) in self.node.overview_with(self.now(), self.host_facts()) {
-            let outcome = outcome.map(|reply| self.loss.amend(&own, reply));
+            let outcome = outcome.map(|reply| self.fencing.amend(&own, reply));
             report[name] = outcome.map_or_else(|failure| json!(failure), |reply| json!(reply));
         }
         Report { report }

@@ -12,10 +12,10 @@ use tokio::sync::watch;
 
 use crate::driver::Driver;
 use crate::peers::PeerInput;
-use crate::peers::member_survey::{Surveyed, Surveyor};
+use crate::peers::member_survey::{MemberSurveyor, SurveyedExplain};
 
 /// How long a member has for each step of its answer. An operator waits meanwhile.
-const PATIENCE: Duration = Duration::from_millis(500);
+const SURVEY_STEP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Within this time after a start, every member that runs has dialled this node.
 const START_TIME: Duration = Duration::from_secs(2);
@@ -26,7 +26,7 @@ const WAITING_MAX: usize = 256;
 /// The requests that wait for the survey. They share one, so that clients can't multiply the
 /// connections.
 #[derive(Debug, Default)]
-pub(crate) struct Explaining {
+pub(crate) struct PendingExplains {
     waiting: usize,
     /// The answers so far. The channel closes when the survey is complete.
     survey: Option<watch::Receiver<Survey>>,
@@ -36,25 +36,25 @@ impl Driver {
     /// Whether an `explain` should wait for the other members.
     pub(super) fn explains_later(&self) -> bool {
         (self.node.wants_survey() || !self.peers.shared().left_behind.current().is_empty())
-            && self.ending.is_none()
-            && self.explaining.waiting < WAITING_MAX
+            && self.shutdown.is_none()
+            && self.pending_explains.waiting < WAITING_MAX
     }
 
     /// Waits for a survey, but for at most half of `timeout`, which leaves time to answer.
     pub(super) fn explain_later(
         &mut self,
         id: RequestId,
-        asked: Explain,
+        params: Explain,
         timeout: Option<Duration>,
     ) {
-        self.explaining.waiting += 1;
+        self.pending_explains.waiting += 1;
         let (mut progress, inputs) = (self.join_survey(), self.peers.shared().inputs.clone());
         let time_max = timeout.map_or(Duration::MAX, |timeout| timeout / 2);
         tokio::spawn(async move {
             let complete = async { while progress.changed().await.is_ok() {} };
             let is_cut_short = tokio::time::timeout(time_max, complete).await.is_err();
             let survey = progress.borrow().clone();
-            let surveyed = Box::new(Surveyed { id, asked, survey, is_cut_short });
+            let surveyed = Box::new(SurveyedExplain { id, params, survey, is_cut_short });
             // The receiver ends only when the process does.
             let _ = inputs.send(PeerInput::Surveyed(surveyed)).await;
         });
@@ -62,20 +62,25 @@ impl Driver {
 
     /// The survey that is under way, or else a new one.
     fn join_survey(&mut self) -> watch::Receiver<Survey> {
-        if let Some(open) = self.explaining.survey.as_ref().filter(|it| it.has_changed().is_ok()) {
+        if let Some(open) =
+            self.pending_explains.survey.as_ref().filter(|it| it.has_changed().is_ok())
+        {
             return open.clone();
         }
         let shared = self.peers.shared();
-        let surveyor =
-            Surveyor { ours: shared.view(), faults: shared.faults.clone(), patience: PATIENCE };
+        let surveyor = MemberSurveyor {
+            ours: shared.view(),
+            faults: shared.faults.clone(),
+            step_timeout: SURVEY_STEP_TIMEOUT,
+        };
         let (sender, progress) = watch::channel(Survey::new(&self.node.knowledge()));
         tokio::spawn(async move { surveyor.fill(&sender).await });
-        self.explaining.survey.insert(progress).clone()
+        self.pending_explains.survey.insert(progress).clone()
     }
 
-    pub(crate) fn on_surveyed(&mut self, surveyed: Surveyed, effects: &mut Effects<Node>) {
-        let Surveyed { id, asked, mut survey, is_cut_short } = surveyed;
-        self.explaining.waiting -= 1;
+    pub(crate) fn on_surveyed(&mut self, surveyed: SurveyedExplain, effects: &mut Effects<Node>) {
+        let SurveyedExplain { id, params, mut survey, is_cut_short } = surveyed;
+        self.pending_explains.waiting -= 1;
         survey.set_strangers(self.peers.shared().strangers.current());
         survey.set_left_behind(self.peers.shared().left_behind.current());
         let mut findings = Findings::of(survey);
@@ -84,7 +89,7 @@ impl Driver {
         findings.has_just_started = self.origin.elapsed() < START_TIME;
         findings.is_cut_short = is_cut_short;
         findings.host = self.host_facts();
-        let explained = self.node.explain_with(self.now(), &asked, &findings);
+        let explained = self.node.explain_with(self.now(), &params, &findings);
         let outcome = Ok(Reply::Explain(Box::new(explained)));
         effects.answer(id, Answer::Reply(self.node.header(), outcome));
     }

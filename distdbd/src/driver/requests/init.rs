@@ -23,26 +23,29 @@ impl Driver {
     pub(super) fn init(
         &self,
         id: RequestId,
-        asked: &Init,
+        params: &Init,
         timeout: Option<Duration>,
     ) -> Result<Option<Reply>, Failure> {
         if let Some(cluster) = self.view.borrow().hello.cluster {
             return Ok(Some(Reply::Initialized(Initialized::from_fields(cluster, false))));
         }
-        let seeker = self.seeker.as_ref().ok_or_else(|| {
+        let discovery = self.discovery.as_ref().ok_or_else(|| {
             Failure::new(ErrorCode::ConditionFailed, "this node is joining a cluster with a token")
                 .with_hint("to create one, start distdbd with --secret-file instead")
         })?;
-        let intent = if asked.force { Intent::ForcedInit } else { Intent::Init };
+        let intent = if params.force { Intent::ForcedInit } else { Intent::Init };
         let ((answer, answered), answers) = (oneshot::channel(), self.answers.clone());
-        seeker.try_send(InitRequest { intent, since: Instant::now(), answer }).map_err(|_| {
-            Failure::new(ErrorCode::Overloaded, "too many init requests wait").retry_after_ms(500)
-        })?;
+        discovery.try_send(InitRequest { intent, since: Instant::now(), answer }).map_err(
+            |_| {
+                Failure::new(ErrorCode::Overloaded, "too many init requests wait")
+                    .retry_after_ms(500)
+            },
+        )?;
         tokio::spawn(async move {
             let outcome = match tokio::time::timeout(timeout.unwrap_or(INIT_TIME), answered).await {
                 Ok(Ok(Ok(initialized))) => Ok(Reply::Initialized(initialized)),
-                Ok(Ok(Err(obstacle))) => {
-                    let message = format!("no cluster was created: {obstacle}");
+                Ok(Ok(Err(wait_reason))) => {
+                    let message = format!("no cluster was created: {wait_reason}");
                     let failure = Failure::new(ErrorCode::ConditionFailed, message);
                     Err(Failure { applied: Some(Applied::No), ..failure })
                 }

@@ -18,9 +18,9 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// By Unix user or role, and by etcd user: when all failures will be forgotten. Only etcd users who
 /// exist are counted, which bounds its size.
 #[derive(Default)]
-pub(crate) struct Guesses(BTreeMap<(String, String), Time>);
+pub(crate) struct LoginThrottle(BTreeMap<(String, String), Time>);
 
-impl Guesses {
+impl LoginThrottle {
     /// Counts a wrong login. Above the limit, it refuses right and wrong ones alike.
     pub(crate) fn check(&mut self, node: &Node, now: Time, call: &Call) -> Result<(), Failure> {
         let Request::EtcdAuth(AuthQuery { ask: AuthQuestion::Login { user, hash }, .. }) =

@@ -13,11 +13,11 @@
 //! | lane | what would go wrong if one overtook another |
 //! |---|---|
 //! | `Log` | a follower refuses entries and heartbeats after a gap, and they are sent again |
-//! | `Asks` | the leader ignores a request whose number is below that of the last |
+//! | `Requests` | the leader ignores a request whose number is below that of the last |
 //! | `Answers` | writes of a connection would be answered out of order |
 //! | `Causal`, `Broadcast` | a heartbeat declares the writes lost that it has overtaken |
 //!
-//! A leader's heartbeat can't overtake its entries, but a [`Backlog::beat`] stands in for it.
+//! A leader's heartbeat can't overtake its entries, but a [`LinkBacklog::beat`] stands in for it.
 
 #[cfg(test)]
 mod tests;
@@ -45,25 +45,25 @@ const PARCEL_BYTES: usize = 96;
 
 /// A kind of messages that stay in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Lane {
+pub(crate) enum MessageLane {
     /// Short messages of consensus, and probes. They begin every turn.
     Urgent,
     Log,
-    Asks,
+    Requests,
     Answers,
     Causal,
     Broadcast,
 }
 
-const LANES: usize = Lane::Broadcast as usize + 1;
+const LANES: usize = MessageLane::Broadcast as usize + 1;
 
-impl Lane {
+impl MessageLane {
     fn of(message: &Message) -> Self {
         match message {
             Message::Broadcast(_) => Self::Broadcast,
             Message::Causal(_) => Self::Causal,
             Message::Probe(_) => Self::Urgent,
-            Message::Raft(RaftMode::Ask { .. } | RaftMode::LeasePoll(_)) => Self::Asks,
+            Message::Raft(RaftMode::Ask { .. } | RaftMode::LeasePoll(_)) => Self::Requests,
             Message::Raft(
                 RaftMode::Answer { .. }
                 | RaftMode::Join(_)
@@ -100,9 +100,9 @@ impl Lane {
 
 /// An encoded message.
 #[derive(Debug, Clone)]
-pub(super) struct Parcel {
+pub(super) struct QueuedFrame {
     frame: Bytes,
-    lane: Lane,
+    lane: MessageLane,
     /// If it is an `Append`: the same without entries, and whether it has any.
     append: Option<Box<(Append, bool)>>,
     is_streamed: bool,
@@ -110,7 +110,7 @@ pub(super) struct Parcel {
     fed: Range<u64>,
 }
 
-impl Parcel {
+impl QueuedFrame {
     /// `is_streamed` says that a leader sends it to a member whose log it is not probing.
     pub(super) fn new(message: &Message, frame: &[u8], is_streamed: bool) -> Self {
         let mut append = None;
@@ -124,7 +124,7 @@ impl Parcel {
             fed = first..first + it.entries.len() as u64;
         }
         let frame = Bytes::copy_from_slice(frame);
-        Self { frame, lane: Lane::of(message), append, is_streamed, fed }
+        Self { frame, lane: MessageLane::of(message), append, is_streamed, fed }
     }
 
     /// The length of its frame.
@@ -145,10 +145,10 @@ impl Parcel {
 
 /// The waiting messages of a link.
 #[derive(Debug, Default)]
-pub(super) struct Backlog {
-    lanes: [VecDeque<Parcel>; LANES],
+pub(super) struct LinkBacklog {
+    lanes: [VecDeque<QueuedFrame>; LANES],
     /// Those that a fault holds back until a time, and all later ones.
-    delayed: VecDeque<(Instant, Parcel)>,
+    delayed: VecDeque<(Instant, QueuedFrame)>,
     /// For each lane, including its delayed messages.
     bytes: [usize; LANES],
     /// The lane that had the last turn.
@@ -166,7 +166,7 @@ pub(super) struct Backlog {
     fragmenting: Option<usize>,
 }
 
-impl Backlog {
+impl LinkBacklog {
     pub(super) fn new(can_fragment: bool) -> Self {
         Self { can_fragment, ..Self::default() }
     }
@@ -177,7 +177,7 @@ impl Backlog {
         if is_long { bytes.div_ceil(TURN_BYTES) } else { 1 }
     }
 
-    pub(super) fn push(&mut self, parcel: Parcel) {
+    pub(super) fn push(&mut self, parcel: QueuedFrame) {
         // At cluster version 1, a feeder answers each repetition of an observer's question. The first
         // answer will do: it prompts the next question.
         let mut waiting = self.lanes[parcel.lane as usize].iter();
@@ -197,7 +197,7 @@ impl Backlog {
         self.lanes[parcel.lane as usize].push_back(parcel);
     }
 
-    pub(super) fn delay(&mut self, until: Instant, parcel: Parcel) {
+    pub(super) fn delay(&mut self, until: Instant, parcel: QueuedFrame) {
         self.bytes[parcel.lane as usize] += parcel.bytes();
         self.delayed.push_back((until, parcel));
     }
@@ -208,7 +208,7 @@ impl Backlog {
     }
 
     /// Takes the first delayed message, if it is due.
-    pub(super) fn take_due(&mut self, now: Instant) -> Option<Parcel> {
+    pub(super) fn take_due(&mut self, now: Instant) -> Option<QueuedFrame> {
         self.due().filter(|due| *due <= now)?;
         let (_, parcel) = self.delayed.pop_front()?;
         self.bytes[parcel.lane as usize] -= parcel.bytes();
@@ -225,9 +225,9 @@ impl Backlog {
         if let Some(beat) = self.beat.take() {
             frame::encode(&Message::Raft(RaftMode::Raft(Raft::Append(beat))), out);
         }
-        self.take_from(Lane::Urgent as usize, out);
+        self.take_from(MessageLane::Urgent as usize, out);
         let mut in_turn = (1..=LANES).map(|step| (self.turn + step) % LANES);
-        let is_next = |at: &usize| *at != Lane::Urgent as usize && self.can_send(*at);
+        let is_next = |at: &usize| *at != MessageLane::Urgent as usize && self.can_send(*at);
         if let Some(lane) = in_turn.find(is_next) {
             self.turn = lane;
             self.take_from(lane, out);
@@ -271,7 +271,7 @@ impl Backlog {
     }
 
     /// The memory that the messages of a lane take.
-    pub(super) fn bytes_in(&self, lane: Lane) -> usize {
+    pub(super) fn bytes_in(&self, lane: MessageLane) -> usize {
         self.bytes[lane as usize]
     }
 

@@ -7,11 +7,11 @@ use tokio::time::Instant;
 
 /// Set by whoever uses the socket, and read by the driver.
 #[derive(Debug, Default)]
-pub(super) struct Busy {
+pub(super) struct LinkBusyTime {
     since: Mutex<Option<Instant>>,
 }
 
-impl Busy {
+impl LinkBusyTime {
     pub(super) fn set(&self, is_busy: bool) {
         let mut since = self.lock();
         *since = is_busy.then(|| since.unwrap_or_else(Instant::now));

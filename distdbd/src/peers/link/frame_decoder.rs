@@ -5,25 +5,25 @@ use common::peer::fragment::Reassembly;
 use common::peer::frame::{self, Frame, FrameError, Kind};
 use common::sizes::FRAME_BYTES_MAX;
 
-use crate::peers::Stamped;
+use crate::peers::StampedMessages;
 
 /// What has arrived since the driver was last given messages.
 #[derive(Default)]
-pub(super) struct Incoming {
+pub(super) struct PeerFrameDecoder {
     /// A clock may arrive long before the end of its message.
-    stamped: Stamped,
+    stamped: StampedMessages,
     /// The size of these messages' frames.
     bytes: usize,
     reassembly: Reassembly,
 }
 
-impl Incoming {
+impl PeerFrameDecoder {
     /// Takes all complete frames out of the buffer. Returns their messages with their size, if there
     /// are any.
     pub(super) fn take(
         &mut self,
         buffer: &mut BytesMut,
-    ) -> Result<Option<(Stamped, usize)>, FrameError> {
+    ) -> Result<Option<(StampedMessages, usize)>, FrameError> {
         let mut taken = 0;
         while let Some(frame) = frame::decode(&buffer[taken..], FRAME_BYTES_MAX)? {
             if frame.kind != Kind::Fragment {
@@ -94,7 +94,7 @@ mod tests {
         frame::encode_clock(7, &mut sent);
         fragment::encode(&message[..5], false, &mut sent);
         fragment::encode(&message[5..], true, &mut sent);
-        let (mut incoming, mut buffer) = (Incoming::default(), BytesMut::new());
+        let (mut incoming, mut buffer) = (PeerFrameDecoder::default(), BytesMut::new());
         let taken = sent.iter().filter_map(|byte| {
             buffer.extend_from_slice(&[*byte]);
             incoming.take(&mut buffer).expect("valid")
@@ -111,7 +111,7 @@ mod tests {
         for (inner, error) in [(cut, FrameError::Payload), (&nested, FrameError::Kind(8))] {
             let mut sent = Vec::new();
             fragment::encode(inner, true, &mut sent);
-            assert_eq!(Incoming::default().take(&mut sent[..].into()).err(), Some(error));
+            assert_eq!(PeerFrameDecoder::default().take(&mut sent[..].into()).err(), Some(error));
         }
     }
 

@@ -22,32 +22,32 @@ const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// The progress of a link's incoming frames.
 #[derive(Debug, Default)]
-pub(super) struct Arrival {
+pub(super) struct ReceiveProgress {
     /// Set while a frame is incomplete.
-    awaited: Option<Awaited>,
+    awaited: Option<IncompleteFrame>,
     /// The bytes that were awaited, and the time that they took. Both are halved at [`QUEUE_BYTES`].
     bytes: u32,
     waited: Duration,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Awaited {
+struct IncompleteFrame {
     /// When the wait for the next bytes began.
     since: Instant,
     /// When the driver last heard of this link.
-    told: Instant,
+    notified_at: Instant,
 }
 
-impl Arrival {
+impl ReceiveProgress {
     /// The next read begins. `has_delivered` says that the driver was just given all messages that
     /// were begun before the last read.
     pub(super) fn on_wait(&mut self, now: Instant, is_incomplete: bool, has_delivered: bool) {
-        let told = self.awaited.filter(|_| !has_delivered).map_or(now, |it| it.told);
-        self.awaited = is_incomplete.then_some(Awaited { since: now, told });
+        let notified_at = self.awaited.filter(|_| !has_delivered).map_or(now, |it| it.notified_at);
+        self.awaited = is_incomplete.then_some(IncompleteFrame { since: now, notified_at });
     }
 
     pub(super) fn on_read(&mut self, now: Instant, bytes: usize) {
-        let Some(Awaited { since, .. }) = self.awaited else { return };
+        let Some(IncompleteFrame { since, .. }) = self.awaited else { return };
         let bytes = u32::try_from(bytes).map_or(QUEUE_BYTES, |bytes| bytes.min(QUEUE_BYTES));
         self.bytes += bytes;
         self.waited += now - since;
@@ -58,13 +58,13 @@ impl Arrival {
 
     /// When the driver is told next, if no bytes arrive until then.
     pub(super) fn due(&self) -> Option<Instant> {
-        let Awaited { since, told } = self.awaited?;
+        let IncompleteFrame { since, notified_at } = self.awaited?;
         let pause = self.waited * QUEUE_BYTES / self.bytes.max(SAMPLE_BYTES_MIN);
-        (told <= since + pause.min(PAUSE_MAX)).then(|| told + RECEIVING_INTERVAL)
+        (notified_at <= since + pause.min(PAUSE_MAX)).then(|| notified_at + RECEIVING_INTERVAL)
     }
 
-    pub(super) fn on_told(&mut self, now: Instant) {
-        self.awaited = self.awaited.map(|it| Awaited { told: now, ..it });
+    pub(super) fn on_notified(&mut self, now: Instant) {
+        self.awaited = self.awaited.map(|it| IncompleteFrame { notified_at: now, ..it });
     }
 }
 
@@ -75,7 +75,7 @@ mod tests {
     /// Kilobytes arrive at these rates in bytes a second, and then nothing. Returns for how many
     /// milliseconds that counts as contact.
     fn pause_after(parts: &[(usize, u32)], is_incomplete: bool) -> u128 {
-        let (mut arrival, mut now) = (Arrival::default(), Instant::now());
+        let (mut arrival, mut now) = (ReceiveProgress::default(), Instant::now());
         for rate in parts.iter().flat_map(|(count, rate)| std::iter::repeat_n(*rate, *count)) {
             arrival.on_wait(now, true, false);
             now += Duration::from_secs(1_000) / rate;
@@ -84,7 +84,7 @@ mod tests {
         arrival.on_wait(now, is_incomplete, true);
         let mut last = now;
         while let Some(due) = arrival.due() {
-            arrival.on_told(due);
+            arrival.on_notified(due);
             last = due;
         }
         (last - now).as_millis()
@@ -111,13 +111,13 @@ mod tests {
 
     #[test]
     fn idle_time_does_not_make_a_link_thin() {
-        let (mut arrival, begun) = (Arrival::default(), Instant::now());
+        let (mut arrival, begun) = (ReceiveProgress::default(), Instant::now());
         let later = begun + Duration::from_secs(60);
         arrival.on_wait(begun, false, true);
         arrival.on_read(later, 100);
         arrival.on_wait(later, true, false);
         assert_eq!(arrival.due(), Some(later + RECEIVING_INTERVAL));
-        arrival.on_told(later + RECEIVING_INTERVAL);
+        arrival.on_notified(later + RECEIVING_INTERVAL);
         assert_eq!(arrival.due(), None);
     }
 }

@@ -14,7 +14,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 /// What is known of a peer. Versions without pulses tell nothing.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Timing {
+pub(crate) struct PeerTiming {
     /// It includes the time that messages wait for a thin link.
     pub(crate) round_trip: Option<Duration>,
     /// See [`common::node::Node::sync_time`].
@@ -29,7 +29,7 @@ pub(crate) struct Timing {
 
 /// One end of a link.
 #[derive(Debug)]
-pub(crate) struct Pulses {
+pub(crate) struct RoundTripMeter {
     origin: Instant,
     sent: Option<Instant>,
     /// The time of a pulse that the peer has not echoed yet.
@@ -44,7 +44,7 @@ pub(crate) struct Pulses {
     has_sync_grown: bool,
 }
 
-impl Pulses {
+impl RoundTripMeter {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
             origin: now,
@@ -93,12 +93,12 @@ impl Pulses {
         self.echoed > Some(micros(time - self.origin))
     }
 
-    pub(crate) fn timing(&self) -> Timing {
-        Timing {
+    pub(crate) fn timing(&self) -> PeerTiming {
+        PeerTiming {
             round_trip: self.round_trips[0].min(self.round_trips[1]),
             sync: self.sync,
             running_sync: self.sync.filter(|_| self.has_sync_grown),
-            ..Timing::default()
+            ..PeerTiming::default()
         }
     }
 }
@@ -111,7 +111,7 @@ mod tests {
     fn the_round_trip_is_without_the_time_that_the_peer_holds_a_pulse() {
         let begun = Instant::now();
         let at = |ms| begun + Duration::from_millis(ms);
-        let (mut near, mut far) = (Pulses::new(at(0)), Pulses::new(at(7)));
+        let (mut near, mut far) = (RoundTripMeter::new(at(0)), RoundTripMeter::new(at(7)));
         let sync = Duration::from_millis(300);
         for second in [1_000, 2_000] {
             far.hear(at(second + 40), near.next(at(second), Duration::ZERO).expect("it is due"));
@@ -131,7 +131,7 @@ mod tests {
     #[test]
     fn a_sync_has_ended_when_its_time_stops_growing() {
         let now = Instant::now();
-        let mut pulses = Pulses::new(now);
+        let mut pulses = RoundTripMeter::new(now);
         let running = [4_800, 5_300, 5_300, 1].map(|sync_ms| {
             pulses.hear(now, Pulse { sent_us: 0, echo_us: None, sync_ms });
             pulses.timing().running_sync.map(millis)

@@ -1,9 +1,9 @@
 //! The sending half of a link.
 //!
 //! The driver itself writes what the socket accepts: a separate task would wake up later. The rest
-//! waits in a [`Backlog`], for a task that waits for the socket. TLS records must leave in the
+//! waits in a [`LinkBacklog`], for a task that waits for the socket. TLS records must leave in the
 //! order in which they were encrypted, so frames are encrypted only when the socket has taken all
-//! before them. The socket itself holds little that is unsent: see `Channel::open`.
+//! before them. The socket itself holds little that is unsent: see `TlsChannel::open`.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -17,10 +17,10 @@ use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::fault::{Faults, Rate};
-use crate::peers::link::backlog::{Backlog, Lane, Parcel};
-use crate::peers::link::busy_time::Busy;
-use crate::tls::Tls;
+use crate::fault::{BandwidthLimit, FaultInjector};
+use crate::peers::link::backlog::{LinkBacklog, MessageLane, QueuedFrame};
+use crate::peers::link::busy_time::LinkBusyTime;
+use crate::tls::TlsSession;
 
 /// A link with more waiting bytes is given up. Each lane has a much lower limit of its own, except
 /// for the deletion of a prefix in broadcast mode.
@@ -28,23 +28,23 @@ const BACKLOG_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// Shared by the driver and the link's writer. The socket is shut down when both have dropped it.
 #[derive(Debug)]
-pub(super) struct Outgoing {
+pub(super) struct LinkSender {
     stream: OwnedWriteHalf,
-    tls: Tls,
+    tls: TlsSession,
     peer: NodeName,
-    faults: Faults,
-    state: Mutex<State>,
+    faults: FaultInjector,
+    state: Mutex<LinkSenderState>,
     /// Wakes the writer.
     work: Notify,
     /// Whether messages wait for the socket.
-    pub(super) busy: Busy,
+    pub(super) busy: LinkBusyTime,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct LinkSenderState {
     /// What the socket has not taken yet of the last frames that were sealed.
     sealed: Bytes,
-    backlog: Backlog,
+    backlog: LinkBacklog,
     /// The frame with the latest clock, which precedes each turn of the backlog.
     stamp: Vec<u8>,
     /// Set while a fault limits the rate.
@@ -54,22 +54,27 @@ struct State {
 }
 
 /// What the writer waits for.
-enum Wait {
+enum WriterWaitReason {
     Socket,
     /// New work, or this time.
     Work(Option<Instant>),
     End,
 }
 
-impl Outgoing {
-    pub(super) fn new(stream: OwnedWriteHalf, tls: Tls, peer: &Hello, faults: Faults) -> Self {
-        let backlog = Backlog::new(peer.protocol_max >= fragment::SINCE_PROTOCOL);
-        let state = Mutex::new(State { backlog, ..State::default() });
+impl LinkSender {
+    pub(super) fn new(
+        stream: OwnedWriteHalf,
+        tls: TlsSession,
+        peer: &Hello,
+        faults: FaultInjector,
+    ) -> Self {
+        let backlog = LinkBacklog::new(peer.protocol_max >= fragment::SINCE_PROTOCOL);
+        let state = Mutex::new(LinkSenderState { backlog, ..LinkSenderState::default() });
         let (work, busy) = Default::default();
         Self { stream, tls, peer: peer.name.clone(), faults, state, work, busy }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, LinkSenderState> {
         self.state.lock().expect("no holder panics")
     }
 
@@ -79,7 +84,7 @@ impl Outgoing {
         state.sealed.is_empty() && state.backlog.bytes() == 0
     }
 
-    pub(super) fn bytes_in(&self, lane: Lane) -> usize {
+    pub(super) fn bytes_in(&self, lane: MessageLane) -> usize {
         self.lock().backlog.bytes_in(lane)
     }
 
@@ -96,7 +101,7 @@ impl Outgoing {
     }
 
     /// Sends a message when it is its turn, and the delay of a fault is over.
-    pub(super) fn queue(&self, parcel: Parcel, stamp: &[u8], delay: Duration) {
+    pub(super) fn queue(&self, parcel: QueuedFrame, stamp: &[u8], delay: Duration) {
         let mut state = self.lock();
         stamp.clone_into(&mut state.stamp);
         if delay.is_zero() && state.backlog.due().is_none() {
@@ -108,7 +113,7 @@ impl Outgoing {
     }
 
     /// Messages change their order only while the socket is full.
-    fn push(&self, state: &mut State, parcel: Parcel) {
+    fn push(&self, state: &mut LinkSenderState, parcel: QueuedFrame) {
         let turns = state.backlog.turns_of(parcel.length());
         state.backlog.push(parcel);
         for _ in 0..turns {
@@ -128,18 +133,18 @@ impl Outgoing {
     pub(super) async fn run(self: Arc<Self>, drained: Arc<Notify>) -> io::Result<()> {
         loop {
             match self.advance(&drained)? {
-                Wait::Socket => self.stream.writable().await?,
-                Wait::Work(None) => self.work.notified().await,
-                Wait::Work(Some(due)) => {
+                WriterWaitReason::Socket => self.stream.writable().await?,
+                WriterWaitReason::Work(None) => self.work.notified().await,
+                WriterWaitReason::Work(Some(due)) => {
                     let _ = tokio::time::timeout_at(due, self.work.notified()).await;
                 }
-                Wait::End => return Ok(()),
+                WriterWaitReason::End => return Ok(()),
             }
             tokio::task::coop::consume_budget().await;
         }
     }
 
-    fn advance(&self, drained: &Notify) -> io::Result<Wait> {
+    fn advance(&self, drained: &Notify) -> io::Result<WriterWaitReason> {
         let (mut state, now) = (self.lock(), Instant::now());
         let before = state.backlog.bytes();
         if before > BACKLOG_BYTES_MAX {
@@ -156,16 +161,18 @@ impl Outgoing {
         let is_busy = !state.sealed.is_empty() || state.backlog.has_turn();
         self.busy.set(is_busy);
         Ok(if is_busy {
-            state.not_before.map_or(Wait::Socket, |time| Wait::Work(Some(time)))
+            state
+                .not_before
+                .map_or(WriterWaitReason::Socket, |time| WriterWaitReason::Work(Some(time)))
         } else if state.is_finished && state.backlog.due().is_none() {
-            Wait::End
+            WriterWaitReason::End
         } else {
-            Wait::Work(state.backlog.due())
+            WriterWaitReason::Work(state.backlog.due())
         })
     }
 
     /// Writes once: the rest of what was sealed, or else the next turn.
-    fn write(&self, state: &mut State) -> io::Result<()> {
+    fn write(&self, state: &mut LinkSenderState) -> io::Result<()> {
         if state.sealed.is_empty() && state.backlog.has_turn() {
             let mut frames = state.stamp.clone();
             state.backlog.take_turn(&mut frames);
@@ -176,7 +183,7 @@ impl Outgoing {
             return Ok(());
         }
         let rate = self.faults.rate(&self.peer);
-        let length = rate.map_or(usize::MAX, Rate::slice_bytes).min(state.sealed.len());
+        let length = rate.map_or(usize::MAX, BandwidthLimit::slice_bytes).min(state.sealed.len());
         match self.stream.try_write(&state.sealed[..length]) {
             Ok(sent) if sent == state.sealed.len() && rate.is_none() => state.sealed = Bytes::new(),
             Ok(sent) => {

@@ -3,7 +3,7 @@ use common::raft_mode::message::Ask;
 use common::term::{Ballot, Index, Stamp};
 
 use super::*;
-use crate::peers::link::frame_decoder::Incoming;
+use crate::peers::link::frame_decoder::PeerFrameDecoder;
 
 #[test]
 fn a_vote_and_a_forwarded_read_overtake_entries() {
@@ -16,8 +16,8 @@ fn a_vote_and_a_forwarded_read_overtake_entries() {
 #[test]
 fn forwarded_requests_stay_in_order() {
     let write = |number| ask(number, Ask::Propose(vec![0; TURN_BYTES].into()));
-    let asks = [write(1), write(2), ask(3, Ask::Read)];
-    assert_eq!(sent(&asks), asks);
+    let requests = [write(1), write(2), ask(3, Ask::Read)];
+    assert_eq!(sent(&requests), requests);
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn an_observer_does_not_get_the_entries_again_that_are_still_waiting() {
 fn a_vote_and_a_round_pass_a_long_entry_that_is_partly_sent() {
     let (long, round) = (long_append(1_000_000), append(1, 6, 0, 2));
     let vote = raft(Raft::Vote { term: Term(2), ballot: Ballot::Transfer, granted: true });
-    let (mut backlog, mut out) = (Backlog::new(true), Vec::new());
+    let (mut backlog, mut out) = (LinkBacklog::new(true), Vec::new());
     backlog.push(parcel(&long, true));
     backlog.take_turn(&mut out);
     assert!(out.len() < 2 * TURN_BYTES);
@@ -62,12 +62,13 @@ fn a_vote_and_a_round_pass_a_long_entry_that_is_partly_sent() {
 fn long_frames_of_several_lanes_arrive_intact_and_in_the_order_of_their_lanes() {
     let around = |bytes| bytes - 40..bytes + 4;
     for bytes in around(SHORT_FRAME_BYTES_MAX).chain(around(3 * SHORT_FRAME_BYTES_MAX)) {
-        let asks = [ask(1, Ask::Propose(vec![7; bytes].into())), ask(2, Ask::Read)];
-        let (long, mut backlog) = (long_append(4 * SHORT_FRAME_BYTES_MAX), Backlog::new(true));
-        asks.iter().chain([&long]).for_each(|it| backlog.push(parcel(it, false)));
-        let (log, others): (Vec<_>, Vec<_>) =
-            arrived(backlog, Vec::new()).into_iter().partition(|it| Lane::of(it) == Lane::Log);
-        assert!(log == [long] && others == asks, "{bytes}");
+        let requests = [ask(1, Ask::Propose(vec![7; bytes].into())), ask(2, Ask::Read)];
+        let (long, mut backlog) = (long_append(4 * SHORT_FRAME_BYTES_MAX), LinkBacklog::new(true));
+        requests.iter().chain([&long]).for_each(|it| backlog.push(parcel(it, false)));
+        let (log, others): (Vec<_>, Vec<_>) = arrived(backlog, Vec::new())
+            .into_iter()
+            .partition(|it| MessageLane::of(it) == MessageLane::Log);
+        assert!(log == [long] && others == requests, "{bytes}");
     }
 }
 
@@ -78,14 +79,23 @@ fn lanes_take_turns_with_their_long_frames() {
     let long = long_append(8 * TURN_BYTES);
     let sent = sent(&[write(1), write(2), write(3), long.clone(), long]);
     let lanes: Vec<_> = sent.iter().filter(|it| parcel(it, false).length() > TURN_BYTES).collect();
-    let lanes: Vec<_> = lanes.into_iter().map(Lane::of).collect();
-    assert_eq!(lanes, [Lane::Log, Lane::Asks, Lane::Log, Lane::Asks, Lane::Asks]);
+    let lanes: Vec<_> = lanes.into_iter().map(MessageLane::of).collect();
+    assert_eq!(
+        lanes,
+        [
+            MessageLane::Log,
+            MessageLane::Requests,
+            MessageLane::Log,
+            MessageLane::Requests,
+            MessageLane::Requests
+        ]
+    );
 }
 
 #[test]
 fn a_peer_without_fragments_gets_a_long_frame_in_one_piece() {
     let (long, mut out) = (parcel(&long_append(1_000_000), true), Vec::new());
-    let mut backlog = Backlog::new(false);
+    let mut backlog = LinkBacklog::new(false);
     backlog.push(long.clone());
     backlog.take_turn(&mut out);
     assert!(out == long.frame);
@@ -93,25 +103,25 @@ fn a_peer_without_fragments_gets_a_long_frame_in_one_piece() {
 
 /// The order in which these leave, if they all wait.
 fn sent(messages: &[Message]) -> Vec<Message> {
-    let mut backlog = Backlog::new(true);
+    let mut backlog = LinkBacklog::new(true);
     messages.iter().for_each(|message| backlog.push(parcel(message, false)));
     arrived(backlog, Vec::new())
 }
 
 /// What the peer reads from `out` and the rest of the backlog.
-fn arrived(mut backlog: Backlog, mut out: Vec<u8>) -> Vec<Message> {
+fn arrived(mut backlog: LinkBacklog, mut out: Vec<u8>) -> Vec<Message> {
     while backlog.has_turn() {
         backlog.take_turn(&mut out);
     }
     assert_eq!((backlog.bytes(), backlog.starts.len(), backlog.fragmenting), (0, 0, None));
-    let taken = Incoming::default().take(&mut out[..].into()).expect("valid");
+    let taken = PeerFrameDecoder::default().take(&mut out[..].into()).expect("valid");
     taken.expect("there are messages").0.messages
 }
 
-fn parcel(message: &Message, is_streamed: bool) -> Parcel {
+fn parcel(message: &Message, is_streamed: bool) -> QueuedFrame {
     let mut out = Vec::new();
     frame::encode(message, &mut out);
-    Parcel::new(message, &out, is_streamed)
+    QueuedFrame::new(message, &out, is_streamed)
 }
 
 /// Entry 6, in the first round.
