@@ -381,7 +381,7 @@ impl DaemonArgs {
         Keeping {
             age: self.history_age.unwrap_or(Keeping::AGE_BY_VERSION),
             events: self.history_events,
-            bytes: self.history_size.unwrap_or_else(crate::args::history_size::history_bytes),
+            bytes: self.history_size.unwrap_or_else(history_size::history_bytes),
             quota_bytes: Some(self.quota),
             ..Keeping::default()
         }

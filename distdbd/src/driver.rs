@@ -54,13 +54,14 @@ use crate::process::{SystemdNotifier, watchdog};
 /// long.
 const BATCH_INPUTS_MAX: usize = 1_024;
 
-/// The same in bytes of requests and messages; the one that exceeds it is the last. Including that
-/// one, they fit into a record of the log.
+/// The most bytes of requests and messages in one commit; the one that exceeds it is the last.
+/// Including that one, they fit into a record of the log.
 const BATCH_BYTES_MAX: usize = ENTRY_BYTES_MAX;
 
 const _: () = assert!(BATCH_BYTES_MAX + ENTRY_BYTES_MAX <= RAFT_RECORD_BYTES_MAX);
 
-/// The same in time: some inputs, such as lists or a thousand entries, take milliseconds.
+/// The longest time for the inputs of one commit: some inputs, such as lists or a thousand entries,
+/// take milliseconds.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(10);
 
 /// While inputs keep coming, the sockets are read again so often before a commit.
@@ -99,7 +100,7 @@ pub(crate) struct Driver {
     pub(crate) must_yield: bool,
     pub(crate) client_inputs: mpsc::Receiver<ClientInput>,
     pub(crate) held: backpressure::HeldClientInputs,
-    /// Its other end, for answers that are made beside the loop.
+    /// The sender of `client_inputs`, for answers that are made beside the loop.
     pub(crate) answers: mpsc::Sender<ClientInput>,
     pub(crate) peers: PeerLinks,
     pub(crate) peer_inputs: mpsc::Receiver<PeerInput>,
@@ -126,7 +127,7 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    /// Runs the node until it is told to stop.
+    /// Runs the node until a signal or its removal stops it.
     ///
     /// # Errors
     ///
@@ -187,7 +188,7 @@ impl Driver {
             self.await_drain(&mut effects);
             self.refuse_late(&mut effects);
             self.feed(&mut effects);
-            // Under load the loop never waits for the alarm, but heartbeats are still due.
+            // Under load the loop never waits for its timer, but heartbeats are still due.
             let is_due = self.node.deadline().is_some_and(|deadline| deadline <= self.now());
             if is_due {
                 self.send_wall_clock(&mut effects);
@@ -209,7 +210,7 @@ impl Driver {
         Time(self.origin.elapsed())
     }
 
-    /// Tells the core the time of the operating system's clock. Between two readings, the core
+    /// Gives the core the time of the operating system's clock. Between two readings, the core
     /// uses the monotonic clock.
     fn send_wall_clock(&mut self, effects: &mut Effects<Node>) {
         self.housekeeping.on_wall_read(Instant::now());
@@ -371,7 +372,7 @@ impl Driver {
         self.registry.send_if_modified(|it| it.update(&self.node, self.now(), is_leaving));
     }
 
-    /// Tells the tasks of links, and systemd, the new state of the node.
+    /// Publishes the new state of the node to the tasks of links, and to systemd.
     fn report(&mut self) {
         self.housekeeping.on_reported(Instant::now());
         self.notify_agents();

@@ -33,19 +33,21 @@ use crate::join::seeds::JoinSeeds;
 use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::peers::{ClusterView, PeerInput, SharedPeerState, address, member_survey};
 
-/// The pause before asking again. It grows with the wait: members are admitted one at a time, each
-/// question takes a handshake, and hundreds of nodes may start together.
+/// The pause before the next request. It grows with the wait: members are admitted one at a time,
+/// each request takes a handshake, and hundreds of nodes may start together.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// How long to ask at one address before trying another one. An admission takes several syncs.
+/// How long to repeat the request at one address before trying another one. An admission takes
+/// several syncs.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long each side waits for a disk: a decision is saved before it is sent, and before it is
 /// used. That takes up to two syncs.
 const SAVING_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The most bytes for [`WireJoinResponse::others`]: a frame of a handshake also has the decision itself.
+/// The most bytes for [`WireJoinResponse::others`]: a frame of a handshake also has the decision
+/// itself.
 const OTHERS_BYTES_MAX: usize = HELLO_BYTES_MAX / 2;
 
 /// An [`Application`] as it is sent: with the optional fields of its hello.
@@ -76,8 +78,9 @@ pub(crate) fn some_of<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<Memb
     fitting.cloned().collect()
 }
 
-/// Asks the machines behind a name, one after the other. They may include this one, empty ones, and
-/// those of another cluster. A member asks only one, and skips those that it is connected to.
+/// Sends the request to the machines behind a name, one after the other. They may include this one,
+/// empty ones, and those of another cluster. A member tries only one, and skips those that it is
+/// connected to.
 pub(super) async fn request_any(
     seed: &str,
     seeds: &JoinSeeds,
@@ -132,7 +135,8 @@ fn relevance(outcome: &Result<(), HandshakeError>) -> u8 {
     }
 }
 
-/// Asks at an address until there is an answer. Only one address is asked at a time.
+/// Repeats the request at an address until there is a decision. Only one address is tried at a
+/// time.
 pub(super) async fn request(
     address: &str,
     seeds: &JoinSeeds,
@@ -181,7 +185,7 @@ fn with_others(reception: Reception, others: Vec<Member>) -> Vec<Reception> {
 }
 
 /// Fails if the operator has introduced a member from before a recovery that this node continues.
-/// That member would welcome it, and both sides would mix their logs.
+/// Such a member would welcome it, and both sides would mix their logs.
 async fn check_introduction(
     address: &str,
     seeds: &JoinSeeds,
@@ -208,7 +212,8 @@ async fn check_introduction(
     }
 }
 
-/// Asks once. Only a refusal is believed without a proof, or a key that this node knows.
+/// Sends the request once. Only a refusal is believed without a proof, or a key that this node
+/// knows.
 async fn apply(
     address: &str,
     seeds: &JoinSeeds,

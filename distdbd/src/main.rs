@@ -213,7 +213,7 @@ fn run(args: &DaemonArgs) -> Result<(), DaemonError> {
     outcome
 }
 
-/// The port for peers, and the address that they are told.
+/// The port for peers, and the address that is advertised to them.
 struct PeerPort {
     listening: (TcpListener, Option<PeerPortRebinder>),
     address: String,
@@ -344,7 +344,8 @@ fn open_event_sink(args: &DaemonArgs, node: &mut Node) -> Result<EventSink, Daem
     Ok(event_sink)
 }
 
-/// Starts to accept clients. Returns the driver's view of them, and the way in for those of agents.
+/// Starts to accept clients. Returns the driver's view of them, and the acceptor for those of
+/// agents.
 fn serve_clients(
     args: &DaemonArgs,
     listener: ControlListener,

@@ -77,15 +77,15 @@ pub(crate) type JoinReplySender = oneshot::Sender<(Reception, Vec<Member>)>;
 pub(crate) enum PeerInput {
     /// A peer has passed the handshake.
     Up { hello: Box<Hello>, link: PeerLink },
-    /// It has sent messages, with this total size.
+    /// A peer has sent messages, with this total size.
     Messages { from: NodeId, serial: u64, messages: StampedMessages, bytes: usize },
     /// A long message, or a snapshot, is still arriving.
     Receiving { from: NodeId, serial: u64 },
-    /// It has dialled this node, so it has no link at its end, or it has a twin.
+    /// A peer has dialled this node, so it has no link at its end, or it has a twin.
     Knocked { from: NodeId, process: Option<ProcessId>, answer: oneshot::Sender<TwinVerdict> },
     /// A member has proven that this node has a twin.
     Excluded,
-    /// Its connection has ended.
+    /// A peer's connection has ended.
     Down { from: NodeId, serial: u64 },
     /// A node asks to join the cluster.
     Newcomer { hello: Box<Hello>, ticket: Option<Ticket>, answer: JoinReplySender },
@@ -203,7 +203,7 @@ impl ClusterView {
         }
     }
 
-    /// The same for another purpose.
+    /// A copy of this view whose hello has another purpose.
     pub(crate) fn with_purpose(&self, purpose: Purpose) -> Self {
         let hello = Hello { purpose, ..self.hello.clone() };
         Self { hello, ..self.clone() }
@@ -484,7 +484,7 @@ impl PeerLinks {
         self.links.get(&peer).map_or(0, |link| link.bytes_in(lane))
     }
 
-    /// The same of the link that has most.
+    /// The size of the messages that wait in a lane, on the link that has most.
     pub(crate) fn most_bytes_in(&self, lane: MessageLane) -> usize {
         self.links.values().map(|link| link.bytes_in(lane)).max().unwrap_or(0)
     }

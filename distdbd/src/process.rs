@@ -89,7 +89,7 @@ pub(crate) struct SystemdNotifier {
 }
 
 impl SystemdNotifier {
-    /// READY=1: the socket answers. There may be no quorum; STATUS= tells that.
+    /// READY=1: the socket answers. There may be no quorum; STATUS= reports that.
     pub(crate) fn ready(&self) {
         notify(&[NotifyState::Ready]);
     }

@@ -71,7 +71,7 @@ pub(crate) fn read(
     Ok((storage, found))
 }
 
-/// The same, and decides between resuming, founding and joining.
+/// Opens the data directory, and decides between resuming, bootstrapping and joining.
 pub(crate) fn open(
     args: &DaemonArgs,
     path: &Path,

@@ -104,7 +104,7 @@ async fn serve(mut client: WaitingClient, states: watch::Receiver<UplinkState>) 
 struct OfflineReply {
     id: Option<Id>,
     outcome: Result<Reply, Failure>,
-    /// That of the request; `None` if the connection can't go on.
+    /// The length of the request; `None` if the connection can't go on.
     length: Option<usize>,
 }
 

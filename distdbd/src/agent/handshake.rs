@@ -29,13 +29,13 @@ pub(super) const DECISION_TIME_MAX: Duration = Duration::from_secs(3);
 #[derive(Serialize, Deserialize)]
 pub(crate) struct AgentHello {
     pub(super) name: NodeName,
-    /// Its cluster, and the log entry that enrolled it.
+    /// The agent's cluster, and the log entry that enrolled it.
     pub(super) enrolled: Option<(ClusterId, u64)>,
     pub(super) claim: Option<AgentTokenClaim>,
     pub(super) absence_ms: u64,
 }
 
-/// What it shows of a token that it has not used yet.
+/// What the agent shows of a token that it has not used yet.
 #[derive(Serialize, Deserialize)]
 pub(super) struct AgentTokenClaim {
     pub(super) cluster: ClusterId,
@@ -69,7 +69,7 @@ pub(crate) struct StoredEnrolment {
     pub(crate) name: NodeName,
     pub(crate) cluster: ClusterId,
     pub(crate) index: u64,
-    /// That of the last token that it has used, or has not needed.
+    /// The invitation of the last token that the agent has used, or has not needed.
     pub(crate) invitation: Option<InvitationId>,
     pub(crate) secret: Secret,
     pub(crate) members: Arc<[Member]>,
@@ -86,7 +86,7 @@ pub(crate) struct AgentIdentity {
 }
 
 impl AgentIdentity {
-    /// Asks for a link at an address.
+    /// Requests a link at an address.
     pub(crate) async fn apply(
         &self,
         address: &str,

@@ -36,7 +36,7 @@ pub(super) struct WaitingClient {
 pub(super) struct UplinkState {
     pub(super) name: NodeName,
     cluster: Option<ClusterId>,
-    /// The member, and the way to it.
+    /// The member, and the channel that passes clients to its link.
     pub(super) link: Option<(NodeName, mpsc::Sender<WaitingClient>)>,
     /// When the last link ended.
     pub(super) since: Instant,

@@ -35,7 +35,7 @@ pub(super) enum StreamMessage {
     Credit(usize),
     /// No more data follows.
     Finish,
-    /// The same, and none is read.
+    /// No more data follows, and none is read.
     Close,
 }
 

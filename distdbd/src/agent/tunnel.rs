@@ -22,7 +22,7 @@ use crate::agent::stream::{CHUNK_BYTES, StreamMessage, TunnelEnd, TunnelStream};
 use crate::control::limits::memory_budget::ConnectionPermit;
 use crate::peers::handshake::TlsChannel;
 
-/// How often a member tells its agents how it is.
+/// How often a member reports its state to its agents.
 pub(crate) const BEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Enough for a roster of the most members, with the longest addresses.

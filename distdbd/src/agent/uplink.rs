@@ -25,7 +25,7 @@ use crate::process::DaemonError;
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 
-/// The same while no member has a leader. Returning voters need the handshakes more.
+/// The longest pause while no member has a leader. Returning voters need the handshakes more.
 const LINKED_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The pause after a failure of the disk.
@@ -36,7 +36,7 @@ const CLIENTS_MAX: usize = 64;
 
 pub(super) struct AgentUplink {
     applicant: AgentIdentity,
-    /// Those of `--join` and its token.
+    /// The addresses of `--join` and its token.
     seeds: Vec<String>,
     election_timeout: Duration,
     state: watch::Sender<UplinkState>,

@@ -31,7 +31,7 @@ use crate::process::descriptors::DescriptorLimits;
 /// The pause after a connection could not be accepted: most likely there is no free descriptor.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// How long a dialler waits for the end of this node's join: less than its own patience.
+/// How long a dialler waits for the end of this node's join: less than its own timeout.
 const JOINED_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Refusals are logged at most once in this time, since anybody may connect as often as they like.
@@ -115,7 +115,7 @@ impl FirstFrame {
     }
 }
 
-/// The first frame of a connection that only asks a question.
+/// The first frame of a connection that only carries a query.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum ClusterQuery {

@@ -309,7 +309,7 @@ impl PeerDialler {
             let outcome = match target {
                 DialTarget::Seed(_) => join::request_any(&address, &seeds, &shared).await,
                 DialTarget::Member(node) => match attempt(node, &address, &shared).await {
-                    // The member that welcomed this node has failed before it told this one.
+                    // The member that welcomed this node has failed before it informed this one.
                     Err(HandshakeError::RefusedBy(refused))
                         if is_stranded && refused.reason == HelloError::Stranger.to_string() =>
                     {

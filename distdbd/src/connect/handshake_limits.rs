@@ -20,7 +20,7 @@ use crate::peers::handshake::HandshakeError;
 /// spend all its time on handshakes that never finish.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// So many connections can be accepted for each agent that is served. The crowd thus waits here, and
+/// So many connections can be accepted for each agent that is served. So the agents wait here, and
 /// not in the kernel's queue, where no member could pass it.
 const ACCEPTS_PER_AGENT: usize = 4;
 

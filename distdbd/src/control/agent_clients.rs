@@ -94,7 +94,7 @@ impl ConnectedAgent {
     }
 }
 
-/// The way of agents' clients to the driver.
+/// Connects the clients of agents to the driver.
 #[derive(Debug, Clone)]
 pub(crate) struct AgentClientAcceptor {
     pub(crate) node: NodeName,

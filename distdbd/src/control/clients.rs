@@ -31,10 +31,10 @@ use crate::observe::request_metrics::{RequestMetrics, RequestStopwatch};
 /// watch ends.
 const WATCH_LINES_MAX: usize = 10_000;
 
-/// The same in bytes of keys and values.
+/// The most unread bytes of keys and values for each watch of a connection.
 const WATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The same for all watches of a connection.
+/// The most unread bytes for all watches of a connection.
 const CONNECTION_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// A watch that is catching up gets more when less than this is unread.
@@ -57,7 +57,7 @@ pub(crate) struct ClientConnection {
     credentials: Option<PeerCredentials>,
     /// Lines that were not sent yet.
     lines: VecDeque<OutgoingLine>,
-    /// Their approximate size.
+    /// The approximate size of `lines`.
     bytes: usize,
     waiting: BTreeMap<u64, UnansweredRequest>,
     /// The requests whose last lines are among `lines`.
@@ -80,7 +80,7 @@ struct UnansweredRequest {
     has_begun: bool,
     /// Set if the answer may be long: whether this node answers alone.
     long_reply: Option<bool>,
-    /// It had a permit among the lists, and lost it because it took too long.
+    /// The request had a permit among the lists, and lost it because it took too long.
     is_displaced: bool,
     /// If a watch is ended here, the revision at which it can be resumed.
     resume: u64,
@@ -196,7 +196,7 @@ impl ConnectedClients {
         true
     }
 
-    /// Who is at the other end of a connection, as the kernel has told.
+    /// Who is at the other end of a connection, as the kernel has reported.
     pub(crate) fn credentials(&self, connection: u64) -> Option<PeerCredentials> {
         self.clients.get(&connection)?.credentials
     }
@@ -261,7 +261,8 @@ impl ConnectedClients {
         is_slow.then_some(request)
     }
 
-    /// The same for a line of a watch, without the work that only its reply or its end needs.
+    /// Adds a line of a watch like [`Self::answer`], without the work that only its reply or its
+    /// end needs.
     #[must_use]
     #[inline]
     pub(crate) fn send_watch_line(
@@ -401,8 +402,8 @@ impl ConnectedClients {
         self.clients.values().for_each(ClientConnection::close_input);
     }
 
-    /// Ends all connections. A last line with `failure` informs a client that its unanswered requests
-    /// were not carried out, if that is so.
+    /// Ends all connections. A last line with `failure` informs a client that its unanswered
+    /// requests were not carried out, if that is so.
     pub(crate) fn finish(mut self, header: &Header, failure: &Failure) {
         while self.has_more() {
             self.flush();

@@ -104,7 +104,7 @@ enum ReadLoopAction {
     /// The client has finished sending.
     Finish,
     Close,
-    /// The same, because others need its permit for a long line.
+    /// Closes the connection, because others need its permit for a long line.
     GiveWay,
     /// The client has disconnected.
     Leave,
@@ -206,7 +206,7 @@ impl RequestReader {
             Ok(call) => call,
             Err(error) => {
                 let LineError { id, failure, close } = *error;
-                // Who does not read the refusals can't add to them.
+                // A client that does not read the refusals can't add to them.
                 self.until(|flow| flow.unread.allows(flow.unread.bytes())).await;
                 self.decline(line, id, failure).await;
                 return if close { ReadLoopAction::Close } else { self.await_capacity().await };

@@ -83,7 +83,7 @@ pub(crate) struct EncodedLines {
     pub(super) nameless: usize,
     pub(super) watch_lines: usize,
     pub(super) watch_bytes: usize,
-    /// Their share of [`ClientFlowControl::unread`].
+    /// The lines' share of [`ClientFlowControl::unread`].
     unread: usize,
     /// How many of the bytes the socket has taken.
     sent: usize,
@@ -191,7 +191,7 @@ impl QueuedLines {
     }
 }
 
-/// The driver's side of the way to a client.
+/// The driver's handle for sending lines to a client.
 #[derive(Debug, Clone)]
 pub(crate) struct ReplySender {
     stream: Arc<OwnedWriteHalf>,
@@ -242,7 +242,7 @@ impl ReplySender {
             self.flow.note_read();
         }
         self.flow.unread.add(queued.bytes());
-        // If the writer has ended, the reader knows, and tells the driver.
+        // If the writer has ended, the reader knows, and notifies the driver.
         let _ = self.queue.send(queued);
     }
 

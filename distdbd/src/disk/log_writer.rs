@@ -16,13 +16,13 @@ pub(super) type DiskChange = Box<dyn FnOnce(&mut DataDir) -> io::Result<()> + Se
 /// Changes that are made in their order.
 pub(super) struct LogWriterJob {
     pub(super) changes: Vec<DiskChange>,
-    /// The records among them, whose end the loop is told of.
+    /// The records among them, whose sync is reported to the loop.
     pub(super) group: Option<Group>,
     /// A fault that slows the disk.
     pub(super) delay: Duration,
 }
 
-/// What the writer tells the loop.
+/// What the writer reports to the loop.
 #[derive(Debug)]
 pub(crate) enum SyncOutcome {
     /// The group is durable, and took so long.
@@ -35,13 +35,13 @@ pub(crate) enum SyncOutcome {
 }
 
 impl SyncOutcome {
-    /// The writer has ended without a word.
+    /// The writer has ended without a report.
     pub(crate) fn ended() -> Self {
         Self::Failed(io::Error::other("the log writer has panicked"))
     }
 }
 
-/// One group is synced at a time, and a loss or a failure is told once.
+/// One group is synced at a time, and a loss or a failure is reported once.
 const SYNCED_MAX: usize = 4;
 
 /// Starts the thread. It ends when the sender is dropped and all jobs are done.

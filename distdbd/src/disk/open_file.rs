@@ -14,7 +14,7 @@ pub(super) struct OpenFile {
     pub(super) name: String,
     file: File,
     inode: u64,
-    /// The same file, if it is a segment that takes direct I/O.
+    /// A second handle of the file, if it is a segment that takes direct I/O.
     direct: Option<DirectIoSegment>,
 }
 
@@ -33,8 +33,8 @@ impl OpenFile {
         self.file.write_all_at(bytes, offset)
     }
 
-    /// The same, but faster. A segment must have only zeros after `offset`, as it does once recovery
-    /// has ended.
+    /// Writes with direct I/O where possible, which is faster. A segment must have only zeros after
+    /// `offset`, as it does once recovery has ended.
     pub(super) fn write_after_recovery(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         if let Some(direct) = &mut self.direct
             && direct.append(offset, bytes)?
@@ -49,7 +49,8 @@ impl OpenFile {
         self.file.sync_data()
     }
 
-    /// It seeks, because after a `stat` Linux updates the file's timestamps at the next write.
+    /// Finds the length by seeking, because after a `stat` Linux updates the file's timestamps at
+    /// the next write.
     pub(super) fn length(&mut self) -> io::Result<FileLength> {
         Ok(FileLength { inode: self.inode, bytes: self.file.seek(io::SeekFrom::End(0))? })
     }

@@ -15,9 +15,9 @@ use tokio::sync::mpsc;
 use crate::disk;
 use crate::disk::integrity::truncation::FileLength;
 
-/// How long after a failure for lack of space the node is told, and then tries the next snapshot.
-/// The pause grows with each failure, and with the time that the attempt took, since a large
-/// snapshot has written much by then.
+/// How long after a failure for lack of space the node is notified, and then tries the next
+/// snapshot. The pause grows with each failure, and with the time that the attempt took, since a
+/// large snapshot has written much by then.
 const SPACE_PAUSE_MIN: Duration = Duration::from_millis(100);
 const SPACE_PAUSE_MAX: Duration = Duration::from_secs(10);
 const SPACE_PAUSE_SHARE: u32 = 64;

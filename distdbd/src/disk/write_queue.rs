@@ -40,7 +40,7 @@ pub(crate) struct QueuedDisk {
     was_refused: bool,
     listing: DataDirListing,
     listed_at: Instant,
-    /// The listing that the writer was asked for.
+    /// The listing that was requested from the writer.
     coming: Option<Receiver<DataDirListing>>,
 }
 
@@ -72,7 +72,7 @@ impl DataDirListing {
 }
 
 impl QueuedDisk {
-    /// Starts the log writer. The receiver tells when groups are durable.
+    /// Starts the log writer. The receiver reports when groups are durable.
     pub(crate) fn start(
         mut disk: DataDir,
     ) -> io::Result<(Self, tokio::sync::mpsc::Receiver<SyncOutcome>)> {
@@ -116,7 +116,7 @@ impl QueuedDisk {
         if group.is_some() || !self.changes.is_empty() {
             self.has_grown = false;
             let delay = group.map_or(Duration::ZERO, |_| delay);
-            // If the writer has ended, it has told why.
+            // If the writer has ended, it has reported why.
             let _ = self.jobs.send(LogWriterJob {
                 changes: std::mem::take(&mut self.changes),
                 group,
@@ -152,12 +152,12 @@ impl QueuedDisk {
         missing
     }
 
-    /// Whether the last listing has come, and was asked for at least `age` ago.
+    /// Whether the last listing has come, and was requested at least `age` ago.
     pub(crate) fn is_listing_older(&self, age: Duration) -> bool {
         self.coming.is_none() && self.listed_at.elapsed() >= age
     }
 
-    /// Asks for a listing after the changes so far, which leave the `needed` files.
+    /// Requests a listing after the changes so far, which leave the `needed` files.
     pub(crate) fn list(&mut self, needed: Needed, needs_key: bool) {
         let (result_sender, coming) = mpsc::channel();
         (self.coming, self.listed_at) = (Some(coming), Instant::now());
@@ -168,7 +168,7 @@ impl QueuedDisk {
         });
     }
 
-    /// Tells the writer how long a new snapshot is.
+    /// Gives the writer the length of a new snapshot.
     pub(crate) fn on_snapshot(&mut self, file: String, length: FileLength) {
         self.queue(move |disk| {
             disk.lengths.insert(file, length);
@@ -227,7 +227,7 @@ impl QueuedDisk {
         self.record_spare();
     }
 
-    /// Tells the writer how long the next segment is.
+    /// Gives the writer the length of the next segment.
     fn record_spare(&mut self) {
         let Some(spare) = &self.spare else { return };
         let (file, bytes) = (spare.name.clone(), spare.bytes);

@@ -23,7 +23,7 @@ use crate::peers::link::backlog::MessageLane;
 /// loses writes. A peer that accepts nothing is disconnected after an election timeout.
 const QUEUED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The same for long forwarded writes. It is lower, since reads and lease renewals can't overtake
+/// The limit for long forwarded writes. It is lower, since reads and lease renewals can't overtake
 /// them on the link.
 const QUEUED_LONG_BYTES_MAX: usize = 128 * 1024;
 

@@ -15,11 +15,11 @@ use crate::peers::link::round_trip::PeerTiming;
 /// A sync that takes this long is reported, as by the alert `DistdbDiskSlow`.
 const SLOW_SYNC: Duration = Duration::from_millis(100);
 
-/// The same for a round trip. Links between continents take less.
+/// A round trip that takes this long is reported. Links between continents take less.
 const SLOW_ROUND_TRIP: Duration = Duration::from_millis(250);
 
-/// The same for a link that is busy without a break. Behind a router with a short queue, its round
-/// trips stay short. One value of 1 MB takes less at 5 Mbit/s.
+/// A link that is busy for this long without a break is reported. Behind a router with a short
+/// queue, its round trips stay short. One value of 1 MB takes less at 5 Mbit/s.
 const SATURATED: Duration = Duration::from_secs(3);
 
 /// What this node has measured of a member.

@@ -1,4 +1,4 @@
-//! A node that can no longer act as its member.
+//! Fences a node that can no longer act as its member.
 //!
 //! - Its files were deleted or replaced while it runs. Writes to an open file still succeed, but a
 //!   restart would not find them.
@@ -76,7 +76,7 @@ impl SelfFencing {
         Err(Failure { applied: Some(Applied::Unknown), ..cause.refusal() })
     }
 
-    /// Corrects a report of the core, which knows nothing of the loss. `own` is this node.
+    /// Corrects a report of the core, which knows nothing of the fencing. `own` is this node.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others say nothing of readiness")]
     pub(super) fn amend(&self, own: &NodeName, mut reply: Reply) -> Reply {
         let Some(cause) = &self.cause else { return reply };
@@ -143,7 +143,7 @@ impl FencingCause {
     }
 }
 
-/// Nothing that the node does after the loss is confirmed to anybody.
+/// Nothing that the node does while it is fenced is confirmed to anybody.
 impl Save<Record> for SelfFencing {
     fn save(&mut self, _: &[Record]) -> io::Result<()> {
         assert!(self.is_fenced(), "until then, the disk is used");
@@ -152,7 +152,7 @@ impl Save<Record> for SelfFencing {
 }
 
 impl Driver {
-    /// The outcome of a request that the loss decides.
+    /// The outcome of a request that the fencing decides.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others go by their kind")]
     pub(super) fn answer_while_fenced(&self, request: &Request) -> Option<Result<Reply, Failure>> {
         let (cause, node, now) = (self.fencing.cause.as_ref()?, &self.node, self.now());
@@ -181,7 +181,7 @@ impl Driver {
         }
     }
 
-    /// Asks for the next one, if that is due. It also has the free space.
+    /// Requests the next listing, if that is due. It also has the free space.
     pub(super) fn request_listing(&mut self) {
         let age = self.housekeeping.listing_age(Instant::now());
         if self.storage.disk().is_listing_older(age) && !self.fencing.is_fenced() {

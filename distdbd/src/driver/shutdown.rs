@@ -4,7 +4,7 @@
 //!    serves as usual until they have finished their work and disconnected.
 //! 2. Retiring: the socket is removed, and new requests are refused. The node transfers its
 //!    leadership, and answers the open requests of its clients and of other nodes.
-//! 3. The remaining clients are told that the node is stopping, and everything is sent.
+//! 3. The remaining clients are notified that the node is stopping, and everything is sent.
 //!
 //! Each step has a deadline, counted from the signal. The process must have ended after 5 s.
 
@@ -31,7 +31,7 @@ use crate::driver::Driver;
 const DRAINED_BY: Duration = Duration::from_millis(2_000);
 const RETIRED_BY: Duration = Duration::from_millis(3_600);
 
-/// The same for a node that was removed: a client may have asked for that here.
+/// The deadline of a node that was removed: a client may have requested the removal here.
 const LEFT_BY: Duration = Duration::from_millis(500);
 
 /// Clients whose answers wait for a later sync get none.
@@ -58,7 +58,7 @@ pub(crate) struct GracefulShutdown {
 
 #[derive(Debug)]
 enum ShutdownPhase {
-    /// With the connections that were told, and are still open.
+    /// With the connections that were notified, and are still open.
     Draining(BTreeSet<u64>),
     /// Retiring as the leader, or before a successor is known.
     HandingOver,
@@ -91,7 +91,7 @@ impl Driver {
         self.shutdown = Some(GracefulShutdown { begun, until: begun + DRAINED_BY, step });
     }
 
-    /// Announces the stop, and retires once those who were told have left.
+    /// Announces the stop, and retires once the notified clients have left.
     pub(super) fn await_drain(&mut self, effects: &mut Effects<Node>) {
         let Some(GracefulShutdown { begun, until, step }) = &mut self.shutdown else { return };
         let ShutdownPhase::Draining(notified) = step else { return };

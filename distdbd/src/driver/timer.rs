@@ -60,7 +60,7 @@ impl EventLoopTimer {
 
 struct KernelTimer {
     timer: TimerFd,
-    /// The same timer. This type is tokio's safe way to wait for a descriptor.
+    /// The timer's descriptor. This type is tokio's safe way to wait for a descriptor.
     readiness: Receiver,
     due: Option<Instant>,
 }

@@ -72,7 +72,7 @@ pub(super) struct LoopWaitState {
     waited: Duration,
     /// The short waits in a row.
     short: u32,
-    /// The longest wait that the watchdog and the chores allow.
+    /// The longest wait that the watchdog and housekeeping allow.
     wait_max: Duration,
     /// On a single core, polling only delays the threads that the loop waits for.
     may_poll: bool,

@@ -19,14 +19,14 @@ use crate::peers::{ClusterView, PeerInput, SharedPeerState, address, foreign_clu
 /// The most `init` requests in the queue, and the most that a round serves.
 const REQUESTS_MAX: usize = 64;
 
-/// The most addresses that are asked at the same time.
+/// The most addresses that are queried at the same time.
 const QUERIES_MAX: usize = 32;
 
 /// The pause between rounds while a candidate is at work, and otherwise.
 const REPEAT_PAUSE: Duration = Duration::from_millis(50);
 const WAIT_PAUSE: Duration = Duration::from_millis(400);
 
-/// Each address lengthens the second pause: all nodes ask all seeds.
+/// Each address lengthens the second pause: all nodes query all seeds.
 const ADDRESS_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long `init` tries before it refuses: the seeds may have been started a moment ago.
@@ -72,7 +72,7 @@ struct ClusterDiscovery {
     seeds: Vec<String>,
     shared: SharedPeerState,
     queue: mpsc::Receiver<InitRequest>,
-    /// Those that the current round serves.
+    /// The requests that the current round serves.
     requests: Vec<InitRequest>,
     /// The last reason for waiting, to log it only once.
     logged: String,
@@ -179,7 +179,7 @@ fn waiting(reason: &impl ToString) -> PeerInput {
     PeerInput::Forming(Step::Wait(reason.to_string()))
 }
 
-/// Asks each address of each seed, and those that they name.
+/// Queries each address of each seed, and those that they name.
 async fn canvass(
     intent: Intent,
     seeds: &[String],

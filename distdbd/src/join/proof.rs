@@ -29,7 +29,7 @@ pub(crate) fn of_member(
     bool::from(shown.0.ct_eq(&known.0)).then(|| sign(known, "member", binding))
 }
 
-/// The same from a member that has the secret itself.
+/// The proof of a member that has the secret itself.
 pub(crate) fn of_holder(secret: &HmacBlock, binding: &HmacBlock) -> HmacBlock {
     sign(&verifier(secret), "member", binding)
 }

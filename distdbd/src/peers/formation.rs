@@ -10,10 +10,10 @@ use common::invitation::Verifier;
 
 use crate::peers::foreign_cluster::{ForeignClusters, UnknownMember};
 
-/// What the peer port, the seeker and the driver share.
+/// What the peer port, the discovery task and the driver share.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct FormationState {
-    /// That of `--secret-file`.
+    /// The verifier of `--secret-file`.
     pub(crate) secret: Option<Verifier>,
     pub(crate) foreign: ForeignClusters,
     pub(crate) unknown: UnknownMember,

@@ -194,14 +194,14 @@ impl TlsChannel {
         Ok(())
     }
 
-    /// Tells the other side why it is refused, and fails with that.
+    /// Sends the other side the reason for its refusal, and fails with that.
     pub(crate) async fn refuse(mut self, error: HelloError) -> Result<(), HandshakeError> {
         let is_removed = error == HelloError::Removed;
         self.say(Kind::Refused, &Refused { reason: error.to_string(), is_removed }).await?;
         Err(error.into())
     }
 
-    /// Tells the other side that its twin runs at this address.
+    /// Refuses the other side, because its twin runs at this address.
     pub(crate) async fn refuse_twin(mut self, twin: String) -> Result<(), HandshakeError> {
         let refused = Refused { reason: HelloError::Copy.to_string(), is_removed: false };
         self.say(Kind::Refused, &HandshakeRefusal { refused, twin: Some(twin) }).await
@@ -215,7 +215,8 @@ impl TlsChannel {
         self.hear_within(HANDSHAKE_TIME_MAX, decode).await
     }
 
-    /// The same from a member, which may say more, and may take as long as bytes keep arriving.
+    /// Waits for one frame from a member, which may say more, and may take as long as bytes keep
+    /// arriving.
     pub(crate) async fn hear_up_to<T>(
         &mut self,
         bytes_max: usize,
@@ -224,7 +225,7 @@ impl TlsChannel {
         self.hear_frame(HANDSHAKE_TIME_MAX, bytes_max, decode).await
     }
 
-    /// The same as [`Self::hear`] for a frame that may take up to `time_limit`.
+    /// Waits for one frame that may take up to `time_limit`.
     pub(crate) async fn hear_within<T>(
         &mut self,
         time_limit: Duration,

@@ -264,7 +264,7 @@ impl LinkReader {
         }
     }
 
-    /// Reads once, and meanwhile tells the driver whenever that is due.
+    /// Reads once, and meanwhile notifies the driver whenever that is due.
     async fn read(
         &mut self,
         sealed: &mut Vec<u8>,

@@ -33,7 +33,7 @@ pub(crate) struct SurveyedExplain {
     pub(crate) is_cut_short: bool,
 }
 
-/// A node that asks its members.
+/// A node that queries its members.
 #[derive(Debug, Clone)]
 pub(crate) struct MemberSurveyor {
     pub(crate) ours: ClusterView,
@@ -45,7 +45,7 @@ pub(crate) struct MemberSurveyor {
 /// A node that has dialled this one as a member.
 #[derive(Debug)]
 pub(crate) enum DiallingNode {
-    /// Its key is known.
+    /// A node whose key is known.
     Trusted(Member),
     Stranger(Member),
     /// A stranger from before a recovery.
@@ -53,14 +53,14 @@ pub(crate) enum DiallingNode {
 }
 
 impl MemberSurveyor {
-    /// Asks all members at the same time, and those that they name as soon as they do.
+    /// Queries all members at the same time, and those that they name as soon as they do.
     pub(crate) async fn complete(&self, survey: Survey) -> Survey {
         let progress = watch::Sender::new(survey);
         self.fill(&progress).await;
         progress.borrow().clone()
     }
 
-    /// The same for a survey that others read meanwhile.
+    /// Completes a survey that others read meanwhile.
     pub(crate) async fn fill(&self, survey: &watch::Sender<Survey>) {
         let (mut queries, mut unasked) = (JoinSet::new(), Vec::new());
         loop {
@@ -155,7 +155,7 @@ pub(crate) async fn reacts(address: &str, within: Duration) -> bool {
     matches!(timeout(within, closed).await, Ok(Some(_)))
 }
 
-/// Asks for a member's knowledge. `None` if its report has none.
+/// Requests a member's knowledge. `None` if its report has none.
 pub(crate) async fn fetch(
     mut channel: TlsChannel,
     ours: &ClusterView,

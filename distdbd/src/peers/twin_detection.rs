@@ -2,7 +2,8 @@
 //!
 //! A member keeps one link to each peer. If another process dials as that peer, the peer has either
 //! restarted, or it has a twin. Data on the link proves nothing, since it may have been sent before
-//! a power cut. The echo of a [pulse](crate::peers::link::round_trip) that was sent after the call does.
+//! a power cut. The echo of a [pulse](crate::peers::link::round_trip) that was sent after the call
+//! does.
 //!
 //! ```text
 //!  caller                    member                linked process
@@ -13,11 +14,11 @@
 //!  marks its data directory, and stays out
 //! ```
 //!
-//! Nobody may be monitoring a clone, so it keeps telling the members, whose `health` reports it.
+//! Nobody may be monitoring a clone, so it keeps notifying the members, whose `health` reports it.
 //!
 //! # Invariants
 //!
-//! - A process is told that it is a twin only if it ran both before and after another process
+//! - A process is refused as a twin only if it ran both before and after another process
 //!   answered with the same member's key. No timeout and no comparison of clocks decides that.
 //!
 //! # Not done
@@ -97,7 +98,7 @@ impl TwinDetector {
     }
 }
 
-/// How long a caller waits for its verdict: two pulses, and well within its own patience.
+/// How long a caller waits for its verdict: two pulses, and well within its own timeout.
 const VERDICT_TIME_MAX: Duration = Duration::from_millis(1_200);
 
 /// Meanwhile the driver is asked this often. Each time it probes the link, which may be idle.
@@ -161,7 +162,7 @@ async fn mark(directory: Arc<Path>) {
 /// As often as a missing member is dialled.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Tells the members, until the process ends, that it stays out.
+/// Notifies the members, until the process ends, that it stays out.
 pub(crate) fn announce(seeds: &[String], shared: &SharedPeerState) {
     let members = shared.view().members;
     let members = members.values().map(|member| member.address.clone());

@@ -29,7 +29,7 @@ impl UnknownNodes {
         all.push_back((stranger, Instant::now()));
     }
 
-    /// Those that still dial, in the order of their names.
+    /// The nodes that still dial, in the order of their names.
     pub(crate) fn current(&self) -> Vec<Member> {
         let all = self.lock();
         let current = all.iter().filter(|(_, at)| at.elapsed() < KEPT_FOR);

@@ -6,8 +6,8 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 /// The most connections before their handshake is complete.
 const HANDSHAKES_MAX: u64 = 64;
 
-/// The same for agents, where descriptors are plentiful. Over round trips of 150 ms, so many admit
-/// 3,000 agents a second.
+/// The most unfinished handshakes of agents, where descriptors are plentiful. Over round trips of
+/// 150 ms, so many admit 3,000 agents a second.
 const AGENT_HANDSHAKES_MAX: u64 = 512;
 
 /// The most addresses of joining nodes that are dialled at a time. Each one that does not answer
@@ -21,8 +21,8 @@ const SCRAPES_MAX: u64 = 8;
 /// checks of addresses, for snapshots to members, files, listeners, and scrapes.
 pub(crate) const RESERVED: u64 = MEMBERS_MAX as u64 + HANDSHAKES_MAX + PROBES_MAX + 160;
 
-/// The same where descriptors are plentiful: `explain` and `top` open a second connection to each
-/// member, which would otherwise take from the clients' share.
+/// The reserve where descriptors are plentiful: `explain` and `top` open a second connection to
+/// each member, which would otherwise take from the clients' share.
 const RESERVED_MAX: u64 = RESERVED + 2 * MEMBERS_MAX as u64;
 
 /// With fewer descriptors, busy clients or strangers could keep a node from opening its log.

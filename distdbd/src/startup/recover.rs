@@ -113,7 +113,8 @@ impl RecoverArgs {
         }
         if self.apply {
             let owner = storage.owner().expect("it has a record");
-            disk::snapshot_file::write(&path, owner, &snapshot, true).map_err(DaemonError::of_write)?;
+            disk::snapshot_file::write(&path, owner, &snapshot, true)
+                .map_err(DaemonError::of_write)?;
             if is_twin {
                 twin_mark::clear(&path)?;
             }
@@ -155,7 +156,8 @@ impl RecoverArgs {
     }
 
     /// `--plan` only fails for what its own step can't get past: without summaries it is the first
-    /// step, and with them it may run on any node, and shows what `--force` would do about a doubt.
+    /// step, and with them it may run on any node, and shows what `--force` would do about an
+    /// objection.
     fn is_stopped_by(&self, objection: &Objection) -> bool {
         if self.apply {
             !self.force
@@ -204,8 +206,8 @@ impl RecoverArgs {
     /// Listens instead of the daemon. Members that have joined or moved since it stopped can be
     /// found in no other way.
     ///
-    /// It fails if the address is this machine's, but can't be used. A disk that was moved to
-    /// another machine only gets a warning: nothing could be heard at its old address.
+    /// Listening fails if the address is this machine's, but can't be used. A disk that was moved
+    /// to another machine only gets a warning: nothing could be heard at its old address.
     async fn callers(&self, surveyor: &MemberSurveyor) -> anyhow::Result<Vec<DiallingNode>> {
         let (listen, known) = (&self.args.listen, &surveyor.ours.hello.address);
         let address = if listen.is_empty() || listen.ends_with(":0") { known } else { listen };

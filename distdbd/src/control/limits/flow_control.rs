@@ -20,7 +20,7 @@ const LONG_REPLIES_BYTES_MAX: usize = ANSWER_BYTES_MAX;
 /// The assumed length of a long answer before any is known.
 const ANSWER_BYTES: usize = LONG_REPLIES_BYTES_MAX / 4;
 
-/// The same after only short ones.
+/// The assumed length of a long answer after only short ones.
 const ANSWER_BYTES_MIN: usize = 64 * 1024;
 
 /// The queue of unread lines has no limit of its own: these counters limit it.
@@ -37,7 +37,7 @@ pub(crate) struct ClientFlowControl {
     read_at: AtomicU64,
     /// Requests whose last line was not written yet. The reader limits their number.
     pub(crate) outstanding: AtomicUsize,
-    /// Those of them without an id: at most one.
+    /// The outstanding requests without an id: at most one.
     pub(crate) nameless: AtomicUsize,
     /// Unanswered requests whose answers may be long: those that may have to wait for other nodes,
     /// and those that this node answers at once.
@@ -66,7 +66,7 @@ impl ClientFlowControl {
         Self::of(budget, uid.into()).map(Arc::new)
     }
 
-    /// The same for a client of an agent.
+    /// The counters for a client of an agent; `None` if the agent may not have another connection.
     pub(crate) fn of_agent(
         budget: &ClientMemoryBudget,
         agent: &Arc<ConnectedAgent>,

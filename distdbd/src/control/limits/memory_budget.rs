@@ -82,16 +82,16 @@ pub(crate) struct ConnectionPermit {
 /// The budget that a request takes until it is answered.
 #[derive(Debug, Default)]
 pub(crate) struct RequestPermits {
-    /// Its share of the connection's part.
+    /// The request's share of the connection's bytes.
     pub(crate) bytes: usize,
     /// A permit for an answer with many keys.
     pub(crate) list: Option<UserPermit>,
-    /// Its place among the open requests, or the memory of a watch.
+    /// A permit among the open requests, or the memory of a watch.
     pub(crate) _request: UserPermit,
     pub(crate) in_flight: Option<InFlightPermit>,
-    /// Its part of the user's time slice.
+    /// The request's part of the user's time slice.
     pub(crate) time_slice: Option<OwnedSemaphorePermit>,
-    /// When it began to wait for all this.
+    /// When the request began to wait for all this.
     pub(crate) read_at: Option<std::time::Instant>,
 }
 

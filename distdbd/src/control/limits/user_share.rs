@@ -2,7 +2,8 @@
 //!
 //! One uid gets at most a quarter of the connections, open requests, long lines, lists and memory
 //! for watches, and all unprivileged uids together get three quarters. The rest is kept for root
-//! and the daemon's own user. [`super::fair_scheduler`] shares the time. An agent counts as one uid.
+//! and the daemon's own user. [`super::fair_scheduler`] shares the time. An agent counts as one
+//! uid.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;

@@ -37,7 +37,7 @@ struct FileIdentity {
 /// Identifies a subvolume. Only two of the same kind can be compared: the kernel may have changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SubvolumeId {
-    /// Its number, which `statx` reports since Linux 6.10.
+    /// The subvolume's number, which `statx` reports since Linux 6.10.
     Number(u64),
     /// The `f_fsid` of btrfs, which is made of that number and the file system's UUID. On XFS and
     /// others it is made of the device number, so it is not used there.
@@ -138,7 +138,7 @@ pub(crate) fn needed_mark(
     Ok(Some(present.line()))
 }
 
-/// The same, and writes the mark.
+/// Refuses a copy like [`needed_mark`], and writes the mark.
 pub(crate) fn check(directory: &Path, lock: &mut File, is_moved: bool) -> Result<(), DaemonError> {
     let Some(mark) = needed_mark(directory, lock, is_moved)? else { return Ok(()) };
     match lock.write_all_at(mark.as_bytes(), 0).and_then(|()| lock.sync_all()) {

@@ -31,7 +31,7 @@ struct FileWriteSamples {
     /// The latest write of an earlier block: a direct write restores all of its own block.
     settled: WriteSample,
     latest: WriteSample,
-    /// Those two as of the previous check. Later writes may have gone into the copy.
+    /// `settled` and `latest` as of the previous check. Later writes may have gone into the copy.
     earlier: [WriteSample; 2],
     /// The inode and its change time at that check. An unchanged file is not read.
     version: Option<(u64, i64, i64)>,

@@ -38,7 +38,7 @@ impl KnownFileLengths {
         }
     }
 
-    /// The same for a file that another thread has written.
+    /// Sets the length of a file that another thread has written.
     pub(crate) fn insert(&mut self, name: String, length: FileLength) {
         self.seen.insert(name, length);
     }

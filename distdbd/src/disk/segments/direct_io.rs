@@ -1,8 +1,9 @@
 //! Appends to a segment of the log with direct I/O (`O_DIRECT`).
 //!
 //! Every frame is synced at once and read only at the next start, so the page cache adds nothing
-//! but the cost of its writeback. A sync still follows each frame. Together with [`super::zero_fill_pacing`],
-//! this lowers the 99th percentile of puts by a seventh at 64 clients; the rate hardly changes.
+//! but the cost of its writeback. A sync still follows each frame. Together with
+//! [`super::zero_fill_pacing`], this lowers the 99th percentile of puts by a seventh at 64 clients;
+//! the rate hardly changes.
 //!
 //! This is used only on ext4 and XFS. Other file systems emulate direct I/O, or allocate space
 //! differently for it, and the log relies on its preallocated space when the disk is full.

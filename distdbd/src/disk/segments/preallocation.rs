@@ -34,7 +34,7 @@ pub(crate) struct SegmentPreallocation {
     pub(crate) name: String,
     bytes: u64,
     begun: Instant,
-    /// Tells when the space is reserved.
+    /// Reports when the space is reserved.
     reserved: Receiver<File>,
     pub(crate) pace: ZeroFillPacer,
     thread: JoinHandle<io::Result<TempFile>>,
@@ -46,7 +46,7 @@ pub(crate) struct SpareSegment {
     pub(crate) name: String,
     /// `None` once a reservation has taken too long.
     file: Option<Arc<File>>,
-    /// Its length after the changes so far.
+    /// The segment's length after the changes so far.
     pub(crate) bytes: u64,
     /// The length that it must have before it is written.
     promised: u64,
@@ -231,7 +231,7 @@ mod tests {
         assert!(naming(&mut disk).is_err_and(|error| is_full(&error)));
     }
 
-    /// Its thread does the work once the sender is dropped.
+    /// A preallocation whose thread does the work once the sender is dropped.
     fn hanging(
         work: impl FnOnce() -> io::Result<TempFile> + Send + 'static,
     ) -> (SegmentPreallocation, mpsc::Sender<()>) {

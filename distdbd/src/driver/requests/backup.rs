@@ -20,7 +20,7 @@ const PIECE_BYTES: usize = 192 * 1024;
 /// The most connections with backups. Each keeps old values in memory that were replaced since.
 const BACKUPS_MAX: usize = 4;
 
-/// How long they are kept for a client that asks for nothing.
+/// How long these values are kept for a client that requests nothing.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// The backups of all connections.

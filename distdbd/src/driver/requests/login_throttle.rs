@@ -28,7 +28,7 @@ impl LoginThrottle {
         else {
             return Ok(());
         };
-        // The limit would tell a caller who is denied anyway which users exist.
+        // The limit would show a caller who is denied anyway which users exist.
         let is_limited = node.permit(&mut call.clone()).is_ok() && !is_gateway(node, call);
         let Some(caller) = call.user.as_ref().filter(|_| is_limited) else {
             return Ok(());

@@ -6,7 +6,8 @@
 //!
 //! The kernel buffers at most 32 KiB of unsent data, so the rest waits here. The senders limit it:
 //! a member may have 8 MiB of Raft entries unacknowledged, and 1 MiB from each causal writer.
-//! `driver/backpressure.rs` delays broadcast and forwarded writes. A forwarded request has one answer.
+//! `driver/backpressure.rs` delays broadcast and forwarded writes. A forwarded request has one
+//! answer.
 //!
 //! No protocol relies on the order of messages in different lanes. Within a lane, it does:
 //!
@@ -136,7 +137,7 @@ impl QueuedFrame {
         self.frame.len() + PARCEL_BYTES
     }
 
-    /// Its term and the entry before it, if it has entries.
+    /// The term and the previous entry of an `Append` that has entries.
     fn start(&self) -> Option<(Term, EntryId)> {
         let (head, has_entries) = self.append.as_deref()?;
         has_entries.then_some((head.term, head.prev))
@@ -147,7 +148,7 @@ impl QueuedFrame {
 #[derive(Debug, Default)]
 pub(super) struct LinkBacklog {
     lanes: [VecDeque<QueuedFrame>; LANES],
-    /// Those that a fault holds back until a time, and all later ones.
+    /// The messages that a fault holds back until a time, and all later ones.
     delayed: VecDeque<(Instant, QueuedFrame)>,
     /// For each lane, including its delayed messages.
     bytes: [usize; LANES],
@@ -275,7 +276,7 @@ impl LinkBacklog {
         self.bytes[lane as usize]
     }
 
-    /// The same of all lanes.
+    /// The size of the waiting messages of all lanes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes.iter().sum()
     }

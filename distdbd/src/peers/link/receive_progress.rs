@@ -1,4 +1,4 @@
-//! Decides when the driver is told that a peer is still sending.
+//! Decides when the driver is notified that a peer is still sending.
 //!
 //! A thin link that is full loses packets, and TCP needs a trip through the link's queues to resend
 //! one. That can take longer than an election timeout. So a pause in the middle of a frame counts as
@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// While a frame arrives, the driver is told so this often: well within any useful election timeout.
+/// While a frame arrives, the driver is notified this often: well within any useful election
+/// timeout.
 pub(crate) const RECEIVING_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A pause may last about as long as so many bytes take: 2 s at 2 Mbit/s, 40 ms at 100 Mbit/s.
@@ -56,7 +57,7 @@ impl ReceiveProgress {
         }
     }
 
-    /// When the driver is told next, if no bytes arrive until then.
+    /// When the driver is notified next, if no bytes arrive until then.
     pub(super) fn due(&self) -> Option<Instant> {
         let IncompleteFrame { since, notified_at } = self.awaited?;
         let pause = self.waited * QUEUE_BYTES / self.bytes.max(SAMPLE_BYTES_MIN);

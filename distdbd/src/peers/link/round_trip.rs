@@ -12,14 +12,14 @@ use tokio::time::Instant;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// What is known of a peer. Versions without pulses tell nothing.
+/// What is known of a peer. Versions without pulses report nothing.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct PeerTiming {
-    /// It includes the time that messages wait for a thin link.
+    /// The round trip includes the time that messages wait for a thin link.
     pub(crate) round_trip: Option<Duration>,
     /// See [`common::node::Node::sync_time`].
     pub(crate) sync: Option<Duration>,
-    /// The same if it has grown since the pulse before, so that this sync may not have ended.
+    /// The sync time if it has grown since the pulse before, so that this sync may not have ended.
     pub(crate) running_sync: Option<Duration>,
     /// For how long the queue of messages to the peer has not drained.
     pub(crate) sending: Duration,
