@@ -167,14 +167,7 @@ impl Driver {
                 WakeReason::Client(input) => {
                     self.admit(input).into_iter().for_each(|it| self.on_client(it, &mut effects));
                 }
-                WakeReason::Written(outcome) => {
-                    let (kind, file) = outcome?;
-                    if let Some((mark, length)) = file {
-                        self.storage.disk_mut().on_snapshot(kind.name(mark), length);
-                    }
-                    let mark = file.map(|(mark, _)| mark);
-                    self.node.step(self.now(), Input::written(kind, mark), &mut effects);
-                }
+                WakeReason::Written(outcome) => self.on_snapshot_written(outcome, &mut effects)?,
                 WakeReason::Worked(Err(error)) => std::panic::resume_unwind(error.into_panic()),
                 WakeReason::Worked(Ok(()))
                 | WakeReason::Deadline
@@ -264,6 +257,20 @@ impl Driver {
         Ok(())
     }
 
+    fn on_snapshot_written(
+        &mut self,
+        outcome: SnapshotWriteResult,
+        effects: &mut Effects<Node>,
+    ) -> io::Result<()> {
+        let (kind, file) = outcome?;
+        if let Some((mark, length)) = file {
+            self.storage.disk_mut().on_snapshot(kind.name(mark), length);
+        }
+        let mark = file.map(|(mark, _)| mark);
+        self.node.step(self.now(), Input::written(kind, mark), effects);
+        Ok(())
+    }
+
     fn on_peer(&mut self, input: PeerInput, effects: &mut Effects<Node>) -> io::Result<()> {
         let now = self.now();
         match input {
@@ -313,9 +320,7 @@ impl Driver {
                 all.into_iter().for_each(|it| self.node.step(now, Input::Reception(it), effects));
             }
             PeerInput::Inspected(purpose, answer) => drop(answer.send(self.own_report(purpose))),
-            PeerInput::KnowledgeRequested(answer) => {
-                drop(answer.send(self.node.knowledge().into_report()))
-            }
+            PeerInput::Queried(answer) => drop(answer.send(self.node.knowledge().into_report())),
             PeerInput::Surveyed(surveyed) => self.on_surveyed(*surveyed, effects),
             PeerInput::Forming(step) => self.node.step(now, Input::Forming(step), effects),
             PeerInput::Removed(address) => self.on_shut_out(&address, effects),

@@ -269,17 +269,13 @@ async fn serve(
     (socket, listener): (ControlSocket, ControlListener),
     descriptors: DescriptorLimits,
 ) -> Result<(), DaemonError> {
-    let signals =
-        EndSignals::listen().context("can't handle signals").map_err(DaemonError::Broken)?;
+    let signals = listen_for_signals()?;
     let disk_bytes = storage.disk().total_bytes();
     let mut node = startup::core(args, found, &storage, &keyring, disk_bytes, peer_port.address)?;
     let event_sink = open_event_sink(args, &mut node)?;
     let faults = FaultInjector::new(args.enable_faults);
     let (view, view_receiver) = watch::channel(ClusterView::of(&node, &keyring.used));
-    let files = SnapshotDir {
-        path: Arc::from(storage.disk().path()),
-        sync: args.fsync == FsyncMode::Always,
-    };
+    let files = snapshot_dir(args, storage.disk().path());
     let queued = storage.through(QueuedDisk::start).context("can't start the log writer");
     let (storage, synced) = queued.map_err(DaemonError::Broken)?;
     let (snapshot_writer, written) = SnapshotWriter::start(files.clone());
@@ -333,6 +329,14 @@ async fn serve(
         shutdown: None,
     };
     drive(driver, dialler, signals).await
+}
+
+fn listen_for_signals() -> Result<EndSignals, DaemonError> {
+    EndSignals::listen().context("can't handle signals").map_err(DaemonError::Broken)
+}
+
+fn snapshot_dir(args: &DaemonArgs, path: &Path) -> SnapshotDir {
+    SnapshotDir { path: Arc::from(path), sync: args.fsync == FsyncMode::Always }
 }
 
 /// The node's clock continues after the last event in the trace.

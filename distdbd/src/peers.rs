@@ -98,7 +98,7 @@ pub(crate) enum PeerInput {
     /// A member asks for this node's report.
     Inspected(Purpose, oneshot::Sender<Report>),
     /// A member asks only for this node's knowledge.
-    KnowledgeRequested(oneshot::Sender<Report>),
+    Queried(oneshot::Sender<Report>),
     /// The members were asked for an `explain`.
     Surveyed(Box<SurveyedExplain>),
     /// An agent should be enrolled, or its enrolment renewed.
@@ -139,7 +139,7 @@ impl PeerInput {
             | Self::Receptions(_)
             | Self::Forming(_)
             | Self::Removed(_)
-            | Self::KnowledgeRequested(_)
+            | Self::Queried(_)
             | Self::Surveyed(_)
             | Self::Inspected(..)
             | Self::KeyMade(_)

@@ -158,7 +158,9 @@ impl AgentUplink {
                         self.on_roster(members, secret);
                         tunnel.send_control(TunnelControl::Received(secret));
                     }
-                    TunnelControl::Beat { .. } | TunnelControl::Open { .. } | TunnelControl::Received(_) => {}
+                    TunnelControl::Beat { .. }
+                    | TunnelControl::Open { .. }
+                    | TunnelControl::Received(_) => {}
                 },
                 () = sleep_until(heard_at + silence_max) => if tunnel.heard_at() == heard_at {
                     return Err(std::io::Error::other("it is silent"));

@@ -127,7 +127,9 @@ impl Driver {
             biased;
             name = signals.next() => WakeReason::Signal(name),
             // Before the inputs: under load, polling always finds one.
-            synced = self.synced.recv() => WakeReason::Synced(synced.unwrap_or_else(SyncOutcome::ended)),
+            synced = self.synced.recv() => {
+                WakeReason::Synced(synced.unwrap_or_else(SyncOutcome::ended))
+            }
             Some(outcome) = self.written.recv() => WakeReason::Written(outcome),
             Some(ended) = self.jobs.join_next() => WakeReason::Worked(ended),
             Some(input) = self.peer_inputs.recv() => WakeReason::Peer(input),

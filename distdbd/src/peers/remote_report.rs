@@ -29,7 +29,7 @@ pub(crate) async fn give(
 ) -> Result<(), HandshakeError> {
     let (answer, report) = oneshot::channel();
     let input = match theirs.asks_knowledge {
-        true => PeerInput::KnowledgeRequested(answer),
+        true => PeerInput::Queried(answer),
         false => PeerInput::Inspected(theirs.hello.purpose, answer),
     };
     let _ = shared.inputs.send(input).await;

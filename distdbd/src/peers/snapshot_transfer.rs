@@ -147,7 +147,11 @@ async fn take(
         }
         Err(error) => Err(error),
     };
-    let lacks_space = matches!(&outcome, Err(SnapshotTransferError::Io(it) | SnapshotTransferError::Snapshot(SnapshotError::Io(it))) if is_full(it));
+    let lacks_space = matches!(
+        &outcome,
+        Err(SnapshotTransferError::Io(it) | SnapshotTransferError::Snapshot(SnapshotError::Io(it)))
+            if is_full(it)
+    );
     shared.lacks_space.store(lacks_space, Ordering::Relaxed);
     if let Err(error) = outcome {
         tracing::warn!(peer = %name, %error, "snapshot transfer failed");

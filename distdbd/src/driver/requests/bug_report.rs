@@ -91,8 +91,8 @@ impl Driver {
     pub(crate) fn own_report(&self, purpose: Purpose) -> Report {
         let recent = Recent { last: None, limit: Some(LINES_MAX) };
         let mut report = if purpose == Purpose::Activity {
-            let state_changes = self.event_sink.state_changes(STATE_CHANGES_MAX);
-            json!({ "activity": self.activity(), "news": state_changes, "findings": self.findings() })
+            let changes = self.event_sink.state_changes(STATE_CHANGES_MAX);
+            json!({ "activity": self.activity(), "news": changes, "findings": self.findings() })
         } else {
             json!({
                 "version": env!("CARGO_PKG_VERSION"),
