@@ -61,7 +61,7 @@ pub(crate) struct PeerLink {
 
 /// A message for one or more links.
 pub(super) struct EncodedPeerMessage<'a> {
-    pub(crate) message: &'a Message,
+    pub(super) message: &'a Message,
     pub(super) frame: &'a [u8],
     /// The frame with the sender's clock.
     pub(super) stamp: &'a [u8],
@@ -73,7 +73,7 @@ pub(super) struct EncodedPeerMessage<'a> {
 
 impl PeerLink {
     /// Sends a message, at the next `flush` at the latest. `faults` is set if any is active.
-    pub(crate) fn send(
+    pub(super) fn send(
         &mut self,
         encoded: &mut EncodedPeerMessage<'_>,
         faults: Option<&FaultInjector>,

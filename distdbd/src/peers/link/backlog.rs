@@ -101,7 +101,7 @@ impl MessageLane {
 
 /// An encoded message.
 #[derive(Debug, Clone)]
-pub(super) struct QueuedFrame {
+pub(crate) struct QueuedFrame {
     frame: Bytes,
     lane: MessageLane,
     /// If it is an `Append`: the same without entries, and whether it has any.
