@@ -30,17 +30,16 @@ pub mod acks;
 pub mod admin;
 pub mod agents;
 pub mod backup;
-mod building;
 pub mod bytes;
-mod changing;
-mod checks;
 pub mod cluster;
+mod codec;
 pub mod compare;
+#[cfg(test)]
+mod compatibility_tests;
 pub mod condition;
 pub mod conflict;
 #[doc(hidden)] // Only for the gateway.
 pub mod etcd_auth;
-mod event;
 pub mod failure;
 pub mod fault;
 pub mod fenced;
@@ -50,18 +49,13 @@ mod item;
 pub mod keys;
 pub mod line;
 pub mod locks;
-mod members;
 pub mod metrics;
-mod need;
 pub mod needs;
 pub mod number;
-mod options;
+mod open_enum;
 pub mod placement;
 pub mod put_many;
 pub mod range_watch;
-#[cfg(test)]
-mod recorded;
-mod released;
 pub mod reply;
 pub mod request;
 mod rules;
@@ -70,7 +64,6 @@ pub mod scan;
 pub mod served;
 pub mod span;
 pub mod status;
-mod touch;
 pub mod trace;
 pub mod transaction;
 pub mod trust;
@@ -80,8 +73,8 @@ pub mod urls;
 pub mod version;
 #[doc(hidden)] // Only for the server.
 pub mod view;
+mod watch_event;
 pub mod watching;
-mod word;
 
 use std::fmt;
 use std::sync::Arc;

@@ -20,11 +20,11 @@ use nix::poll::{PollFd, PollFlags, poll};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::config::{Config, Local};
-use crate::data::{Entry, Pages, Range, invalid, to_key};
 use crate::election::{Leader, Observation};
+use crate::key_value::{Entry, Pages, Range, invalid, to_key};
 use crate::lease::Lock;
-use crate::methods::{Session, lock, methods, result};
 use crate::raw::{self, Clock, Deadline};
+use crate::shared_methods::{Session, lock, methods, result};
 use crate::watch::{Changes, Subscription, Watch};
 
 type Link = raw::Link<Local>;

@@ -10,7 +10,7 @@ use distdb_protocol::ops::reply::Holder;
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::time::Time;
 
-use crate::data::{invalid, joined};
+use crate::key_value::{invalid, joined};
 use crate::raw::Clock;
 
 /// A node may be cut off without noticing while we wait. So we ask again after this long, at

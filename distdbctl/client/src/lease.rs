@@ -11,7 +11,7 @@ use distdb_protocol::ops::locks::{self, LeaseGrant, NamedLease, Sharing};
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::time::{Time, millis};
 
-use crate::data::{to_key, to_value};
+use crate::key_value::{to_key, to_value};
 use crate::raw::Clock;
 
 /// Timers stand still while the machine is suspended, and leases don't. So no wait is longer.

@@ -47,12 +47,12 @@
 
 mod blocking;
 mod config;
-mod data;
 mod election;
+mod key_value;
 mod lease;
-mod methods;
 #[doc(hidden)]
 pub mod raw;
+mod shared_methods;
 #[cfg(feature = "tokio")]
 pub mod tokio;
 mod txn;
@@ -62,7 +62,6 @@ pub use blocking::{Client, Lease, List, LockGuard, Observer, Watcher};
 pub use config::Config;
 #[doc(hidden)]
 pub use config::Local;
-pub use data::{Entry, Put, Range, Written};
 pub use distdb_protocol::client::{Error, ErrorKind};
 pub use distdb_protocol::identity::LeaseId;
 /// The requests and answers of the control protocol, for [`Client::call`].
@@ -72,6 +71,7 @@ pub use distdb_protocol::ops::failure::{Applied, ErrorCode};
 pub use distdb_protocol::ops::request::op;
 pub use distdb_protocol::ops::watching::EventKind;
 pub use election::Leader;
+pub use key_value::{Entry, Put, Range, Written};
 pub use lease::Lock;
 pub use txn::{Compare, Op, OpResult, Txn, TxnResult};
 pub use watch::{Changes, Event, Watch};

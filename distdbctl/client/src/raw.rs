@@ -8,20 +8,20 @@
 
 mod clock;
 mod connection;
-mod counting;
 pub mod discovery;
 mod link;
+mod pipeline_writer;
+mod reply_counting;
 mod socket;
-mod writer;
 
 pub use clock::{Clock, Deadline, poll_timeout};
 pub use connection::{Channel, Connection, Lost};
-pub use counting::{Counting, Replies, WatchLines};
 pub use link::{Link, Transport};
 #[cfg(feature = "tokio")]
 pub(crate) use link::{open_any, pauses};
+pub use pipeline_writer::Writer;
+pub use reply_counting::{Counting, Replies, WatchLines};
 pub use socket::{OpenError, open};
-pub use writer::Writer;
 
 use distdb_protocol::client::retry::RequestIds;
 

@@ -36,11 +36,11 @@ use distdb_protocol::ops::request::{Call, Request};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::config::Config;
-use crate::data::{Entry, Pages, Range, invalid, to_key};
 use crate::election::Observation;
+use crate::key_value::{Entry, Pages, Range, invalid, to_key};
 use crate::lease::Lock;
-use crate::methods::{Session, methods};
 use crate::raw::{Clock, Deadline};
+use crate::shared_methods::{Session, methods};
 use crate::tokio::pool::Pool;
 use crate::watch::{Subscription, Watch};
 

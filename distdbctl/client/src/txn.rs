@@ -10,7 +10,7 @@ use distdb_protocol::ops::scan::{DeleteRange, Page, Scan};
 use distdb_protocol::ops::span::Span;
 use distdb_protocol::ops::transaction::{Assign, Comparison, Step, StepDone, Transaction};
 
-use crate::data::{Entry, Put, Written, invalid, to_key, to_prefix, to_value};
+use crate::key_value::{Entry, Put, Written, invalid, to_key, to_prefix, to_value};
 
 /// Operations that are applied together, at one revision, if all conditions hold. If one does not,
 /// the other branch is applied. A `Txn` converts into an [`Op`], so transactions can be nested; all

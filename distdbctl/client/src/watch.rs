@@ -10,7 +10,7 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::span::Span;
 use distdb_protocol::ops::watching::{EventKind, WatchEvent};
 
-use crate::data::{joined, to_key, to_prefix};
+use crate::key_value::{joined, to_key, to_prefix};
 
 /// The keys to watch.
 ///

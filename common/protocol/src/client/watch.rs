@@ -7,7 +7,7 @@
 //!
 //! Spec: NoGap, Unique, Ordered and Atomic of `spec/Watch.tla`.
 
-mod known;
+mod delivered_keys;
 mod position;
 
 pub use position::Changes;

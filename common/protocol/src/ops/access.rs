@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::{AccessRule, Actor, ROLE, Right, User, WHO_BYTES_MAX, is_who};
 use crate::identity::NodeName;
+use crate::ops::codec::members;
 use crate::ops::failure::Failure;
-use crate::ops::members::members;
 
 members! {
     /// Grants permissions to a user or a group.

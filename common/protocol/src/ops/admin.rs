@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 use crate::key::Key;
 use crate::modes::{Mode, Rule};
 use crate::ops::Id;
+use crate::ops::codec::{Group, Member, Members, Object, as_serde_has_it, members};
 use crate::ops::condition::Condition;
-use crate::ops::event::{EventKind, EventKinds};
 use crate::ops::failure::Failure;
 use crate::ops::fault::{Direction, Fault, FaultKind};
 use crate::ops::keys::Selection;
-use crate::ops::members::{Group, Member, Members, Object, as_serde_has_it, members};
+use crate::ops::watch_event::{EventKind, EventKinds};
 
 /// A longer delay is better simulated by a partition, or a failed disk.
 const DELAY_MS_MAX: f64 = 60_000.0;

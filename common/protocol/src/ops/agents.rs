@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::{InvitationId, NodeName};
 use crate::invitation::Verifier;
-use crate::ops::members::members;
+use crate::ops::codec::members;
 use crate::ops::trust::{Invite, OpenInvitation};
 
 /// At an agent, this is the `role` of `status`, and one of the `features` of `hello`.

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::ClusterId;
 use crate::ops::bytes::Base64Bytes;
+use crate::ops::codec::members;
 use crate::ops::keys::Read;
-use crate::ops::members::members;
 
 members! {
     /// Begins a backup.

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::LeaseId;
 use crate::key::Key;
+use crate::ops::codec::{Group, Member as _, Members, Object, as_serde_has_it, members};
 use crate::ops::failure::Failure;
-use crate::ops::members::{Group, Member as _, Members, Object, as_serde_has_it, members};
 use crate::ops::number::Number;
 use crate::value::Value;
 

@@ -13,9 +13,9 @@ pub use refusal::AuthRefusal;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
+use crate::ops::codec::{Member, Members, Object, members};
 use crate::ops::failure::Failure;
 use crate::ops::keys::Read;
-use crate::ops::members::{Member, Members, Object, members};
 
 /// What `hello` lists among the features if the daemon accepts `etcd_user`.
 pub const FEATURE: &str = "etcd_auth";

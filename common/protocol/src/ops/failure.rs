@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::identity::NodeName;
-use crate::ops::word::Word;
+use crate::ops::open_enum::Word;
 use crate::sizes::MESSAGE_BYTES_MAX;
 use crate::time::Time;
 

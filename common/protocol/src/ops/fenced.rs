@@ -1,8 +1,8 @@
 //! Transactions with a fencing token, or with conditions on the number of keys. They need cluster
 //! version 3, unless they only read.
 
+use crate::ops::codec::{Group, Member, Members, Object, members};
 use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::members::{Group, Member, Members, Object, members};
 use crate::ops::span::Span;
 use crate::ops::transaction::{STEPS_MAX, Transaction};
 

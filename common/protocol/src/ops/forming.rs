@@ -4,9 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::{ClusterId, InvitationId};
 use crate::invitation::Verifier;
+use crate::ops::codec::members;
 use crate::ops::failure::Failure;
 use crate::ops::keys::one_of;
-use crate::ops::members::members;
 
 members! {
     /// Creates a cluster.

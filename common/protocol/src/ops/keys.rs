@@ -7,9 +7,9 @@ use crate::clock::context::Context;
 use crate::identity::LeaseId;
 use crate::key::Key;
 use crate::ops::acks::Acks;
+use crate::ops::codec::{Group, Member, Members, Object, as_serde_has_it, members};
 use crate::ops::compare::Conditions;
 use crate::ops::failure::Failure;
-use crate::ops::members::{Group, Member, Members, Object, as_serde_has_it, members};
 use crate::value::Value;
 
 members! {

@@ -3,9 +3,9 @@
 use serde::Deserialize;
 
 use crate::ops::Id;
+use crate::ops::codec::{Member as _, Members, Object};
 use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::members::{Member as _, Members, Object};
-use crate::ops::need::Need;
+use crate::ops::request::need::Need;
 use crate::ops::request::{Call, Kind, OPERATION_NAMES, OnceId, Request, RequestTag, unknown};
 use crate::ops::transaction::DEPTH_MAX;
 

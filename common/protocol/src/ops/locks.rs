@@ -4,9 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::LeaseId;
 use crate::key::{Encoded, Key};
+use crate::ops::codec::{Group, Member, Members, Object, members};
 use crate::ops::failure::Failure;
 use crate::ops::keys::{Read, one_of};
-use crate::ops::members::{Group, Member, Members, Object, members};
 use crate::value::Value;
 
 /// A shorter lease would end before its holder could renew it.

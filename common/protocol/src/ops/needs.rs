@@ -6,8 +6,8 @@ use crate::key::Key;
 use crate::ops::etcd_auth::AuthQuestion;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::Selection;
-pub use crate::ops::need::Need;
 use crate::ops::request::Request;
+pub use crate::ops::request::need::Need;
 use crate::ops::urls::URLS_RIGHT;
 use crate::ops::view::{Action, KeyAccess, Keys};
 

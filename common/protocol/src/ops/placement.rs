@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::identity::NodeName;
+use crate::ops::codec::members;
 use crate::ops::failure::Failure;
-use crate::ops::members::members;
 
 members! {
     /// Removes the members that are down and do not vote.

@@ -2,8 +2,8 @@
 
 use crate::identity::LeaseId;
 use crate::key::Key;
+use crate::ops::codec::members;
 use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::members::members;
 use crate::value::Value;
 
 /// The most puts of one request.

@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::LeaseId;
 use crate::ops::Id;
-use crate::ops::event::{EventKinds, WatchEvent};
+use crate::ops::codec::members;
 use crate::ops::item::Item;
-use crate::ops::members::members;
 use crate::ops::span::Span;
+use crate::ops::watch_event::{EventKinds, WatchEvent};
 
 members! {
     /// Follows the changes of a key or a range, in raft mode only.

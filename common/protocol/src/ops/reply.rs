@@ -1,5 +1,6 @@
 //! The answers of nodes.
 
+mod constructors;
 mod kv;
 mod line;
 
@@ -26,6 +27,7 @@ use crate::ops::fault::Faults;
 use crate::ops::forming::{Initialized, SecretList};
 pub use crate::ops::item::Item;
 use crate::ops::metrics::Metrics;
+use crate::ops::open_enum::if_known;
 use crate::ops::placement::{PreferredZone, Pruned};
 use crate::ops::range_watch::Progressed;
 use crate::ops::scan::{Page, RangeDeleted};
@@ -35,7 +37,6 @@ use crate::ops::transaction::Transacted;
 use crate::ops::trust::{Invited, OpenInvitations, Rotating, Withdrawn};
 use crate::ops::urls::{MemberList, UrlsSet};
 use crate::ops::watching::WatchBegun;
-use crate::ops::word::if_known;
 
 /// One line of a node.
 ///

@@ -1,6 +1,8 @@
 //! The table of all operations, and the call that carries one.
 
 mod etcd_user;
+pub(super) mod need;
+mod released_names;
 pub(super) mod txn;
 
 use std::sync::Arc;
@@ -18,6 +20,7 @@ use crate::ops::admin::{
 };
 use crate::ops::agents::{AgentInvite, AgentList, AgentRevoke};
 use crate::ops::backup::{Backup, BackupMore};
+use crate::ops::codec::{Group, Member, Members, Object, as_serde_has_it};
 use crate::ops::condition::Condition;
 use crate::ops::etcd_auth::{self, AuthChange, AuthQuery};
 use crate::ops::failure::{ErrorCode, Failure};
@@ -28,15 +31,14 @@ use crate::ops::keys::{
     Compact, Conflicts, Delete, Diff, Element, Get, History, Incr, Put, Range, Resolve,
 };
 use crate::ops::locks::{Leader, LeaseGrant, LeaseList, LeaseShow, Lock, NamedLease, Unlock};
-use crate::ops::members::{Group, Member, Members, Object, as_serde_has_it};
-use crate::ops::need::Need;
 use crate::ops::placement::{self, LeaderZone, Prune, Swap};
 use crate::ops::put_many::PutMany;
 use crate::ops::range_watch::{Progress, WatchRange};
 #[doc(hidden)]
-pub use crate::ops::released::OPERATIONS;
-#[doc(hidden)]
 pub use crate::ops::request::etcd_user::OfEtcdUser;
+use crate::ops::request::need::Need;
+#[doc(hidden)]
+pub use crate::ops::request::released_names::OPERATIONS;
 use crate::ops::request::txn::Txn;
 use crate::ops::scan::{DeleteRange, Scan};
 use crate::ops::transaction::Transaction;

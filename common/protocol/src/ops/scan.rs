@@ -4,9 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::Visible;
 use crate::key::Key;
+use crate::ops::codec::{as_serde_has_it, members};
 use crate::ops::item::Item;
 use crate::ops::keys::Read;
-use crate::ops::members::{as_serde_has_it, members};
 use crate::ops::span::Span;
 
 members! {

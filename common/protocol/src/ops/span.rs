@@ -4,9 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::key::{Encoded, Key, check_prefix, text_prefix};
 use crate::modes::end_of;
+use crate::ops::codec::{Member, Members, Object, key_failure};
 use crate::ops::failure::Failure;
 use crate::ops::keys::{Selection, one_of};
-use crate::ops::members::{Member, Members, Object, key_failure};
 
 /// One key, or a range of keys in the order of their bytes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -1,16 +1,16 @@
 //! General transactions: with ranges, nested, and with complete previous keys. They need cluster
 //! version 2, unless they only read. [`super::txn`] has the simpler ones of version 1.
 
-mod in_log;
+mod log_encoding;
 
 use serde::{Deserialize, Serialize};
 
 use crate::identity::LeaseId;
 use crate::key::Key;
+use crate::ops::codec::{Group, Member as _, Members, Object, members};
 use crate::ops::compare::{Compare, Relation, Target, read_target, write_target};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Incr, one_of};
-use crate::ops::members::{Group, Member as _, Members, Object, members};
 use crate::ops::scan::{DeleteRange, Page, Scan};
 use crate::ops::span::Span;
 use crate::value::Value;
@@ -30,10 +30,10 @@ members! {
         /// The conditions.
         compares as "if": Vec<Comparison> = Vec::new(),
         /// Run if all conditions hold.
-        #[serde(with = "in_log")]
+        #[serde(with = "log_encoding")]
         then: Vec<Step> = Vec::new(),
         /// Run otherwise.
-        #[serde(with = "in_log")]
+        #[serde(with = "log_encoding")]
         otherwise as "else": Vec<Step> = Vec::new(),
     }
 }

@@ -4,9 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::{InvitationId, NodeName};
 use crate::invitation::{Invitation, Invitations, Verifier};
+use crate::ops::codec::members;
 use crate::ops::failure::Failure;
 use crate::ops::locks::check_ttl;
-use crate::ops::members::members;
 use crate::term::Stamp;
 
 /// The most nodes that one invitation lets in: each of them is remembered.

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::identity::NodeId;
+use crate::ops::codec::members;
 use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::members::members;
 use crate::ops::status::MemberStatus;
 
 /// The most URLs of a member.

@@ -4,6 +4,8 @@
 //! none of them lists operations. Its match has no wildcard: a new operation does not compile until
 //! it is described here.
 
+mod key_access;
+
 use std::convert::Infallible;
 
 use crate::identity::LeaseId;
@@ -15,9 +17,9 @@ use crate::ops::keys::{Delete, Put};
 use crate::ops::locks::{Claimant, Leader, Lock, Unlock};
 use crate::ops::put_many::PlainPut;
 use crate::ops::request::Request;
-pub use crate::ops::touch::{Action, KeyAccess, Keys};
 use crate::ops::transaction::Transaction;
 use crate::ops::txn::Txn;
+pub use crate::ops::view::key_access::{Action, KeyAccess, Keys};
 
 /// What a request does. To make it takes constant time, and no memory.
 #[derive(Debug, Clone, Copy)]

@@ -9,10 +9,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::identity::ClusterId;
 use crate::modes::Mode;
 use crate::ops::bytes::{Base64Bytes, TextBytes, escaped_bytes};
-pub use crate::ops::event::{EventKind, EventKinds, WatchEvent};
+use crate::ops::codec::Object;
 use crate::ops::failure::Failure;
-use crate::ops::members::Object;
 use crate::ops::range_watch::{KeyMeta, RangeEvent};
+pub use crate::ops::watch_event::{EventKind, EventKinds, WatchEvent};
 use crate::ops::{Id, frame};
 use crate::sizes::{self, CONTENTS_BYTES_MAX};
 

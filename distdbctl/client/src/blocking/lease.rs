@@ -14,8 +14,8 @@ use distdb_protocol::ops::reply::Revoked;
 
 use crate::blocking::{Link, wait_for};
 use crate::lease::{self, Lock, Standing, not_renewed};
-use crate::methods::{lock, result};
 use crate::raw::{Clock, Deadline};
+use crate::shared_methods::{lock, result};
 
 /// A lease that renews itself. Dropping it revokes it, which removes its keys.
 #[derive(Debug)]

@@ -13,8 +13,8 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::lease::{self, Lock, Standing, not_renewed};
-use crate::methods::{lock, result};
 use crate::raw::{Clock, Deadline};
+use crate::shared_methods::{lock, result};
 use crate::tokio::{Client, Link};
 
 /// A lease that renews itself. Dropping it revokes it in the background, which removes its keys.

@@ -14,8 +14,8 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::timeout_at;
 
-use crate::methods::lock;
 use crate::raw::{Deadline, Lost};
+use crate::shared_methods::lock;
 use crate::tokio::link::Lines;
 
 /// The most requests without an answer. The node reads no more than [`OUTSTANDING_MAX`].

@@ -13,9 +13,9 @@ use distdb_protocol::sizes::LINE_BYTES_MAX;
 use serde::de::DeserializeOwned;
 
 use crate::config::Config;
-use crate::data::invalid;
-use crate::methods::lock;
+use crate::key_value::invalid;
 use crate::raw::{self, Clock, Deadline};
+use crate::shared_methods::lock;
 use crate::tokio::link::{Lines, Link};
 use crate::tokio::multiplexer::Multiplexer;
 

@@ -1,7 +1,7 @@
 //! The progress of one watch, which decides where it resumes.
 
 use crate::client::error::Error;
-use crate::client::watch::known::Known;
+use crate::client::watch::delivered_keys::Known;
 use crate::identity::ClusterId;
 use crate::key::Key;
 use crate::modes::Mode;

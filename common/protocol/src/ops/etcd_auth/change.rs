@@ -6,8 +6,8 @@ use bytes::Bytes;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::ops::codec::{Group, Members, Object};
 use crate::ops::failure::Failure;
-use crate::ops::members::{Group, Members, Object};
 
 /// The longest name of a user or a role.
 pub const NAME_BYTES_MAX: usize = 255;

@@ -1,7 +1,7 @@
 //! Writes replies. Keys and values are copied directly into the line, because serde would inspect
 //! each of their bytes, which takes longer than the rest of a read.
 
-use crate::ops::members::{Member, Object};
+use crate::ops::codec::{Member, Object};
 use crate::ops::reply::{Get, Item, List, Reply, ReplyLine};
 use crate::ops::scan::Page;
 

@@ -1,7 +1,7 @@
 //! The one request that contains requests.
 
+use crate::ops::codec::members;
 use crate::ops::compare::Compare;
-use crate::ops::members::members;
 use crate::ops::request::Request;
 
 /// The most operations in both branches of a transaction together.
@@ -15,17 +15,17 @@ members! {
         /// The conditions.
         compares as "if": Vec<Compare> = Vec::new(),
         /// Run if all conditions hold.
-        #[serde(with = "in_log")]
+        #[serde(with = "log_encoding")]
         then: Vec<Request> = Vec::new(),
         /// Run otherwise.
-        #[serde(with = "in_log")]
+        #[serde(with = "log_encoding")]
         otherwise as "else": Vec<Request> = Vec::new(),
     }
 }
 
 /// The operations' form in the log. Whatever bytes come, no transaction contains another, and no
 /// more operations are read than are allowed.
-mod in_log {
+mod log_encoding {
     use std::fmt;
 
     use serde::de::{Error as _, SeqAccess, Visitor};

@@ -1,4 +1,4 @@
-//! What one part of a request does to keys and leases. See [`super::view`].
+//! What one part of a request does to keys and leases. See [`crate::ops::view`].
 
 use crate::identity::LeaseId;
 use crate::key::Key;
@@ -119,7 +119,7 @@ impl<'a> KeyAccess<'a> {
     }
 
     /// Whether it names a binary key, or a range in bytes.
-    pub(super) fn is_binary(&self) -> bool {
+    pub(in crate::ops) fn is_binary(&self) -> bool {
         matches!(self.keys, Keys::Span(Span::Bytes { .. }))
             || self.keys.key().is_some_and(Key::is_binary)
             || self.scan.is_some_and(|scan| scan.after.as_ref().is_some_and(Key::is_binary))

@@ -6,7 +6,7 @@ use distdb_protocol::ops::failure::ErrorCode;
 use distdb_protocol::ops::reply::ReplyLine;
 use distdb_protocol::ops::request::{Call, Request};
 
-use crate::data::invalid;
+use crate::key_value::invalid;
 
 /// Defines them in an `impl` that has `request`. The arguments are `async` and `.await`, or nothing.
 macro_rules! methods {
@@ -14,7 +14,7 @@ macro_rules! methods {
         /// Reads a key. In raft mode it sees every write that was confirmed before it began,
         /// unless the client has a session. In causal mode, check [`crate::Entry::conflict`].
         pub $($async)? fn get(&self, key: &str) -> Result<Option<crate::Entry>, Error> {
-            let request = Request::get(crate::data::to_key(key)?, None);
+            let request = Request::get(crate::key_value::to_key(key)?, None);
             Ok(crate::Entry::of_get(self.ask(request)$($await)*?))
         }
 
@@ -26,18 +26,18 @@ macro_rules! methods {
         /// Stores a value, with conditions or a lease.
         pub $($async)? fn write(&self, put: crate::Put) -> Result<crate::Written, Error> {
             let (reply, _) = self.request(put.into_call()?)$($await)*?;
-            Ok(crate::Written::of(crate::methods::result(reply)))
+            Ok(crate::Written::of(crate::shared_methods::result(reply)))
         }
 
         /// Removes a key. Returns whether it existed.
         pub $($async)? fn delete(&self, key: &str) -> Result<bool, Error> {
-            let request = Request::delete(Selection::Key(crate::data::to_key(key)?));
+            let request = Request::delete(Selection::Key(crate::key_value::to_key(key)?));
             Ok(self.ask::<reply::Delete>(request)$($await)*?.deleted > 0)
         }
 
         /// Removes a key, unless somebody has got the lock after the holder of `token`.
         pub $($async)? fn delete_fenced(&self, key: &str, token: u64) -> Result<bool, Error> {
-            let mut delete = Delete::new(Selection::Key(crate::data::to_key(key)?));
+            let mut delete = Delete::new(Selection::Key(crate::key_value::to_key(key)?));
             delete.conditions.fence = Some(token);
             Ok(self.call::<crate::op::Delete>(delete)$($await)*?.deleted > 0)
         }
@@ -46,7 +46,7 @@ macro_rules! methods {
         ///
         /// **An empty prefix removes all keys,** so check a prefix that comes from a variable.
         pub $($async)? fn delete_prefix(&self, prefix: &str) -> Result<u64, Error> {
-            let request = Request::delete(Selection::Prefix(crate::data::to_prefix(prefix)?));
+            let request = Request::delete(Selection::Prefix(crate::key_value::to_prefix(prefix)?));
             Ok(self.ask::<reply::Delete>(request)$($await)*?.deleted)
         }
 
@@ -59,7 +59,7 @@ macro_rules! methods {
 
         /// Adds to a number, which starts at 0. Returns the sum.
         pub $($async)? fn incr(&self, key: &str, delta: i64) -> Result<i64, Error> {
-            let request = Request::Incr(Incr { delta, ..Incr::new(crate::data::to_key(key)?) });
+            let request = Request::Incr(Incr { delta, ..Incr::new(crate::key_value::to_key(key)?) });
             Ok(self.ask::<reply::Count>(request)$($await)*?.value)
         }
 
@@ -72,9 +72,9 @@ macro_rules! methods {
 
         /// The value of the leader of an election, if there is one. For a lock it may be empty.
         pub $($async)? fn leader(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
-            let asked = distdb_protocol::ops::locks::Leader::new(crate::data::to_key(name)?);
+            let asked = distdb_protocol::ops::locks::Leader::new(crate::key_value::to_key(name)?);
             let holder = self.call::<crate::op::Leader>(asked)$($await)*?;
-            let value = crate::data::joined(holder.value, holder.value_b64);
+            let value = crate::key_value::joined(holder.value, holder.value_b64);
             Ok(holder.found.then(|| value.unwrap_or_default()))
         }
 
@@ -84,11 +84,11 @@ macro_rules! methods {
             &self,
             arguments: O::Arguments,
         ) -> Result<O::Answer, Error> {
-            self.ask(crate::methods::single(O::request(arguments))?)$($await)*
+            self.ask(crate::shared_methods::single(O::request(arguments))?)$($await)*
         }
 
         $($async)? fn ask<R: DeserializeOwned>(&self, request: Request) -> Result<R, Error> {
-            Ok(crate::methods::result(self.request(Call::new(request))$($await)*?.0))
+            Ok(crate::shared_methods::result(self.request(Call::new(request))$($await)*?.0))
         }
     };
 }

@@ -16,9 +16,9 @@ use crate::modes::{Mode, Resolver};
 use crate::ops::Id;
 use crate::ops::acks::Acks;
 use crate::ops::bytes::{self, Base64Bytes, TextBytes};
+use crate::ops::codec::{Group, Member, Members, Object, as_serde_has_it};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::fault::Direction;
-use crate::ops::members::{Group, Member, Members, Object, as_serde_has_it};
 use crate::value::Value;
 
 as_serde_has_it! {

@@ -1,5 +1,5 @@
 //! Where each request has the options that sessions and access rules read and set. As in
-//! [`super::view`], the match has no wildcard.
+//! [`crate::ops::view`], the match has no wildcard.
 
 use crate::access::Visible;
 use crate::clock::context::Context;

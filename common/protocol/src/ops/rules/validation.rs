@@ -6,13 +6,13 @@ use crate::key::check_prefix;
 use crate::ops::access::check_who;
 use crate::ops::acks::Acks;
 use crate::ops::admin::{FilteredWatch, Watch};
+use crate::ops::codec::key_failure;
 use crate::ops::failure::Failure;
 use crate::ops::keys::{Delete, Put, Selection, one_of};
 use crate::ops::locks::{Sharing, check_ttl};
-use crate::ops::members::key_failure;
 use crate::ops::range_watch::WatchRange;
 use crate::ops::request::Request;
-use crate::ops::touch::{Action, Keys};
+use crate::ops::view::{Action, Keys};
 
 /// With a shorter interval, a quiet watch would cause constant traffic.
 const PROGRESS_MIN: Duration = Duration::from_millis(10);
@@ -20,7 +20,7 @@ const PROGRESS_MIN: Duration = Duration::from_millis(10);
 impl Request {
     #[expect(clippy::use_self, reason = "the short name keeps the table narrow")]
     #[rustfmt::skip] // The last arm would take a line for each operation.
-    pub(super) fn check(&self) -> Result<(), Failure> {
+    pub(in crate::ops) fn check(&self) -> Result<(), Failure> {
         use Request as R;
         self.view().try_each(|touch| check_keys(touch.keys))?;
         self.unwrapped().check_binary()?;

@@ -12,7 +12,7 @@ use serde::de::{
 };
 use serde::{Deserialize, Deserializer, forward_to_deserialize_any};
 
-use crate::ops::members::Members;
+use crate::ops::codec::Members;
 
 /// The most values in a line. The longest transaction has half as many. Each takes many times as
 /// much memory as its text.

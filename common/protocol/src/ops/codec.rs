@@ -1,11 +1,11 @@
 //! The fields (JSON members) of a line: how each type is read from JSON and written to it.
 //!
-//! [`members!`](crate::ops::members::members) defines a struct, its JSON form and its log encoding
+//! [`members!`](crate::ops::codec::members) defines a struct, its JSON form and its log encoding
 //! at once. JSON uses the names of the fields, and the log uses their order. Fields in parentheses
 //! are required; those in braces have a default.
 
-mod json;
-mod kinds;
+mod field_types;
+mod json_value;
 
 use std::borrow::Cow;
 
@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::key::Encoded;
 use crate::ops::bytes::{Base64Bytes, TextBytes, needs_escape};
+use crate::ops::codec::json_value::Json;
 use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::members::json::Json;
 use crate::sizes::{FIELD_BYTES_MAX, KEY_JSON_BYTES_MAX};
 
 /// A type that fills one or more members of a JSON object.
@@ -64,23 +64,23 @@ macro_rules! members {
             }
         }
 
-        impl $crate::ops::members::Group for $name {
+        impl $crate::ops::codec::Group for $name {
             fn read(
-                _from: &mut $crate::ops::members::Members<'_>,
+                _from: &mut $crate::ops::codec::Members<'_>,
             ) -> Result<Self, $crate::ops::failure::Failure> {
                 Ok(Self {
-                    $($must: _from.require($crate::ops::members::called!($must $($called)?))?,)*
+                    $($must: _from.require($crate::ops::codec::called!($must $($called)?))?,)*
                     $($may: _from
-                        .take($crate::ops::members::called!($may $($known)?))?
+                        .take($crate::ops::codec::called!($may $($known)?))?
                         .unwrap_or($default),)*
                 })
             }
 
-            fn write(&self, _to: &mut $crate::ops::members::Object) {
-                use $crate::ops::members::Member as _;
-                $(self.$must.put($crate::ops::members::called!($must $($called)?), _to);)*
+            fn write(&self, _to: &mut $crate::ops::codec::Object) {
+                use $crate::ops::codec::Member as _;
+                $(self.$must.put($crate::ops::codec::called!($must $($called)?), _to);)*
                 $(if self.$may != $default {
-                    self.$may.put($crate::ops::members::called!($may $($known)?), _to);
+                    self.$may.put($crate::ops::codec::called!($may $($known)?), _to);
                 })*
             }
         }
@@ -91,15 +91,15 @@ pub(crate) use members;
 /// Types that are read and written by their own `Serialize` and `Deserialize`.
 macro_rules! as_serde_has_it {
     ($($type:ty),*) => {$(
-        impl $crate::ops::members::Member for $type {
+        impl $crate::ops::codec::Member for $type {
             fn take(
-                from: &mut $crate::ops::members::Members<'_>,
+                from: &mut $crate::ops::codec::Members<'_>,
                 name: &str,
             ) -> Result<Option<Self>, $crate::ops::failure::Failure> {
                 from.read(name)
             }
 
-            fn put(&self, name: &str, to: &mut $crate::ops::members::Object) {
+            fn put(&self, name: &str, to: &mut $crate::ops::codec::Object) {
                 to.json(name, "", self);
             }
         }
@@ -117,7 +117,7 @@ macro_rules! called {
     };
 }
 pub(crate) use called;
-pub(super) use kinds::key_failure;
+pub(super) use field_types::key_failure;
 
 /// The members of a JSON object that were not taken yet.
 #[derive(Debug, Default)]
