@@ -118,7 +118,7 @@ impl<'a> Reader<'a> {
 
     /// The rows of a type that stands for several members of a request.
     fn request(&mut self, name: &str) -> Option<String> {
-        let mut definitions = self.source.split("\nmembers! {").skip(1);
+        let mut definitions = self.source.split("\nrequest_struct! {").skip(1);
         let definition = definitions.find_map(|rest| {
             rest.split_once("\n}")?.0.split_once(&format!("\n    {name}("))?.1.split_once(") {")
         });
@@ -148,7 +148,7 @@ impl<'a> Reader<'a> {
     /// The rows of a type with a reader of its own: the list in that reader's comment.
     fn by_hand(&self, name: &str) -> Option<String> {
         let head = |of| self.source.split_once(&format!("\nimpl {of} for {name} {{"));
-        let (before, reader) = head("Member").or(head("Group"))?;
+        let (before, reader) = head("JsonField").or(head("FieldGroup"))?;
         // The two kinds of conditions share a part of their readers.
         let reader = reader.replace("read_target(", self.body("fn read_target(", "\n}")?);
         let comment = before.rsplit_once("\n\n")?.1.replace("\n///  ", "");

@@ -24,7 +24,7 @@ pub fn read(text: &str) -> Result<Duration, String> {
     let terms = terms(text).ok_or(EXPECTED)?;
     let capital_m = capital_m(&terms);
     let mut plain = String::new();
-    for Term { number, unit } in &terms {
+    for DurationPart { number, unit } in &terms {
         let unit = match *unit {
             "M" => capital_m.ok_or("M is ambiguous here; write m for minutes, or months")?.into(),
             other => other.to_lowercase(),
@@ -74,12 +74,12 @@ pub fn refusal(text: &str, rule: &str) -> String {
 }
 
 /// A number and its unit.
-struct Term<'a> {
+struct DurationPart<'a> {
     number: String,
     unit: &'a str,
 }
 
-fn terms(text: &str) -> Option<Vec<Term<'_>>> {
+fn terms(text: &str) -> Option<Vec<DurationPart<'_>>> {
     let (mut terms, mut rest) = (Vec::new(), text);
     while !rest.is_empty() {
         let (number, after) = rest.split_at(rest.find(char::is_alphabetic)?);
@@ -91,7 +91,7 @@ fn terms(text: &str) -> Option<Vec<Term<'_>>> {
         if !is_number(&number) || groups.iter().skip(1).any(|group| group.len() != 3) {
             return None;
         }
-        terms.push(Term { number, unit });
+        terms.push(DurationPart { number, unit });
         rest = after;
     }
     Some(terms)
@@ -102,7 +102,7 @@ fn is_number(text: &str) -> bool {
 }
 
 /// What `M` stands for. Among other capitals, as in `1H30M`, its case says nothing.
-fn capital_m(terms: &[Term<'_>]) -> Option<&'static str> {
+fn capital_m(terms: &[DurationPart<'_>]) -> Option<&'static str> {
     let mut others = terms.iter().map(|term| term.unit).filter(|unit| *unit != "M");
     if !others.clone().any(|unit| unit.contains(char::is_uppercase)) {
         return Some("months");
@@ -155,8 +155,8 @@ mod tests {
         assert_eq!(read("5months"), read("5M"));
         assert_eq!(months_doubt("5months"), None);
         for text in ["5M", "5 M", "1h5M", "-5M"] {
-            let doubt = months_doubt(text).unwrap();
-            assert!(doubt.contains("5m for minutes") && doubt.contains("5months"), "{doubt}");
+            let warning = months_doubt(text).unwrap();
+            assert!(warning.contains("5m for minutes") && warning.contains("5months"), "{warning}");
         }
         assert!(refusal("30M", "too long").contains("30m for minutes"));
     }
@@ -172,8 +172,8 @@ mod tests {
 
     #[test]
     fn a_large_number_alone_may_be_of_milliseconds() {
-        let doubt = milliseconds_doubt("1000", 50).unwrap();
-        assert!(["16m 40s", "1000ms", "1000s"].iter().all(|it| doubt.contains(it)), "{doubt}");
+        let warning = milliseconds_doubt("1000", 50).unwrap();
+        assert!(["16m 40s", "1000ms", "1000s"].iter().all(|it| warning.contains(it)), "{warning}");
         assert_eq!(
             ["5", "1000s", "1000ms"].map(|it| milliseconds_doubt(it, 50)),
             [None, None, None]

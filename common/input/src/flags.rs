@@ -75,11 +75,11 @@ pub fn doubts(
         let is_duration = arg.get_value_parser().type_id() == TypeId::of::<Duration>();
         for text in values.filter_map(|value| value.to_str()) {
             let months = is_duration.then(|| duration::months_doubt(text)).flatten();
-            for doubt in months.into_iter().chain(more(arg, text)) {
+            for warning in months.into_iter().chain(more(arg, text)) {
                 found.push(match (variable, arg.get_long()) {
-                    (Some(variable), _) => format!("{variable}={text}: {doubt}"),
-                    (None, Some(flag)) => format!("--{flag} '{text}': {doubt}"),
-                    (None, None) => format!("'{text}': {doubt}"),
+                    (Some(variable), _) => format!("{variable}={text}: {warning}"),
+                    (None, Some(flag)) => format!("--{flag} '{text}': {warning}"),
+                    (None, None) => format!("'{text}': {warning}"),
                 });
             }
         }
@@ -89,7 +89,7 @@ pub fn doubts(
     {
         // Global flags are found at each level.
         let mut inner = doubts(subcommand, inner, variables, more);
-        inner.retain(|doubt| !found.contains(doubt));
+        inner.retain(|warning| !found.contains(warning));
         found.append(&mut inner);
     }
     found

@@ -13,7 +13,7 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan};
 
 use crate::duration;
-use crate::time::fields::{Fields, Zone};
+use crate::time::fields::{ParsedZone, TimestampFields};
 
 const EXPECTED: &str = "expected a time such as '10 min ago', '2026-01-31 12:00 local', \
                         2026-01-31T12:00:00Z, @SECONDS or the output of date -Is";
@@ -63,7 +63,7 @@ impl Clock {
             doubts.extend(duration::months_doubt(&age));
             self.before(duration::read(&age).map_err(|_| EXPECTED)?).ok_or(BEFORE_1970)?
         } else {
-            let fields = Fields::read(without_file_name(&text));
+            let fields = TimestampFields::read(without_file_name(&text));
             let fields = fields.map_err(|why| why.unwrap_or_else(|| expected(&text)))?;
             let instant = self.instant(&fields, &mut doubts)?;
             if fields.days_ahead.is_some() && fields.time.is_none() {
@@ -74,7 +74,7 @@ impl Clock {
             }
             u64::try_from(instant.as_millisecond()).map_err(|_| BEFORE_1970)?
         };
-        doubts.extend(self.future_doubt(unix_ms));
+        doubts.extend(self.future_warning(unix_ms));
         Ok(Reading { unix_ms, doubts })
     }
 
@@ -106,17 +106,21 @@ impl Clock {
         Some(unix_ms)
     }
 
-    fn instant(&self, fields: &Fields, doubts: &mut Vec<String>) -> Result<Timestamp, String> {
+    fn instant(
+        &self,
+        fields: &TimestampFields,
+        doubts: &mut Vec<String>,
+    ) -> Result<Timestamp, String> {
         let Some(given) = &fields.zone else {
             let typed = self.civil(fields, &TimeZone::UTC)?;
             let instant = zone::to_instant(typed, &TimeZone::UTC)?;
-            doubts.extend(self.zone_doubt(fields, instant));
+            doubts.extend(self.zone_warning(fields, instant));
             return Ok(instant);
         };
         let zone = match given {
-            Zone::Offset(offset) => TimeZone::fixed(*offset),
-            Zone::Local => self.local.clone()?,
-            Zone::Named(name) => {
+            ParsedZone::Offset(offset) => TimeZone::fixed(*offset),
+            ParsedZone::Local => self.local.clone()?,
+            ParsedZone::Named(name) => {
                 let local = self.local.as_ref().ok();
                 zone::named(name, self.civil(fields, local.unwrap_or(&TimeZone::UTC))?, local)?
             }
@@ -125,7 +129,7 @@ impl Clock {
     }
 
     /// The date and the time of day. What is missing of the date is that of today in the zone.
-    fn civil(&self, fields: &Fields, zone: &TimeZone) -> Result<DateTime, String> {
+    fn civil(&self, fields: &TimestampFields, zone: &TimeZone) -> Result<DateTime, String> {
         let today = zone.to_datetime(self.now).date();
         let date = match (fields.year, fields.month.zip(fields.day)) {
             (Some(year), Some((month, day))) => Date::new(year, month, day).ok(),
@@ -143,7 +147,7 @@ impl Clock {
     }
 
     /// Both readings of a time without a zone, if they differ.
-    fn zone_doubt(&self, fields: &Fields, as_utc: Timestamp) -> Option<String> {
+    fn zone_warning(&self, fields: &TimestampFields, as_utc: Timestamp) -> Option<String> {
         let as_local = |local: &TimeZone| {
             let instant = zone::to_instant(self.civil(fields, local)?, local)?;
             Ok((instant, zone::spelling(instant, local)))
@@ -158,7 +162,7 @@ impl Clock {
         Some(format!("a time without a zone is read as UTC; write {as_utc} for that; {other}"))
     }
 
-    fn future_doubt(&self, unix_ms: u64) -> Option<String> {
+    fn future_warning(&self, unix_ms: u64) -> Option<String> {
         let ahead_ms = unix_ms.checked_sub(self.now_ms()).filter(|ms| *ms > CLOCK_SKEW_MS)?;
         let seconds = unix_ms / 1_000;
         if self.bare_milliseconds(&seconds.to_string()).is_some() {

@@ -47,7 +47,7 @@ pub fn start_with_copy<W: Write + 'static>(format: LogFormat, level: Level, copy
     // Libraries are left out: HTTP/2 would log each frame.
     let ours = Targets::new().with_target("distdb", level);
     let logs = tracing_subscriber::fmt()
-        .with_writer(Stderr(Level::INFO).and(copy.with_max_level(Level::INFO)))
+        .with_writer(StderrWriter(Level::INFO).and(copy.with_max_level(Level::INFO)))
         .with_max_level(level)
         .with_target(false)
         .with_ansi(false)
@@ -62,7 +62,7 @@ pub fn start_with_copy<W: Write + 'static>(format: LogFormat, level: Level, copy
 /// Says why the program ends. If that can't be written, there is still the exit code.
 pub fn last_words(text: &str) {
     for line in text.split_inclusive('\n') {
-        let _ = Stderr(Level::ERROR).write_all(line.as_bytes());
+        let _ = StderrWriter(Level::ERROR).write_all(line.as_bytes());
     }
 }
 
@@ -88,9 +88,9 @@ fn visible(line: &[u8]) -> String {
 
 /// Writes lines of one level. Each write is one line.
 #[derive(Clone, Copy)]
-struct Stderr(Level);
+struct StderrWriter(Level);
 
-impl Write for Stderr {
+impl Write for StderrWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let priority = match self.0 {
             _ if !*IS_JOURNAL => "",
@@ -108,7 +108,7 @@ impl Write for Stderr {
     }
 }
 
-impl MakeWriter<'_> for Stderr {
+impl MakeWriter<'_> for StderrWriter {
     type Writer = Self;
 
     fn make_writer(&self) -> Self {

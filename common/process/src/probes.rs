@@ -29,19 +29,20 @@ const SCRAPE_TIME_MAX: Duration = Duration::from_secs(10);
 /// The pause between two connections, so that a flood takes little of the server's time.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(5);
 
-/// Serves up to `open_max` connections. `ask` returns the body, or the reason for a 503.
+/// Serves up to `open_max` connections. `respond` returns the body, or the reason for a 503.
 pub async fn serve<F: Future<Output = Result<String, String>> + Send + 'static>(
     listener: TcpListener,
     open_max: usize,
-    ask: impl Fn(Probe) -> F + Clone + Send + 'static,
+    respond: impl Fn(Probe) -> F + Clone + Send + 'static,
 ) {
-    let handle = move |stream| tokio::time::timeout(SCRAPE_TIME_MAX, answer(stream, ask.clone()));
+    let handle =
+        move |stream| tokio::time::timeout(SCRAPE_TIME_MAX, answer(stream, respond.clone()));
     tcp::serve(listener, open_max, Some(ACCEPT_PAUSE), handle).await;
 }
 
 async fn answer<F: Future<Output = Result<String, String>>>(
     mut stream: TcpStream,
-    ask: impl FnOnce(Probe) -> F,
+    respond: impl FnOnce(Probe) -> F,
 ) -> io::Result<()> {
     let mut lines = BufReader::new((&mut stream).take(REQUEST_BYTES_MAX)).lines();
     let request = lines.next_line().await?.unwrap_or_default();
@@ -56,7 +57,7 @@ async fn answer<F: Future<Output = Result<String, String>>>(
         _ => None,
     };
     let (status, body) = match probe {
-        Some(probe) => match ask(probe).await {
+        Some(probe) => match respond(probe).await {
             Ok(text) => ("200 OK", text),
             Err(reason) => ("503 Service Unavailable", reason + "\n"),
         },

@@ -6,7 +6,7 @@
 
 mod encoding;
 
-pub(crate) use encoding::Encoded;
+pub(crate) use encoding::Base64Key;
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -28,19 +28,19 @@ pub const FEATURE: &str = "binary_keys";
 /// Invariant: bytes that can be a text key are one. A short text is stored in place; clones share
 /// all other keys.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Key(Form);
+pub struct Key(KeyRepr);
 
 #[derive(Clone, PartialEq, Eq)]
-enum Form {
+enum KeyRepr {
     Text(SmolStr),
-    Binary(Arc<Binary>),
+    Binary(Arc<BinaryKey>),
 }
 
 // A store has millions.
 const _: () = assert!(size_of::<Key>() == size_of::<SmolStr>());
 
 #[derive(PartialEq, Eq)]
-struct Binary {
+struct BinaryKey {
     text: Box<str>,
     /// `None` if they are UTF-8, and so those of `text`.
     bytes: Option<Box<[u8]>>,
@@ -71,25 +71,25 @@ impl Key {
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, KeyError> {
         let binary = match str::from_utf8(bytes) {
             Ok("") => return Err(KeyError::Empty),
-            Ok(text) if check_prefix(text).is_ok() => return Ok(Self(Form::Text(text.into()))),
+            Ok(text) if check_prefix(text).is_ok() => return Ok(Self(KeyRepr::Text(text.into()))),
             _ if bytes.len() > BINARY_KEY_BYTES_MAX => {
                 return Err(KeyError::BinaryTooLong(bytes.len()));
             }
-            Ok(text) => Binary { text: text.into(), bytes: None },
-            Err(_) => Binary {
+            Ok(text) => BinaryKey { text: text.into(), bytes: None },
+            Err(_) => BinaryKey {
                 text: [text_prefix(bytes), "\x1a"].concat().into(),
                 bytes: Some(bytes.into()),
             },
         };
-        Ok(Self(Form::Binary(Arc::new(binary))))
+        Ok(Self(KeyRepr::Binary(Arc::new(binary))))
     }
 
     /// The key's bytes.
     #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         match &self.0 {
-            Form::Text(text) => text.as_bytes(),
-            Form::Binary(binary) => binary.as_bytes(),
+            KeyRepr::Text(text) => text.as_bytes(),
+            KeyRepr::Binary(binary) => binary.as_bytes(),
         }
     }
 
@@ -99,19 +99,19 @@ impl Key {
     #[inline]
     pub fn as_str(&self) -> &str {
         match &self.0 {
-            Form::Text(text) => text,
-            Form::Binary(binary) => &binary.text,
+            KeyRepr::Text(text) => text,
+            KeyRepr::Binary(binary) => &binary.text,
         }
     }
 
     /// Whether it is not UTF-8, has control characters, or is longer than [`KEY_BYTES_MAX`].
     #[inline]
     pub fn is_binary(&self) -> bool {
-        matches!(self.0, Form::Binary(_))
+        matches!(self.0, KeyRepr::Binary(_))
     }
 }
 
-impl Binary {
+impl BinaryKey {
     #[cold] // It stays out of the loops that compare keys.
     fn as_bytes(&self) -> &[u8] {
         self.bytes.as_deref().unwrap_or(self.text.as_bytes())
@@ -126,7 +126,7 @@ impl TryFrom<SmolStr> for Key {
             return Err(KeyError::Empty);
         }
         check_prefix(&text)?;
-        Ok(Self(Form::Text(text)))
+        Ok(Self(KeyRepr::Text(text)))
     }
 }
 
@@ -181,7 +181,7 @@ impl PartialOrd for Key {
 impl Hash for Key {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.as_str().hash(state);
-        if let Form::Binary(binary) = &self.0 {
+        if let KeyRepr::Binary(binary) = &self.0 {
             binary.bytes.iter().for_each(|bytes| bytes.hash(state));
         }
     }
@@ -217,8 +217,8 @@ impl fmt::Display for Key {
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Form::Text(text) => fmt::Debug::fmt(text, f),
-            Form::Binary(binary) => write!(f, "\"{}\"", binary.as_bytes().escape_ascii()),
+            KeyRepr::Text(text) => fmt::Debug::fmt(text, f),
+            KeyRepr::Binary(binary) => write!(f, "\"{}\"", binary.as_bytes().escape_ascii()),
         }
     }
 }

@@ -157,7 +157,7 @@ pub struct ModeTable {
     change: Option<ModeChange>,
     digest: u64,
     /// The rows as answers have them; all answers share them.
-    told: Arc<[ModeRow]>,
+    reply_rows: Arc<[ModeRow]>,
 }
 
 impl ModeTable {
@@ -173,8 +173,9 @@ impl ModeTable {
 
     fn digested(rows: BTreeMap<String, Rule>, change: Option<ModeChange>) -> Self {
         let bytes = postcard::to_stdvec(&(&rows, &change)).expect("rows have no unsized part");
-        let told = rows.iter().map(|(prefix, rule)| ModeRow::new(prefix.clone(), *rule)).collect();
-        Self { rows, change, digest: xxhash_rust::xxh3::xxh3_64(&bytes), told }
+        let reply_rows =
+            rows.iter().map(|(prefix, rule)| ModeRow::new(prefix.clone(), *rule)).collect();
+        Self { rows, change, digest: xxhash_rust::xxh3::xxh3_64(&bytes), reply_rows }
     }
 
     /// A hash: equal for equal tables.
@@ -189,7 +190,7 @@ impl ModeTable {
 
     /// All rows, as answers have them.
     pub fn to_rows(&self) -> Arc<[ModeRow]> {
-        Arc::clone(&self.told)
+        Arc::clone(&self.reply_rows)
     }
 
     /// Whether any row has this mode.
@@ -344,12 +345,12 @@ mod tests {
         let mut table = ModeTable::new(Mode::Raft);
         table.set("a/".into(), Rule::Broadcast);
         table.set("a/b/".into(), Rule::Raft);
-        let asked = std::cell::Cell::new(0);
+        let lookups = std::cell::Cell::new(0);
         let next = |from: &str| {
-            asked.set(asked.get() + 1);
+            lookups.set(lookups.get() + 1);
             keys.iter().find(|key| key.as_str() >= from)
         };
-        assert!(table.has_key_in_row("a/", next) && asked.get() == 2);
+        assert!(table.has_key_in_row("a/", next) && lookups.get() == 2);
     }
 
     /// Tables and logs from before rules had resolvers can still be read.

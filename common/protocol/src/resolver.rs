@@ -136,7 +136,7 @@ pub fn integer(value: &[u8]) -> Option<i64> {
 
 /// A number that compares exactly, even above 2^53, where floats are no longer exact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Number {
+struct ExactNumber {
     /// The integer part, rounded towards zero.
     whole: i128,
     /// The bits of the rest, and its sign. Floats compare like their bits (IEEE 754).
@@ -147,10 +147,10 @@ struct Number {
 const WHOLE_MIN: f64 = i128::MIN as f64;
 
 /// Parses a value: a decimal integer, or a finite decimal fraction.
-fn number(value: &[u8]) -> Option<Number> {
+fn number(value: &[u8]) -> Option<ExactNumber> {
     let text = str::from_utf8(value).ok()?;
     if let Ok(whole) = text.parse() {
-        return Some(Number { whole, rest: 0 });
+        return Some(ExactNumber { whole, rest: 0 });
     }
     let float = text.parse::<f64>().ok().filter(|float| float.is_finite())?;
     let has_whole = (WHOLE_MIN..-WHOLE_MIN).contains(&float);
@@ -158,7 +158,7 @@ fn number(value: &[u8]) -> Option<Number> {
     let bits = rest.abs().to_bits().cast_signed();
     #[expect(clippy::cast_possible_truncation, reason = "the rest has what is cut off")]
     let whole = float as i128;
-    Some(Number { whole, rest: if rest < 0.0 { -bits } else { bits } })
+    Some(ExactNumber { whole, rest: if rest < 0.0 { -bits } else { bits } })
 }
 
 #[cfg(test)]
@@ -180,13 +180,13 @@ mod tests {
     ];
 
     #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-    struct Version {
+    struct TestVersion {
         dot: Dot,
         time: u64,
         value: Arc<[u8]>,
     }
 
-    impl Resolvable for Version {
+    impl Resolvable for TestVersion {
         fn bytes(&self) -> &Arc<[u8]> {
             &self.value
         }
@@ -200,12 +200,16 @@ mod tests {
         }
     }
 
-    fn version(node: u64, counter: u64, time: u64, value: &str) -> Version {
-        Version { dot: Dot { node: NodeId(node), counter }, time, value: value.as_bytes().into() }
+    fn version(node: u64, counter: u64, time: u64, value: &str) -> TestVersion {
+        TestVersion {
+            dot: Dot { node: NodeId(node), counter },
+            time,
+            value: value.as_bytes().into(),
+        }
     }
 
     /// Some versions with different dots. Times and values are often equal.
-    fn versions() -> impl Strategy<Value = Vec<Version>> {
+    fn versions() -> impl Strategy<Value = Vec<TestVersion>> {
         let value = prop_oneof!["-?[0-9]{1,2}(\\.5)?", "[ab]?", Just("9223372036854775807".into())];
         let each = (0_u64..4, 0_u64..3, 0_u64..3, value);
         let each =
@@ -214,7 +218,7 @@ mod tests {
     }
 
     /// The versions of a node that got both lists: each dot once, in order.
-    fn join(some: &[Version], others: &[Version]) -> Vec<Version> {
+    fn join(some: &[TestVersion], others: &[TestVersion]) -> Vec<TestVersion> {
         let both = others.iter().chain(some).cloned();
         both.map(|version| (version.dot, version))
             .collect::<BTreeMap<_, _>>()
@@ -242,7 +246,7 @@ mod tests {
         /// Views are homomorphisms: the view of a join is the join of the views.
         #[test]
         fn a_view_of_a_join_is_made_of_the_views(some in versions(), others in versions()) {
-            let is_new = |version: &Version| some.iter().all(|other| other.dot != version.dot);
+            let is_new = |version: &TestVersion| some.iter().all(|other| other.dot != version.dot);
             let others: Vec<_> = others.into_iter().filter(is_new).collect();
             prop_assume!(!others.is_empty());
             let both = join(&some, &others);

@@ -20,14 +20,14 @@ use nix::poll::{PollFd, PollFlags, poll};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::config::{Config, Local};
-use crate::election::{Leader, Observation};
-use crate::key_value::{Entry, Pages, Range, invalid, to_key};
+use crate::election::{Leader, LeaderPoller};
+use crate::key_value::{Entry, ListPager, Range, invalid, to_key};
 use crate::lease::Lock;
 use crate::raw::{self, Clock, Deadline};
-use crate::shared_methods::{Session, lock, methods, result};
-use crate::watch::{Changes, Subscription, Watch};
+use crate::shared_methods::{SharedSession, lock, methods, result};
+use crate::watch::{Changes, Watch, WatchSubscription};
 
-type Link = raw::Link<Local>;
+type LocalLink = raw::Link<Local>;
 
 /// A client whose methods block.
 ///
@@ -35,9 +35,9 @@ type Link = raw::Link<Local>;
 /// of its own, and so has each watch, lease and lock.
 #[derive(Debug)]
 pub struct Client {
-    link: Mutex<Link>,
+    link: Mutex<LocalLink>,
     config: Config,
-    session: Session,
+    session: SharedSession,
 }
 
 impl Client {
@@ -51,7 +51,7 @@ impl Client {
     /// A client that connects when it is first used.
     pub fn new(config: impl Into<Config>) -> Self {
         let config = config.into();
-        Self { link: Mutex::new(config.link()), session: Session::new(&config), config }
+        Self { link: Mutex::new(config.link()), session: SharedSession::new(&config), config }
     }
 
     /// A clone whose requests have this timeout.
@@ -66,7 +66,7 @@ impl Client {
     /// Lists keys in the order of their bytes. Pages are fetched as they are needed; in raft mode
     /// all are of the same revision, unless a part of the range is in another mode.
     pub fn list(&self, range: impl Into<Range>) -> Result<List<'_>, Error> {
-        let mut list = List { client: self, pages: Pages::new(range.into()) };
+        let mut list = List { client: self, pages: ListPager::new(range.into()) };
         list.fetch().map(|()| list)
     }
 
@@ -75,10 +75,10 @@ impl Client {
         let (selection, request) = watch.into_request()?;
         let mut link = self.another();
         let (begun, _) =
-            link.run(link.patient_attempts(Call::new(request.clone()), link.deadline()))?;
+            link.run(link.lasting_attempts(Call::new(request.clone()), link.deadline()))?;
         let watches =
             Watches::begun(Clock::Monotonic.now(), request, &result(begun), link.policy());
-        Ok(Watcher { link, subscription: Subscription::new(watches, selection) })
+        Ok(Watcher { link, subscription: WatchSubscription::new(watches, selection) })
     }
 
     /// Grants a lease, which a thread renews until it is dropped.
@@ -95,11 +95,12 @@ impl Client {
     /// nobody leads. A leader that is replaced before the observer has asked again is skipped.
     pub fn observe(&self, name: &str) -> Result<Observer, Error> {
         let request = locks::Leader::new(to_key(name)?);
-        let (current, link) = (self.ask(Request::Leader(request.clone()))?, self.another());
-        Ok(Observer { observation: Some(Observation::new(request, current, link.policy())), link })
+        let (current, link) =
+            (self.request_result(Request::Leader(request.clone()))?, self.another());
+        Ok(Observer { poller: Some(LeaderPoller::new(request, current, link.policy())), link })
     }
 
-    fn another(&self) -> Link {
+    fn another(&self) -> LocalLink {
         lock(&self.link).another()
     }
 
@@ -133,7 +134,7 @@ impl Clone for Client {
 #[derive(Debug)]
 pub struct List<'a> {
     client: &'a Client,
-    pages: Pages,
+    pages: ListPager,
 }
 
 impl List<'_> {
@@ -162,8 +163,8 @@ impl Iterator for List<'_> {
 /// A running watch. As an iterator it waits for each change, and ends only after an error.
 #[derive(Debug)]
 pub struct Watcher {
-    link: Link,
-    subscription: Subscription,
+    link: LocalLink,
+    subscription: WatchSubscription,
 }
 
 impl Watcher {
@@ -191,7 +192,7 @@ impl Watcher {
             if let Some(check) = subscription.check.clone() {
                 let mut other = link.another();
                 let attempts =
-                    other.patient_attempts(Call::new(check), Deadline::after(CONNECT_MAX));
+                    other.lasting_attempts(Call::new(check), Deadline::after(CONNECT_MAX));
                 subscription.on_checked(other.run::<IgnoredAny>(attempts))?;
             }
             let Some(event) = next_event(link, &mut subscription.watches, deadline)? else {
@@ -215,9 +216,9 @@ impl Iterator for Watcher {
 /// The leaders of [`Client::observe`]. As an iterator it waits for each, and ends only after an error.
 #[derive(Debug)]
 pub struct Observer {
-    link: Link,
+    link: LocalLink,
     /// `None` after an error.
-    observation: Option<Observation>,
+    poller: Option<LeaderPoller>,
 }
 
 impl Observer {
@@ -227,8 +228,8 @@ impl Observer {
     }
 
     fn next_by(&mut self, deadline: Option<Instant>) -> Option<Result<Option<Leader>, Error>> {
-        let outcome = next_event(&mut self.link, self.observation.as_mut()?, deadline);
-        outcome.inspect_err(|_| self.observation = None).transpose()
+        let outcome = next_event(&mut self.link, self.poller.as_mut()?, deadline);
+        outcome.inspect_err(|_| self.poller = None).transpose()
     }
 }
 
@@ -242,7 +243,7 @@ impl Iterator for Observer {
 
 /// Runs a machine until its next event, at most until `deadline`.
 fn next_event<M: Machine>(
-    link: &mut Link,
+    link: &mut LocalLink,
     machine: &mut M,
     deadline: Option<Instant>,
 ) -> Result<Option<M::Event>, Error> {

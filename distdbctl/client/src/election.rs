@@ -39,21 +39,21 @@ impl Leader {
 
 /// Asks for the holder after the last known one, again and again. Each other one is an event.
 #[derive(Debug)]
-pub(crate) struct Observation {
+pub(crate) struct LeaderPoller {
     /// `after` is the token that was reported last; 0 for nobody.
     request: locks::Leader,
     policy: Policy,
     /// When to ask; while a node has the request, when to give that node up.
     due: Time,
-    is_asking: bool,
+    is_in_flight: bool,
     outputs: VecDeque<Output<Option<Leader>>>,
 }
 
-impl Observation {
+impl LeaderPoller {
     /// Its first event is `current`, the answer to `request`.
     pub(crate) fn new(request: locks::Leader, current: Holder, policy: Policy) -> Self {
         let due = Clock::Monotonic.now();
-        let mut it = Self { request, policy, due, is_asking: false, outputs: VecDeque::new() };
+        let mut it = Self { request, policy, due, is_in_flight: false, outputs: VecDeque::new() };
         it.on_holder(current);
         it
     }
@@ -67,11 +67,11 @@ impl Observation {
     }
 }
 
-impl Machine for Observation {
+impl Machine for LeaderPoller {
     type Event = Option<Leader>;
 
     fn on_line(&mut self, now: Time, line: &[u8]) -> Result<(), Error> {
-        (self.due, self.is_asking) = (now, false);
+        (self.due, self.is_in_flight) = (now, false);
         decode::result(line).map(|it| self.on_holder(it)).or_else(|it| self.on_error(now, it))
     }
 
@@ -79,7 +79,7 @@ impl Machine for Observation {
         if !self.policy.may_pass(&error, Patience::Lasting) {
             return Err(error);
         }
-        (self.due, self.is_asking) = (now + self.policy.pause_after(now, &error), false);
+        (self.due, self.is_in_flight) = (now + self.policy.pause_after(now, &error), false);
         self.outputs.push_back(Output::Disconnect);
         Ok(())
     }
@@ -88,10 +88,10 @@ impl Machine for Observation {
         if now < self.due {
             return Ok(());
         }
-        if self.is_asking {
+        if self.is_in_flight {
             return self.on_error(now, invalid(ErrorCode::Timeout, "the node does not answer"));
         }
-        (self.due, self.is_asking) = (now + POLL + GRACE, true);
+        (self.due, self.is_in_flight) = (now + POLL + GRACE, true);
         let call = Call { timeout: Some(POLL), ..Call::new(Request::Leader(self.request.clone())) };
         self.outputs.push_back(Output::Send(Box::new(call), self.policy.timeout));
         Ok(())

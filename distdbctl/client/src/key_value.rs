@@ -178,7 +178,7 @@ impl<S: AsRef<str>> From<S> for Range {
 
 /// A list that is read page by page.
 #[derive(Debug)]
-pub(crate) struct Pages {
+pub(crate) struct ListPager {
     /// The request for the next page, if there is one.
     next: Option<Request>,
     /// What is left of the last one.
@@ -186,14 +186,14 @@ pub(crate) struct Pages {
     pub(crate) revision: u64,
 }
 
-impl Pages {
+impl ListPager {
     pub(crate) fn new(range: Range) -> Self {
         let revision = if let Some(Moment::Revision(at)) = range.0.at { at } else { 0 };
         Self { next: Some(Request::List(range.0)), items: Vec::new().into_iter(), revision }
     }
 
     /// The request for the next page, if the last one is used up. It is the last unless
-    /// [`Pages::on_page`] follows.
+    /// [`ListPager::on_page`] follows.
     pub(crate) fn due(&mut self) -> Option<Request> {
         self.next.take_if(|_| self.items.len() == 0)
     }

@@ -90,9 +90,9 @@ impl<S: AsRef<str>> From<S> for Lock {
 
 /// The validity of a lease, by the clock that counts suspended time.
 #[derive(Debug, Clone)]
-pub(crate) struct Standing(Validity);
+pub(crate) struct LeaseValidity(Validity);
 
-impl Standing {
+impl LeaseValidity {
     pub(crate) fn of(keep_alive: &KeepAlive) -> Self {
         Self(Validity::of(keep_alive))
     }

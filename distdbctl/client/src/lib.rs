@@ -78,4 +78,4 @@ pub use watch::{Changes, Event, Watch};
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
-struct Readme;
+struct ReadmeDoctests;

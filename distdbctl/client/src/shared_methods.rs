@@ -15,7 +15,7 @@ macro_rules! methods {
         /// unless the client has a session. In causal mode, check [`crate::Entry::conflict`].
         pub $($async)? fn get(&self, key: &str) -> Result<Option<crate::Entry>, Error> {
             let request = Request::get(crate::key_value::to_key(key)?, None);
-            Ok(crate::Entry::of_get(self.ask(request)$($await)*?))
+            Ok(crate::Entry::of_get(self.request_result(request)$($await)*?))
         }
 
         /// Stores a value. Returns the revision of the write.
@@ -32,7 +32,7 @@ macro_rules! methods {
         /// Removes a key. Returns whether it existed.
         pub $($async)? fn delete(&self, key: &str) -> Result<bool, Error> {
             let request = Request::delete(Selection::Key(crate::key_value::to_key(key)?));
-            Ok(self.ask::<reply::Delete>(request)$($await)*?.deleted > 0)
+            Ok(self.request_result::<reply::Delete>(request)$($await)*?.deleted > 0)
         }
 
         /// Removes a key, unless somebody has got the lock after the holder of `token`.
@@ -47,33 +47,33 @@ macro_rules! methods {
         /// **An empty prefix removes all keys,** so check a prefix that comes from a variable.
         pub $($async)? fn delete_prefix(&self, prefix: &str) -> Result<u64, Error> {
             let request = Request::delete(Selection::Prefix(crate::key_value::to_prefix(prefix)?));
-            Ok(self.ask::<reply::Delete>(request)$($await)*?.deleted)
+            Ok(self.request_result::<reply::Delete>(request)$($await)*?.deleted)
         }
 
         /// Removes the keys in raft mode from `start` up to, but not including, `end`. Returns their
         /// number.
         pub $($async)? fn delete_range(&self, start: &str, end: &str) -> Result<u64, Error> {
-            let asked = distdb_protocol::ops::scan::DeleteRange::new(crate::txn::between(start, end));
-            Ok(self.call::<crate::op::DeleteRange>(asked)$($await)*?.deleted)
+            let arguments = distdb_protocol::ops::scan::DeleteRange::new(crate::txn::between(start, end));
+            Ok(self.call::<crate::op::DeleteRange>(arguments)$($await)*?.deleted)
         }
 
         /// Adds to a number, which starts at 0. Returns the sum.
         pub $($async)? fn incr(&self, key: &str, delta: i64) -> Result<i64, Error> {
             let request = Request::Incr(Incr { delta, ..Incr::new(crate::key_value::to_key(key)?) });
-            Ok(self.ask::<reply::Count>(request)$($await)*?.value)
+            Ok(self.request_result::<reply::Count>(request)$($await)*?.value)
         }
 
         /// Applies a transaction.
         pub $($async)? fn txn(&self, txn: crate::Txn) -> Result<crate::TxnResult, Error> {
-            let (asked, request) = txn.into_request()?;
+            let (sent, request) = txn.into_request()?;
             let (_, line) = self.request::<IgnoredAny>(Call::new(request.clone()))$($await)*?;
-            crate::TxnResult::of(&asked, &request, &line)
+            crate::TxnResult::of(&sent, &request, &line)
         }
 
         /// The value of the leader of an election, if there is one. For a lock it may be empty.
         pub $($async)? fn leader(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
-            let asked = distdb_protocol::ops::locks::Leader::new(crate::key_value::to_key(name)?);
-            let holder = self.call::<crate::op::Leader>(asked)$($await)*?;
+            let arguments = distdb_protocol::ops::locks::Leader::new(crate::key_value::to_key(name)?);
+            let holder = self.call::<crate::op::Leader>(arguments)$($await)*?;
             let value = crate::key_value::joined(holder.value, holder.value_b64);
             Ok(holder.found.then(|| value.unwrap_or_default()))
         }
@@ -84,10 +84,10 @@ macro_rules! methods {
             &self,
             arguments: O::Arguments,
         ) -> Result<O::Answer, Error> {
-            self.ask(crate::shared_methods::single(O::request(arguments))?)$($await)*
+            self.request_result(crate::shared_methods::single(O::request(arguments))?)$($await)*
         }
 
-        $($async)? fn ask<R: DeserializeOwned>(&self, request: Request) -> Result<R, Error> {
+        $($async)? fn request_result<R: DeserializeOwned>(&self, request: Request) -> Result<R, Error> {
             Ok(crate::shared_methods::result(self.request(Call::new(request))$($await)*?.0))
         }
     };
@@ -108,9 +108,9 @@ pub(crate) fn single(request: Request) -> Result<Request, Error> {
 
 /// The session of a client and its clones, if it has one.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Session(Option<std::sync::Arc<std::sync::Mutex<Seen>>>);
+pub(crate) struct SharedSession(Option<std::sync::Arc<std::sync::Mutex<Seen>>>);
 
-impl Session {
+impl SharedSession {
     pub(crate) fn new(config: &crate::Config) -> Self {
         Self(config.has_session.then(Default::default))
     }

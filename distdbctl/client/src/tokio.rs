@@ -36,13 +36,13 @@ use distdb_protocol::ops::request::{Call, Request};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::config::Config;
-use crate::election::Observation;
-use crate::key_value::{Entry, Pages, Range, invalid, to_key};
+use crate::election::LeaderPoller;
+use crate::key_value::{Entry, ListPager, Range, invalid, to_key};
 use crate::lease::Lock;
 use crate::raw::{Clock, Deadline};
-use crate::shared_methods::{Session, methods};
-use crate::tokio::pool::Pool;
-use crate::watch::{Subscription, Watch};
+use crate::shared_methods::{SharedSession, methods};
+use crate::tokio::pool::ConnectionPool;
+use crate::watch::{Watch, WatchSubscription};
 
 /// A client whose clones share one connection, with up to 1,000 requests in flight. Each watch,
 /// lease and lock has a connection of its own.
@@ -51,9 +51,9 @@ use crate::watch::{Subscription, Watch};
 /// may still take effect.
 #[derive(Debug, Clone)]
 pub struct Client {
-    pool: Arc<Pool>,
+    pool: Arc<ConnectionPool>,
     policy: Policy,
-    session: Session,
+    session: SharedSession,
 }
 
 impl Client {
@@ -67,8 +67,8 @@ impl Client {
     /// A client that connects when it is first used.
     pub fn new(config: impl Into<Config>) -> Self {
         let config = config.into();
-        let (policy, session) = (config.policy(), Session::new(&config));
-        Self { pool: Arc::new(Pool::new(config)), policy, session }
+        let (policy, session) = (config.policy(), SharedSession::new(&config));
+        Self { pool: Arc::new(ConnectionPool::new(config)), policy, session }
     }
 
     /// A clone whose requests have this timeout.
@@ -84,7 +84,8 @@ impl Client {
     /// Lists keys in the order of their bytes. Pages are fetched as they are needed; in raft mode
     /// all are of the same revision, unless a part of the range is in another mode.
     pub async fn list(&self, range: impl Into<Range>) -> Result<List, Error> {
-        let mut list = List { client: self.clone(), pages: Pages::new(range.into()), asked: None };
+        let mut list =
+            List { client: self.clone(), pages: ListPager::new(range.into()), in_flight: None };
         list.fetch().await.map(|()| list)
     }
 
@@ -106,7 +107,7 @@ impl Client {
                 Err(_) => return Err(last),
             }
         }
-        Ok(Watcher::new(self, link, Subscription::new(watches, selection)))
+        Ok(Watcher::new(self, link, WatchSubscription::new(watches, selection)))
     }
 
     /// Grants a lease, which a task renews until it is dropped.
@@ -124,8 +125,8 @@ impl Client {
     /// nobody leads. A leader that is replaced before the observer has asked again is skipped.
     pub async fn observe(&self, name: &str) -> Result<Observer, Error> {
         let request = locks::Leader::new(to_key(name)?);
-        let current = self.ask(Request::Leader(request.clone())).await?;
-        Ok(Observer::new(self.link(), Observation::new(request, current, self.policy)))
+        let current = self.request_result(Request::Leader(request.clone())).await?;
+        Ok(Observer::new(self.link(), LeaderPoller::new(request, current, self.policy)))
     }
 
     /// A connection of its own, to the current node at first.
@@ -153,9 +154,9 @@ impl Client {
 #[derive(Debug)]
 pub struct List {
     client: Client,
-    pages: Pages,
+    pages: ListPager,
     /// The request of a fetch that was cancelled.
-    asked: Option<Request>,
+    in_flight: Option<Request>,
 }
 
 impl List {
@@ -179,10 +180,10 @@ impl List {
     }
 
     async fn fetch(&mut self) -> Result<(), Error> {
-        while let Some(request) = self.asked.take().or_else(|| self.pages.due()) {
-            self.asked = Some(request.clone());
+        while let Some(request) = self.in_flight.take().or_else(|| self.pages.due()) {
+            self.in_flight = Some(request.clone());
             let page = self.client.request(Call::new(request.clone())).await;
-            self.asked = None;
+            self.in_flight = None;
             self.pages.on_page(request, page?)?;
         }
         Ok(())

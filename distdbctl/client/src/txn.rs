@@ -39,7 +39,7 @@ pub struct Txn {
     compares: Vec<Compare>,
     then: Vec<Op>,
     otherwise: Vec<Op>,
-    needs: Needs,
+    requirements: TxnRequirements,
 }
 
 impl Txn {
@@ -72,13 +72,13 @@ impl Txn {
     /// The fence of a `Put` or a nested `Txn`, in either branch, does the same to the whole
     /// transaction. Different tokens in one transaction are refused.
     pub fn fence(mut self, token: u64) -> Self {
-        self.needs.fences.push(token);
+        self.requirements.fences.push(token);
         self
     }
 
     /// Its general form, and the request for that.
     pub(crate) fn into_request(self) -> Result<(Transaction, Request), Error> {
-        let (transaction, Needs { has_bounds, mut fences }) = self.build()?;
+        let (transaction, TxnRequirements { has_bounds, mut fences }) = self.build()?;
         fences.dedup();
         if let [one, other, ..] = *fences {
             let why = format!("a transaction takes one fencing token, but has {one} and {other}");
@@ -88,12 +88,12 @@ impl Txn {
         Ok((transaction, request))
     }
 
-    fn build(self) -> Result<(Transaction, Needs), Error> {
-        let (mut it, mut all) = (Transaction::new(), self.needs);
+    fn build(self) -> Result<(Transaction, TxnRequirements), Error> {
+        let (mut it, mut all) = (Transaction::new(), self.requirements);
         it.compares = self.compares.into_iter().map(|it| it.0).collect::<Result<_, _>>()?;
         for (ops, steps) in [(self.then, &mut it.then), (self.otherwise, &mut it.otherwise)] {
             for op in ops {
-                let (step, Needs { has_bounds, fences }) = op.0?;
+                let (step, TxnRequirements { has_bounds, fences }) = op.0?;
                 all.has_bounds |= has_bounds;
                 all.fences.extend(fences);
                 steps.push(step);
@@ -105,7 +105,7 @@ impl Txn {
 
 /// What a part of a transaction asks of the whole request.
 #[derive(Debug, Clone, Default)]
-struct Needs {
+struct TxnRequirements {
     /// Whether it names a range by its bounds.
     has_bounds: bool,
     fences: Vec<u64>,
@@ -177,7 +177,7 @@ impl Compare {
 /// An operation of a [`Txn`]. A [`Put`] with `lease`, `previous` or `fence` converts into one; with
 /// any other option, the transaction is refused. Use [`Txn::when`] for conditions.
 #[derive(Debug, Clone)]
-pub struct Op(Result<(Step, Needs), Error>);
+pub struct Op(Result<(Step, TxnRequirements), Error>);
 
 pub(crate) fn between(start: &str, end: &str) -> Span {
     Span::bounded("", Some(start), Some(end))
@@ -242,19 +242,19 @@ impl Op {
     }
 
     fn new(step: Result<Step, Error>) -> Self {
-        Self(step.map(|step| (step, Needs::default())))
+        Self(step.map(|step| (step, TxnRequirements::default())))
     }
 
     fn bounded(step: Step) -> Self {
-        Self(Ok((step, Needs { has_bounds: true, ..Needs::default() })))
+        Self(Ok((step, TxnRequirements { has_bounds: true, ..TxnRequirements::default() })))
     }
 }
 
 impl From<Txn> for Op {
     fn from(txn: Txn) -> Self {
-        Self(txn.build().and_then(|(inner, needs)| {
+        Self(txn.build().and_then(|(inner, requirements)| {
             inner.check()?;
-            Ok((Step::Transact(inner), needs))
+            Ok((Step::Transact(inner), requirements))
         }))
     }
 }
@@ -266,7 +266,10 @@ impl From<Put> for Op {
                 return Err(invalid(ErrorCode::BadRequest, "in a txn, put does not accept `once`"));
             }
             let fences = put.conditions.fence.take().into_iter().collect();
-            Ok((Request::Put(put).try_into()?, Needs { fences, ..Needs::default() }))
+            Ok((
+                Request::Put(put).try_into()?,
+                TxnRequirements { fences, ..TxnRequirements::default() },
+            ))
         }))
     }
 }
@@ -309,15 +312,15 @@ pub enum OpResult {
 
 impl TxnResult {
     /// Reads the answer to a request of [`Txn::into_request`].
-    pub(crate) fn of(asked: &Transaction, request: &Request, line: &[u8]) -> Result<Self, Error> {
+    pub(crate) fn of(sent: &Transaction, request: &Request, line: &[u8]) -> Result<Self, Error> {
         let done = txn::result(request, line).map_err(|error| {
             error.with_applied(if request.may_change() { Applied::Unknown } else { Applied::No })
         })?;
-        Ok(Self::of_steps(asked, (done.succeeded, done.results), done.revision))
+        Ok(Self::of_steps(sent, (done.succeeded, done.results), done.revision))
     }
 
     fn of_steps(
-        asked: &Transaction,
+        sent: &Transaction,
         (succeeded, done): (bool, Vec<StepDone>),
         revision: u64,
     ) -> Self {
@@ -338,11 +341,11 @@ impl TxnResult {
             (_, StepDone::DeleteRange { deleted, .. }) => OpResult::Delete(deleted),
             (_, StepDone::Incr { value }) => OpResult::Incr(value),
             (_, StepDone::Transact { succeeded, results }) => {
-                let inner = if let Step::Transact(inner) = step { inner } else { asked };
+                let inner = if let Step::Transact(inner) = step { inner } else { sent };
                 OpResult::Txn(Self::of_steps(inner, (succeeded, results), revision))
             }
         };
-        let results = asked.branch(succeeded).iter().zip(done).map(result).collect();
+        let results = sent.branch(succeeded).iter().zip(done).map(result).collect();
         Self { succeeded, revision, results }
     }
 }

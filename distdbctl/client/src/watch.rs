@@ -105,7 +105,7 @@ impl Event {
 
 /// The part of a running watch that both drivers share.
 #[derive(Debug)]
-pub(crate) struct Subscription {
+pub(crate) struct WatchSubscription {
     pub(crate) watches: Watches,
     selection: Selection,
     /// A read that must not be refused before the watch goes on.
@@ -114,7 +114,7 @@ pub(crate) struct Subscription {
     pub(crate) has_failed: bool,
 }
 
-impl Subscription {
+impl WatchSubscription {
     pub(crate) fn new(watches: Watches, selection: Selection) -> Self {
         Self { watches, selection, check: None, is_current: true, has_failed: false }
     }

@@ -20,7 +20,7 @@ const WEEKDAYS: [&str; 7] =
 /// Invariants: month and day come together, and a year or a weekday only with them. There is a
 /// date, a number of days ahead, or a time of day, and never both of the first two.
 #[derive(Debug, Default)]
-pub(super) struct Fields {
+pub(super) struct TimestampFields {
     pub(super) year: Option<i16>,
     pub(super) month: Option<i8>,
     pub(super) day: Option<i8>,
@@ -28,23 +28,23 @@ pub(super) struct Fields {
     /// Of `yesterday`, `today` and `tomorrow`.
     pub(super) days_ahead: Option<i8>,
     pub(super) time: Option<Time>,
-    pub(super) zone: Option<Zone>,
+    pub(super) zone: Option<ParsedZone>,
 }
 
 #[derive(Debug)]
-pub(super) enum Zone {
+pub(super) enum ParsedZone {
     Offset(Offset),
     Local,
     Named(String),
 }
 
-impl Fields {
+impl TimestampFields {
     /// The error has a reason, if there is a better one than that the text is no time.
     pub(super) fn read(text: &str) -> Result<Self, Option<String>> {
         if has_numeric_date(text) {
             return Err(Some("the order of day and month is unclear; write YYYY-MM-DD".to_owned()));
         }
-        let mut scanner = Scanner { rest: text, ..Scanner::default() };
+        let mut scanner = TimestampScanner { rest: text, ..TimestampScanner::default() };
         scanner.scan().and_then(|()| scanner.finish()).ok_or(None)
     }
 }
@@ -57,15 +57,15 @@ fn has_numeric_date(text: &str) -> bool {
 }
 
 #[derive(Default)]
-struct Scanner<'a> {
+struct TimestampScanner<'a> {
     rest: &'a str,
-    fields: Fields,
+    fields: TimestampFields,
     offset: Option<Offset>,
     name: Option<&'a str>,
     is_pm: Option<bool>,
 }
 
-impl<'a> Scanner<'a> {
+impl<'a> TimestampScanner<'a> {
     fn scan(&mut self) -> Option<()> {
         loop {
             self.take(|c| c.is_whitespace() || ",[]".contains(c));
@@ -80,7 +80,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    fn finish(self) -> Option<Fields> {
+    fn finish(self) -> Option<TimestampFields> {
         let Self { mut fields, offset, name, is_pm, .. } = self;
         if let Some(is_pm) = is_pm {
             let time = fields.time.filter(|time| (1..=12).contains(&time.hour()))?;
@@ -89,11 +89,13 @@ impl<'a> Scanner<'a> {
         }
         fields.zone = match (offset, name) {
             // Go and git print both, and the offset is the more exact.
-            (Some(offset), name) if name.is_none_or(zone::is_name) => Some(Zone::Offset(offset)),
+            (Some(offset), name) if name.is_none_or(zone::is_name) => {
+                Some(ParsedZone::Offset(offset))
+            }
             (Some(_), _) => return None,
-            (None, Some("Z" | "z")) => Some(Zone::Offset(Offset::UTC)),
-            (None, Some(name)) if name.eq_ignore_ascii_case("local") => Some(Zone::Local),
-            (None, name) => name.map(|name| Zone::Named(name.to_owned())),
+            (None, Some("Z" | "z")) => Some(ParsedZone::Offset(Offset::UTC)),
+            (None, Some(name)) if name.eq_ignore_ascii_case("local") => Some(ParsedZone::Local),
+            (None, name) => name.map(|name| ParsedZone::Named(name.to_owned())),
         };
         let is_complete = match (fields.month, fields.day) {
             (Some(_), Some(_)) => fields.days_ahead.is_none(),

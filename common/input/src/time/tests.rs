@@ -138,10 +138,10 @@ fn typed_times_are_read() {
 
 #[test]
 fn a_time_without_a_zone_is_utc_and_both_readings_are_shown() {
-    let (time, doubt) = read("2026-12-26 02:49:24");
+    let (time, warning) = read("2026-12-26 02:49:24");
     assert_eq!(time, "2026-12-26T02:49:24Z");
     for spelling in ["2026-12-26T02:49:24Z", "2026-12-26T02:49:24+01:00", "2026-12-26T01:49:24Z"] {
-        assert!(doubt.contains(spelling), "{doubt}");
+        assert!(warning.contains(spelling), "{warning}");
     }
     let in_utc = Clock { local: Ok(TimeZone::UTC), ..berlin() };
     assert_eq!(in_utc.read("2026-12-26 02:49:24").unwrap().doubts, [""; 0]);
@@ -156,8 +156,8 @@ fn what_may_be_meant_otherwise_is_doubted() {
         ("1M ago", "2026-11-26T01:26:24Z", "1m for minutes"),
         ("2026-12-26T13:00Z", "2026-12-26T13:00:00Z", "1h in the future"),
     ] {
-        let (time, doubt) = read(text);
-        assert!(time == right && doubt.contains(part), "{text}: {time}, {doubt}");
+        let (time, warning) = read(text);
+        assert!(time == right && warning.contains(part), "{text}: {time}, {warning}");
     }
     assert!(berlin().read("@1795629846097").unwrap().doubts[0].contains("@1795629846.097"));
     assert!(berlin().revision_doubt(1_795_629_846).unwrap().contains("@1795629846"));

@@ -44,7 +44,7 @@ pub(super) fn is_for_distdb(name: &str) -> bool {
 }
 
 /// A warning if a name is unknown, and close to one of the program's `own`.
-pub(super) fn doubt(name: &str, own: &[&str], set: &[&str]) -> Option<String> {
+pub(super) fn warning(name: &str, own: &[&str], set: &[&str]) -> Option<String> {
     let is_elsewhere = name.strip_prefix(PREFIX).is_some_and(|it| ELSEWHERE.contains(&it));
     if is_elsewhere || own.contains(&name) {
         return None;

@@ -22,7 +22,7 @@ pub struct Claim {
     request: Request,
     policy: Policy,
     /// When to send the request; `None` while a node has it.
-    ask_at: Option<Time>,
+    send_at: Option<Time>,
     give_up_at: Option<Time>,
     outputs: VecDeque<Output<Claimed>>,
 }
@@ -30,13 +30,13 @@ pub struct Claim {
 impl Claim {
     /// `request` is a `lock` or an `elect`. Without `give_up_at`, it waits as long as it takes.
     pub fn new(now: Time, request: Request, give_up_at: Option<Time>, policy: Policy) -> Self {
-        Self { request, policy, ask_at: Some(now), give_up_at, outputs: VecDeque::new() }
+        Self { request, policy, send_at: Some(now), give_up_at, outputs: VecDeque::new() }
     }
 
     /// The driver has moved to the node that the lease has moved to: a node that does not answer
     /// keep-alives would not report the grant either.
     pub fn on_moved(&mut self, now: Time) {
-        self.ask_at.get_or_insert(now);
+        self.send_at.get_or_insert(now);
     }
 
     /// Whether it is to fail at once if the lock is taken.
@@ -55,7 +55,7 @@ impl Claim {
 
     fn timed_out(&self) -> Error {
         let name = self.request.key().map_or("the lock", |name| name.as_str());
-        let (code, message) = if self.ask_at.is_none() && !self.is_try() {
+        let (code, message) = if self.send_at.is_none() && !self.is_try() {
             (ErrorCode::Busy, format!("timed out waiting for {name}"))
         } else {
             (ErrorCode::NotReady, format!("timed out before learning whether {name} is free"))
@@ -76,18 +76,18 @@ impl Machine for Claim {
     }
 
     fn on_error(&mut self, now: Time, error: Error) -> Result<(), Error> {
-        let ask_at = now + self.policy.pause_after(now, &error);
-        let is_late = self.give_up_at.is_some_and(|at| ask_at >= at);
+        let send_at = now + self.policy.pause_after(now, &error);
+        let is_late = self.give_up_at.is_some_and(|at| send_at >= at);
         if is_late || !self.policy.may_pass(&error, Patience::Lasting) {
             return Err(error);
         }
-        self.ask_at = Some(ask_at);
+        self.send_at = Some(send_at);
         self.outputs.push_back(Output::Disconnect);
         Ok(())
     }
 
     fn on_idle(&mut self, now: Time) -> Result<(), Error> {
-        if self.ask_at.take_if(|at| now >= *at).is_some() {
+        if self.send_at.take_if(|at| now >= *at).is_some() {
             // A node that is told how long to wait withdraws the claim after that time, even if it
             // was stopped meanwhile and we have got the lock through another node.
             let timeout = self.give_up_at.filter(|_| self.is_try());
@@ -105,6 +105,6 @@ impl Machine for Claim {
     }
 
     fn wake_at(&self) -> Option<Time> {
-        self.ask_at.into_iter().chain(self.deadline()).min()
+        self.send_at.into_iter().chain(self.deadline()).min()
     }
 }

@@ -112,24 +112,24 @@ pub struct Order {
     has_session: bool,
     /// Whether the requests in flight may change something.
     may_change: bool,
-    written: Written,
+    written: PendingWrites,
 }
 
 impl Order {
     /// For a connection without requests in flight.
     pub fn new(has_session: bool) -> Self {
-        Self { has_session, may_change: false, written: Written::default() }
+        Self { has_session, may_change: false, written: PendingWrites::default() }
     }
 
     /// Adds the next request. Returns whether all earlier ones must be answered before it is sent.
     #[must_use]
-    pub fn add(&mut self, asked: &Asked) -> bool {
-        let must_wait = asked.may_change() != self.may_change || self.written.overlaps(asked);
+    pub fn add(&mut self, request: &Asked) -> bool {
+        let must_wait = request.may_change() != self.may_change || self.written.overlaps(request);
         if must_wait {
-            (self.may_change, self.written) = (asked.may_change(), Written::default());
+            (self.may_change, self.written) = (request.may_change(), PendingWrites::default());
         }
         if self.has_session {
-            self.written.add(asked);
+            self.written.add(request);
         }
         must_wait
     }
@@ -137,29 +137,29 @@ impl Order {
 
 /// The keys of writes that have no answer yet.
 #[derive(Debug, Default)]
-struct Written {
+struct PendingWrites {
     keys: BTreeSet<Key>,
     /// Whether a write to unknown keys is among them.
     is_open: bool,
 }
 
-impl Written {
+impl PendingWrites {
     /// Whether the request may overwrite one of these writes.
-    fn overlaps(&self, asked: &Asked) -> bool {
-        if !asked.may_change() || asked.adds() {
+    fn overlaps(&self, request: &Asked) -> bool {
+        if !request.may_change() || request.adds() {
             return false;
         }
-        match asked.key() {
+        match request.key() {
             Some(key) => self.is_open || self.keys.contains(key),
             None => self.is_open || !self.keys.is_empty(),
         }
     }
 
-    fn add(&mut self, asked: &Asked) {
-        if !asked.may_change() {
+    fn add(&mut self, request: &Asked) {
+        if !request.may_change() {
             return;
         }
-        match asked.key() {
+        match request.key() {
             Some(key) => drop(self.keys.insert(key.clone())),
             None => self.is_open = true,
         }
@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     /// A command is a line of the protocol that was understood.
-    fn asked(line: &str) -> Asked {
+    fn request(line: &str) -> Asked {
         let line = line.as_bytes();
         match Call::parse(line) {
             Ok(call) => Asked::Command(Box::new(call)),
@@ -198,7 +198,7 @@ mod tests {
         let (put, get) = (r#"{"op":"put","key":"a","value":"1"}"#, r#"{"op":"get","key":"a"}"#);
         for has_session in [false, true] {
             let mut order = Order::new(has_session);
-            let waits = [get, get, put, put, get].map(|line| order.add(&asked(line)));
+            let waits = [get, get, put, put, get].map(|line| order.add(&request(line)));
             assert_eq!(waits, [false, false, true, has_session, true]);
         }
     }
@@ -207,9 +207,9 @@ mod tests {
     #[test]
     fn what_replaces_what_is_being_written_overlaps_it() {
         let overlaps = |first: &str, second: &str| {
-            let mut written = Written::default();
-            written.add(&asked(first));
-            written.overlaps(&asked(second))
+            let mut written = PendingWrites::default();
+            written.add(&request(first));
+            written.overlaps(&request(second))
         };
         let put = |key: &str| format!(r#"{{"op":"put","key":"{key}","value":"1"}}"#);
         let (put_a, put_b) = (&*put("a"), &*put("b"));

@@ -123,7 +123,7 @@ impl Attempts {
         let is_remembered = tag.is_some() && !request.is_long() && !policy.is_lasting;
         Self {
             policy,
-            patience: if policy.is_lasting { Patience::Lasting } else { patience(request) },
+            patience: if policy.is_lasting { Patience::Lasting } else { default_patience(request) },
             deadline: if is_remembered { deadline.min(now + REMEMBERED) } else { deadline },
             pause: PAUSE_MIN,
             is_first: true,
@@ -268,7 +268,7 @@ fn is_for_all_modes(request: &Request) -> bool {
     matches!(request, Request::Put(_) | Request::Delete(_))
 }
 
-fn patience(request: &Request) -> Patience {
+fn default_patience(request: &Request) -> Patience {
     match request.kind() {
         Kind::Write | Kind::Read => Patience::Failover,
         Kind::Lead => Patience::Leader,

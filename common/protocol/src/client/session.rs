@@ -115,8 +115,8 @@ pub fn lacks_seen(hello: &Hello) -> bool {
 /// Whether sessions apply to this request.
 pub fn concerns(request: &mut Request) -> bool {
     let is_wait = matches!(request, Request::Wait(_));
-    let is_asked_for = request.read() == Some(Read::Session);
-    is_wait || is_asked_for || request.takes_consensus() || request.context_mut().is_some()
+    let is_requested = request.read() == Some(Read::Session);
+    is_wait || is_requested || request.takes_consensus() || request.context_mut().is_some()
 }
 
 fn context(text: Option<&str>) -> Result<Context, Error> {

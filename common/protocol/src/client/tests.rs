@@ -347,10 +347,10 @@ fn from_of(calls: &[Call]) -> Vec<Option<u64>> {
 
 /// Each delivery as its revision and its keys.
 fn keys(events: Vec<Event>) -> Vec<String> {
-    let told = |event| {
+    let delivery = |event| {
         let Event::Changes(_, changes) = event else { return None };
         let keys: Vec<_> = changes.events.iter().map(|event| event.key.as_str()).collect();
         Some(format!("{} {}", changes.revision, keys.join(",")))
     };
-    events.into_iter().filter_map(told).collect()
+    events.into_iter().filter_map(delivery).collect()
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use crate::client::watch::position::Position;
+use crate::client::watch::position::WatchPosition;
 use crate::client::{Error, Machine, Output, Patience, Policy, decode};
 use crate::key::{Key, text_prefix};
 use crate::ops::Id;
@@ -59,24 +59,24 @@ pub enum Event {
 /// The watches of one connection. It fails if one of them can't go on.
 #[derive(Debug)]
 pub struct Watches {
-    all: Vec<(Request, Position)>,
+    all: Vec<(Request, WatchPosition)>,
     policy: Policy,
     /// See [`Self::replay`].
     is_replay: bool,
     /// See [`Self::skipped_to`].
     skipped_to: u64,
-    phase: Phase,
+    phase: WatchPhase,
     heard_at: Time,
     is_silent: bool,
     outputs: VecDeque<Output<Event>>,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Phase {
+enum WatchPhase {
     /// There is no connection until then.
     Resting(Time),
     /// This watch was asked for then; those before it have begun.
-    Asked(usize, Time),
+    Requested(usize, Time),
     Running,
     /// A replay waits for so many replies, and has heard nothing since then.
     Awaiting(usize, Time),
@@ -93,15 +93,16 @@ impl Watches {
     /// Begins these `watch` requests. One of them should ask for [`PROGRESS`], or a quiet node
     /// counts as silent.
     pub fn new(now: Time, requests: Vec<Request>, policy: Policy) -> Self {
-        let all = requests.into_iter().map(|request| (request, Position::default())).collect();
-        let (phase, outputs) = (Phase::Resting(now), VecDeque::new());
+        let all = requests.into_iter().map(|request| (request, WatchPosition::default())).collect();
+        let (phase, outputs) = (WatchPhase::Resting(now), VecDeque::new());
         let (is_replay, skipped_to) = (false, 0);
         Self { all, policy, is_replay, skipped_to, phase, heard_at: now, is_silent: false, outputs }
     }
 
     /// Takes over one watch that has just begun on the driver's connection.
     pub fn begun(now: Time, request: Request, begun: &WatchBegun, policy: Policy) -> Self {
-        let mut watches = Self { phase: Phase::Running, ..Self::new(now, vec![request], policy) };
+        let mut watches =
+            Self { phase: WatchPhase::Running, ..Self::new(now, vec![request], policy) };
         let position = &mut watches.all[0].1;
         position.on_begun(begun).expect("it has seen no other cluster");
         position.on_shown(begun.revision.unwrap_or(0));
@@ -129,16 +130,16 @@ impl Watches {
 
     /// Whether all watches have begun on the current connection.
     pub fn is_running(&self) -> bool {
-        matches!(self.phase, Phase::Running)
+        matches!(self.phase, WatchPhase::Running)
     }
 
     /// Forgets how far the watches have come, and begins them anew `at` that time.
     pub fn start_over(&mut self, at: Time) {
-        self.all.iter_mut().for_each(|(_, position)| *position = Position::default());
-        let is_connected = !matches!(self.phase, Phase::Resting(_));
+        self.all.iter_mut().for_each(|(_, position)| *position = WatchPosition::default());
+        let is_connected = !matches!(self.phase, WatchPhase::Resting(_));
         self.outputs.retain(|output| matches!(output, Output::Disconnect));
         self.outputs.extend(is_connected.then_some(Output::Disconnect));
-        (self.phase, self.heard_at, self.is_silent) = (Phase::Resting(at), at, false);
+        (self.phase, self.heard_at, self.is_silent) = (WatchPhase::Resting(at), at, false);
     }
 
     /// Whether all changes of raft mode up to this revision have been output.
@@ -166,15 +167,15 @@ impl Watches {
     }
 
     fn begin(&mut self, now: Time) {
-        self.ask(now, 0);
+        self.request_watch(now, 0);
         if self.is_replay {
-            (1..self.all.len()).for_each(|watch| self.ask(now, watch));
+            (1..self.all.len()).for_each(|watch| self.request_watch(now, watch));
         }
     }
 
-    fn ask(&mut self, now: Time, watch: usize) {
+    fn request_watch(&mut self, now: Time, watch: usize) {
         let Some((request, position)) = self.all.get(watch) else {
-            self.phase = Phase::Running;
+            self.phase = WatchPhase::Running;
             return;
         };
         let mut request = request.clone();
@@ -191,16 +192,17 @@ impl Watches {
             self.await_replies(now, self.awaited() + 1);
         } else {
             self.outputs.push_back(Output::Send(Box::new(call), CONNECT_MAX));
-            self.phase = Phase::Asked(id, now);
+            self.phase = WatchPhase::Requested(id, now);
         }
     }
 
     fn awaited(&self) -> usize {
-        if let Phase::Awaiting(count, _) = self.phase { count } else { 0 }
+        if let WatchPhase::Awaiting(count, _) = self.phase { count } else { 0 }
     }
 
     fn await_replies(&mut self, now: Time, count: usize) {
-        self.phase = if count == 0 { Phase::Running } else { Phase::Awaiting(count, now) };
+        self.phase =
+            if count == 0 { WatchPhase::Running } else { WatchPhase::Awaiting(count, now) };
     }
 
     fn on_replay_reply(&mut self, now: Time, id: Option<&Id>, line: &[u8]) -> Result<(), Error> {
@@ -225,16 +227,16 @@ impl Watches {
             self.skipped_to = self.skipped_to.max(floor);
             self.all[watch].1.skip_to(floor);
         }
-        self.ask(now, watch);
+        self.request_watch(now, watch);
         Ok(())
     }
 
     fn leave(&mut self, until: Time) {
         self.outputs.push_back(Output::Disconnect);
-        self.phase = Phase::Resting(until);
+        self.phase = WatchPhase::Resting(until);
     }
 
-    fn tell(&mut self, event: Event) {
+    fn emit(&mut self, event: Event) {
         self.outputs.push_back(Output::Event(event));
     }
 
@@ -244,13 +246,13 @@ impl Watches {
         }
         self.all[watch].1.on_begun(&begun)?;
         begun.revision.into_iter().for_each(|revision| self.on_shown(watch, revision));
-        self.tell(Event::Begun(watch, begun));
+        self.emit(Event::Begun(watch, begun));
         Ok(())
     }
 
     fn on_shown(&mut self, watch: usize, revision: u64) {
         if let Some(seen) = self.all[watch].1.on_shown(revision) {
-            self.tell(Event::Behind(watch, seen));
+            self.emit(Event::Behind(watch, seen));
         }
     }
 
@@ -270,12 +272,12 @@ impl Watches {
                     }
                     None => position.on_ordered(&events, (more, revision), bytes),
                 };
-                changes.into_iter().for_each(|changes| self.tell(Event::Changes(watch, changes)));
+                changes.into_iter().for_each(|changes| self.emit(Event::Changes(watch, changes)));
             }
             WatchLine::Progress { progress, .. } => {
                 position.advance(progress + 1);
                 self.on_shown(watch, progress);
-                self.tell(Event::Progress(watch, progress));
+                self.emit(Event::Progress(watch, progress));
             }
             WatchLine::End { resume, error, .. } => {
                 if position.on_end(resume, error.as_ref()) {
@@ -313,17 +315,19 @@ impl Machine for Watches {
                 return self.on_replay_reply(now, id.as_ref(), line);
             }
         }
-        if let Phase::Asked(watch, _) = self.phase
+        if let WatchPhase::Requested(watch, _) = self.phase
             && (watch == 0 || outline()?.ok.is_some())
         {
             return match decode::result(line) {
-                Ok(begun) => self.on_begun(now, watch, begun).map(|()| self.ask(now, watch + 1)),
+                Ok(begun) => {
+                    self.on_begun(now, watch, begun).map(|()| self.request_watch(now, watch + 1))
+                }
                 Err(error) => self.on_error(now, error),
             };
         }
         self.heard_at = now;
         if std::mem::take(&mut self.is_silent) {
-            self.tell(Event::Responding);
+            self.emit(Event::Responding);
         }
         self.on_watch_line(now, serde_json::from_slice(line).map_err(unreadable)?, line.len())
     }
@@ -337,15 +341,15 @@ impl Machine for Watches {
         } else {
             let pause = self.policy.pause_after(now, &error);
             self.leave(now + pause);
-            self.tell(Event::Interrupted(error));
+            self.emit(Event::Interrupted(error));
         }
         Ok(())
     }
 
     fn on_idle(&mut self, now: Time) -> Result<(), Error> {
         match self.phase {
-            Phase::Resting(until) if now >= until => self.begin(now),
-            Phase::Asked(_, at) | Phase::Awaiting(_, at)
+            WatchPhase::Resting(until) if now >= until => self.begin(now),
+            WatchPhase::Requested(_, at) | WatchPhase::Awaiting(_, at)
                 if now.since(at) >= self.policy.timeout =>
             {
                 let message = "the node did not confirm the start of the watch";
@@ -357,10 +361,13 @@ impl Machine for Watches {
                     self.heard_at = now;
                 }
                 if !std::mem::replace(&mut self.is_silent, true) {
-                    self.tell(Event::Silent);
+                    self.emit(Event::Silent);
                 }
             }
-            Phase::Resting(_) | Phase::Asked(..) | Phase::Running | Phase::Awaiting(..) => {}
+            WatchPhase::Resting(_)
+            | WatchPhase::Requested(..)
+            | WatchPhase::Running
+            | WatchPhase::Awaiting(..) => {}
         }
         Ok(())
     }
@@ -371,9 +378,11 @@ impl Machine for Watches {
 
     fn wake_at(&self) -> Option<Time> {
         let next = match self.phase {
-            Phase::Resting(until) => Some(until),
-            Phase::Asked(_, at) | Phase::Awaiting(_, at) => Some(at + self.policy.timeout),
-            Phase::Running => None,
+            WatchPhase::Resting(until) => Some(until),
+            WatchPhase::Requested(_, at) | WatchPhase::Awaiting(_, at) => {
+                Some(at + self.policy.timeout)
+            }
+            WatchPhase::Running => None,
         };
         next.into_iter().chain(self.silent_at()).min()
     }

@@ -104,12 +104,12 @@ impl Context {
             self.awaited.advance(first);
         }
         let Self { clock, dots, awaited } = self;
-        let is_told = |dot: &Dot| {
+        let is_covered = |dot: &Dot| {
             let behind = Dot { counter: dot.counter, ..*dot }..=Dot { counter: u64::MAX, ..*dot };
             clock.contains(*dot) || dots.range(behind).next().is_some()
         };
-        if awaited.iter().any(|dot| is_told(&dot)) {
-            *awaited = awaited.iter().filter(|dot| !is_told(dot)).collect();
+        if awaited.iter().any(|dot| is_covered(&dot)) {
+            *awaited = awaited.iter().filter(|dot| !is_covered(dot)).collect();
         }
     }
 }

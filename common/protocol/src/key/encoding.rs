@@ -14,11 +14,11 @@ use super::Key;
 /// A key, a prefix or a bound of any bytes, in JSON.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Encoded {
+pub(crate) struct Base64Key {
     pub(crate) b64: String,
 }
 
-impl Encoded {
+impl Base64Key {
     pub(crate) fn of(bytes: &[u8]) -> Self {
         Self { b64: STANDARD.encode(bytes) }
     }
@@ -33,7 +33,7 @@ impl Serialize for Key {
         if !self.is_binary() {
             to.serialize_str(self.as_str())
         } else if to.is_human_readable() {
-            Encoded::of(self.as_bytes()).serialize(to)
+            Base64Key::of(self.as_bytes()).serialize(to)
         } else {
             to.serialize_bytes(self.as_bytes())
         }
@@ -68,7 +68,7 @@ impl<'de> Visitor<'de> for KeyVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Key, A::Error> {
-        let encoded = Encoded::deserialize(MapAccessDeserializer::new(map))?;
+        let encoded = Base64Key::deserialize(MapAccessDeserializer::new(map))?;
         self.visit_bytes(&encoded.decode().map_err(A::Error::custom)?)
     }
 }

@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::{AccessRule, Actor, ROLE, Right, User, WHO_BYTES_MAX, is_who};
 use crate::identity::NodeName;
-use crate::ops::codec::members;
+use crate::ops::codec::request_struct;
 use crate::ops::failure::Failure;
 
-members! {
+request_struct! {
     /// Grants permissions to a user or a group.
     Allow(who: String, rights: Vec<Right>) {
         /// Empty for all keys.
@@ -42,7 +42,7 @@ pub(super) fn check_who(who: &str) -> Result<(), Failure> {
     if is_who(who) { Ok(()) } else { Err(Failure::bad_request(message)) }
 }
 
-members! {
+request_struct! {
     /// Takes rights out of the rules for a user or a group.
     Disallow(who: String) {
         /// Default: all.
@@ -54,7 +54,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Tells whether a user or a group has a right on this node.
     Inquiry(who: String, right: Right) {
         /// A key or a prefix; empty for all keys.

@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 use crate::key::Key;
 use crate::modes::{Mode, Rule};
 use crate::ops::Id;
-use crate::ops::codec::{Group, Member, Members, Object, as_serde_has_it, members};
+use crate::ops::codec::{
+    FieldGroup, FieldReader, JsonField, ObjectWriter, field_via_serde, request_struct,
+};
 use crate::ops::condition::Condition;
 use crate::ops::failure::Failure;
 use crate::ops::fault::{Direction, Fault, FaultKind};
@@ -20,7 +22,7 @@ const DELAY_MS_MAX: f64 = 60_000.0;
 /// A century either way: years have four digits, and JSON numbers are exact.
 const OFFSET_MS_MAX: f64 = 100.0 * 365.25 * 86_400_000.0;
 
-members! {
+request_struct! {
     /// Watches changes.
     Watch(selection: Selection) {
         /// The first revision; default: the next change.
@@ -41,23 +43,23 @@ pub struct FilteredWatch {
 
 /// - `events` (list of `put`, `delete`, `expire`): Only events of these kinds are sent; default:
 ///   all. A key that ends with its lease is an `expire`, not a `delete`.
-impl Member for EventKinds {
-    fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
+impl JsonField for EventKinds {
+    fn take(from: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         let kinds: Option<Vec<EventKind>> = from.read("events")?;
         Ok(kinds.map(Self::from_iter))
     }
 
-    fn put(&self, _: &str, to: &mut Object) {
+    fn put(&self, _: &str, to: &mut ObjectWriter) {
         to.json("events", "", &self.iter().collect::<Vec<_>>());
     }
 }
 
-members! {
+request_struct! {
     /// Ends a watch or a waiting request of the same connection.
     Cancel(target: Id) {}
 }
 
-members! {
+request_struct! {
     /// Merges the state of every connected peer again.
     #[derive(Default)]
     Sync() {
@@ -68,7 +70,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Reads the node's recent events.
     #[derive(Default)]
     Recent() {
@@ -79,7 +81,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Removes or promotes a member, given by name or id.
     OfMember(member: String) {
         /// Only reports what would change.
@@ -87,7 +89,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Sets how many members vote.
     #[derive(Default)]
     Seats() {
@@ -96,7 +98,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Returns a node's diagnostics.
     #[derive(Default)]
     Inspect() {
@@ -109,7 +111,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Hands leadership over.
     #[derive(Default)]
     TransferLeader() {
@@ -118,7 +120,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Sets the mode of all keys with a prefix.
     ModeSet(prefix: String, rule: Rule) {
         /// Only checks whether it is possible.
@@ -126,7 +128,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Explains why reads or writes work or fail.
     #[derive(Default)]
     Explain() {
@@ -145,19 +147,19 @@ pub enum Purpose {
     Write,
 }
 
-as_serde_has_it!(Purpose);
+field_via_serde!(Purpose);
 
 /// - `mode` (string): Required. `raft`, `causal` or `broadcast`.
 /// - `resolver` (string): In causal mode: `siblings`, `lww`, `max`, `min`, `counter` or `set`.
-impl Member for Rule {
-    fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
+impl JsonField for Rule {
+    fn take(from: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         let mode: Mode = from.require("mode")?;
         let rule = Self::new(mode, from.take("resolver")?);
         let why = || format!("{} mode has no resolvers", mode.as_str());
         rule.map(Some).ok_or_else(|| from.wrong("resolver", &why()))
     }
 
-    fn put(&self, _: &str, to: &mut Object) {
+    fn put(&self, _: &str, to: &mut ObjectWriter) {
         self.mode().put("mode", to);
         self.resolver().put("resolver", to);
     }
@@ -166,8 +168,8 @@ impl Member for Rule {
 /// - `for` (string): Required. `leader`, `members=N`, `synced`, `stopping`, `revision>=N`,
 ///   `key KEY` or `key`.
 /// - `key` (string): The key, if `for` is just `key`.
-impl Group for Condition {
-    fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
+impl FieldGroup for Condition {
+    fn read(from: &mut FieldReader<'_>) -> Result<Self, Failure> {
         let text: String = from.require("for")?;
         if text.eq_ignore_ascii_case("key") {
             return from.require("key").map(Self::Key);
@@ -175,7 +177,7 @@ impl Group for Condition {
         text.parse().map_err(|error| from.wrong("for", &format!("{error}")))
     }
 
-    fn write(&self, to: &mut Object) {
+    fn write(&self, to: &mut ObjectWriter) {
         self.to_string().put("for", to);
     }
 }
@@ -193,8 +195,8 @@ fn rate(bytes: f64) -> u32 {
 /// - `direction` (string): `both`, `in` or `out`.
 /// - `amount` (number): A probability for `drop` and `duplicate`, bytes/s for `rate`, otherwise
 ///   milliseconds.
-impl Group for Option<Fault> {
-    fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
+impl FieldGroup for Option<Fault> {
+    fn read(from: &mut FieldReader<'_>) -> Result<Self, Failure> {
         let Some(set) = from.take::<String>("set")? else { return Ok(None) };
         let delay = |ms: f64| Duration::from_secs_f64(ms / 1_000.0);
         let kind = match &*set {
@@ -225,7 +227,7 @@ impl Group for Option<Fault> {
         Ok(Some(Fault { kind, peers, direction }))
     }
 
-    fn write(&self, to: &mut Object) {
+    fn write(&self, to: &mut ObjectWriter) {
         let Some(fault) = self else { return };
         let ms = |delay: Duration| delay.as_secs_f64() * 1_000.0;
         let (set, amount) = match fault.kind {
@@ -250,7 +252,7 @@ impl Group for Option<Fault> {
     }
 }
 
-fn amount(from: &mut Members<'_>, min: f64, max: f64) -> Result<f64, Failure> {
+fn amount(from: &mut FieldReader<'_>, min: f64, max: f64) -> Result<f64, Failure> {
     let amount: f64 = from.require("amount")?;
     if (min..=max).contains(&amount) {
         return Ok(amount);

@@ -4,13 +4,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::{InvitationId, NodeName};
 use crate::invitation::Verifier;
-use crate::ops::codec::members;
+use crate::ops::codec::request_struct;
 use crate::ops::trust::{Invite, OpenInvitation};
 
 /// At an agent, this is the `role` of `status`, and one of the `features` of `hello`.
 pub const AGENT: &str = "agent";
 
-members! {
+request_struct! {
     /// Makes an invitation for agents.
     #[non_exhaustive]
     AgentInvite(role: NodeName) {
@@ -34,13 +34,13 @@ impl AgentInvite {
     }
 }
 
-members! {
+request_struct! {
     /// Revokes an agent.
     #[non_exhaustive]
     AgentRevoke(name: NodeName) {}
 }
 
-members! {
+request_struct! {
     /// Lists a page of agents.
     #[derive(Default)]
     #[non_exhaustive]

@@ -4,10 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::ClusterId;
 use crate::ops::bytes::Base64Bytes;
-use crate::ops::codec::members;
+use crate::ops::codec::request_struct;
 use crate::ops::keys::Read;
 
-members! {
+request_struct! {
     /// Begins a backup.
     #[derive(Default)]
     Backup() {
@@ -29,7 +29,7 @@ impl Backup {
     }
 }
 
-members! {
+request_struct! {
     /// Continues the backup of this connection.
     #[derive(Default)]
     BackupMore() {

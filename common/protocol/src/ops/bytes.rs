@@ -94,7 +94,7 @@ impl Base64Bytes {
 /// The two members for `value`, exactly one of them filled.
 pub fn split(value: Value) -> (Option<TextBytes>, Option<Base64Bytes>) {
     let bytes = Bytes::from(value);
-    if is_told_as_text(&bytes) {
+    if is_sent_as_text(&bytes) {
         (Some(TextBytes(bytes)), None)
     } else {
         (None, Some(Base64Bytes(bytes)))
@@ -115,7 +115,7 @@ pub(super) fn split_shortest(value: Value) -> (Option<TextBytes>, Option<Base64B
 
 /// Text uses base64 if JSON's escapes would make it longer than that, and longer than a mebibyte in
 /// base64. The length decides whether a transaction is refused, so this rule must stay as it is.
-fn is_told_as_text(bytes: &[u8]) -> bool {
+fn is_sent_as_text(bytes: &[u8]) -> bool {
     let is_short = bytes.len() * ESCAPE_BYTES <= VALUE_JSON_BYTES_MAX;
     let longest = VALUE_JSON_BYTES_MAX.max(sizes::base64(bytes.len()));
     is_text(bytes) && (is_short || escaped_bytes(bytes) <= longest)
@@ -129,7 +129,7 @@ fn is_text(bytes: &[u8]) -> bool {
 /// The most bytes that a value takes in a line.
 #[doc(hidden)]
 pub fn line_bytes(value: &[u8]) -> usize {
-    if is_told_as_text(value) { escaped_bytes(value) } else { sizes::base64(value.len()) }
+    if is_sent_as_text(value) { escaped_bytes(value) } else { sizes::base64(value.len()) }
 }
 
 /// The same for a key.
@@ -209,30 +209,30 @@ impl Serialize for Base64Bytes {
 
 impl<'de> Deserialize<'de> for TextBytes {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Field::Text.read(deserializer).map(Self)
+        ValueEncoding::Text.read(deserializer).map(Self)
     }
 }
 
 impl<'de> Deserialize<'de> for Base64Bytes {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Field::Base64.read(deserializer).map(Self)
+        ValueEncoding::Base64.read(deserializer).map(Self)
     }
 }
 
 /// Copies a value only once, from the line into the bytes that the store keeps.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Field {
+enum ValueEncoding {
     Text,
     Base64,
 }
 
-impl Field {
+impl ValueEncoding {
     fn read<'de, D: Deserializer<'de>>(self, from: D) -> Result<Bytes, D::Error> {
         if frame::is_open() { from.deserialize_any(self) } else { from.deserialize_str(self) }
     }
 }
 
-impl Visitor<'_> for Field {
+impl Visitor<'_> for ValueEncoding {
     type Value = Bytes;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -271,10 +271,10 @@ mod tests {
         #[test]
         fn any_bytes_come_back_as_they_were(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
             let value = Value::try_from(bytes).expect("short");
-            let told = line_bytes(value.as_bytes());
+            let counted = line_bytes(value.as_bytes());
             let (text, base64) = split(value.clone());
             let json = serde_json::to_string(&(text, base64)).expect("serializes");
-            prop_assert_eq!(json.len(), told + "[\"\",null]".len());
+            prop_assert_eq!(json.len(), counted + "[\"\",null]".len());
             let (text, base64) = serde_json::from_str(&json).expect("parses");
             prop_assert_eq!(join(text, base64), Ok(Some(value)));
         }

@@ -1,6 +1,6 @@
 //! The fields (JSON members) of a line: how each type is read from JSON and written to it.
 //!
-//! [`members!`](crate::ops::codec::members) defines a struct, its JSON form and its log encoding
+//! [`request_struct!`](crate::ops::codec::request_struct) defines a struct, its JSON form and its log encoding
 //! at once. JSON uses the names of the fields, and the log uses their order. Fields in parentheses
 //! are required; those in braces have a default.
 
@@ -11,19 +11,19 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use crate::key::Encoded;
+use crate::key::Base64Key;
 use crate::ops::bytes::{Base64Bytes, TextBytes, needs_escape};
-use crate::ops::codec::json_value::Json;
+use crate::ops::codec::json_value::JsonValue;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::sizes::{FIELD_BYTES_MAX, KEY_JSON_BYTES_MAX};
 
 /// A type that fills one or more members of a JSON object.
-pub(crate) trait Member: Sized {
+pub(crate) trait JsonField: Sized {
     /// Takes the value; `None` if it is missing.
-    fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure>;
+    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure>;
 
     /// Writes the value.
-    fn put(&self, name: &str, to: &mut Object);
+    fn put(&self, name: &str, to: &mut ObjectWriter);
 
     /// `None` if the value says that an optional member isn't given.
     fn or_none(self) -> Option<Self> {
@@ -32,16 +32,16 @@ pub(crate) trait Member: Sized {
 }
 
 /// A struct whose members stand together in a JSON object.
-pub(crate) trait Group: Sized {
+pub(crate) trait FieldGroup: Sized {
     /// Takes its members.
-    fn read(from: &mut Members<'_>) -> Result<Self, Failure>;
+    fn read(from: &mut FieldReader<'_>) -> Result<Self, Failure>;
 
     /// Writes its members, except those that have their default.
-    fn write(&self, to: &mut Object);
+    fn write(&self, to: &mut ObjectWriter);
 }
 
 /// Defines a struct and its form in a line.
-macro_rules! members {
+macro_rules! request_struct {
     (
         $(#[$about:meta])*
         $name:ident (
@@ -64,9 +64,9 @@ macro_rules! members {
             }
         }
 
-        impl $crate::ops::codec::Group for $name {
+        impl $crate::ops::codec::FieldGroup for $name {
             fn read(
-                _from: &mut $crate::ops::codec::Members<'_>,
+                _from: &mut $crate::ops::codec::FieldReader<'_>,
             ) -> Result<Self, $crate::ops::failure::Failure> {
                 Ok(Self {
                     $($must: _from.require($crate::ops::codec::called!($must $($called)?))?,)*
@@ -76,8 +76,8 @@ macro_rules! members {
                 })
             }
 
-            fn write(&self, _to: &mut $crate::ops::codec::Object) {
-                use $crate::ops::codec::Member as _;
+            fn write(&self, _to: &mut $crate::ops::codec::ObjectWriter) {
+                use $crate::ops::codec::JsonField as _;
                 $(self.$must.put($crate::ops::codec::called!($must $($called)?), _to);)*
                 $(if self.$may != $default {
                     self.$may.put($crate::ops::codec::called!($may $($known)?), _to);
@@ -86,26 +86,26 @@ macro_rules! members {
         }
     };
 }
-pub(crate) use members;
+pub(crate) use request_struct;
 
 /// Types that are read and written by their own `Serialize` and `Deserialize`.
-macro_rules! as_serde_has_it {
+macro_rules! field_via_serde {
     ($($type:ty),*) => {$(
-        impl $crate::ops::codec::Member for $type {
+        impl $crate::ops::codec::JsonField for $type {
             fn take(
-                from: &mut $crate::ops::codec::Members<'_>,
+                from: &mut $crate::ops::codec::FieldReader<'_>,
                 name: &str,
             ) -> Result<Option<Self>, $crate::ops::failure::Failure> {
                 from.read(name)
             }
 
-            fn put(&self, name: &str, to: &mut $crate::ops::codec::Object) {
+            fn put(&self, name: &str, to: &mut $crate::ops::codec::ObjectWriter) {
                 to.json(name, "", self);
             }
         }
     )*};
 }
-pub(crate) use as_serde_has_it;
+pub(crate) use field_via_serde;
 
 /// The name of a field in JSON.
 macro_rules! called {
@@ -121,27 +121,27 @@ pub(super) use field_types::key_failure;
 
 /// The members of a JSON object that were not taken yet.
 #[derive(Debug, Default)]
-pub(crate) struct Members<'a> {
-    left: Vec<(Cow<'a, str>, Json<'a>)>,
+pub(crate) struct FieldReader<'a> {
+    left: Vec<(Cow<'a, str>, JsonValue<'a>)>,
     /// For a nested object: its position in the line.
     path: String,
     /// Whether the object has more values than are read.
     pub(super) is_cut: bool,
 }
 
-impl<'a> Members<'a> {
+impl<'a> FieldReader<'a> {
     /// Takes a member, if it is there.
-    pub(crate) fn take<T: Member>(&mut self, name: &str) -> Result<Option<T>, Failure> {
+    pub(crate) fn take<T: JsonField>(&mut self, name: &str) -> Result<Option<T>, Failure> {
         T::take(self, name)
     }
 
     /// Takes a required member.
-    pub(crate) fn require<T: Member>(&mut self, name: &str) -> Result<T, Failure> {
+    pub(crate) fn require<T: JsonField>(&mut self, name: &str) -> Result<T, Failure> {
         T::take(self, name)?.ok_or_else(|| self.missing(name))
     }
 
     /// Takes a member's JSON.
-    fn json(&mut self, name: &str, suffix: &str) -> Result<Option<Json<'a>>, Failure> {
+    fn json(&mut self, name: &str, suffix: &str) -> Result<Option<JsonValue<'a>>, Failure> {
         let is_it = |(its, _): &(Cow<'_, str>, _)| {
             its.len() == name.len() + suffix.len()
                 && its.bytes().eq(name.bytes().chain(suffix.bytes()))
@@ -187,7 +187,7 @@ impl<'a> Members<'a> {
     pub(crate) fn read_text(&mut self, name: &str) -> Result<Option<Cow<'a, str>>, Failure> {
         match self.json(name, "")? {
             None => Ok(None),
-            Some(Json::Text(text)) => Ok(Some(text)),
+            Some(JsonValue::Text(text)) => Ok(Some(text)),
             Some(other) => Cow::deserialize(other)
                 .map(Some)
                 .map_err(|error| self.wrong(name, &error.to_string())),
@@ -196,28 +196,30 @@ impl<'a> Members<'a> {
 
     /// Takes a key, a prefix or a bound, if it is given in bytes: `{"b64":"..."}`.
     pub(crate) fn read_encoded(&mut self, name: &str) -> Result<Option<Vec<u8>>, Failure> {
-        let found = self.left.iter().find(|it| matches!(it, (its, Json::Object(_)) if its == name));
+        let found =
+            self.left.iter().find(|it| matches!(it, (its, JsonValue::Object(_)) if its == name));
         let Some((_, json)) = found else { return Ok(None) };
         if json.text_bytes() > KEY_JSON_BYTES_MAX {
             let failure = self.wrong(name, "too long; the limit is 16,384 bytes");
             return Err(Failure { code: ErrorCode::TooLarge, ..failure });
         }
-        let bytes = self.read_long::<Encoded>(name, "")?.map(|it| it.decode()).transpose();
+        let bytes = self.read_long::<Base64Key>(name, "")?.map(|it| it.decode()).transpose();
         bytes.map_err(|error| self.wrong(name, &format!("invalid base64: {error}")))
     }
 
     /// Takes a list of objects.
-    fn objects<T: Group>(&mut self, name: &str) -> Result<Option<Vec<T>>, Failure> {
+    fn objects<T: FieldGroup>(&mut self, name: &str) -> Result<Option<Vec<T>>, Failure> {
         let all = match self.json(name, "")? {
             None => return Ok(None),
-            Some(Json::List(all)) => all,
+            Some(JsonValue::List(all)) => all,
             Some(_) => return Err(self.wrong(name, "expected a list")),
         };
-        let read = |(at, json): (usize, Json<'a>)| {
-            let Json::Object(members) = json else {
+        let read = |(at, json): (usize, JsonValue<'a>)| {
+            let JsonValue::Object(members) = json else {
                 return Err(self.wrong(&format!("{name}[{at}]"), "expected an object"));
             };
-            let mut members = Members { path: format!("{}{name}[{at}].", self.path), ..members };
+            let mut members =
+                FieldReader { path: format!("{}{name}[{at}].", self.path), ..members };
             let read = T::read(&mut members)?;
             match members.left_over() {
                 Some(name) => {
@@ -254,9 +256,9 @@ impl<'a> Members<'a> {
 
 /// A JSON object under construction.
 #[derive(Debug)]
-pub(crate) struct Object(Vec<u8>);
+pub(crate) struct ObjectWriter(Vec<u8>);
 
-impl Object {
+impl ObjectWriter {
     /// The bytes of an object with the members that `fill` writes.
     pub(crate) fn of(fill: impl FnOnce(&mut Self)) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(512);

@@ -4,12 +4,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::LeaseId;
 use crate::key::Key;
-use crate::ops::codec::{Group, Member as _, Members, Object, as_serde_has_it, members};
+use crate::ops::codec::{
+    FieldGroup, FieldReader, JsonField as _, ObjectWriter, field_via_serde, request_struct,
+};
 use crate::ops::failure::Failure;
 use crate::ops::number::Number;
 use crate::value::Value;
 
-members! {
+request_struct! {
     /// Conditions for writing one key; all must hold.
     #[derive(Default)]
     Conditions() {
@@ -55,7 +57,7 @@ pub enum Relation {
     AtLeast,
 }
 
-as_serde_has_it!(Relation);
+field_via_serde!(Relation);
 
 impl Relation {
     /// Whether `left` relates to `right` like this.
@@ -105,21 +107,21 @@ impl Conditions {
 /// - `target` (string): `value` (byte by byte), `number` (the value as a number; it needs cluster version 2), `version`, `create`, `mod` or `lease`.
 /// - `is` (string): `=`, `!=`, `<` or `>`; from cluster version 2 also `<=` or `>=`.
 /// - `to` (bytes or number): What to compare it with. For `number`, an integer or a string such as `"9.95"`.
-impl Group for Compare {
-    fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
+impl FieldGroup for Compare {
+    fn read(from: &mut FieldReader<'_>) -> Result<Self, Failure> {
         let key: Key = from.require("key")?;
         let relation: Relation = from.require("is")?;
         Ok(Self { key, relation, target: read_target(from)? })
     }
 
-    fn write(&self, to: &mut Object) {
+    fn write(&self, to: &mut ObjectWriter) {
         self.key.put("key", to);
         write_target(&self.target, to);
         self.relation.put("is", to);
     }
 }
 
-pub(super) fn read_target(from: &mut Members<'_>) -> Result<Target, Failure> {
+pub(super) fn read_target(from: &mut FieldReader<'_>) -> Result<Target, Failure> {
     let target: String = from.require("target")?;
     Ok(match &*target {
         "value" => Target::Value(from.require("to")?),
@@ -136,7 +138,7 @@ pub(super) fn read_target(from: &mut Members<'_>) -> Result<Target, Failure> {
     })
 }
 
-pub(super) fn write_target(target: &Target, to: &mut Object) {
+pub(super) fn write_target(target: &Target, to: &mut ObjectWriter) {
     let name = match target {
         Target::Value(value) => {
             value.put("to", to);
@@ -167,35 +169,35 @@ pub(super) fn write_target(target: &Target, to: &mut Object) {
 }
 
 /// The number to compare with. JSON numbers other than integers arrive rounded, so they are refused.
-fn number(from: &mut Members<'_>) -> Result<Number, Failure> {
+fn number(from: &mut FieldReader<'_>) -> Result<Number, Failure> {
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "expected a 64-bit integer, or a string such as \"9.95\"")]
-    enum Operand {
+    enum NumberOperand {
         Unsigned(u64),
         Signed(i64),
         Text(String),
     }
     let text = match from.read("to")?.ok_or_else(|| from.missing("to"))? {
-        Operand::Unsigned(number) => number.to_string(),
-        Operand::Signed(number) => number.to_string(),
-        Operand::Text(text) => text,
+        NumberOperand::Unsigned(number) => number.to_string(),
+        NumberOperand::Signed(number) => number.to_string(),
+        NumberOperand::Text(text) => text,
     };
     Number::try_from(text).map_err(|error| from.wrong("to", &error.to_string()))
 }
 
 /// The lease to compare with; the empty text or 0 means no lease.
-fn lease(from: &mut Members<'_>) -> Result<Option<LeaseId>, Failure> {
+fn lease(from: &mut FieldReader<'_>) -> Result<Option<LeaseId>, Failure> {
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "a string")]
-    enum Operand {
+    enum LeaseOperand {
         Number(u64),
         Text(String),
     }
     let text = match from.read("to")?.ok_or_else(|| from.missing("to"))? {
-        Operand::Number(0) => return Ok(None),
-        Operand::Number(_) => return Err(from.wrong("to", "expected a lease id as a string")),
-        Operand::Text(text) if text.is_empty() => return Ok(None),
-        Operand::Text(text) => text,
+        LeaseOperand::Number(0) => return Ok(None),
+        LeaseOperand::Number(_) => return Err(from.wrong("to", "expected a lease id as a string")),
+        LeaseOperand::Text(text) if text.is_empty() => return Ok(None),
+        LeaseOperand::Text(text) => text,
     };
     let lease: Result<LeaseId, _> = text.parse();
     lease.map(LeaseId::or_none).map_err(|error| from.wrong("to", &error.to_string()))

@@ -13,7 +13,7 @@ pub use refusal::AuthRefusal;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::ops::codec::{Member, Members, Object, members};
+use crate::ops::codec::{FieldReader, JsonField, ObjectWriter, request_struct};
 use crate::ops::failure::Failure;
 use crate::ops::keys::Read;
 
@@ -36,8 +36,8 @@ impl EtcdUser {
     pub const INVALID: Self = Self { name: SmolStr::new_inline(""), credential: Some(0) };
 }
 
-impl Member for EtcdUser {
-    fn take(from: &mut Members<'_>, field: &str) -> Result<Option<Self>, Failure> {
+impl JsonField for EtcdUser {
+    fn take(from: &mut FieldReader<'_>, field: &str) -> Result<Option<Self>, Failure> {
         let Some(name) = from.read_text(field)? else { return Ok(None) };
         if name.len() > NAME_BYTES_MAX {
             return Err(from.wrong(field, "too long"));
@@ -45,13 +45,13 @@ impl Member for EtcdUser {
         Ok(Some(Self { name: name.into(), credential: from.take("etcd_credential")? }))
     }
 
-    fn put(&self, field: &str, to: &mut Object) {
+    fn put(&self, field: &str, to: &mut ObjectWriter) {
         to.text(field, self.name.as_bytes());
         self.credential.put("etcd_credential", to);
     }
 }
 
-members! {
+request_struct! {
     /// Reads the users and roles.
     AuthQuery(ask: AuthQuestion) {
         /// Default: `linearizable`.
@@ -83,12 +83,12 @@ pub enum AuthQuestion {
 
 /// - `ask` (string or object): Required. `identity`, `status`, `users` or `roles`; an object with a
 ///   name as `user`, `role` or `salt`; with a `token`; or with a `login` of `user` and `hash`.
-impl Member for AuthQuestion {
-    fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
+impl JsonField for AuthQuestion {
+    fn take(from: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         from.read_variant("ask")
     }
 
-    fn put(&self, name: &str, to: &mut Object) {
+    fn put(&self, name: &str, to: &mut ObjectWriter) {
         to.json(name, "", self);
     }
 }

@@ -1,12 +1,12 @@
 //! Transactions with a fencing token, or with conditions on the number of keys. They need cluster
 //! version 3, unless they only read.
 
-use crate::ops::codec::{Group, Member, Members, Object, members};
+use crate::ops::codec::{FieldGroup, FieldReader, JsonField, ObjectWriter, request_struct};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::span::Span;
 use crate::ops::transaction::{STEPS_MAX, Transaction};
 
-members! {
+request_struct! {
     /// A transaction with further conditions.
     #[non_exhaustive]
     FencedTransaction(transaction: Transaction) {
@@ -17,7 +17,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// The condition that a range has exactly so many keys.
     #[non_exhaustive]
     KeyCount(span: Span, count: u64) {}
@@ -38,12 +38,12 @@ impl FencedTransaction {
     }
 }
 
-impl Member for Transaction {
-    fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
+impl JsonField for Transaction {
+    fn take(from: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         Self::read(from).map(Some)
     }
 
-    fn put(&self, _: &str, to: &mut Object) {
+    fn put(&self, _: &str, to: &mut ObjectWriter) {
         self.write(to);
     }
 }

@@ -4,11 +4,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::{ClusterId, InvitationId};
 use crate::invitation::Verifier;
-use crate::ops::codec::members;
+use crate::ops::codec::request_struct;
 use crate::ops::failure::Failure;
 use crate::ops::keys::one_of;
 
-members! {
+request_struct! {
     /// Creates a cluster.
     #[derive(Default)]
     #[non_exhaustive]
@@ -35,7 +35,7 @@ impl Initialized {
     }
 }
 
-members! {
+request_struct! {
     /// Lists, adds or removes cluster secrets.
     #[derive(Default)]
     #[non_exhaustive]

@@ -201,23 +201,23 @@ pub(super) fn detach(number: u64) -> Option<Bytes> {
     READING.with_borrow_mut(|all| all.as_mut()?.get_mut(usize::try_from(number).ok()?)?.take())
 }
 
-type Slot<A> = LocalKey<RefCell<Option<Vec<A>>>>;
+type AttachmentSlot<A> = LocalKey<RefCell<Option<Vec<A>>>>;
 
 /// Puts `list` into `slot` while `run` runs. A panic must not leave it there for another client.
-fn lend<A, T>(slot: &'static Slot<A>, list: &mut Vec<A>, run: impl FnOnce() -> T) -> T {
-    struct Lent<'a, A: 'static> {
-        slot: &'static Slot<A>,
+fn lend<A, T>(slot: &'static AttachmentSlot<A>, list: &mut Vec<A>, run: impl FnOnce() -> T) -> T {
+    struct AttachmentGuard<'a, A: 'static> {
+        slot: &'static AttachmentSlot<A>,
         outer: Option<Vec<A>>,
         list: &'a mut Vec<A>,
     }
 
-    impl<A> Drop for Lent<'_, A> {
+    impl<A> Drop for AttachmentGuard<'_, A> {
         fn drop(&mut self) {
             *self.list = self.slot.replace(self.outer.take()).unwrap_or_default();
         }
     }
 
-    let _lent = Lent { slot, outer: slot.replace(Some(std::mem::take(list))), list };
+    let _lent = AttachmentGuard { slot, outer: slot.replace(Some(std::mem::take(list))), list };
     run()
 }
 

@@ -7,12 +7,14 @@ use crate::clock::context::Context;
 use crate::identity::LeaseId;
 use crate::key::Key;
 use crate::ops::acks::Acks;
-use crate::ops::codec::{Group, Member, Members, Object, as_serde_has_it, members};
+use crate::ops::codec::{
+    FieldGroup, FieldReader, JsonField, ObjectWriter, field_via_serde, request_struct,
+};
 use crate::ops::compare::Conditions;
 use crate::ops::failure::Failure;
 use crate::value::Value;
 
-members! {
+request_struct! {
     /// Stores a value.
     Put(key: Key, value: Value) {
         /// In causal mode: how many members must have it before it is acknowledged.
@@ -32,7 +34,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Reads a key.
     Get(key: Key) {
         #[serde(skip)]
@@ -49,7 +51,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Removes keys.
     Delete(selection: Selection) {
         #[serde(skip)]
@@ -64,7 +66,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Reads keys with `prefix` that are at least `start` and below `end`, in byte order.
     #[derive(Default)]
     Range() {
@@ -97,7 +99,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Adds to a counter.
     Incr(key: Key) {
         /// Negative to subtract.
@@ -110,7 +112,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Adds an element to a set, or removes it.
     Element(key: Key, value: Value) {
         #[serde(skip)]
@@ -121,7 +123,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Lists the keys with siblings that a client has to resolve.
     #[derive(Default)]
     Conflicts() {
@@ -140,7 +142,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Replaces siblings with one value.
     Resolve(key: Key, value: Value) {
         /// The siblings that the client has seen, as for `put`.
@@ -149,7 +151,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Lists all kept versions of a key.
     History(key: Key) {
         /// The first revision; default: the oldest.
@@ -160,7 +162,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Lists the keys that differ between the revisions `from` and `to`.
     Diff(from: u64) {
         /// Empty for all keys.
@@ -194,7 +196,7 @@ pub enum Read {
     Seen,
 }
 
-as_serde_has_it!(Read);
+field_via_serde!(Read);
 
 /// One key, or all keys with a prefix.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -215,8 +217,8 @@ impl Selection {
 
 /// - `key` (string): One key. This or `prefix` is required.
 /// - `prefix` (string): All keys that begin with it.
-impl Member for Selection {
-    fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
+impl JsonField for Selection {
+    fn take(from: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         match (from.take("key")?, from.take("prefix")?) {
             (Some(_), Some(_)) => Err(one_of("key", "prefix")),
             (Some(key), None) => Ok(Some(Self::Key(key))),
@@ -225,7 +227,7 @@ impl Member for Selection {
         }
     }
 
-    fn put(&self, _: &str, to: &mut Object) {
+    fn put(&self, _: &str, to: &mut ObjectWriter) {
         match self {
             Self::Key(key) => key.put("key", to),
             Self::Prefix(prefix) => prefix.put("prefix", to),
@@ -244,8 +246,8 @@ pub enum Moment {
 
 /// - `revision` (number): In raft mode: reads the state after this revision.
 /// - `at_ms` (number): Reads the state at this time, in Unix milliseconds.
-impl Member for Moment {
-    fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
+impl JsonField for Moment {
+    fn take(from: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         match (from.take("revision")?, from.take("at_ms")?) {
             (Some(_), Some(_)) => Err(one_of("revision", "at_ms")),
             (Some(revision), None) => Ok(Some(Self::Revision(revision))),
@@ -253,7 +255,7 @@ impl Member for Moment {
         }
     }
 
-    fn put(&self, _: &str, to: &mut Object) {
+    fn put(&self, _: &str, to: &mut ObjectWriter) {
         match self {
             Self::Revision(revision) => revision.put("revision", to),
             Self::UnixMs(ms) => ms.put("at_ms", to),
@@ -261,12 +263,12 @@ impl Member for Moment {
     }
 }
 
-impl Member for Conditions {
-    fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
+impl JsonField for Conditions {
+    fn take(from: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         Self::read(from).map(Some)
     }
 
-    fn put(&self, _: &str, to: &mut Object) {
+    fn put(&self, _: &str, to: &mut ObjectWriter) {
         self.write(to);
     }
 }
@@ -282,8 +284,8 @@ pub enum Compact {
 
 /// - `revision` (number): The first revision to keep. This or `keep_ms` is required.
 /// - `keep_ms` (number): Keeps changes up to this age.
-impl Group for Compact {
-    fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
+impl FieldGroup for Compact {
+    fn read(from: &mut FieldReader<'_>) -> Result<Self, Failure> {
         match (from.take("revision")?, from.take("keep_ms")?) {
             (Some(revision), None) => Ok(Self::To(revision)),
             (None, Some(ms)) => Ok(Self::Older(ms)),
@@ -292,7 +294,7 @@ impl Group for Compact {
         }
     }
 
-    fn write(&self, to: &mut Object) {
+    fn write(&self, to: &mut ObjectWriter) {
         match self {
             Self::To(revision) => revision.put("revision", to),
             Self::Older(ms) => ms.put("keep_ms", to),

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::identity::LeaseId;
-use crate::key::{Encoded, Key};
-use crate::ops::codec::{Group, Member, Members, Object, members};
+use crate::key::{Base64Key, Key};
+use crate::ops::codec::{FieldGroup, FieldReader, JsonField, ObjectWriter, request_struct};
 use crate::ops::failure::Failure;
 use crate::ops::keys::{Read, one_of};
 use crate::value::Value;
@@ -15,7 +15,7 @@ const TTL_MS_MIN: u64 = 100;
 /// One year.
 const TTL_MS_MAX: u64 = 366 * 24 * 3_600 * 1_000;
 
-members! {
+request_struct! {
     /// Creates a lease.
     LeaseGrant(ttl_ms: u64) {
         /// The lease's id; by default, the cluster chooses one.
@@ -23,7 +23,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Renews or ends a lease.
     NamedLease(lease: LeaseId) {}
 }
@@ -48,13 +48,13 @@ impl LeaseShow {
 
     /// The request for its keys from these bytes on, including binary keys.
     pub fn from_bytes(lease: LeaseId, start: &[u8]) -> Self {
-        Self { lease, start: Some(format!("{BYTES_MARK}{}", Encoded::of(start).b64)) }
+        Self { lease, start: Some(format!("{BYTES_MARK}{}", Base64Key::of(start).b64)) }
     }
 
     /// Its start, if that is given in bytes.
     #[doc(hidden)]
     pub fn start_bytes(&self) -> Option<Vec<u8>> {
-        Encoded { b64: self.start.as_ref()?.strip_prefix(BYTES_MARK)?.to_owned() }.decode().ok()
+        Base64Key { b64: self.start.as_ref()?.strip_prefix(BYTES_MARK)?.to_owned() }.decode().ok()
     }
 
     /// The request for the page that begins with `next`.
@@ -69,8 +69,8 @@ impl LeaseShow {
 
 /// - `lease` (string): Required.
 /// - `start` (string): The first key of the page.
-impl Group for LeaseShow {
-    fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
+impl FieldGroup for LeaseShow {
+    fn read(from: &mut FieldReader<'_>) -> Result<Self, Failure> {
         let lease = from.require("lease")?;
         Ok(match from.read_encoded("start")? {
             Some(start) => Self::from_bytes(lease, &start),
@@ -78,16 +78,16 @@ impl Group for LeaseShow {
         })
     }
 
-    fn write(&self, to: &mut Object) {
+    fn write(&self, to: &mut ObjectWriter) {
         self.lease.put("lease", to);
         match self.start_bytes() {
-            Some(start) => to.json("start", "", &Encoded::of(&start)),
+            Some(start) => to.json("start", "", &Base64Key::of(&start)),
             None => self.start.put("start", to),
         }
     }
 }
 
-members! {
+request_struct! {
     /// Lists all leases, from this id on.
     #[derive(Default)]
     LeaseList() {
@@ -96,7 +96,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Claims a lock, and waits until it is free. An election is a lock whose holder leads.
     Lock(name: Key, lease: LeaseId) {
         /// Whether others may hold it at the same time.
@@ -108,12 +108,12 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Releases a lock, or withdraws the claim to it.
     Unlock(name: Key, by: Claimant) {}
 }
 
-members! {
+request_struct! {
     /// Reads who holds a lock, or who leads.
     Leader(name: Key) {
         /// Waits until the lock has another token than this.
@@ -134,8 +134,8 @@ pub enum Sharing {
 
 /// - `shared` (boolean): Shares the lock with other shared holders.
 /// - `slots` (number): Allows up to this many holders.
-impl Member for Sharing {
-    fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
+impl JsonField for Sharing {
+    fn take(from: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         match (from.take("shared")?.unwrap_or(false), from.take("slots")?) {
             (true, Some(_)) => Err(one_of("shared", "slots")),
             (true, None) => Ok(Some(Self::Shared)),
@@ -144,7 +144,7 @@ impl Member for Sharing {
         }
     }
 
-    fn put(&self, _: &str, to: &mut Object) {
+    fn put(&self, _: &str, to: &mut ObjectWriter) {
         match self {
             Self::Exclusive => {}
             Self::Shared => true.put("shared", to),
@@ -164,8 +164,8 @@ pub enum Claimant {
 
 /// - `token` (number): The claim's token. This or `lease` is required.
 /// - `lease` (string): The claim's lease.
-impl Member for Claimant {
-    fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
+impl JsonField for Claimant {
+    fn take(from: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         match (from.take("token")?, from.take("lease")?) {
             (Some(_), Some(_)) => Err(one_of("token", "lease")),
             (Some(token), None) => Ok(Some(Self::Token(token))),
@@ -174,7 +174,7 @@ impl Member for Claimant {
         }
     }
 
-    fn put(&self, _: &str, to: &mut Object) {
+    fn put(&self, _: &str, to: &mut ObjectWriter) {
         match self {
             Self::Token(token) => token.put("token", to),
             Self::Lease(lease) => lease.put("lease", to),

@@ -27,7 +27,7 @@ impl Limited<'_> {
     pub fn check(self, request: &Request) -> Result<Visible, Failure> {
         let Self { rules, user } = self;
         let view = request.view();
-        let all = |right| view.try_each(|touch| self.require(right, touch.keys));
+        let all = |right| view.try_each(|access| self.require(right, access.keys));
         let has = |right| rules.giving(user, right).next().is_some();
         match request.need() {
             Need::ReadSome => {
@@ -57,7 +57,7 @@ impl Limited<'_> {
             }
         }
         // Whatever the table says, and whichever branch will be chosen.
-        view.try_each(|touch| self.check_touch(touch))?;
+        view.try_each(|access| self.check_access(access))?;
         Ok(Visible::default())
     }
 
@@ -79,11 +79,11 @@ impl Limited<'_> {
         matches!(request, Request::AccessCheck(it) if self.user.names.contains(&it.who))
     }
 
-    fn check_touch(self, touch: KeyAccess<'_>) -> Result<(), Failure> {
-        if touch.writes() {
-            self.require(Right::Write, touch.keys)?;
+    fn check_access(self, access: KeyAccess<'_>) -> Result<(), Failure> {
+        if access.writes() {
+            self.require(Right::Write, access.keys)?;
         }
-        if touch.reveals { self.require(Right::Read, touch.keys) } else { Ok(()) }
+        if access.reveals { self.require(Right::Read, access.keys) } else { Ok(()) }
     }
 
     /// Checks the keys of the user's own lease: an administrator may have attached others.

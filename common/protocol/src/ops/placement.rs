@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use crate::identity::NodeName;
-use crate::ops::codec::members;
+use crate::ops::codec::request_struct;
 use crate::ops::failure::Failure;
 
-members! {
+request_struct! {
     /// Removes the members that are down and do not vote.
     #[derive(Default)]
     #[non_exhaustive]
@@ -18,7 +18,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Gives the vote of one member to another.
     #[non_exhaustive]
     Swap(
@@ -32,7 +32,7 @@ members! {
     }
 }
 
-members! {
+request_struct! {
     /// Sets the zone that is preferred for the leader.
     #[derive(Default)]
     #[non_exhaustive]

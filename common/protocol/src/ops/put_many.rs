@@ -2,14 +2,14 @@
 
 use crate::identity::LeaseId;
 use crate::key::Key;
-use crate::ops::codec::members;
+use crate::ops::codec::request_struct;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::value::Value;
 
 /// The most puts of one request.
 pub const PUTS_MAX: usize = 512;
 
-members! {
+request_struct! {
     /// Stores all values or none. Unlike in a transaction, each gets a revision of its own.
     #[non_exhaustive]
     PutMany(
@@ -18,7 +18,7 @@ members! {
     ) {}
 }
 
-members! {
+request_struct! {
     /// A put without conditions.
     #[non_exhaustive]
     PlainPut(key: Key, value: Value) {

@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::LeaseId;
 use crate::ops::Id;
-use crate::ops::codec::members;
+use crate::ops::codec::request_struct;
 use crate::ops::item::Item;
 use crate::ops::span::Span;
 use crate::ops::watch_event::{EventKinds, WatchEvent};
 
-members! {
+request_struct! {
     /// Follows the changes of a key or a range, in raft mode only.
     #[non_exhaustive]
     WatchRange(span: Span) {
@@ -83,7 +83,7 @@ impl From<WatchEvent> for RangeEvent {
     }
 }
 
-members! {
+request_struct! {
     /// Asks how far watches of the same connection have got in raft mode.
     #[derive(Default)]
     #[non_exhaustive]

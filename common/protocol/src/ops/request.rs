@@ -20,7 +20,7 @@ use crate::ops::admin::{
 };
 use crate::ops::agents::{AgentInvite, AgentList, AgentRevoke};
 use crate::ops::backup::{Backup, BackupMore};
-use crate::ops::codec::{Group, Member, Members, Object, as_serde_has_it};
+use crate::ops::codec::{FieldGroup, FieldReader, JsonField, ObjectWriter, field_via_serde};
 use crate::ops::condition::Condition;
 use crate::ops::etcd_auth::{self, AuthChange, AuthQuery};
 use crate::ops::failure::{ErrorCode, Failure};
@@ -148,9 +148,9 @@ macro_rules! operations {
                 }
             }
 
-            pub(super) fn read_members(name: &str, from: &mut Members<'_>) -> Result<Self, Failure> {
+            pub(super) fn read_fields(name: &str, from: &mut FieldReader<'_>) -> Result<Self, Failure> {
                 let request = match name {
-                    $($name => Self::$variant $((<$type as Group>::read(from)?))?,)*
+                    $($name => Self::$variant $((<$type as FieldGroup>::read(from)?))?,)*
                     _ => return Err(unknown(name)),
                 };
                 let Self::Watch(watch) = request else { return Ok(request) };
@@ -160,15 +160,15 @@ macro_rules! operations {
                 })
             }
 
-            pub(super) fn write_members(&self, to: &mut Object) {
+            pub(super) fn write_fields(&self, to: &mut ObjectWriter) {
                 match self {
-                    $(Self::$variant $((bound!(it $type)))? => { $(<$type as Group>::write(it, to))? })*
+                    $(Self::$variant $((bound!(it $type)))? => { $(<$type as FieldGroup>::write(it, to))? })*
                     Self::FilteredWatch(FilteredWatch { watch, events }) => {
                         watch.write(to);
                         events.put("events", to);
                     }
                     Self::OfEtcdUser(it) => {
-                        it.request.write_members(to);
+                        it.request.write_fields(to);
                         it.user.put("etcd_user", to);
                     }
                 }
@@ -532,32 +532,32 @@ impl OnceId {
     }
 }
 
-as_serde_has_it!(RequestTag);
+field_via_serde!(RequestTag);
 
-impl Member for OnceId {
-    fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
+impl JsonField for OnceId {
+    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         let Some(text) = from.read::<Arc<str>>(name)? else { return Ok(None) };
         Self::new(text).map(Some).ok_or_else(|| from.wrong(name, "expected 1 to 256 bytes"))
     }
 
-    fn put(&self, name: &str, to: &mut Object) {
+    fn put(&self, name: &str, to: &mut ObjectWriter) {
         to.json(name, "", self.as_str());
     }
 }
 
 /// An operation of a transaction.
-impl Group for Request {
-    fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
+impl FieldGroup for Request {
+    fn read(from: &mut FieldReader<'_>) -> Result<Self, Failure> {
         let op: String = from.require("op")?;
         if !OPERATION_NAMES.contains(&&*op) {
             return Err(from.wrong("op", &format!("unknown operation {op:?}")));
         }
-        Self::read_members(&op, from)
+        Self::read_fields(&op, from)
     }
 
-    fn write(&self, to: &mut Object) {
+    fn write(&self, to: &mut ObjectWriter) {
         to.json("op", "", self.name());
-        self.write_members(to);
+        self.write_fields(to);
     }
 }
 

@@ -4,12 +4,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::Visible;
 use crate::key::Key;
-use crate::ops::codec::{as_serde_has_it, members};
+use crate::ops::codec::{field_via_serde, request_struct};
 use crate::ops::item::Item;
 use crate::ops::keys::Read;
 use crate::ops::span::Span;
 
-members! {
+request_struct! {
     /// Reads a key or a range: first it filters, then it sorts, and then it applies the limit.
     #[non_exhaustive]
     Scan(span: Span) {
@@ -64,7 +64,7 @@ pub enum Sort {
     Value,
 }
 
-as_serde_has_it!(Sort);
+field_via_serde!(Sort);
 
 impl Scan {
     /// The request for the rest, if `page`, the answer to this one, was cut. For the `previous` of
@@ -112,7 +112,7 @@ impl Page {
     }
 }
 
-members! {
+request_struct! {
     /// Removes a key or a range, at one revision.
     #[non_exhaustive]
     DeleteRange(span: Span) {

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::key::{Encoded, Key, check_prefix, text_prefix};
+use crate::key::{Base64Key, Key, check_prefix, text_prefix};
 use crate::modes::end_of;
-use crate::ops::codec::{Member, Members, Object, key_failure};
+use crate::ops::codec::{FieldReader, JsonField, ObjectWriter, key_failure};
 use crate::ops::failure::Failure;
 use crate::ops::keys::{Selection, one_of};
 
@@ -149,24 +149,25 @@ impl From<Selection> for Span {
 /// - `prefix` (string): The keys that begin with it.
 /// - `start` (string): The inclusive lower bound.
 /// - `end` (string): The exclusive upper bound.
-impl Member for Span {
-    fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
+impl JsonField for Span {
+    fn take(from: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         let key: Option<Key> = from.take("key")?;
-        let prefix: Option<Bound> = from.take("prefix")?;
-        let start: Option<Bound> = from.take("start")?;
-        let end: Option<Bound> = from.take("end")?;
+        let prefix: Option<SpanBound> = from.take("prefix")?;
+        let start: Option<SpanBound> = from.take("start")?;
+        let end: Option<SpanBound> = from.take("end")?;
         let given = [("prefix", &prefix), ("start", &start), ("end", &end)];
-        let is_binary = given.iter().any(|(_, it)| matches!(it, Some(Bound::Bytes(_))));
+        let is_binary = given.iter().any(|(_, it)| matches!(it, Some(SpanBound::Bytes(_))));
         match (key, given.into_iter().find(|(_, it)| it.is_some())) {
             (Some(key), None) => Ok(Some(Self::Key(key))),
             (Some(_), Some((other, _))) => Err(one_of("key", other)),
             (None, None) => Err(from.missing("key`, `prefix`, `start` or `end")),
             (None, Some(_)) if is_binary => {
-                let [prefix, start, end] = given.map(|(_, it)| it.as_ref().map(Bound::bytes));
+                let [prefix, start, end] = given.map(|(_, it)| it.as_ref().map(SpanBound::bytes));
                 Ok(Some(Self::bytes(prefix.unwrap_or_default(), start, end)))
             }
             (None, Some(_)) => {
-                let [prefix, start, end] = given.map(|(_, it)| it.as_ref().and_then(Bound::text));
+                let [prefix, start, end] =
+                    given.map(|(_, it)| it.as_ref().and_then(SpanBound::text));
                 let prefix = prefix.unwrap_or_default();
                 check_prefix(prefix).map_err(|error| {
                     key_failure(from.wrong("prefix", &error.to_string()), error)
@@ -176,7 +177,7 @@ impl Member for Span {
         }
     }
 
-    fn put(&self, _: &str, to: &mut Object) {
+    fn put(&self, _: &str, to: &mut ObjectWriter) {
         match self {
             Self::Key(key) => key.put("key", to),
             Self::Range { start, end } => {
@@ -184,20 +185,20 @@ impl Member for Span {
                 end.put("end", to);
             }
             Self::Bytes { start, end } => {
-                Bound::Bytes(start.clone()).put("start", to);
-                end.clone().map(Bound::Bytes).put("end", to);
+                SpanBound::Bytes(start.clone()).put("start", to);
+                end.clone().map(SpanBound::Bytes).put("end", to);
             }
         }
     }
 }
 
 /// A prefix, a start or an end, as a line has it.
-enum Bound {
+enum SpanBound {
     Text(String),
     Bytes(Vec<u8>),
 }
 
-impl Bound {
+impl SpanBound {
     fn text(&self) -> Option<&str> {
         if let Self::Text(text) = self { Some(text) } else { None }
     }
@@ -210,18 +211,18 @@ impl Bound {
     }
 }
 
-impl Member for Bound {
-    fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
+impl JsonField for SpanBound {
+    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         Ok(match from.read_encoded(name)? {
             Some(bytes) => Some(Self::Bytes(bytes)),
             None => from.take(name)?.map(Self::Text),
         })
     }
 
-    fn put(&self, name: &str, to: &mut Object) {
+    fn put(&self, name: &str, to: &mut ObjectWriter) {
         match self {
             Self::Text(text) => text.put(name, to),
-            Self::Bytes(bytes) => to.json(name, "", &Encoded::of(bytes)),
+            Self::Bytes(bytes) => to.json(name, "", &Base64Key::of(bytes)),
         }
     }
 }

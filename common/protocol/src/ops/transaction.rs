@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::LeaseId;
 use crate::key::Key;
-use crate::ops::codec::{Group, Member as _, Members, Object, members};
+use crate::ops::codec::{FieldGroup, FieldReader, JsonField as _, ObjectWriter, request_struct};
 use crate::ops::compare::{Compare, Relation, Target, read_target, write_target};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Incr, one_of};
@@ -21,7 +21,7 @@ pub const STEPS_MAX: usize = 512;
 /// The most levels of a transaction, including the outermost.
 pub const DEPTH_MAX: usize = 7;
 
-members! {
+request_struct! {
     /// Steps that are done together, at one revision. All conditions, also the nested ones, see the
     /// state before the transaction. Each step sees the effects of those before it.
     #[derive(Default)]
@@ -57,7 +57,7 @@ pub enum Step {
     Transact(Transaction),
 }
 
-members! {
+request_struct! {
     /// Stores a value in a transaction.
     #[non_exhaustive]
     Assign(key: Key) {
@@ -267,21 +267,21 @@ impl Assign {
 /// - `target` (string): As in **Compare**.
 /// - `is` (string): As in **Compare**.
 /// - `to` (bytes or number): As in **Compare**.
-impl Group for Comparison {
-    fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
+impl FieldGroup for Comparison {
+    fn read(from: &mut FieldReader<'_>) -> Result<Self, Failure> {
         let (span, relation) = (from.require("key")?, from.require("is")?);
         Ok(Self { span, relation, target: read_target(from)? })
     }
 
-    fn write(&self, to: &mut Object) {
+    fn write(&self, to: &mut ObjectWriter) {
         self.span.put("key", to);
         write_target(&self.target, to);
         self.relation.put("is", to);
     }
 }
 
-impl Group for Step {
-    fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
+impl FieldGroup for Step {
+    fn read(from: &mut FieldReader<'_>) -> Result<Self, Failure> {
         let op: String = from.require("op")?;
         match &*op {
             "put" => Assign::read(from).map(Self::Put),
@@ -297,7 +297,7 @@ impl Group for Step {
         }
     }
 
-    fn write(&self, to: &mut Object) {
+    fn write(&self, to: &mut ObjectWriter) {
         to.json("op", "", self.name());
         match self {
             Self::Put(it) => it.write(to),

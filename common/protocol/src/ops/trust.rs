@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::{InvitationId, NodeName};
 use crate::invitation::{Invitation, Invitations, Verifier};
-use crate::ops::codec::members;
+use crate::ops::codec::request_struct;
 use crate::ops::failure::Failure;
 use crate::ops::locks::check_ttl;
 use crate::term::Stamp;
@@ -12,7 +12,7 @@ use crate::term::Stamp;
 /// The most nodes that one invitation lets in: each of them is remembered.
 const USES_MAX: u32 = 1_000;
 
-members! {
+request_struct! {
     /// Makes an invitation.
     Invite() {
         /// Only a node of this name may join. It may replace an absent member of this name.
@@ -60,12 +60,12 @@ impl Invite {
     }
 }
 
-members! {
+request_struct! {
     /// Revokes an invitation.
     Withdraw(invitation: InvitationId) {}
 }
 
-members! {
+request_struct! {
     /// Rotates a member's key.
     #[derive(Default)]
     RotateKey() {

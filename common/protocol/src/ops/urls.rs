@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::identity::NodeId;
-use crate::ops::codec::members;
+use crate::ops::codec::request_struct;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::status::MemberStatus;
 
@@ -17,7 +17,7 @@ pub const URL_BYTES_MAX: usize = 512;
 /// writer may set them; yet a gateway need not be an administrator.
 pub const URLS_RIGHT: &str = "distdb/client-urls";
 
-members! {
+request_struct! {
     /// Sets the client URLs of the node that is asked.
     #[non_exhaustive]
     MemberUrls(urls: Vec<String>) {

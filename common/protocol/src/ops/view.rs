@@ -24,7 +24,7 @@ pub use crate::ops::view::key_access::{Action, KeyAccess, Keys};
 /// What a request does. To make it takes constant time, and no memory.
 #[derive(Debug, Clone, Copy)]
 pub struct View<'a> {
-    parts: Parts<'a>,
+    accesses: KeyAccesses<'a>,
     /// Its effect and its answer, beyond those of its parts.
     effect: Effect,
     answer: Answer,
@@ -35,7 +35,7 @@ pub struct View<'a> {
 
 /// Where the touches of a request are.
 #[derive(Debug, Clone, Copy)]
-enum Parts<'a> {
+enum KeyAccesses<'a> {
     None,
     One(KeyAccess<'a>),
     Puts(&'a [PlainPut]),
@@ -94,7 +94,7 @@ impl Request {
         use Action::{Await, Name, Read, Remove};
         use Answer::{Awaited, Events, List, Long, Short};
         use Keys::Prefix;
-        let (asks, changes) = (View::asks, |answer| View::asks(answer).changing(true));
+        let (reply, changes) = (View::replying, |answer| View::replying(answer).changing(true));
         match self.unwrapped() {
             Self::OfEtcdUser(_) => unreachable!("a request is wrapped only once"),
             Self::Put(it) => View::put(it),
@@ -108,56 +108,56 @@ impl Request {
             Self::DeleteRange(it) => {
                 View::of(KeyAccess::new(Remove, &it.span).returning(it.previous)).in_raft()
             }
-            Self::PutMany(it) => View::many(Parts::Puts(&it.puts)).growing(),
+            Self::PutMany(it) => View::many(KeyAccesses::Puts(&it.puts)).growing(),
             // It is logged even if it only reads.
-            Self::Txn(it) => View::many(Parts::Txn(it)).changing(true),
-            Self::Transact(it) => View::many(Parts::Transaction(it, &[])),
-            Self::TransactFenced(it) => View::many(Parts::Transaction(&it.transaction, &it.counts)),
-            Self::Get(it) => asks(Long).on(Read, &it.key).in_raft_if(it.at.is_some()),
-            Self::List(it) => asks(List).on(Read, Prefix(&it.prefix)).in_raft_if(it.at.is_some()),
+            Self::Txn(it) => View::many(KeyAccesses::Txn(it)).changing(true),
+            Self::Transact(it) => View::many(KeyAccesses::Transaction(it, &[])),
+            Self::TransactFenced(it) => View::many(KeyAccesses::Transaction(&it.transaction, &it.counts)),
+            Self::Get(it) => reply(Long).on(Read, &it.key).in_raft_if(it.at.is_some()),
+            Self::List(it) => reply(List).on(Read, Prefix(&it.prefix)).in_raft_if(it.at.is_some()),
             Self::Scan(it) => View::of(KeyAccess::scan(it)).in_raft(),
-            Self::History(it) => asks(List).on(Read, &it.key).in_raft(),
-            Self::Diff(it) => asks(List).on(Read, Prefix(&it.prefix)).in_raft(),
-            Self::Conflicts(it) => asks(List).on(Read, Prefix(&it.prefix)),
+            Self::History(it) => reply(List).on(Read, &it.key).in_raft(),
+            Self::Diff(it) => reply(List).on(Read, Prefix(&it.prefix)).in_raft(),
+            Self::Conflicts(it) => reply(List).on(Read, Prefix(&it.prefix)),
             Self::Watch(watch) | Self::FilteredWatch(FilteredWatch { watch, .. }) => {
-                asks(Events).on(Read, &watch.selection)
+                reply(Events).on(Read, &watch.selection)
             }
-            Self::WatchRange(it) => asks(Events).on(Read, &it.span),
-            Self::Wait(Condition::Key(key)) => asks(Awaited).on(Await, key),
-            Self::Wait(_) => asks(Awaited),
-            Self::LeaseGrant(_) | Self::LeaseGrantUnlogged(_) => asks(Short).growing().in_raft(),
+            Self::WatchRange(it) => reply(Events).on(Read, &it.span),
+            Self::Wait(Condition::Key(key)) => reply(Awaited).on(Await, key),
+            Self::Wait(_) => reply(Awaited),
+            Self::LeaseGrant(_) | Self::LeaseGrantUnlogged(_) => reply(Short).growing().in_raft(),
             Self::LeaseRevoke(it) | Self::LeaseKeepAlive(it) => changes(Short).using(it.lease),
             Self::LeaseKeepAliveUnlogged(it) => changes(Short).using(it.lease),
-            Self::LeaseShow(it) => asks(List).using(it.lease),
-            Self::LeaseList(_) | Self::Agents(_) => asks(List).in_raft(),
+            Self::LeaseShow(it) => reply(List).using(it.lease),
+            Self::LeaseList(_) | Self::Agents(_) => reply(List).in_raft(),
             Self::Lock(it) | Self::Elect(it) => View::lock(it),
             Self::Unlock(it) | Self::Resign(it) => View::unlock(it),
             Self::Leader(it) => View::leader(it),
-            Self::EtcdAuthChange(it) if it.grows() => asks(Short).growing().in_raft(),
+            Self::EtcdAuthChange(it) if it.grows() => reply(Short).growing().in_raft(),
             Self::EtcdAuthChange(_) | Self::Compact(_) | Self::MemberUrls(_) | Self::AgentInvite(_)
             | Self::AgentRevoke(_) => changes(Short).in_raft(),
-            Self::EtcdAuth(_) => asks(Long).in_raft(),
-            Self::ModeSet(it) if it.dry_run => asks(List).on(Name, Prefix(&it.prefix)),
+            Self::EtcdAuth(_) => reply(Long).in_raft(),
+            Self::ModeSet(it) if it.dry_run => reply(List).on(Name, Prefix(&it.prefix)),
             Self::ModeSet(it) => changes(Long).on(Name, Prefix(&it.prefix)),
             Self::AccessAllow(it) => changes(Long).on(Name, Prefix(&it.prefix)),
             Self::Sync(it) => View::sync(it.prefix.as_deref()).changing(!it.dry_run),
-            Self::MemberRemove(it) | Self::MemberPromote(it) => asks(Long).changing(!it.dry_run),
-            Self::MemberSeats(it) => asks(Long).changing(it.seats.is_some()),
-            Self::Secrets(it) => asks(Short).changing(it.is_change()),
-            Self::MemberPrune(it) => asks(Long).changing(!it.dry_run),
-            Self::MemberSwap(it) => asks(Long).changing(!it.dry_run),
-            Self::LeaderZone(it) => asks(Long).changing(it.zone.is_some()),
-            Self::Fault(it) => asks(Long).changing(it.is_some()),
+            Self::MemberRemove(it) | Self::MemberPromote(it) => reply(Long).changing(!it.dry_run),
+            Self::MemberSeats(it) => reply(Long).changing(it.seats.is_some()),
+            Self::Secrets(it) => reply(Short).changing(it.is_change()),
+            Self::MemberPrune(it) => reply(Long).changing(!it.dry_run),
+            Self::MemberSwap(it) => reply(Long).changing(!it.dry_run),
+            Self::LeaderZone(it) => reply(Long).changing(it.zone.is_some()),
+            Self::Fault(it) => reply(Long).changing(it.is_some()),
             Self::MemberInvite(_) | Self::MemberWithdraw(_) | Self::BackupDone => changes(Short),
             Self::AccessRemove(_) | Self::TransferLeader(_) | Self::UpgradeFinalize
             | Self::MemberRotateKey(_) | Self::Init(_) => changes(Long),
             Self::Backup(_) | Self::BackupMore(_) | Self::AccessList | Self::AccessCheck(_)
-            | Self::Invitations | Self::Trace(_) | Self::Inspect(_) => asks(Long),
+            | Self::Invitations | Self::Trace(_) | Self::Inspect(_) => reply(Long),
             Self::Status | Self::Metrics | Self::Members | Self::Modes | Self::Explain(_) => {
-                View { server: Server::Node, ..asks(Long) }
+                View { server: Server::Node, ..reply(Long) }
             }
             Self::Hello | Self::Cancel(_) | Self::Live | Self::Ready | Self::Health
-            | Self::Progress(_) => asks(Short),
+            | Self::Progress(_) => reply(Short),
         }
     }
 }
@@ -166,7 +166,7 @@ impl<'a> View<'a> {
     /// The touch of a request that has no conditions or steps with keys of their own.
     #[inline]
     pub fn only(&self) -> Option<KeyAccess<'a>> {
-        if let Parts::One(touch) = self.parts { Some(touch) } else { None }
+        if let KeyAccesses::One(access) = self.accesses { Some(access) } else { None }
     }
 
     /// Visits all touches, in all branches: first the conditions, then the steps.
@@ -175,12 +175,12 @@ impl<'a> View<'a> {
         &self,
         mut visit: impl FnMut(KeyAccess<'a>) -> Result<(), E>,
     ) -> Result<(), E> {
-        if let Some(touch) = self.only() {
-            return visit(touch);
+        if let Some(access) = self.only() {
+            return visit(access);
         }
         let mut result = Ok(());
-        self.parts.all(&mut |touch| {
-            result = visit(touch);
+        self.accesses.all(&mut |access| {
+            result = visit(access);
             result.is_ok()
         });
         result
@@ -189,8 +189,8 @@ impl<'a> View<'a> {
     /// The same, for a visit that can't fail.
     #[inline]
     pub fn each(&self, mut visit: impl FnMut(KeyAccess<'a>)) {
-        let Ok(()) = self.try_each::<Infallible>(|touch| {
-            visit(touch);
+        let Ok(()) = self.try_each::<Infallible>(|access| {
+            visit(access);
             Ok(())
         });
     }
@@ -198,54 +198,60 @@ impl<'a> View<'a> {
     /// Whether any touch is such.
     #[inline]
     pub fn any(&self, is_such: impl Fn(KeyAccess<'a>) -> bool) -> bool {
-        self.try_each(|touch| if is_such(touch) { Err(()) } else { Ok(()) }).is_err()
+        self.try_each(|access| if is_such(access) { Err(()) } else { Ok(()) }).is_err()
     }
 
     /// Whether it may have this effect, or a greater one.
     #[inline]
     pub fn may_cause(&self, effect: Effect) -> bool {
-        let of = |touch: KeyAccess<'_>| match touch.action {
+        let of = |access: KeyAccess<'_>| match access.action {
             Action::Store => Effect::Growth,
             Action::Remove => Effect::Change,
             Action::Read | Action::Compare | Action::Await | Action::Name => Effect::None,
         };
-        self.effect >= effect || self.any(|touch| of(touch) >= effect)
+        self.effect >= effect || self.any(|access| of(access) >= effect)
     }
 
     /// What it is answered with.
     #[inline]
     pub fn answer(&self) -> Answer {
         let mut answer = self.answer;
-        self.each(|touch| {
-            let returned = touch.keys.key().map_or(Answer::List, |_| Answer::Long);
-            answer = answer.max(if touch.returns { returned } else { Answer::Short });
+        self.each(|access| {
+            let returned = access.keys.key().map_or(Answer::List, |_| Answer::Long);
+            answer = answer.max(if access.returns { returned } else { Answer::Short });
         });
         answer
     }
 
     /// The most results in its answer.
     pub fn results(&self) -> usize {
-        match self.parts {
-            Parts::None | Parts::One(_) | Parts::Puts(_) => 1,
-            Parts::Txn(txn) => txn.ops().count(),
-            Parts::Transaction(it, _) => it.steps().count(),
+        match self.accesses {
+            KeyAccesses::None | KeyAccesses::One(_) | KeyAccesses::Puts(_) => 1,
+            KeyAccesses::Txn(txn) => txn.ops().count(),
+            KeyAccesses::Transaction(it, _) => it.steps().count(),
         }
     }
 
-    fn asks(answer: Answer) -> Self {
-        Self { parts: Parts::None, effect: Effect::None, answer, server: Server::Any, lease: None }
+    fn replying(answer: Answer) -> Self {
+        Self {
+            accesses: KeyAccesses::None,
+            effect: Effect::None,
+            answer,
+            server: Server::Any,
+            lease: None,
+        }
     }
 
-    fn of(touch: KeyAccess<'a>) -> Self {
-        Self { parts: Parts::One(touch), ..Self::asks(Answer::Short) }
+    fn of(access: KeyAccess<'a>) -> Self {
+        Self { accesses: KeyAccesses::One(access), ..Self::replying(Answer::Short) }
     }
 
-    fn many(parts: Parts<'a>) -> Self {
-        Self { parts, ..Self::asks(Answer::Short) }.in_raft()
+    fn many(accesses: KeyAccesses<'a>) -> Self {
+        Self { accesses, ..Self::replying(Answer::Short) }.in_raft()
     }
 
     fn on(self, action: Action, keys: impl Into<Keys<'a>>) -> Self {
-        Self { parts: Parts::One(KeyAccess::new(action, keys)), ..self }
+        Self { accesses: KeyAccesses::One(KeyAccess::new(action, keys)), ..self }
     }
 
     fn changing(self, changes: bool) -> Self {
@@ -270,19 +276,19 @@ impl<'a> View<'a> {
 
     #[inline]
     fn put(it: &'a Put) -> Self {
-        let touch = KeyAccess::store(&it.key, Some(&it.value), it.lease).only_if(&it.conditions);
-        Self::of(touch.returning(it.previous)).in_raft_if(it.takes_consensus())
+        let access = KeyAccess::store(&it.key, Some(&it.value), it.lease).only_if(&it.conditions);
+        Self::of(access.returning(it.previous)).in_raft_if(it.takes_consensus())
     }
 
     fn delete(it: &'a Delete) -> Self {
-        let touch = KeyAccess::new(Action::Remove, &it.selection).only_if(&it.conditions);
-        Self::of(touch.returning(it.previous)).in_raft_if(it.takes_consensus())
+        let access = KeyAccess::new(Action::Remove, &it.selection).only_if(&it.conditions);
+        Self::of(access.returning(it.previous)).in_raft_if(it.takes_consensus())
     }
 
     fn lock(it: &'a Lock) -> Self {
-        let touch = KeyAccess { value: Some(&it.value), ..KeyAccess::new(Action::Name, &it.name) };
+        let access = KeyAccess { value: Some(&it.value), ..KeyAccess::new(Action::Name, &it.name) };
         let answer = if it.no_wait { Answer::Short } else { Answer::Awaited };
-        Self { answer, ..Self::of(touch) }.growing().using(it.lease)
+        Self { answer, ..Self::of(access) }.growing().using(it.lease)
     }
 
     fn unlock(Unlock { name, by }: &'a Unlock) -> Self {
@@ -295,27 +301,27 @@ impl<'a> View<'a> {
 
     fn leader(it: &'a Leader) -> Self {
         let answer = if it.after.is_some() { Answer::Awaited } else { Answer::Long };
-        Self::asks(answer).on(Action::Name, &it.name).in_raft()
+        Self::replying(answer).on(Action::Name, &it.name).in_raft()
     }
 
     fn sync(prefix: Option<&'a str>) -> Self {
-        let all = Self::asks(Answer::Long);
+        let all = Self::replying(Answer::Long);
         prefix.map_or(all, |prefix| all.on(Action::Name, Keys::Prefix(prefix)))
     }
 }
 
-impl<'a> Parts<'a> {
+impl<'a> KeyAccesses<'a> {
     /// Visits the touches until a visit returns `false`. Returns whether none did.
     fn all(self, visit: &mut dyn FnMut(KeyAccess<'a>) -> bool) -> bool {
         match self {
             Self::None => true,
-            Self::One(touch) => visit(touch),
+            Self::One(access) => visit(access),
             Self::Puts(puts) => {
                 puts.iter().all(|it| visit(KeyAccess::store(&it.key, Some(&it.value), it.lease)))
             }
             Self::Txn(txn) => {
                 txn.compares.iter().all(|it| visit(KeyAccess::compare(&it.key, &it.target)))
-                    && txn.ops().all(|op| op.view().parts.all(visit))
+                    && txn.ops().all(|op| op.view().accesses.all(visit))
             }
             Self::Transaction(it, counts) => {
                 counts.iter().all(|it| visit(KeyAccess::new(Action::Compare, &it.span)))

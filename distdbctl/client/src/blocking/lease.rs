@@ -12,8 +12,8 @@ use distdb_protocol::client::{Error, ErrorKind, Machine};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::reply::Revoked;
 
-use crate::blocking::{Link, wait_for};
-use crate::lease::{self, Lock, Standing, not_renewed};
+use crate::blocking::{LocalLink, wait_for};
+use crate::lease::{self, LeaseValidity, Lock, not_renewed};
 use crate::raw::{Clock, Deadline};
 use crate::shared_methods::{lock, result};
 
@@ -21,8 +21,8 @@ use crate::shared_methods::{lock, result};
 #[derive(Debug)]
 #[must_use = "the lease is revoked when this is dropped"]
 pub struct Lease {
-    owner: Owner,
-    shared: Arc<(Mutex<Standing>, Condvar)>,
+    owner: RevokeOnDrop,
+    shared: Arc<(Mutex<LeaseValidity>, Condvar)>,
     /// The thread ends when this is closed.
     _stop: UnixStream,
 }
@@ -41,15 +41,15 @@ impl Lease {
 
     /// Waits until the lease is lost, and returns why; `None` if it outlasts `timeout`.
     pub fn wait_lost(&self, timeout: Duration) -> Option<Error> {
-        let (deadline, mut standing) = (Deadline::after(timeout), lock(&self.shared.0));
+        let (deadline, mut validity) = (Deadline::after(timeout), lock(&self.shared.0));
         loop {
-            let wait = match standing.next_look() {
+            let wait = match validity.next_look() {
                 Ok(_) if deadline.remaining().is_zero() => return None,
                 Ok(look) => look.min(deadline.remaining()),
                 Err(error) => return Some(error),
             };
-            let woken = self.shared.1.wait_timeout(standing, wait);
-            standing = woken.unwrap_or_else(PoisonError::into_inner).0;
+            let woken = self.shared.1.wait_timeout(validity, wait);
+            validity = woken.unwrap_or_else(PoisonError::into_inner).0;
         }
     }
 
@@ -102,50 +102,50 @@ impl LockGuard {
 
 /// Revokes a lease, at the latest when it is dropped.
 #[derive(Debug)]
-struct Owner {
+struct RevokeOnDrop {
     id: LeaseId,
     ttl: Duration,
     /// Taken by the revocation.
-    link: Option<Link>,
+    link: Option<LocalLink>,
 }
 
-impl Owner {
+impl RevokeOnDrop {
     fn revoke(&mut self) -> Result<(), Error> {
         let Some(mut link) = self.link.take() else { return Ok(()) };
         let deadline = link.deadline().min(Deadline::after(self.ttl));
-        link.run::<Revoked>(link.patient_attempts(lease::revoke(self.id), deadline)).map(drop)
+        link.run::<Revoked>(link.lasting_attempts(lease::revoke(self.id), deadline)).map(drop)
     }
 }
 
-impl Drop for Owner {
+impl Drop for RevokeOnDrop {
     fn drop(&mut self) {
         let _ = self.revoke(); // Else it expires.
     }
 }
 
 /// A lease and its connection.
-struct Keeper {
-    link: Link,
+struct KeepAliveThread {
+    link: LocalLink,
     keep_alive: KeepAlive,
 }
 
-pub(super) fn grant(link: Link, ttl: Duration) -> Result<Lease, Error> {
-    let (keeper, owner) = Keeper::grant(link, ttl)?;
-    keeper.spawn(owner)
+pub(super) fn grant(link: LocalLink, ttl: Duration) -> Result<Lease, Error> {
+    let (renewer, owner) = KeepAliveThread::grant(link, ttl)?;
+    renewer.spawn(owner)
 }
 
-pub(super) fn acquire(link: &Link, lock: &Lock) -> Result<LockGuard, Error> {
+pub(super) fn acquire(link: &LocalLink, lock: &Lock) -> Result<LockGuard, Error> {
     let give_up_at = lock.give_up_at(link.policy());
     loop {
-        let (mut keeper, owner) = match Keeper::grant(link.another(), lock.ttl) {
+        let (mut renewer, owner) = match KeepAliveThread::grant(link.another(), lock.ttl) {
             Ok(granted) => granted,
             Err(error) => {
                 thread::sleep(lease::pause_after(error, give_up_at, link.policy())?);
                 continue;
             }
         };
-        match keeper.wait_for_grant(lock.claim(owner.id, give_up_at, link.policy())?) {
-            Ok(token) => return Ok(LockGuard { lease: keeper.spawn(owner)?, token }),
+        match renewer.wait_for_grant(lock.claim(owner.id, give_up_at, link.policy())?) {
+            Ok(token) => return Ok(LockGuard { lease: renewer.spawn(owner)?, token }),
             // An outage has ended the lease: join the queue again.
             Err(error) if error.is_lease_over() => {}
             Err(error) => return Err(error),
@@ -153,12 +153,12 @@ pub(super) fn acquire(link: &Link, lock: &Lock) -> Result<LockGuard, Error> {
     }
 }
 
-impl Keeper {
-    fn grant(mut link: Link, ttl: Duration) -> Result<(Self, Owner), Error> {
+impl KeepAliveThread {
+    fn grant(mut link: LocalLink, ttl: Duration) -> Result<(Self, RevokeOnDrop), Error> {
         let sent = Clock::Boot.now();
-        let (granted, _) = link.run(link.patient_attempts(lease::grant(ttl), link.deadline()))?;
+        let (granted, _) = link.run(link.lasting_attempts(lease::grant(ttl), link.deadline()))?;
         let keep_alive = KeepAlive::new(sent, &result(granted), link.policy());
-        let owner = Owner { id: keep_alive.lease(), ttl, link: Some(link.another()) };
+        let owner = RevokeOnDrop { id: keep_alive.lease(), ttl, link: Some(link.another()) };
         Ok((Self { link, keep_alive }, owner))
     }
 
@@ -184,7 +184,7 @@ impl Keeper {
     }
 
     /// Renews the lease until enough of it is left, and then leaves it to a thread.
-    fn spawn(mut self, mut owner: Owner) -> Result<Lease, Error> {
+    fn spawn(mut self, mut owner: RevokeOnDrop) -> Result<Lease, Error> {
         let deadline = self.link.deadline();
         while self.turn().map(|()| !self.keep_alive.is_fresh(Clock::Boot.now()))? {
             if deadline.remaining().is_zero() {
@@ -196,7 +196,7 @@ impl Keeper {
             );
         }
         owner.link = Some(self.link.another());
-        let shared = Arc::new((Mutex::new(Standing::of(&self.keep_alive)), Condvar::new()));
+        let shared = Arc::new((Mutex::new(LeaseValidity::of(&self.keep_alive)), Condvar::new()));
         let failed = |error: io::Error| {
             Error::new(ErrorKind::Configuration, format!("can't renew the lease: {error}"))
         };
@@ -207,10 +207,14 @@ impl Keeper {
         Ok(Lease { owner, shared, _stop: stop })
     }
 
-    fn renew(mut self, (standing, changed): &(Mutex<Standing>, Condvar), mut stopped: &UnixStream) {
+    fn renew(
+        mut self,
+        (validity, changed): &(Mutex<LeaseValidity>, Condvar),
+        mut stopped: &UnixStream,
+    ) {
         while io::Read::read(&mut stopped, &mut [0]).is_err() {
             let deadline = self.turn().map(|()| self.keep_alive.deadline());
-            if !lock(standing).update(deadline) {
+            if !lock(validity).update(deadline) {
                 return changed.notify_all();
             }
             let wake_at = self.keep_alive.wake_at().map(|at| Clock::Boot.instant(at));

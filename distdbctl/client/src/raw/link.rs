@@ -112,7 +112,7 @@ impl<T: Transport> Link<T> {
     }
 
     /// Begins a request that waits out all transient errors.
-    pub fn patient_attempts(&self, call: Call, deadline: Deadline) -> Attempts {
+    pub fn lasting_attempts(&self, call: Call, deadline: Deadline) -> Attempts {
         self.attempts(call, deadline).with_patience(Patience::Lasting)
     }
 
@@ -279,7 +279,7 @@ impl<T: Transport> Link<T> {
         awaits: Awaits,
         deadline: Deadline,
     ) -> Result<&mut T::Channel, Error> {
-        let (mut pauses, mut tell_at) = (pauses(), Some(Instant::now() + SILENCE_MAX));
+        let (mut pauses, mut notify_at) = (pauses(), Some(Instant::now() + SILENCE_MAX));
         while self.channel.is_none() {
             match self.open(deadline) {
                 Ok(channel) => (self.channel, self.answers) = (Some(channel), Answers::default()),
@@ -288,7 +288,7 @@ impl<T: Transport> Link<T> {
                     let Some(pause) = pause.filter(|_| awaits.is_worth_it(&error)) else {
                         return Err(error);
                     };
-                    if tell_at.take_if(|at| Instant::now() >= *at).is_some() {
+                    if notify_at.take_if(|at| Instant::now() >= *at).is_some() {
                         self.transport.on_absent(&error);
                     }
                     self.transport.pause(pause)?;

@@ -95,9 +95,10 @@ fn is_trusted(uid: u32) -> bool {
 /// not have made it: anybody can in /tmp. It must be one of the two that a daemon checks at its start.
 fn was_given(socket: &Path, uid: u32) -> bool {
     let socket = std::path::absolute(socket).unwrap_or_default();
-    let way = socket.ancestors().filter_map(|path| Some((path, path.symlink_metadata().ok()?)));
+    let ancestors =
+        socket.ancestors().filter_map(|path| Some((path, path.symlink_metadata().ok()?)));
     let is_closed = |path: &Path| path.metadata().is_ok_and(|it| it.mode() & 0o022 == 0);
-    way.filter(|(_, it)| !is_trusted(it.uid())).last().is_some_and(|(path, it)| {
+    ancestors.filter(|(_, it)| !is_trusted(it.uid())).last().is_some_and(|(path, it)| {
         let is_near = socket.ancestors().take(3).any(|near| near == path);
         is_near && it.is_dir() && it.uid() == uid && path.parent().is_none_or(is_closed)
     })

@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::lease::{self, Lock, Standing, not_renewed};
+use crate::lease::{self, LeaseValidity, Lock, not_renewed};
 use crate::raw::{Clock, Deadline};
 use crate::shared_methods::{lock, result};
 use crate::tokio::{Client, Link};
@@ -25,9 +25,9 @@ use crate::tokio::{Client, Link};
 #[derive(Debug)]
 #[must_use = "the lease is revoked when this is dropped"]
 pub struct Lease {
-    owner: Owner,
+    owner: RevokeOnDrop,
     /// The task ends when this is dropped.
-    standing: watch::Receiver<Standing>,
+    validity: watch::Receiver<LeaseValidity>,
 }
 
 impl Lease {
@@ -39,18 +39,18 @@ impl Lease {
     /// How long the lease certainly lasts, even if no further renewal succeeds. Once this has
     /// failed, the lease is lost for good.
     pub fn remaining(&self) -> Result<Duration, Error> {
-        self.standing.borrow().remaining()
+        self.validity.borrow().remaining()
     }
 
     /// Waits until the lease is lost, and returns why. It is cancel safe.
     pub async fn lost(&self) -> Error {
-        let mut standing = self.standing.clone();
+        let mut validity = self.validity.clone();
         loop {
-            let look = match standing.borrow_and_update().next_look() {
+            let look = match validity.borrow_and_update().next_look() {
                 Ok(look) => look,
                 Err(error) => return error,
             };
-            if let Ok(Err(_)) = timeout(look, standing.changed()).await {
+            if let Ok(Err(_)) = timeout(look, validity.changed()).await {
                 tokio::time::sleep(look).await; // The task is gone, and the lease runs out.
             }
         }
@@ -107,18 +107,19 @@ impl LockGuard {
 
 /// Revokes a lease when it is dropped.
 #[derive(Debug)]
-struct Owner {
+struct RevokeOnDrop {
     id: LeaseId,
     client: Client,
     is_revoked: bool,
 }
 
-impl Drop for Owner {
+impl Drop for RevokeOnDrop {
     fn drop(&mut self) {
         if self.is_revoked {
             return;
         }
-        let revocation = Revocation { id: self.id, client: self.client.clone(), is_done: false };
+        let revocation =
+            PendingRevocation { id: self.id, client: self.client.clone(), is_done: false };
         match Handle::try_current() {
             Ok(runtime) => drop(runtime.spawn(revocation.run())),
             Err(_) => drop(revocation),
@@ -128,20 +129,20 @@ impl Drop for Owner {
 
 /// The revocation of a dropped lease. A runtime that ends drops its tasks, so this blocks instead
 /// if it is dropped before it is done.
-struct Revocation {
+struct PendingRevocation {
     id: LeaseId,
     client: Client,
     is_done: bool,
 }
 
-impl Revocation {
+impl PendingRevocation {
     async fn run(mut self) {
         let _ = revoke(self.client.clone(), self.id).await; // Else it expires.
         self.is_done = true;
     }
 }
 
-impl Drop for Revocation {
+impl Drop for PendingRevocation {
     fn drop(&mut self) {
         let Client { pool, policy, .. } = &self.client;
         if self.is_done || lock(&pool.given_up).is_some_and(|it| !it.remaining().is_zero()) {
@@ -151,7 +152,7 @@ impl Drop for Revocation {
         if link.connect(Awaits::Nobody, deadline).is_err() {
             return;
         }
-        let outcome = link.run::<Revoked>(link.patient_attempts(lease::revoke(self.id), deadline));
+        let outcome = link.run::<Revoked>(link.lasting_attempts(lease::revoke(self.id), deadline));
         if outcome.is_err_and(|error| !error.is_lease_over()) {
             *lock(&pool.given_up) = Some(Deadline::after(policy.timeout));
         }
@@ -163,28 +164,28 @@ async fn revoke(client: Client, id: LeaseId) -> Result<(), Error> {
 }
 
 /// A lease and its connection.
-struct Keeper {
+struct KeepAliveTask {
     link: Link,
     keep_alive: KeepAlive,
 }
 
 pub(super) async fn grant(client: &Client, ttl: Duration) -> Result<Lease, Error> {
-    let (keeper, owner) = Keeper::grant(client, ttl).await?;
-    keeper.spawn(owner).await
+    let (renewer, owner) = KeepAliveTask::grant(client, ttl).await?;
+    renewer.spawn(owner).await
 }
 
 pub(super) async fn acquire(client: &Client, lock: &Lock) -> Result<LockGuard, Error> {
     let give_up_at = lock.give_up_at(client.policy);
     loop {
-        let (mut keeper, owner) = match Keeper::grant(client, lock.ttl).await {
+        let (mut renewer, owner) = match KeepAliveTask::grant(client, lock.ttl).await {
             Ok(granted) => granted,
             Err(error) => {
                 tokio::time::sleep(lease::pause_after(error, give_up_at, client.policy)?).await;
                 continue;
             }
         };
-        match keeper.wait_for_grant(lock.claim(owner.id, give_up_at, client.policy)?).await {
-            Ok(token) => return Ok(LockGuard { lease: keeper.spawn(owner).await?, token }),
+        match renewer.wait_for_grant(lock.claim(owner.id, give_up_at, client.policy)?).await {
+            Ok(token) => return Ok(LockGuard { lease: renewer.spawn(owner).await?, token }),
             // An outage has ended the lease: join the queue again.
             Err(error) if error.is_lease_over() => {}
             Err(error) => {
@@ -197,12 +198,13 @@ pub(super) async fn acquire(client: &Client, lock: &Lock) -> Result<LockGuard, E
     }
 }
 
-impl Keeper {
-    async fn grant(client: &Client, ttl: Duration) -> Result<(Self, Owner), Error> {
+impl KeepAliveTask {
+    async fn grant(client: &Client, ttl: Duration) -> Result<(Self, RevokeOnDrop), Error> {
         let sent = Clock::Boot.now();
         let (granted, _) = client.request(lease::grant(ttl)).await?;
         let keep_alive = KeepAlive::new(sent, &result(granted), client.policy);
-        let owner = Owner { id: keep_alive.lease(), client: client.clone(), is_revoked: false };
+        let owner =
+            RevokeOnDrop { id: keep_alive.lease(), client: client.clone(), is_revoked: false };
         Ok((Self { link: client.link(), keep_alive }, owner))
     }
 
@@ -223,7 +225,7 @@ impl Keeper {
     }
 
     /// Renews the lease until enough of it is left, and then leaves it to a task.
-    async fn spawn(mut self, owner: Owner) -> Result<Lease, Error> {
+    async fn spawn(mut self, owner: RevokeOnDrop) -> Result<Lease, Error> {
         let freshen = async {
             while !self.keep_alive.is_fresh(Clock::Boot.now()) {
                 self.link.next(&mut self.keep_alive, Clock::Boot).await?;
@@ -231,20 +233,20 @@ impl Keeper {
             Ok::<(), Error>(())
         };
         timeout(owner.client.policy.timeout, freshen).await.map_err(|_| not_renewed())??;
-        let (sender, standing) = watch::channel(Standing::of(&self.keep_alive));
+        let (sender, validity) = watch::channel(LeaseValidity::of(&self.keep_alive));
         tokio::spawn(self.renew(sender));
-        Ok(Lease { owner, standing })
+        Ok(Lease { owner, validity })
     }
 
-    async fn renew(mut self, standing: watch::Sender<Standing>) {
+    async fn renew(mut self, validity: watch::Sender<LeaseValidity>) {
         let mut lasts = true;
         while lasts {
             let renewed = tokio::select! {
                 renewed = self.link.next(&mut self.keep_alive, Clock::Boot) => renewed,
-                () = standing.closed() => return,
+                () = validity.closed() => return,
             };
             let deadline = renewed.map(|_| self.keep_alive.deadline());
-            standing.send_modify(|standing| lasts = standing.update(deadline));
+            validity.send_modify(|validity| lasts = validity.update(deadline));
         }
     }
 }

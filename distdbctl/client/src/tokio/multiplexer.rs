@@ -27,20 +27,20 @@ const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// A connection, and the task that serves it until this is dropped.
 #[derive(Debug)]
 pub(super) struct Multiplexer {
-    shared: Arc<Shared>,
+    shared: Arc<MultiplexerShared>,
     permits: Arc<Semaphore>,
     last_id: AtomicU64,
     task: AbortHandle,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
-    state: Mutex<State>,
+struct MultiplexerShared {
+    state: Mutex<MultiplexerState>,
     has_unsent: Notify,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct MultiplexerState {
     /// A request keeps its permit until it is answered, even if nobody waits any more.
     waiting: BTreeMap<u64, (oneshot::Sender<Vec<u8>>, OwnedSemaphorePermit)>,
     unsent: Vec<u8>,
@@ -54,8 +54,8 @@ struct State {
 
 impl Multiplexer {
     pub(super) fn spawn(lines: Lines, writer: OwnedWriteHalf) -> Self {
-        let shared = Arc::<Shared>::default();
-        let serving = Serving(Arc::clone(&shared));
+        let shared = Arc::<MultiplexerShared>::default();
+        let serving = ConnectionTask(Arc::clone(&shared));
         let task = tokio::spawn(serving.run(lines, writer)).abort_handle();
         let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
         Self { shared, permits, last_id: AtomicU64::new(0), task }
@@ -106,7 +106,7 @@ impl Drop for Multiplexer {
     }
 }
 
-impl Shared {
+impl MultiplexerShared {
     fn enqueue(
         &self,
         id: u64,
@@ -131,9 +131,9 @@ impl Shared {
 }
 
 /// The task's side. However it ends, also with its runtime, the requests learn of it.
-struct Serving(Arc<Shared>);
+struct ConnectionTask(Arc<MultiplexerShared>);
 
-impl Serving {
+impl ConnectionTask {
     async fn run(self, lines: Lines, writer: OwnedWriteHalf) {
         let lost = tokio::select! {
             lost = self.read(lines) => lost,
@@ -172,7 +172,7 @@ impl Serving {
     }
 }
 
-impl Drop for Serving {
+impl Drop for ConnectionTask {
     fn drop(&mut self) {
         let mut state = lock(&self.0.state);
         state.lost.get_or_insert(Lost::Closed);

@@ -20,28 +20,28 @@ use crate::tokio::link::{Lines, Link};
 use crate::tokio::multiplexer::Multiplexer;
 
 #[derive(Debug)]
-pub(super) struct Pool {
+pub(super) struct ConnectionPool {
     pub(super) config: Config,
     /// After a blocking revocation has failed, no other is tried until then: a program with many
     /// leases and no quorum must not wait for each.
     pub(super) given_up: Mutex<Option<Deadline>>,
-    current: Mutex<Current>,
+    current: Mutex<CurrentConnection>,
     /// A node remembers only the latest writes of a client id, and a retry may be overtaken by
     /// thousands. So each request in flight has an id of its own. These are the unused ones.
     idle_ids: Mutex<Vec<RequestIds>>,
 }
 
 #[derive(Debug, Default)]
-struct Current {
+struct CurrentConnection {
     /// The index of the socket in use, or of the next to try.
     at: usize,
     connection: Option<Arc<Multiplexer>>,
 }
 
 /// Request ids that go back to the pool, however the request ends.
-struct Borrowed<'a>(&'a Pool, RequestIds);
+struct BorrowedRequestIds<'a>(&'a ConnectionPool, RequestIds);
 
-impl Drop for Borrowed<'_> {
+impl Drop for BorrowedRequestIds<'_> {
     fn drop(&mut self) {
         let mut idle = lock(&self.0.idle_ids);
         if idle.len() < OUTSTANDING_MAX {
@@ -50,7 +50,7 @@ impl Drop for Borrowed<'_> {
     }
 }
 
-impl Pool {
+impl ConnectionPool {
     pub(super) fn new(config: Config) -> Self {
         Self {
             config,
@@ -72,7 +72,7 @@ impl Pool {
     ) -> Result<(ReplyLine<R>, Vec<u8>), Error> {
         let clock = Clock::Monotonic;
         let idle = lock(&self.idle_ids).pop();
-        let mut ids = Borrowed(self, idle.unwrap_or_else(raw::request_ids));
+        let mut ids = BorrowedRequestIds(self, idle.unwrap_or_else(raw::request_ids));
         let (now, deadline) = (clock.now(), Deadline::after(policy.timeout));
         let mut attempts = Attempts::new(now, call, now + deadline.remaining(), policy, &mut ids.1);
         loop {
@@ -167,7 +167,7 @@ impl Pool {
     }
 
     fn open(&self) -> Result<(usize, Arc<Multiplexer>), Error> {
-        let Current { at, connection } = &mut *lock(&self.current);
+        let CurrentConnection { at, connection } = &mut *lock(&self.current);
         let count = self.config.sockets().len().max(1);
         if connection.take_if(|it| count > 1 && it.is_silent()).is_some() {
             *at = (*at + 1) % count;
@@ -185,7 +185,7 @@ impl Pool {
     fn leave(&self, from: usize) {
         let (mut current, count) = (lock(&self.current), self.config.sockets().len());
         if current.at == from && count > 1 {
-            *current = Current { at: (from + 1) % count, connection: None };
+            *current = CurrentConnection { at: (from + 1) % count, connection: None };
         }
     }
 }

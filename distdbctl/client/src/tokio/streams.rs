@@ -13,23 +13,24 @@ use distdb_protocol::ops::request::Call;
 use futures_core::Stream;
 use serde::de::IgnoredAny;
 
-use crate::election::{Leader, Observation};
+use crate::election::{Leader, LeaderPoller};
 use crate::raw::Clock;
 use crate::tokio::{Client, Link};
-use crate::watch::{Changes, Subscription};
+use crate::watch::{Changes, WatchSubscription};
 
 /// A running watch. It is a [`Stream`] that ends only after an error.
 #[derive(Debug)]
 pub struct Watcher {
-    items: Items<Watching, Changes>,
+    items: ItemStream<WatchStreamState, Changes>,
     is_current: Arc<AtomicBool>,
 }
 
 impl Watcher {
-    pub(super) fn new(client: &Client, link: Link, subscription: Subscription) -> Self {
+    pub(super) fn new(client: &Client, link: Link, subscription: WatchSubscription) -> Self {
         let (client, is_current) = (client.with_timeout(CONNECT_MAX), Arc::new(true.into()));
-        let watching = Watching { client, link, subscription, is_current: Arc::clone(&is_current) };
-        Self { items: Items::new(watching, |it| Box::pin(it.next())), is_current }
+        let watching =
+            WatchStreamState { client, link, subscription, is_current: Arc::clone(&is_current) };
+        Self { items: ItemStream::new(watching, |it| Box::pin(it.next())), is_current }
     }
 
     /// Waits for the next changes; `None` only after an error. It is cancel safe.
@@ -51,14 +52,14 @@ impl Stream for Watcher {
     }
 }
 
-struct Watching {
+struct WatchStreamState {
     client: Client,
     link: Link,
-    subscription: Subscription,
+    subscription: WatchSubscription,
     is_current: Arc<AtomicBool>,
 }
 
-impl Watching {
+impl WatchStreamState {
     async fn next(mut self) -> Result<(Changes, Self), Error> {
         let Self { client, link, subscription, is_current } = &mut self;
         loop {
@@ -78,14 +79,14 @@ impl Watching {
 /// The leaders of [`Client::observe`]. It is a [`Stream`] that ends only after an error.
 #[derive(Debug)]
 pub struct Observer {
-    items: Items<(Link, Observation), Option<Leader>>,
+    items: ItemStream<(Link, LeaderPoller), Option<Leader>>,
 }
 
 impl Observer {
-    pub(super) fn new(link: Link, observation: Observation) -> Self {
-        let items = Items::new((link, observation), |(mut link, mut observation)| {
+    pub(super) fn new(link: Link, poller: LeaderPoller) -> Self {
+        let items = ItemStream::new((link, poller), |(mut link, mut poller)| {
             Box::pin(async move {
-                Ok((link.next(&mut observation, Clock::Monotonic).await?, (link, observation)))
+                Ok((link.next(&mut poller, Clock::Monotonic).await?, (link, poller)))
             })
         });
         Self { items }
@@ -106,17 +107,17 @@ impl Stream for Observer {
 }
 
 /// Waits for an item, and hands back the state for the next one.
-type Step<S, T> = Pin<Box<dyn Future<Output = Result<(T, S), Error>> + Send>>;
+type NextItemFuture<S, T> = Pin<Box<dyn Future<Output = Result<(T, S), Error>> + Send>>;
 
 /// The items of one step after another, until one fails.
-struct Items<S, T> {
+struct ItemStream<S, T> {
     /// The mutex is never locked. It makes the streams `Sync` and `UnwindSafe`.
-    current: Option<Mutex<Step<S, T>>>,
-    step: fn(S) -> Step<S, T>,
+    current: Option<Mutex<NextItemFuture<S, T>>>,
+    step: fn(S) -> NextItemFuture<S, T>,
 }
 
-impl<S, T> Items<S, T> {
-    fn new(state: S, step: fn(S) -> Step<S, T>) -> Self {
+impl<S, T> ItemStream<S, T> {
+    fn new(state: S, step: fn(S) -> NextItemFuture<S, T>) -> Self {
         Self { current: Some(Mutex::new(step(state))), step }
     }
 
@@ -132,7 +133,7 @@ impl<S, T> Items<S, T> {
     }
 }
 
-impl<S, T> fmt::Debug for Items<S, T> {
+impl<S, T> fmt::Debug for ItemStream<S, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.current.is_some() { "running" } else { "failed" })
     }

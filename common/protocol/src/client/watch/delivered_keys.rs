@@ -11,19 +11,19 @@ use crate::ops::bytes;
 use crate::ops::watching::{EventKind, WatchEvent};
 
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(super) struct DeliveredKeys {
     /// The hash of what each key holds.
     keys: BTreeMap<Key, u64>,
     /// The modes whose current keys have not all arrived.
     awaited: Vec<Mode>,
     /// The keys received since the watch resumed.
-    told: BTreeSet<Key>,
+    received: BTreeSet<Key>,
 }
 
-impl Known {
+impl DeliveredKeys {
     /// The watch begins, and hears of all keys in these modes first.
     pub(super) fn begin(&mut self, awaited: Vec<Mode>) {
-        (self.awaited, self.told) = (awaited, BTreeSet::new());
+        (self.awaited, self.received) = (awaited, BTreeSet::new());
     }
 
     /// Filters the changes of a line down to the new ones. Once all current keys have arrived, adds
@@ -36,7 +36,7 @@ impl Known {
         let is_awaited = self.awaited.contains(&mode);
         events.retain(|event| {
             if !self.awaited.is_empty() {
-                self.told.insert(event.key.clone());
+                self.received.insert(event.key.clone());
             }
             match event.kind {
                 EventKind::Put => {
@@ -54,8 +54,8 @@ impl Known {
         }
         self.awaited.retain(|awaited| *awaited != mode);
         if self.awaited.is_empty() {
-            let told = std::mem::take(&mut self.told);
-            let gone = self.keys.extract_if(.., |key, _| !told.contains(key));
+            let received = std::mem::take(&mut self.received);
+            let gone = self.keys.extract_if(.., |key, _| !received.contains(key));
             events.extend(gone.map(|(key, _)| deleted(key, revision)));
         }
     }
@@ -83,17 +83,17 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_that_goes_on_tells_what_is_other_than_it_has_told() {
-        let mut known = Known::default();
+    fn a_resumed_watch_delivers_only_what_has_changed() {
+        let mut delivered = DeliveredKeys::default();
         let mode = Mode::Causal;
-        known.begin(Vec::new());
-        known.take(&mut vec![put("a", "1"), put("b", "1"), put("c", "1")], (mode, false, 1));
-        known.begin(vec![mode]);
+        delivered.begin(Vec::new());
+        delivered.take(&mut vec![put("a", "1"), put("b", "1"), put("c", "1")], (mode, false, 1));
+        delivered.begin(vec![mode]);
         let mut events = vec![put("a", "1"), put("c", "2")];
-        known.take(&mut events, (mode, true, 9));
+        delivered.take(&mut events, (mode, true, 9));
         assert_eq!(events, [put("c", "2")]);
         let mut events = vec![put("d", "1")];
-        known.take(&mut events, (mode, false, 9));
+        delivered.take(&mut events, (mode, false, 9));
         assert_eq!(events, [put("d", "1"), deleted(Key::try_from("b").unwrap(), 9)]);
     }
 }

@@ -1,7 +1,7 @@
 //! The progress of one watch, which decides where it resumes.
 
 use crate::client::error::Error;
-use crate::client::watch::delivered_keys::Known;
+use crate::client::watch::delivered_keys::DeliveredKeys;
 use crate::identity::ClusterId;
 use crate::key::Key;
 use crate::modes::Mode;
@@ -27,11 +27,11 @@ pub struct Changes {
 
 /// Invariant: every change before `resume` has been delivered, and none after it.
 #[derive(Debug, Default)]
-pub(super) struct Position {
+pub(super) struct WatchPosition {
     /// `None` until the watch has begun for the first time.
     resume: Option<u64>,
-    open: Open,
-    known: Known,
+    open: PartialRevision,
+    delivered: DeliveredKeys,
     /// A revision that was handled up to a key.
     handled: Option<(u64, Key)>,
     /// The mode that numbers the revisions, unless it is raft. We can't resume from such numbers.
@@ -41,7 +41,7 @@ pub(super) struct Position {
     seen: u64,
 }
 
-impl Position {
+impl WatchPosition {
     /// The first revision that was not completely delivered.
     pub(super) fn resume(&self) -> Option<u64> {
         self.resume
@@ -61,7 +61,7 @@ impl Position {
         self.resume =
             Some(if begun.mode.is_some() { 1 } else { self.resume.unwrap_or(begun.from) });
         self.open.begin_again();
-        self.known.begin(begun.state.clone());
+        self.delivered.begin(begun.state.clone());
         Ok(())
     }
 
@@ -81,7 +81,7 @@ impl Position {
         (mode, more, revision): (Mode, bool, u64),
         bytes: usize,
     ) -> Changes {
-        self.known.take(&mut events, (mode, more, revision));
+        self.delivered.take(&mut events, (mode, more, revision));
         Changes { events, revision: self.delivered(), mode: Some(mode), bytes }
     }
 
@@ -97,7 +97,7 @@ impl Position {
         let mut events = self.open.take(events, bytes, more)?;
         let bytes = std::mem::take(&mut self.open.bytes);
         if !more {
-            self.open = Open::default();
+            self.open = PartialRevision::default();
         }
         if let Some((_, last)) = self.handled.take_if(|(cut, _)| *cut == revision)
             && let Some(at) = events.iter().position(|event| event.key == last)
@@ -116,7 +116,7 @@ impl Position {
 
     /// Gives up the changes before `floor`, with a revision that is partly received.
     pub(super) fn skip_to(&mut self, floor: u64) {
-        self.open = Open::default();
+        self.open = PartialRevision::default();
         self.advance(floor);
     }
 
@@ -139,7 +139,7 @@ impl Position {
 
 /// A partly received revision.
 #[derive(Debug, Default)]
-struct Open {
+struct PartialRevision {
     /// What is not delivered yet, and its bytes as they came.
     events: Vec<WatchEvent>,
     bytes: usize,
@@ -149,7 +149,7 @@ struct Open {
     again: usize,
 }
 
-impl Open {
+impl PartialRevision {
     /// Takes the changes of a line. Those to be delivered, if it is time.
     fn take(&mut self, events: &[WatchEvent], bytes: usize, more: bool) -> Option<Vec<WatchEvent>> {
         let known = self.again.min(events.len());
@@ -182,7 +182,7 @@ mod tests {
             let event = json!({ "type": "delete", "key": key, "revision": 5 });
             serde_json::from_value::<WatchEvent>(event).unwrap()
         });
-        let mut open = Open::default();
+        let mut open = PartialRevision::default();
         assert_eq!(open.take(&events[..1], TOGETHER_BYTES_MAX, true), Some(events[..1].to_vec()));
         assert_eq!(open.take(&events[1..2], 0, true), Some(events[1..2].to_vec()));
         open.begin_again();

@@ -16,12 +16,12 @@ use crate::modes::{Mode, Resolver};
 use crate::ops::Id;
 use crate::ops::acks::Acks;
 use crate::ops::bytes::{self, Base64Bytes, TextBytes};
-use crate::ops::codec::{Group, Member, Members, Object, as_serde_has_it};
+use crate::ops::codec::{FieldGroup, FieldReader, JsonField, ObjectWriter, field_via_serde};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::fault::Direction;
 use crate::value::Value;
 
-as_serde_has_it! {
+field_via_serde! {
     bool, u32, u64, usize, i64, f64, String, Vec<String>, Id, Mode, Resolver, Direction, Vec<Id>,
     NodeName, ClusterId, InvitationId, Right, Vec<Right>
 }
@@ -29,43 +29,43 @@ as_serde_has_it! {
 /// Types that the node adds to a request. No line has them; their fields are `#[doc(hidden)]`.
 macro_rules! added_by_the_node {
     ($($type:ty),*) => {$(
-        impl Member for $type {
-            fn take(_: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
+        impl JsonField for $type {
+            fn take(_: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
                 Ok(None)
             }
 
-            fn put(&self, _: &str, _: &mut Object) {}
+            fn put(&self, _: &str, _: &mut ObjectWriter) {}
         }
     )*};
 }
 
 added_by_the_node!(Verifier, Visible, Arc<User>, NodeId);
 
-impl Member for Context {
-    fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
+impl JsonField for Context {
+    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         let Some(text) = from.read_text(name)? else { return Ok(None) };
         let context: Result<Self, _> = text.parse();
         context.map(Some).map_err(|error| from.wrong(name, &error.to_string()))
     }
 
-    fn put(&self, name: &str, to: &mut Object) {
+    fn put(&self, name: &str, to: &mut ObjectWriter) {
         to.json(name, "", &self.to_string());
     }
 }
 
 /// A number or a word.
-impl Member for Acks {
-    fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
+impl JsonField for Acks {
+    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         #[derive(Deserialize)]
         #[serde(untagged, expecting = "expected a positive number, majority or all")]
-        enum Told {
+        enum AcksJson {
             Nodes(NonZeroU32),
             Word(String),
         }
         Ok(Some(match from.read(name)? {
             None => return Ok(None),
-            Some(Told::Nodes(nodes)) => Self::Nodes(nodes.get()),
-            Some(Told::Word(word)) => match word.parse() {
+            Some(AcksJson::Nodes(nodes)) => Self::Nodes(nodes.get()),
+            Some(AcksJson::Word(word)) => match word.parse() {
                 Ok(word @ (Self::Majority | Self::All)) => word,
                 Ok(Self::Nodes(_)) | Err(_) => {
                     return Err(from.wrong(name, "expected a positive number, majority or all"));
@@ -74,7 +74,7 @@ impl Member for Acks {
         }))
     }
 
-    fn put(&self, name: &str, to: &mut Object) {
+    fn put(&self, name: &str, to: &mut ObjectWriter) {
         match self {
             Self::Nodes(nodes) => nodes.put(name, to),
             Self::Majority | Self::All => to.json(name, "", &self.to_string()),
@@ -82,41 +82,41 @@ impl Member for Acks {
     }
 }
 
-impl<T: Member> Member for Option<T> {
-    fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
+impl<T: JsonField> JsonField for Option<T> {
+    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         T::take(from, name).map(|taken| taken.map(T::or_none))
     }
 
-    fn put(&self, name: &str, to: &mut Object) {
+    fn put(&self, name: &str, to: &mut ObjectWriter) {
         if let Some(it) = self {
             it.put(name, to);
         }
     }
 }
 
-impl<T: Group> Member for Vec<T> {
-    fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
+impl<T: FieldGroup> JsonField for Vec<T> {
+    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         from.objects(name)
     }
 
-    fn put(&self, name: &str, to: &mut Object) {
+    fn put(&self, name: &str, to: &mut ObjectWriter) {
         to.objects(name, self, T::write);
     }
 }
 
 /// In milliseconds.
-impl Member for Duration {
-    fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
+impl JsonField for Duration {
+    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         from.read(name).map(|ms| ms.map(Self::from_millis))
     }
 
-    fn put(&self, name: &str, to: &mut Object) {
+    fn put(&self, name: &str, to: &mut ObjectWriter) {
         to.json(name, "", &u64::try_from(self.as_millis()).unwrap_or(u64::MAX));
     }
 }
 
-impl Member for Key {
-    fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
+impl JsonField for Key {
+    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         let key = match from.read_encoded(name)? {
             Some(bytes) => Some(Self::from_bytes(&bytes)),
             None => from.read_text(name)?.map(|text| Self::try_from(&*text)),
@@ -124,7 +124,7 @@ impl Member for Key {
         key.transpose().map_err(|error| key_failure(from.wrong(name, &error.to_string()), error))
     }
 
-    fn put(&self, name: &str, to: &mut Object) {
+    fn put(&self, name: &str, to: &mut ObjectWriter) {
         to.json(name, "", self);
     }
 }
@@ -139,13 +139,13 @@ pub(in crate::ops) fn key_failure(failure: Failure, error: KeyError) -> Failure 
 }
 
 /// The member has the given name if the value is text, else that name with `_b64`.
-impl Member for Value {
-    fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
+impl JsonField for Value {
+    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         let text = from.read_long::<TextBytes>(name, "")?;
         bytes::join(text, from.read_long::<Base64Bytes>(name, "_b64")?)
     }
 
-    fn put(&self, name: &str, to: &mut Object) {
+    fn put(&self, name: &str, to: &mut ObjectWriter) {
         match bytes::split_shortest(self.clone()) {
             (None, Some(base64)) => to.base64_value(name, &base64),
             (text, _) => text.iter().for_each(|text| to.text_value(name, text)),
@@ -153,14 +153,14 @@ impl Member for Value {
     }
 }
 
-impl Member for LeaseId {
-    fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
+impl JsonField for LeaseId {
+    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         let Some(text) = from.read::<Cow<'_, str>>(name)? else { return Ok(None) };
         let wrong = format!("{text:?} is not a lease id; expected up to 16 hexadecimal digits");
         text.parse().map(Some).map_err(|_| from.wrong(name, &wrong))
     }
 
-    fn put(&self, name: &str, to: &mut Object) {
+    fn put(&self, name: &str, to: &mut ObjectWriter) {
         to.json(name, "", &self.to_string());
     }
 

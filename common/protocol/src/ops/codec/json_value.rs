@@ -12,7 +12,7 @@ use serde::de::{
 };
 use serde::{Deserialize, Deserializer, forward_to_deserialize_any};
 
-use crate::ops::codec::Members;
+use crate::ops::codec::FieldReader;
 
 /// The most values in a line. The longest transaction has half as many. Each takes many times as
 /// much memory as its text.
@@ -20,7 +20,7 @@ const VALUES_MAX: usize = 8_192;
 
 /// A value.
 #[derive(Debug)]
-pub(super) enum Json<'a> {
+pub(super) enum JsonValue<'a> {
     Null,
     Bool(bool),
     Unsigned(u64),
@@ -28,10 +28,10 @@ pub(super) enum Json<'a> {
     Float(f64),
     Text(Cow<'a, str>),
     List(Vec<Self>),
-    Object(Members<'a>),
+    Object(FieldReader<'a>),
 }
 
-impl Json<'_> {
+impl JsonValue<'_> {
     /// The length of all its texts together.
     pub(super) fn text_bytes(&self) -> usize {
         match self {
@@ -56,11 +56,13 @@ impl Json<'_> {
     }
 }
 
-impl<'de> Deserialize<'de> for Members<'de> {
+impl<'de> Deserialize<'de> for FieldReader<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let values_left = Cell::new(VALUES_MAX);
-        match deserializer.deserialize_map(JsonSeed(&values_left))? {
-            Json::Object(members) => Ok(Members { is_cut: values_left.get() == 0, ..members }),
+        match deserializer.deserialize_map(BoundedJsonSeed(&values_left))? {
+            JsonValue::Object(members) => {
+                Ok(FieldReader { is_cut: values_left.get() == 0, ..members })
+            }
             _ => Err(D::Error::custom("expected an object")),
         }
     }
@@ -68,14 +70,17 @@ impl<'de> Deserialize<'de> for Members<'de> {
 
 /// Reads a value, unless there were too many already.
 #[derive(Clone, Copy)]
-struct JsonSeed<'r>(&'r Cell<usize>);
+struct BoundedJsonSeed<'r>(&'r Cell<usize>);
 
-impl<'de> DeserializeSeed<'de> for JsonSeed<'_> {
-    type Value = Json<'de>;
+impl<'de> DeserializeSeed<'de> for BoundedJsonSeed<'_> {
+    type Value = JsonValue<'de>;
 
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Json<'de>, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(
+        self,
+        deserializer: D,
+    ) -> Result<JsonValue<'de>, D::Error> {
         match self.0.get() {
-            0 => IgnoredAny::deserialize(deserializer).map(|_| Json::Null),
+            0 => IgnoredAny::deserialize(deserializer).map(|_| JsonValue::Null),
             left => {
                 self.0.set(left - 1);
                 deserializer.deserialize_any(self)
@@ -84,66 +89,66 @@ impl<'de> DeserializeSeed<'de> for JsonSeed<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for JsonSeed<'_> {
-    type Value = Json<'de>;
+impl<'de> Visitor<'de> for BoundedJsonSeed<'_> {
+    type Value = JsonValue<'de>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("JSON")
     }
 
-    fn visit_unit<E>(self) -> Result<Json<'de>, E> {
-        Ok(Json::Null)
+    fn visit_unit<E>(self) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Null)
     }
 
-    fn visit_bool<E>(self, it: bool) -> Result<Json<'de>, E> {
-        Ok(Json::Bool(it))
+    fn visit_bool<E>(self, it: bool) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Bool(it))
     }
 
-    fn visit_u64<E>(self, it: u64) -> Result<Json<'de>, E> {
-        Ok(Json::Unsigned(it))
+    fn visit_u64<E>(self, it: u64) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Unsigned(it))
     }
 
-    fn visit_i64<E>(self, it: i64) -> Result<Json<'de>, E> {
-        Ok(Json::Signed(it))
+    fn visit_i64<E>(self, it: i64) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Signed(it))
     }
 
-    fn visit_f64<E>(self, it: f64) -> Result<Json<'de>, E> {
-        Ok(Json::Float(it))
+    fn visit_f64<E>(self, it: f64) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Float(it))
     }
 
-    fn visit_borrowed_str<E>(self, text: &'de str) -> Result<Json<'de>, E> {
-        Ok(Json::Text(Cow::Borrowed(text)))
+    fn visit_borrowed_str<E>(self, text: &'de str) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Text(Cow::Borrowed(text)))
     }
 
-    fn visit_str<E>(self, text: &str) -> Result<Json<'de>, E> {
-        Ok(Json::Text(Cow::Owned(text.to_owned())))
+    fn visit_str<E>(self, text: &str) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Text(Cow::Owned(text.to_owned())))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Json<'de>, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<JsonValue<'de>, A::Error> {
         let mut all = Vec::new();
         while let Some(one) = list.next_element_seed(self)? {
             if self.0.get() > 0 {
                 all.push(one);
             }
         }
-        Ok(Json::List(all))
+        Ok(JsonValue::List(all))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Json<'de>, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<JsonValue<'de>, A::Error> {
         #[derive(Deserialize)]
-        struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+        struct FieldName<'a>(#[serde(borrow)] Cow<'a, str>);
         let mut left = Vec::with_capacity(8);
-        while let Some(Name(name)) = map.next_key()? {
+        while let Some(FieldName(name)) = map.next_key()? {
             match map.next_value_seed(self)? {
-                Json::Null => {} // Counts as missing.
+                JsonValue::Null => {} // Counts as missing.
                 json => left.push((name, json)),
             }
         }
-        Ok(Json::Object(Members { left, ..Members::default() }))
+        Ok(JsonValue::Object(FieldReader { left, ..FieldReader::default() }))
     }
 }
 
-impl<'de> Deserializer<'de> for Json<'de> {
+impl<'de> Deserializer<'de> for JsonValue<'de> {
     type Error = value::Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, value::Error> {
@@ -199,7 +204,7 @@ impl<'de> Deserializer<'de> for Json<'de> {
     }
 }
 
-impl<'de> IntoDeserializer<'de> for Json<'de> {
+impl<'de> IntoDeserializer<'de> for JsonValue<'de> {
     type Deserializer = Self;
 
     fn into_deserializer(self) -> Self {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::ops::codec::{Group, Members, Object};
+use crate::ops::codec::{FieldGroup, FieldReader, ObjectWriter};
 use crate::ops::failure::Failure;
 
 /// The longest name of a user or a role.
@@ -93,12 +93,12 @@ impl AuthChange {
 ///   `force`), `delete_user` (`user`), `grant_role` and `revoke_role` (`user`, `role`), `add_role`
 ///   and `delete_role` (`role`), `grant_permission` (`role`, `permission`), `revoke_permission`
 ///   (`role`, `key`, `range_end`).
-impl Group for AuthChange {
-    fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
+impl FieldGroup for AuthChange {
+    fn read(from: &mut FieldReader<'_>) -> Result<Self, Failure> {
         from.read_variant("change")?.ok_or_else(|| from.missing("change"))
     }
 
-    fn write(&self, to: &mut Object) {
+    fn write(&self, to: &mut ObjectWriter) {
         to.json("change", "", self);
     }
 }

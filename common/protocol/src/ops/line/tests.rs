@@ -98,8 +98,8 @@ fn a_refusal_repeats_no_more_than_a_part_of_the_line() {
         format!(r#"{{"op":"live","then":[{values}],"id":"{long}"}}"#),
     ] {
         let error = fail(line.as_bytes());
-        let told = serde_json::to_string(&(error.id, error.failure)).expect("it serializes");
-        assert!(told.len() < 3_000, "{} bytes", told.len());
+        let reply = serde_json::to_string(&(error.id, error.failure)).expect("it serializes");
+        assert!(reply.len() < 3_000, "{} bytes", reply.len());
     }
 }
 

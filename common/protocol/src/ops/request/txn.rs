@@ -1,13 +1,13 @@
 //! The one request that contains requests.
 
-use crate::ops::codec::members;
+use crate::ops::codec::request_struct;
 use crate::ops::compare::Compare;
 use crate::ops::request::Request;
 
 /// The most operations in both branches of a transaction together.
 pub const TXN_OPS_MAX: usize = 256;
 
-members! {
+request_struct! {
     /// Operations that are done together, at one revision, if all conditions hold; if not, the
     /// other ones are done. Each operation sees the effects of those before it.
     #[derive(Default)]
@@ -39,21 +39,21 @@ mod log_encoding {
     macro_rules! operations {
         ($($name:ident($type:ident)),*) => {
             #[derive(Serialize, Deserialize)]
-            enum Operation {
+            enum LoggedTxnOp {
                 $($name($type),)*
             }
 
-            impl From<Operation> for Request {
-                fn from(operation: Operation) -> Self {
+            impl From<LoggedTxnOp> for Request {
+                fn from(operation: LoggedTxnOp) -> Self {
                     match operation {
-                        $(Operation::$name(it) => Self::$name(it),)*
+                        $(LoggedTxnOp::$name(it) => Self::$name(it),)*
                     }
                 }
             }
 
-            fn in_txn(request: &Request) -> Option<Operation> {
+            fn in_txn(request: &Request) -> Option<LoggedTxnOp> {
                 match request {
-                    $(Request::$name(it) => Some(Operation::$name(it.clone())),)*
+                    $(Request::$name(it) => Some(LoggedTxnOp::$name(it.clone())),)*
                     _ => None,
                 }
             }
@@ -63,19 +63,19 @@ mod log_encoding {
     operations! { Put(Put), Delete(Delete), Get(Get), List(Range), Incr(Incr) }
 
     pub(super) fn serialize<S: Serializer>(ops: &[Request], to: S) -> Result<S::Ok, S::Error> {
-        let all: Option<Vec<Operation>> = ops.iter().map(in_txn).collect();
+        let all: Option<Vec<LoggedTxnOp>> = ops.iter().map(in_txn).collect();
         all.ok_or_else(|| S::Error::custom("this operation is not allowed in a txn"))?.serialize(to)
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(
         from: D,
     ) -> Result<Vec<Request>, D::Error> {
-        from.deserialize_seq(OperationsVisitor)
+        from.deserialize_seq(TxnOpsVisitor)
     }
 
-    struct OperationsVisitor;
+    struct TxnOpsVisitor;
 
-    impl<'de> Visitor<'de> for OperationsVisitor {
+    impl<'de> Visitor<'de> for TxnOpsVisitor {
         type Value = Vec<Request>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -84,7 +84,7 @@ mod log_encoding {
 
         fn visit_seq<A: SeqAccess<'de>>(self, mut ops: A) -> Result<Vec<Request>, A::Error> {
             let mut all = Vec::new();
-            while let Some(operation) = ops.next_element::<Operation>()? {
+            while let Some(operation) = ops.next_element::<LoggedTxnOp>()? {
                 if all.len() == TXN_OPS_MAX {
                     return Err(A::Error::custom("too many operations"));
                 }

@@ -91,5 +91,5 @@ macro_rules! some {
     };
 }
 
-options!(Options, options);
-options!(OptionsMut, options_mut, mut);
+options!(RequestOptions, options);
+options!(RequestOptionsMut, options_mut, mut);

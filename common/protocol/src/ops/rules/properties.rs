@@ -117,7 +117,7 @@ impl Request {
 
     /// The only key that it concerns, if it is only one.
     pub fn key(&self) -> Option<&Key> {
-        self.view().only().filter(|touch| touch.action != Action::Await)?.keys.key()
+        self.view().only().filter(|access| access.action != Action::Await)?.keys.key()
     }
 
     /// The keys of an operation on a range.
@@ -135,7 +135,7 @@ impl Request {
     /// Whether it names a binary key, or a range in bytes.
     #[doc(hidden)]
     pub fn is_binary(&self) -> bool {
-        self.view().any(|touch| touch.is_binary())
+        self.view().any(|access| access.is_binary())
     }
 
     /// The value that it writes.

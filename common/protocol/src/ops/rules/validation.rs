@@ -22,7 +22,7 @@ impl Request {
     #[rustfmt::skip] // The last arm would take a line for each operation.
     pub(in crate::ops) fn check(&self) -> Result<(), Failure> {
         use Request as R;
-        self.view().try_each(|touch| check_keys(touch.keys))?;
+        self.view().try_each(|access| check_keys(access.keys))?;
         self.unwrapped().check_binary()?;
         match self.unwrapped() {
             R::Put(put) => put.check(),
@@ -66,9 +66,9 @@ impl Request {
 
     /// The name of a lock is a text, and `watch` reports only text keys.
     fn check_binary(&self) -> Result<(), Failure> {
-        let Some(touch) = self.view().only() else { return Ok(()) };
-        let is_binary = matches!(touch.keys, Keys::One(key) if key.is_binary());
-        if is_binary && (touch.action == Action::Name || self.is_watch()) {
+        let Some(access) = self.view().only() else { return Ok(()) };
+        let is_binary = matches!(access.keys, Keys::One(key) if key.is_binary());
+        if is_binary && (access.action == Action::Name || self.is_watch()) {
             return Err(Failure::bad_request(format!("{} accepts no binary key", self.name())));
         }
         Ok(())

@@ -13,7 +13,7 @@ use crate::ops::transaction::{Assign, Comparison, DEPTH_MAX, STEPS_MAX, Step, Tr
 
 /// Add variants only at the end.
 #[derive(Serialize, Deserialize)]
-enum Token<'a> {
+enum StepToken<'a> {
     Put(Cow<'a, Assign>),
     DeleteRange(Cow<'a, DeleteRange>),
     Scan(Cow<'a, Scan>),
@@ -32,18 +32,18 @@ pub(super) fn serialize<S: Serializer>(steps: &[Step], to: S) -> Result<S::Ok, S
     tokens.serialize(to)
 }
 
-fn flatten<'a>(steps: &'a [Step], tokens: &mut Vec<Token<'a>>) {
+fn flatten<'a>(steps: &'a [Step], tokens: &mut Vec<StepToken<'a>>) {
     for step in steps {
         match step {
-            Step::Put(it) => tokens.push(Token::Put(Cow::Borrowed(it))),
-            Step::DeleteRange(it) => tokens.push(Token::DeleteRange(Cow::Borrowed(it))),
-            Step::Scan(it) => tokens.push(Token::Scan(Cow::Borrowed(it))),
-            Step::Incr(it) => tokens.push(Token::Incr(Cow::Borrowed(it))),
+            Step::Put(it) => tokens.push(StepToken::Put(Cow::Borrowed(it))),
+            Step::DeleteRange(it) => tokens.push(StepToken::DeleteRange(Cow::Borrowed(it))),
+            Step::Scan(it) => tokens.push(StepToken::Scan(Cow::Borrowed(it))),
+            Step::Incr(it) => tokens.push(StepToken::Incr(Cow::Borrowed(it))),
             Step::Transact(inner) => {
-                tokens.push(Token::If(Cow::Borrowed(&inner.compares)));
+                tokens.push(StepToken::If(Cow::Borrowed(&inner.compares)));
                 for branch in [&inner.then, &inner.otherwise] {
                     flatten(branch, tokens);
-                    tokens.push(Token::End);
+                    tokens.push(StepToken::End);
                 }
             }
         }
@@ -51,42 +51,46 @@ fn flatten<'a>(steps: &'a [Step], tokens: &mut Vec<Token<'a>>) {
 }
 
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Step>, D::Error> {
-    from.deserialize_seq(Nesting::default())
+    from.deserialize_seq(StepsVisitor::default())
 }
 
 /// The steps so far.
 #[derive(Default)]
-struct Nesting {
+struct StepsVisitor {
     /// Those of the innermost branch.
     steps: Vec<Step>,
-    open: Vec<Open>,
+    open: Vec<OpenTransaction>,
 }
 
 /// A nested transaction that has not ended.
-struct Open {
+struct OpenTransaction {
     /// The steps before it.
     outer: Vec<Step>,
     compares: Vec<Comparison>,
     then: Option<Vec<Step>>,
 }
 
-impl Nesting {
+impl StepsVisitor {
     /// `None` if the token does not fit.
-    fn add(&mut self, token: Token<'_>) -> Option<()> {
+    fn add(&mut self, token: StepToken<'_>) -> Option<()> {
         let step = match token {
-            Token::Put(it) => Step::Put(it.into_owned()),
-            Token::DeleteRange(it) => Step::DeleteRange(it.into_owned()),
-            Token::Scan(it) => Step::Scan(it.into_owned()),
-            Token::Incr(it) => Step::Incr(it.into_owned()),
-            Token::If(compares) => {
+            StepToken::Put(it) => Step::Put(it.into_owned()),
+            StepToken::DeleteRange(it) => Step::DeleteRange(it.into_owned()),
+            StepToken::Scan(it) => Step::Scan(it.into_owned()),
+            StepToken::Incr(it) => Step::Incr(it.into_owned()),
+            StepToken::If(compares) => {
                 let outer = std::mem::take(&mut self.steps);
-                self.open.push(Open { outer, compares: compares.into_owned(), then: None });
+                self.open.push(OpenTransaction {
+                    outer,
+                    compares: compares.into_owned(),
+                    then: None,
+                });
                 return (self.open.len() < DEPTH_MAX).then_some(());
             }
-            Token::End => {
+            StepToken::End => {
                 let (open, branch) = (self.open.pop()?, std::mem::take(&mut self.steps));
                 let Some(then) = open.then else {
-                    self.open.push(Open { then: Some(branch), ..open });
+                    self.open.push(OpenTransaction { then: Some(branch), ..open });
                     return Some(());
                 };
                 self.steps = open.outer;
@@ -98,7 +102,7 @@ impl Nesting {
     }
 }
 
-impl<'de> Visitor<'de> for Nesting {
+impl<'de> Visitor<'de> for StepsVisitor {
     type Value = Vec<Step>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

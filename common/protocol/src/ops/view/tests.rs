@@ -23,8 +23,8 @@ fn no_read_of_a_session_may_be_older_than_the_session() {
     for mut read in reads {
         assert!(concerns(&mut read), "{read:?}");
         Seen::new(None, Context::default(), 7).tell(&mut read);
-        let asked = (read.read(), read.min_revision());
-        assert!(matches!(asked, (Some(Read::Seen), Some(7)) | (None, None)), "{read:?}");
+        let options = (read.read(), read.min_revision());
+        assert!(matches!(options, (Some(Read::Seen), Some(7)) | (None, None)), "{read:?}");
     }
 }
 
@@ -35,7 +35,7 @@ fn each_lease_that_a_request_names_is_in_its_view() {
     for request in all.iter().filter(|it| !it.name().starts_with("lease_grant")) {
         let line = String::from_utf8(Call::new(request.clone()).to_line()).unwrap();
         let view = request.view();
-        let is_known = view.lease.is_some() || view.any(|touch| touch.lease.is_some());
+        let is_known = view.lease.is_some() || view.any(|access| access.lease.is_some());
         assert_eq!(is_known, line.contains(r#""lease":"#), "{line}");
     }
 }
@@ -46,6 +46,6 @@ fn previous_values_count_as_a_read() {
     let all = [r#""previous":true"#, steps].map(accepting).concat();
     assert!(all.len() >= 6, "{all:?}");
     for request in all {
-        assert!(request.view().any(|touch| touch.returns && touch.reveals), "{request:?}");
+        assert!(request.view().any(|access| access.returns && access.reveals), "{request:?}");
     }
 }
