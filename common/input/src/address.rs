@@ -20,7 +20,7 @@ pub fn read(text: &str) -> Result<SocketAddr, Box<dyn Error + Send + Sync>> {
     }
 }
 
-/// The same, or a port of 127.0.0.1.
+/// Like [`read`], but a bare port means that port of 127.0.0.1.
 pub fn local(text: &str) -> Result<SocketAddr, Box<dyn Error + Send + Sync>> {
     let port = text.trim().trim_start_matches(':').parse::<u16>();
     port.map_or_else(|_| read(text), |port| Ok(([127, 0, 0, 1], port).into()))

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
 
-/// These are refused even without `//`, as restic and rclone write them.
+/// Schemes of stores that are refused even without `//`, as restic and rclone write them.
 const STORES: [&str; 9] = ["s3", "gs", "gcs", "b2", "azure", "swift", "sftp", "rest", "rclone"];
 
 /// The parser of a backup's path.

@@ -42,7 +42,7 @@ pub fn start(format: LogFormat, level: Level) {
     start_with_copy(format, level, io::sink);
 }
 
-/// The same, and also writes each line of level `info` or above to a writer from `copy`.
+/// Starts the log, and also writes each line of level `info` or above to a writer from `copy`.
 pub fn start_with_copy<W: Write + 'static>(format: LogFormat, level: Level, copy: fn() -> W) {
     // Libraries are left out: HTTP/2 would log each frame.
     let ours = Targets::new().with_target("distdb", level);

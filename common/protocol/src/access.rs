@@ -64,7 +64,8 @@ impl Actor {
         Self(format!("{uid} {user}@{node}").into())
     }
 
-    /// The same uid and node, acting for somebody else. The name is made to fit into one word.
+    /// An actor with this uid and node, acting for somebody else. The name is made to fit into one
+    /// word.
     #[doc(hidden)]
     pub fn renamed(&self, name: &str) -> Option<Self> {
         let (uid, _, node) = self.parts()?;
@@ -85,7 +86,7 @@ impl Actor {
         self.parts().map_or("", |(_, user, _)| user)
     }
 
-    /// Its size.
+    /// The actor's size in bytes.
     pub fn bytes(&self) -> usize {
         self.0.len()
     }
@@ -144,7 +145,7 @@ impl Rules {
         xxhash_rust::xxh3::xxh3_64(&bytes)
     }
 
-    /// Their number.
+    /// The number of rules.
     pub fn len(&self) -> usize {
         self.0.values().map(BTreeMap::len).sum()
     }

@@ -74,6 +74,6 @@ pub enum Output<E> {
     Send(Box<Call>, Duration),
     /// Close the connection. The next one goes to the next node.
     Disconnect,
-    /// Tell the user.
+    /// An event to report to the user.
     Event(E),
 }

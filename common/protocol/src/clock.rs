@@ -18,7 +18,7 @@ pub const COUNTER_MAX: u64 = 1 << 52;
 pub const NODES_MAX: usize = 4_096;
 
 /// Names a write: the writer, and the number of the write. A node id is fresh with each data
-/// directory, and the number is durable before it is told to anybody, so a dot is never given out
+/// directory, and the number is durable before it is sent to anybody, so a dot is never given out
 /// twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Dot {

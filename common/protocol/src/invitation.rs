@@ -60,8 +60,8 @@ pub struct Invitation {
     pub number: u64,
     /// Only a node of this name may use it, and may replace the member of this name.
     pub name: Option<NodeName>,
-    /// It expires when either clock gets there: the log's stands still while the cluster is down,
-    /// and the wall clock may be set back.
+    /// The invitation expires when either clock gets here: the log's stands still while the cluster
+    /// is down, and the wall clock may be set back.
     pub expires: Stamp,
     pub uses: u32,
     /// Always empty without a log: nobody could count.

@@ -85,7 +85,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::sizes::ID_BYTES_MAX;
 
-/// The version of this protocol, as `hello` tells it.
+/// The version of this protocol, as `hello` reports it.
 pub const PROTOCOL: u32 = 1;
 
 /// The most unanswered requests of one connection. Further lines are read only after one of these

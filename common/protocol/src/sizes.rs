@@ -36,7 +36,7 @@ pub const LINE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// A value in a line: in base64, or as text that is no longer than its base64.
 pub const VALUE_JSON_BYTES_MAX: usize = base64(VALUE_BYTES_MAX);
 
-/// The same in raft mode.
+/// A value of raft mode in a line.
 pub const RAFT_VALUE_JSON_BYTES_MAX: usize = base64(RAFT_VALUE_BYTES_MAX);
 
 /// A request in a log. Postcard is shorter than the JSON that it was read from.
@@ -58,7 +58,7 @@ pub const ITEM_BYTES_MAX: usize = ENTRY_BYTES_MAX;
 /// last.
 pub const CAUSAL_COMMIT_BYTES: usize = 16 * 1024 * 1024;
 
-/// The same, including that last step.
+/// What a commit of causal mode adds to the log, including its last step.
 pub const CAUSAL_RECORD_BYTES_MAX: usize = CAUSAL_COMMIT_BYTES + 4 * FRAME_BYTES_MAX;
 
 /// The name of a write in causal mode: two numbers in postcard's encoding.
@@ -109,7 +109,7 @@ pub const SEGMENT_BYTES_MIN: u64 = 64 * 1024;
 /// The part of each mode's log that stays in memory for slow peers.
 pub const LOG_KEPT_BYTES: usize = 32 * 1024 * 1024;
 
-/// The changed keys that slow watchers were not told of yet; the same again for broadcast mode.
+/// The changed keys that slow watchers were not sent yet; the same again for broadcast mode.
 pub const NOTED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The uncommitted entries of the Raft log (R15).

@@ -31,8 +31,8 @@ type LocalLink = raw::Link<Local>;
 
 /// A client whose methods block.
 ///
-/// It has one connection, and one request in flight. Threads may share it; a clone has a connection
-/// of its own, and so has each watch, lease and lock.
+/// A client has one connection, and one request in flight. Threads may share it; a clone has a
+/// connection of its own, and so has each watch, lease and lock.
 #[derive(Debug)]
 pub struct Client {
     link: Mutex<LocalLink>,

@@ -26,7 +26,7 @@ const GRACE: Duration = Duration::from_secs(2);
 pub struct Leader {
     /// What it has published with `Lock::election`.
     pub value: Vec<u8>,
-    /// Its fencing token; each later leader has a higher one.
+    /// The leader's fencing token; each later leader has a higher one.
     pub token: u64,
 }
 
@@ -37,20 +37,20 @@ impl Leader {
     }
 }
 
-/// Asks for the holder after the last known one, again and again. Each other one is an event.
+/// Polls for the holder after the last known one. Each other one is an event.
 #[derive(Debug)]
 pub(crate) struct LeaderPoller {
     /// `after` is the token that was reported last; 0 for nobody.
     request: locks::Leader,
     policy: Policy,
-    /// When to ask; while a node has the request, when to give that node up.
+    /// When to send the request; while a node has the request, when to give that node up.
     due: Time,
     is_in_flight: bool,
     outputs: VecDeque<Output<Option<Leader>>>,
 }
 
 impl LeaderPoller {
-    /// Its first event is `current`, the answer to `request`.
+    /// The first event is `current`, the answer to `request`.
     pub(crate) fn new(request: locks::Leader, current: Holder, policy: Policy) -> Self {
         let due = Clock::Monotonic.now();
         let mut it = Self { request, policy, due, is_in_flight: false, outputs: VecDeque::new() };

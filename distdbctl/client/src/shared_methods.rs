@@ -53,13 +53,15 @@ macro_rules! methods {
         /// Removes the keys in raft mode from `start` up to, but not including, `end`. Returns their
         /// number.
         pub $($async)? fn delete_range(&self, start: &str, end: &str) -> Result<u64, Error> {
-            let arguments = distdb_protocol::ops::scan::DeleteRange::new(crate::txn::between(start, end));
+            let span = crate::txn::between(start, end);
+            let arguments = distdb_protocol::ops::scan::DeleteRange::new(span);
             Ok(self.call::<crate::op::DeleteRange>(arguments)$($await)*?.deleted)
         }
 
         /// Adds to a number, which starts at 0. Returns the sum.
         pub $($async)? fn incr(&self, key: &str, delta: i64) -> Result<i64, Error> {
-            let request = Request::Incr(Incr { delta, ..Incr::new(crate::key_value::to_key(key)?) });
+            let key = crate::key_value::to_key(key)?;
+            let request = Request::Incr(Incr { delta, ..Incr::new(key) });
             Ok(self.request_result::<reply::Count>(request)$($await)*?.value)
         }
 
@@ -72,7 +74,8 @@ macro_rules! methods {
 
         /// The value of the leader of an election, if there is one. For a lock it may be empty.
         pub $($async)? fn leader(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
-            let arguments = distdb_protocol::ops::locks::Leader::new(crate::key_value::to_key(name)?);
+            let name = crate::key_value::to_key(name)?;
+            let arguments = distdb_protocol::ops::locks::Leader::new(name);
             let holder = self.call::<crate::op::Leader>(arguments)$($await)*?;
             let value = crate::key_value::joined(holder.value, holder.value_b64);
             Ok(holder.found.then(|| value.unwrap_or_default()))
@@ -87,7 +90,10 @@ macro_rules! methods {
             self.request_result(crate::shared_methods::single(O::request(arguments))?)$($await)*
         }
 
-        $($async)? fn request_result<R: DeserializeOwned>(&self, request: Request) -> Result<R, Error> {
+        $($async)? fn request_result<R: DeserializeOwned>(
+            &self,
+            request: Request,
+        ) -> Result<R, Error> {
             Ok(crate::shared_methods::result(self.request(Call::new(request))$($await)*?.0))
         }
     };

@@ -76,7 +76,7 @@ impl Txn {
         self
     }
 
-    /// Its general form, and the request for that.
+    /// The transaction's general form, and the request for that.
     pub(crate) fn into_request(self) -> Result<(Transaction, Request), Error> {
         let (transaction, TxnRequirements { has_bounds, mut fences }) = self.build()?;
         fences.dedup();
@@ -103,7 +103,7 @@ impl Txn {
     }
 }
 
-/// What a part of a transaction asks of the whole request.
+/// What a part of a transaction requires of the whole request.
 #[derive(Debug, Clone, Default)]
 struct TxnRequirements {
     /// Whether it names a range by its bounds.
@@ -154,7 +154,7 @@ impl Compare {
         self.widened(|start| between(start, end))
     }
 
-    /// The same for each key that begins with its key.
+    /// Makes it a condition for each key that begins with its key.
     #[must_use]
     pub fn as_prefix(self) -> Self {
         self.widened(Span::prefix)

@@ -3,7 +3,7 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use super::*;
 
-/// These need no database. They include half hours, the south, and zones without abbreviations.
+/// Zone rules that need no database: with half hours, in the south, and without abbreviations.
 const RULES: [&str; 9] = [
     BERLIN,
     "UTC0",

@@ -59,8 +59,8 @@ pub(super) fn revision(header: &Header, of_write: Option<u64>) -> u64 {
     header.revision.max(of_write).unwrap_or(0)
 }
 
-/// The same for a failure: a client that was told that a key exists must then find it. The revision
-/// of a corrupt node is ignored, since no other node may ever reach it.
+/// The raft revision in a failure: a client that learns that a key exists must then find it. The
+/// revision of a corrupt node is ignored, since no other node may ever reach it.
 pub(super) fn revision_refused(header: &Header, failure: &Failure) -> u64 {
     if failure.code == ErrorCode::Corrupt { 0 } else { revision(header, None) }
 }

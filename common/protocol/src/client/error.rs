@@ -11,7 +11,7 @@ pub struct Error {
     kind: ErrorKind,
     /// The revision at which a node refused the request; 0 if unknown.
     revision: u64,
-    /// Its `code` counts only for [`ErrorKind::Node`].
+    /// The `code` in here counts only for [`ErrorKind::Node`].
     details: Box<Failure>,
 }
 
@@ -26,7 +26,7 @@ pub enum ErrorKind {
     NoDaemon,
     /// There are other nodes, but no trace of the named one.
     UnknownNode,
-    /// There is no way to a daemon, and waiting would not help.
+    /// No daemon can be reached, and waiting would not help.
     Unreachable,
     /// The connection ended before the answer came.
     Disconnected,
@@ -125,7 +125,7 @@ impl Error {
         matches!(self.code(), Some(ErrorCode::LeaseLost | ErrorCode::NotFound))
     }
 
-    /// The same failure, after an attempt whose outcome is unknown.
+    /// Notes that the outcome of an earlier attempt is unknown.
     pub(super) fn after_unconfirmed(mut self) -> Self {
         self.details.message += "; an earlier attempt was not confirmed";
         self.details.hint = None;

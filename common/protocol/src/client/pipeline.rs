@@ -37,7 +37,7 @@ impl Answers {
     }
 }
 
-/// Which request a line answers.
+/// The fields that say which request a line answers.
 #[derive(Deserialize)]
 struct Outline {
     id: Option<Id>,

@@ -27,7 +27,7 @@ pub struct Policy {
     seed: u64,
 }
 
-/// Which errors are retried, besides overload.
+/// The errors that are retried, besides overload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Patience {
     /// None: the request is about this node's current state.

@@ -248,7 +248,7 @@ impl Attempts {
         let is_unknown = self.unknown.is_some() && self.is_once == Some(false);
         // A missing daemon was waited for already.
         let is_absent = Awaits::Anyone.is_worth_it(error);
-        // The way to another machine may break, and come back.
+        // The connection to another machine may break, and come back.
         let is_cut_off = matches!(self.call.request, Request::Wait(_))
             && error.kind() == ErrorKind::Disconnected
             && self.policy.is_relayed;

@@ -93,7 +93,7 @@ fn op_of(step: &Step) -> Option<Request> {
         Step::Incr(incr) => Request::Incr(incr),
         Step::Transact(_) => return None,
     };
-    // The way back shows whether anything was lost.
+    // Converting back shows whether anything was lost.
     (Step::try_from(op.clone()).as_ref() == Ok(step)).then_some(op)
 }
 

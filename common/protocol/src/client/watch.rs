@@ -75,7 +75,7 @@ pub struct Watches {
 enum WatchPhase {
     /// There is no connection until then.
     Resting(Time),
-    /// This watch was asked for then; those before it have begun.
+    /// This watch was requested then; those before it have begun.
     Requested(usize, Time),
     Running,
     /// A replay waits for so many replies, and has heard nothing since then.
@@ -111,8 +111,8 @@ impl Watches {
 
     /// Watches that read as much of one node's history as it keeps: they skip compacted changes.
     ///
-    /// They race against compaction, so they begin together, and one that is compacted, too slow
-    /// or cancelled resumes alone, on the same connection.
+    /// The watches race against compaction, so they begin together, and one that is compacted, too
+    /// slow or cancelled resumes alone, on the same connection.
     pub fn replay(now: Time, requests: Vec<Request>, mut policy: Policy) -> Self {
         policy.has_others = false;
         Self { is_replay: true, ..Self::new(now, requests, policy) }

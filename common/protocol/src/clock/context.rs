@@ -21,7 +21,7 @@ const DOTS_MAX: usize = 64;
 /// written just before at the same node.
 ///
 /// Invariants: `clock` covers none of `dots`, and there are at most `DOTS_MAX`; `awaited` has no
-/// node of which `clock` or `dots` tell as much.
+/// node that `clock` or `dots` already cover as far.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Context {
     clock: VectorClock,

@@ -10,7 +10,7 @@ use crate::invitation::token::{decode, encode};
 use crate::invitation::{Invitation, Invitations, Verifier};
 use crate::term::Stamp;
 
-/// It begins like a token, so the same scanners find it.
+/// A secret begins like a token, so the same scanners find it.
 pub const PREFIX: &str = "distdb1_secret_";
 
 /// The most secrets that a cluster accepts at a time. A rotation needs two.
@@ -25,7 +25,7 @@ const UNCOUNTED: u32 = u32::MAX;
 /// The characters after the prefix: 32 bytes and a checksum, in base64.
 const CHARACTERS: usize = 48;
 
-/// It has no `Debug`, so that it gets into no log.
+/// A cluster secret. It has no `Debug`, so that it gets into no log.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Secret(pub [u8; 32]);
 

@@ -93,7 +93,7 @@ pub struct By {
 }
 
 impl By {
-    /// The same as `actor`.
+    /// The form of `actor` in answers.
     pub fn of(actor: Option<&Actor>) -> Option<Self> {
         let (uid, user, node) = actor?.parts()?;
         Some(Self { node: node.to_owned(), user: user.to_owned(), uid })

@@ -34,7 +34,7 @@ pub struct TextBytes(Bytes);
 pub struct Base64Bytes(Bytes);
 
 impl TextBytes {
-    /// Its length in bytes.
+    /// The value's length in bytes.
     pub fn byte_count(&self) -> usize {
         self.0.len()
     }
@@ -43,7 +43,7 @@ impl TextBytes {
         &self.0
     }
 
-    /// Its number, if it has become an attachment of the frame that is being written.
+    /// The value's attachment number, if it was attached to the frame that is being written.
     pub(super) fn attach(&self) -> Option<usize> {
         frame::attach(&self.0)
     }
@@ -67,7 +67,7 @@ impl From<Vec<u8>> for Base64Bytes {
 }
 
 impl Base64Bytes {
-    /// Its number, if it has become an attachment of the frame that is being written.
+    /// The value's attachment number, if it was attached to the frame that is being written.
     pub(super) fn attach(&self) -> Option<usize> {
         frame::attach(&self.0)
     }
@@ -85,7 +85,7 @@ impl Base64Bytes {
         &self.0
     }
 
-    /// Its length in bytes.
+    /// The value's length in bytes.
     pub fn byte_count(&self) -> usize {
         self.0.len()
     }
@@ -101,8 +101,8 @@ pub fn split(value: Value) -> (Option<TextBytes>, Option<Base64Bytes>) {
     }
 }
 
-/// The same for a request, which may have many values: a text that is mostly escapes, and not
-/// short, is sent as base64. An attachment is not looked at.
+/// Like [`split`], for a request, which may have many values: a text that is mostly escapes, and
+/// not short, is sent as base64. An attachment is not looked at.
 pub(super) fn split_shortest(value: Value) -> (Option<TextBytes>, Option<Base64Bytes>) {
     const SHORT_BYTES_MAX: usize = 128;
     let bytes = value.as_bytes();
@@ -132,7 +132,7 @@ pub fn line_bytes(value: &[u8]) -> usize {
     if is_sent_as_text(value) { escaped_bytes(value) } else { sizes::base64(value.len()) }
 }
 
-/// The same for a key.
+/// The most bytes that a key takes in a line.
 #[doc(hidden)]
 pub fn key_line_bytes(key: &Key) -> usize {
     if key.is_binary() {

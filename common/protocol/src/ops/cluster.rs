@@ -39,7 +39,7 @@ pub struct Settings {
     pub changed: bool,
 }
 
-/// What a node tells for a bug report.
+/// A node's diagnostics, for a bug report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// Its version, settings, status, members, explanation, recent events and end of its log.

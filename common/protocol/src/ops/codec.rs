@@ -1,8 +1,8 @@
-//! The fields (JSON members) of a line: how each type is read from JSON and written to it.
+//! The JSON codec of requests: how each type of field (JSON member) is read and written.
 //!
-//! [`request_struct!`](crate::ops::codec::request_struct) defines a struct, its JSON form and its log encoding
-//! at once. JSON uses the names of the fields, and the log uses their order. Fields in parentheses
-//! are required; those in braces have a default.
+//! [`request_struct!`](crate::ops::codec::request_struct) defines a struct, its JSON form and its
+//! log encoding at once. JSON uses the names of the fields, and the log uses their order. Fields in
+//! parentheses are required; those in braces have a default.
 
 mod field_types;
 mod json_value;
@@ -297,7 +297,7 @@ impl ObjectWriter {
         serde_json::to_writer(&mut self.0, value).expect("strings and numbers serialize");
     }
 
-    /// The same, if there is a value.
+    /// Writes a member with serde, if there is a value.
     pub(crate) fn some(&mut self, name: &str, value: Option<&impl Serialize>) {
         value.into_iter().for_each(|value| self.json(name, "", value));
     }
@@ -329,7 +329,7 @@ impl ObjectWriter {
         }
     }
 
-    /// The same for the member `name` with `_b64`.
+    /// Writes a value in base64, as the member `name` with `_b64`.
     pub(crate) fn base64_value(&mut self, name: &str, value: &Base64Bytes) {
         if let Some(number) = value.attach() {
             return self.json(name, "_b64", &number);

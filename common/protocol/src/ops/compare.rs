@@ -49,10 +49,10 @@ pub enum Relation {
     /// The key's is greater than the given one.
     #[serde(rename = ">")]
     Greater,
-    /// It needs cluster version 2.
+    /// Needs cluster version 2.
     #[serde(rename = "<=")]
     AtMost,
-    /// It needs cluster version 2.
+    /// Needs cluster version 2.
     #[serde(rename = ">=")]
     AtLeast,
 }
@@ -87,7 +87,7 @@ pub enum Target {
     Mod(u64),
     /// `None` is less than any lease.
     Lease(Option<LeaseId>),
-    /// The value as a number. If it is none, the transaction is refused. It needs cluster version 2.
+    /// The value as a number. If it is none, the transaction is refused. Needs cluster version 2.
     Number(Number),
 }
 

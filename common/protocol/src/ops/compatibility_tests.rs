@@ -98,7 +98,7 @@ fn recorded() -> impl Iterator<Item = (Value, Value)> {
     })
 }
 
-/// The answer after a way through today's types.
+/// The answer after a round trip through today's types.
 fn read(request: &Value, answer: &Value) -> Value {
     if answer.get("ok").is_none() {
         return through::<WatchLine>(answer);

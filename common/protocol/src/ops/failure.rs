@@ -145,11 +145,11 @@ impl fmt::Display for ErrorCode {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Applied {
-    /// It certainly did not.
+    /// The request certainly had no effect.
     No,
-    /// It did, but on fewer nodes than requested.
+    /// The request took effect, but on fewer nodes than requested.
     Yes,
-    /// It may have taken effect, or may still do so.
+    /// The request may have taken effect, or may still do so.
     Unknown,
 }
 
@@ -181,7 +181,7 @@ pub struct Failure {
     pub hint: Option<Box<str>>,
 }
 
-/// A failure as it is read. One from a later version must still tell its message, and whether the
+/// A failure as it is read. One from a later version must still give its message, and whether the
 /// write took effect.
 #[derive(Deserialize)]
 struct Received {

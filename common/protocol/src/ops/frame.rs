@@ -88,8 +88,8 @@ pub fn read<'a, T>(message: &'a [u8], parse: impl FnOnce(&'a [u8]) -> T) -> Resu
     }
 }
 
-/// The same without copies, for values that are soon dropped: each keeps the whole frame in memory.
-/// Only the JSON is left in `message`.
+/// Reads a message without copying its values. Each keeps the whole frame in memory, so they should
+/// be dropped soon. Only the JSON is left in `message`.
 ///
 /// # Errors
 ///

@@ -185,13 +185,13 @@ request_struct! {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Read {
-    /// It sees every write that was acknowledged before it began.
+    /// The read sees every write that was acknowledged before it began.
     Linearizable,
     /// The state is at least at `min_revision`; the node waits for it if necessary.
     Session,
     /// The state that this node has at the moment.
     Stale,
-    /// Like `session`, with a revision that the client was told: a cluster without it fails at
+    /// Like `session`, with a revision that the client was given: a cluster without it fails at
     /// once.
     Seen,
 }

@@ -30,7 +30,7 @@ impl Call {
     ///
     /// # Errors
     ///
-    /// [`LineError`]: nothing was done. It tells whether the connection may go on.
+    /// [`LineError`]: nothing was done. It says whether the connection may go on.
     pub fn parse(line: &[u8]) -> Result<Self, Box<LineError>> {
         let closing = |message: &str| {
             Box::new(LineError { id: None, failure: Failure::bad_request(message), close: true })

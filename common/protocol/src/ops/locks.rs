@@ -51,7 +51,7 @@ impl LeaseShow {
         Self { lease, start: Some(format!("{BYTES_MARK}{}", Base64Key::of(start).b64)) }
     }
 
-    /// Its start, if that is given in bytes.
+    /// The first key of the page, if that is given in bytes.
     #[doc(hidden)]
     pub fn start_bytes(&self) -> Option<Vec<u8>> {
         Base64Key { b64: self.start.as_ref()?.strip_prefix(BYTES_MARK)?.to_owned() }.decode().ok()

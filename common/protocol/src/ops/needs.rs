@@ -120,7 +120,7 @@ impl Limited<'_> {
 }
 
 impl Request {
-    /// Limits a list to these keys. Its pages and counts then tell nothing of others.
+    /// Limits a list to these keys. Its pages and counts then reveal nothing of others.
     #[doc(hidden)]
     pub fn show_only(&mut self, keys: Visible) {
         let options = self.options_mut();
@@ -132,7 +132,7 @@ impl Request {
         }
     }
 
-    /// Whether it changes the cluster, or many keys at once: the daemon logs who asked.
+    /// Whether it changes the cluster, or many keys at once: the daemon logs who sent it.
     pub fn administers(&self) -> bool {
         let removes_many =
             |it: KeyAccess<'_>| it.action == Action::Remove && it.keys.key().is_none();

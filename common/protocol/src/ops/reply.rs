@@ -108,9 +108,9 @@ impl Header {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Served {
-    /// It sees every write that was acknowledged before it began.
+    /// The read sees every write that was acknowledged before it began.
     Linearizable,
-    /// It is at least as new as what the session has seen.
+    /// The state is at least as new as what the session has seen.
     Session,
     /// An old state, as requested.
     Stale,
@@ -210,7 +210,7 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// What is told of every write.
+    /// The fields that the answer to every write has.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others answer no write")]
     pub fn written(&self) -> Option<&Written> {
         match self {
@@ -221,7 +221,7 @@ impl Reply {
         }
     }
 
-    /// The same, to add to it.
+    /// The fields that the answer to every write has, for changing them.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others answer no write")]
     pub fn written_mut(&mut self) -> Option<&mut Written> {
         match self {
@@ -262,7 +262,7 @@ pub struct Written {
 }
 
 impl Written {
-    /// The answer to a write that has only a revision to tell.
+    /// The answer to a write that has only a revision to report.
     pub fn at(revision: u64) -> Self {
         Self { revision, ..Self::default() }
     }

@@ -53,9 +53,9 @@ pub enum Kind {
     Write,
     /// Reads keys, leases or locks.
     Read,
-    /// Done by the leader, whichever node is asked.
+    /// Done by the leader, whichever node receives it.
     Lead,
-    /// Done by the node that is asked, without any other.
+    /// Done by the node that receives it, without any other.
     Own,
 }
 
@@ -121,7 +121,7 @@ macro_rules! operations {
         pub const OPERATION_NAMES: &[&str] = &[$($name),*];
 
         impl Request {
-            /// Its name in lines.
+            /// The operation's name in lines.
             pub fn name(&self) -> &'static str {
                 match self {
                     $(Self::$variant { .. } => $name,)*
@@ -148,7 +148,10 @@ macro_rules! operations {
                 }
             }
 
-            pub(super) fn read_fields(name: &str, from: &mut FieldReader<'_>) -> Result<Self, Failure> {
+            pub(super) fn read_fields(
+                name: &str,
+                from: &mut FieldReader<'_>,
+            ) -> Result<Self, Failure> {
                 let request = match name {
                     $($name => Self::$variant $((<$type as FieldGroup>::read(from)?))?,)*
                     _ => return Err(unknown(name)),
@@ -162,7 +165,9 @@ macro_rules! operations {
 
             pub(super) fn write_fields(&self, to: &mut ObjectWriter) {
                 match self {
-                    $(Self::$variant $((bound!(it $type)))? => { $(<$type as FieldGroup>::write(it, to))? })*
+                    $(Self::$variant $((bound!(it $type)))? => {
+                        $(<$type as FieldGroup>::write(it, to))?
+                    })*
                     Self::FilteredWatch(FilteredWatch { watch, events }) => {
                         watch.write(to);
                         events.put("events", to);
@@ -486,7 +491,7 @@ pub struct Call {
     pub tag: Option<RequestTag>,
     /// Makes a write in raft mode happen only once in a day, whoever sends it.
     pub once: Option<OnceId>,
-    /// The user who asks, as reported by the kernel. Set by the daemon, never read from the line.
+    /// The sender, as reported by the kernel. Set by the daemon, never read from the line.
     pub user: Option<Arc<User>>,
     pub request: Request,
 }
@@ -497,7 +502,7 @@ impl Call {
         Self { id: None, timeout: None, tag: None, once: None, user: None, request }
     }
 
-    /// Who asks.
+    /// Who sent the call.
     pub fn actor(&self) -> Option<Actor> {
         self.user.as_ref().map(|user| user.actor.clone())
     }

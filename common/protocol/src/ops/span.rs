@@ -19,7 +19,7 @@ pub enum Span {
         /// `None` if the range has no end.
         end: Option<String>,
     },
-    /// The same with bounds of any bytes, and with [binary keys](crate::key). In a write, it needs
+    /// A range with bounds of any bytes, and with [binary keys](crate::key). In a write, it needs
     /// cluster version 3.
     Bytes {
         start: Vec<u8>,
@@ -33,19 +33,19 @@ impl Span {
         Self::Range { start: prefix.to_owned(), end: end_of(prefix) }
     }
 
-    /// Those keys with `prefix` that are at least `start` and below `end`.
+    /// The keys with `prefix` that are at least `start` and below `end`.
     pub fn bounded(prefix: &str, start: Option<&str>, end: Option<&str>) -> Self {
         let end = end.map(str::to_owned).into_iter().chain(end_of(prefix)).min();
         Self::Range { start: start.unwrap_or_default().max(prefix).to_owned(), end }
     }
 
-    /// The same as [`Self::bounded`], including binary keys.
+    /// Like [`Self::bounded`], including binary keys.
     pub fn bytes(prefix: &[u8], start: Option<&[u8]>, end: Option<&[u8]>) -> Self {
         let end = end.map(<[u8]>::to_vec).into_iter().chain(end_of_bytes(prefix)).min();
         Self::Bytes { start: start.unwrap_or_default().max(prefix).to_vec(), end }
     }
 
-    /// The same range with its binary keys.
+    /// This range, including its binary keys.
     #[doc(hidden)]
     pub fn with_binary(&self) -> Self {
         let Self::Range { start, end } = self else { return self.clone() };
@@ -81,7 +81,7 @@ impl Span {
         self.encloses(key.as_bytes())
     }
 
-    /// The same for a key that may be binary.
+    /// Whether a key that may be binary belongs to the span.
     pub fn has(&self, key: &Key) -> bool {
         self.encloses(key.as_bytes()) && !(key.is_binary() && self.is_text_only())
     }

@@ -145,13 +145,13 @@ impl Status {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberProgress {
-    /// It has what was committed a few seconds ago.
+    /// The member has what was committed a few seconds ago.
     CaughtUp,
-    /// It lacks older entries, or has no leader to compare itself with.
+    /// The member lacks older entries, or has no leader to compare itself with.
     CatchingUp,
-    /// It is connected, but can't store or apply entries.
+    /// The member is connected, but can't store or apply entries.
     Stalled,
-    /// It is not connected.
+    /// The member is not connected.
     Down,
 }
 
@@ -214,7 +214,7 @@ impl RaftStatus {
     }
 }
 
-// A derived writer would turn what an old node has not said into zeros.
+// A derived writer would turn what an old node has not reported into zeros.
 impl Serialize for RaftStatus {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self {

@@ -198,7 +198,7 @@ impl Step {
         Self::Put(Assign { value: Some(value), ..Assign::new(key) })
     }
 
-    /// Its name in lines.
+    /// The step's name in lines.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Put(_) => "put",

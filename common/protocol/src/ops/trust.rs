@@ -111,7 +111,7 @@ pub struct OpenInvitation {
 }
 
 impl OpenInvitations {
-    /// Those of a table.
+    /// The open invitations of a table.
     pub fn of(all: &Invitations, now: Stamp, are_counted: bool) -> Self {
         let open = all.iter().filter(|it| !it.is_secret() && it.closed(now, None).is_none());
         let row = |it: &Invitation| OpenInvitation {

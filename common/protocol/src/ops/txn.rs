@@ -48,7 +48,7 @@ impl Txn {
     }
 }
 
-/// The same steps; `get` and `list` become scans. It fails for an operation that no `txn` has.
+/// Keeps the steps; `get` and `list` become scans. Fails for an operation that no `txn` has.
 impl TryFrom<Txn> for Transaction {
     type Error = Failure;
 

@@ -25,7 +25,7 @@ pub use crate::ops::view::key_access::{Action, KeyAccess, Keys};
 #[derive(Debug, Clone, Copy)]
 pub struct View<'a> {
     accesses: KeyAccesses<'a>,
-    /// Its effect and its answer, beyond those of its parts.
+    /// The request's effect and answer, beyond those of its key accesses.
     effect: Effect,
     answer: Answer,
     pub server: Server,
@@ -33,14 +33,14 @@ pub struct View<'a> {
     pub lease: Option<LeaseUse<'a>>,
 }
 
-/// Where the touches of a request are.
+/// Where the key accesses of a request are.
 #[derive(Debug, Clone, Copy)]
 enum KeyAccesses<'a> {
     None,
     One(KeyAccess<'a>),
     Puts(&'a [PlainPut]),
     Txn(&'a Txn),
-    Transaction(&'a Transaction, &'a [KeyCount]),
+    Steps(&'a Transaction, &'a [KeyCount]),
 }
 
 /// The most that a request may do to a node or the cluster.
@@ -60,7 +60,7 @@ pub enum Answer {
     Long,
     /// As many items as a page has.
     List,
-    /// It may take any amount of time.
+    /// An answer that may take any amount of time.
     Awaited,
     /// The lines of a watch.
     Events,
@@ -69,11 +69,11 @@ pub enum Answer {
 /// What can answer a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Server {
-    /// It depends on the mode of its keys, or of the cluster.
+    /// The mode of the request's keys, or of the cluster, decides.
     Any,
     /// Only raft mode.
     Raft,
-    /// It is a report of the node that is asked.
+    /// The node that receives the request reports on itself.
     Node,
 }
 
@@ -81,7 +81,7 @@ pub enum Server {
 #[derive(Debug, Clone, Copy)]
 pub enum LeaseUse<'a> {
     Id(LeaseId),
-    /// It is that of the claim with this token to this lock.
+    /// The lease of the claim with this token to this lock.
     Claim(&'a Key, u64),
 }
 
@@ -111,8 +111,8 @@ impl Request {
             Self::PutMany(it) => View::many(KeyAccesses::Puts(&it.puts)).growing(),
             // It is logged even if it only reads.
             Self::Txn(it) => View::many(KeyAccesses::Txn(it)).changing(true),
-            Self::Transact(it) => View::many(KeyAccesses::Transaction(it, &[])),
-            Self::TransactFenced(it) => View::many(KeyAccesses::Transaction(&it.transaction, &it.counts)),
+            Self::Transact(it) => View::many(KeyAccesses::Steps(it, &[])),
+            Self::TransactFenced(it) => View::many(KeyAccesses::Steps(&it.transaction, &it.counts)),
             Self::Get(it) => reply(Long).on(Read, &it.key).in_raft_if(it.at.is_some()),
             Self::List(it) => reply(List).on(Read, Prefix(&it.prefix)).in_raft_if(it.at.is_some()),
             Self::Scan(it) => View::of(KeyAccess::scan(it)).in_raft(),
@@ -163,13 +163,13 @@ impl Request {
 }
 
 impl<'a> View<'a> {
-    /// The touch of a request that has no conditions or steps with keys of their own.
+    /// The key access of a request that has no conditions or steps with keys of their own.
     #[inline]
     pub fn only(&self) -> Option<KeyAccess<'a>> {
         if let KeyAccesses::One(access) = self.accesses { Some(access) } else { None }
     }
 
-    /// Visits all touches, in all branches: first the conditions, then the steps.
+    /// Visits all key accesses, in all branches: first the conditions, then the steps.
     #[inline]
     pub fn try_each<E>(
         &self,
@@ -186,7 +186,7 @@ impl<'a> View<'a> {
         result
     }
 
-    /// The same, for a visit that can't fail.
+    /// Like [`Self::try_each`], for a visitor that can't fail.
     #[inline]
     pub fn each(&self, mut visit: impl FnMut(KeyAccess<'a>)) {
         let Ok(()) = self.try_each::<Infallible>(|access| {
@@ -195,7 +195,7 @@ impl<'a> View<'a> {
         });
     }
 
-    /// Whether any touch is such.
+    /// Whether any key access matches.
     #[inline]
     pub fn any(&self, is_such: impl Fn(KeyAccess<'a>) -> bool) -> bool {
         self.try_each(|access| if is_such(access) { Err(()) } else { Ok(()) }).is_err()
@@ -228,7 +228,7 @@ impl<'a> View<'a> {
         match self.accesses {
             KeyAccesses::None | KeyAccesses::One(_) | KeyAccesses::Puts(_) => 1,
             KeyAccesses::Txn(txn) => txn.ops().count(),
-            KeyAccesses::Transaction(it, _) => it.steps().count(),
+            KeyAccesses::Steps(it, _) => it.steps().count(),
         }
     }
 
@@ -311,7 +311,7 @@ impl<'a> View<'a> {
 }
 
 impl<'a> KeyAccesses<'a> {
-    /// Visits the touches until a visit returns `false`. Returns whether none did.
+    /// Visits the key accesses until a visit returns `false`. Returns whether none did.
     fn all(self, visit: &mut dyn FnMut(KeyAccess<'a>) -> bool) -> bool {
         match self {
             Self::None => true,
@@ -323,7 +323,7 @@ impl<'a> KeyAccesses<'a> {
                 txn.compares.iter().all(|it| visit(KeyAccess::compare(&it.key, &it.target)))
                     && txn.ops().all(|op| op.view().accesses.all(visit))
             }
-            Self::Transaction(it, counts) => {
+            Self::Steps(it, counts) => {
                 counts.iter().all(|it| visit(KeyAccess::new(Action::Compare, &it.span)))
                     && it.comparisons().all(|it| visit(KeyAccess::compare(&it.span, &it.target)))
                     && it.steps().filter_map(KeyAccess::of_step).all(visit)

@@ -34,9 +34,9 @@ pub struct WatchEvent {
 #[serde(rename_all = "snake_case")]
 pub enum EventKind {
     Put,
-    /// It was deleted.
+    /// The key was deleted.
     Delete,
-    /// It was removed at the end of its lease.
+    /// The key was removed at the end of its lease.
     Expire,
 }
 

@@ -144,7 +144,7 @@ impl Events {
         Self(Arc::new(SharedEvents { list, ..SharedEvents::default() }))
     }
 
-    /// The events with all that `watch_range` tells of them.
+    /// The events with the metadata that `watch_range` reports.
     pub fn complete(&self) -> impl Iterator<Item = RangeEvent> {
         self.0.list.iter().enumerate().map(|(at, event)| {
             let [meta, previous_meta] = self.0.metas.get(at).copied().unwrap_or_default();
@@ -237,7 +237,7 @@ impl Piece {
         self.push_with(event, None)
     }
 
-    /// The same for `watch_range`. Either all changes of a piece have `metas`, or none.
+    /// Adds a change for `watch_range`. Either all changes of a piece have `metas`, or none.
     #[doc(hidden)]
     pub fn push_with(
         &mut self,

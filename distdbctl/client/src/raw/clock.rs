@@ -12,14 +12,14 @@ const GRACE: Duration = Duration::from_millis(100);
 /// A clock that never goes back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Clock {
-    /// It stands still while the machine is suspended: for timeouts.
+    /// Stands still while the machine is suspended: for timeouts.
     Monotonic,
-    /// It keeps running: for leases.
+    /// Keeps running while the machine is suspended: for leases.
     Boot,
 }
 
 impl Clock {
-    /// Its time.
+    /// The current time of this clock.
     pub fn now(self) -> Time {
         let id = match self {
             Self::Monotonic => ClockId::CLOCK_MONOTONIC,

@@ -58,7 +58,7 @@ pub trait Channel {
     /// The connection that carries the lines.
     fn connection(&self) -> &Connection;
 
-    /// Sends a line with its newline. On failure, tells also whether the node may have got it.
+    /// Sends a line with its newline. On failure, also returns whether the node may have got it.
     fn send(&mut self, line: &[u8], deadline: Instant) -> Result<(), (Lost, Applied)>;
 
     /// The next line without its newline, if all of it is there.
@@ -109,7 +109,7 @@ impl Connection {
         Self { path: path.to_owned(), stream, line: Vec::new(), line_bytes_max, interrupt: None }
     }
 
-    /// Its name in errors.
+    /// The path that names the connection in errors.
     pub fn path(&self) -> &Path {
         &self.path
     }

@@ -21,7 +21,7 @@ use crate::raw::clock::{Clock, Deadline};
 use crate::raw::connection::{Channel, Lost};
 use crate::raw::request_ids;
 
-/// After waiting this long for a daemon, the transport is told: the name may be wrong.
+/// After waiting this long for a daemon, the transport is notified: the name may be wrong.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// How a [`Link`] reaches nodes.
@@ -44,7 +44,7 @@ pub trait Transport: Clone {
     fn on_absent(&self, _error: &Error) {}
 }
 
-/// Asks one node at a time.
+/// Sends requests to one node at a time.
 #[derive(Debug)]
 pub struct Link<T: Transport> {
     transport: T,
@@ -54,7 +54,7 @@ pub struct Link<T: Transport> {
     /// The index of the socket in use, or of the next to try.
     at: usize,
     channel: Option<T::Channel>,
-    /// Those of pipelined requests on `channel`.
+    /// The answers to pipelined requests on `channel`.
     answers: Answers,
     /// Whether the last request was applied, should no answer come.
     applied: Applied,
@@ -90,7 +90,7 @@ impl<T: Transport> Link<T> {
         Self { transport, policy, sockets, at, channel: None, answers, applied: Applied::No, ids }
     }
 
-    /// Its settings.
+    /// The link's retry policy.
     pub fn policy(&self) -> Policy {
         self.policy
     }
@@ -167,7 +167,7 @@ impl<T: Transport> Link<T> {
         self.receive(deadline)
     }
 
-    /// The same for calls that are in flight together. The lines are in the order of the calls, and
+    /// Sends calls together, and does not retry. The lines are in the order of the calls, and
     /// the timeout counts for each anew. Nothing is read until all calls are sent, so there must be
     /// no more than the node reads ahead.
     pub fn ask_all(&mut self, calls: Vec<Call>) -> Result<Vec<Vec<u8>>, Error> {
@@ -196,7 +196,7 @@ impl<T: Transport> Link<T> {
         }
     }
 
-    /// The same, if it has been read ahead.
+    /// The answer to a pipelined request, if it has been read ahead.
     pub fn answer_buffered(&mut self, id: u64) -> Result<Option<Vec<u8>>, Error> {
         loop {
             let answer = self.answers.take(id);

@@ -46,7 +46,7 @@ struct MultiplexerState {
     unsent: Vec<u8>,
     /// Why the connection has ended.
     lost: Option<Lost>,
-    /// What the node has said about that.
+    /// The reason that the node gave for closing it.
     refusal: Option<Failure>,
     /// Since when requests have been waiting without any answer.
     silent_since: Option<Instant>,
@@ -79,7 +79,7 @@ impl Multiplexer {
         self.last_id.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Sends a line that has this id, and waits for its answer. On failure, tells also whether the
+    /// Sends a line that has this id, and waits for its answer. On failure, also says whether the
     /// node may have got it.
     pub(super) async fn exchange(
         &self,

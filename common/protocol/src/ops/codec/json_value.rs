@@ -18,7 +18,6 @@ use crate::ops::codec::FieldReader;
 /// much memory as its text.
 const VALUES_MAX: usize = 8_192;
 
-/// A value.
 #[derive(Debug)]
 pub(super) enum JsonValue<'a> {
     Null,

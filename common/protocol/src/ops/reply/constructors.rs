@@ -15,7 +15,7 @@ use crate::ops::urls::{ListedMember, MemberList, UrlsSet};
 macro_rules! from_fields {
     ($($name:ident($($field:ident: $type:ty),*);)*) => {$(
         impl $name {
-            /// Its arguments change with the fields.
+            /// Builds the answer. The arguments change with the fields.
             #[doc(hidden)]
             pub fn from_fields($($field: $type),*) -> Self {
                 Self { $($field),* }

@@ -12,7 +12,7 @@ pub struct OfEtcdUser {
 
 #[doc(hidden)]
 impl Request {
-    /// The same request, limited to what an etcd user may do.
+    /// Limits the request to what an etcd user may do.
     #[must_use]
     pub fn of_etcd_user(mut self, user: EtcdUser) -> Self {
         self.take_etcd_user();

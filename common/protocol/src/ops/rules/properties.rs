@@ -102,7 +102,7 @@ impl Request {
         self.options().context?.as_ref()
     }
 
-    /// The same, to be changed; `None` if the operation has no context.
+    /// The context, for changing it; `None` if the operation has no context.
     pub fn context_mut(&mut self) -> Option<&mut Option<Context>> {
         self.options_mut().context
     }

@@ -57,7 +57,7 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Step
 /// The steps so far.
 #[derive(Default)]
 struct StepsVisitor {
-    /// Those of the innermost branch.
+    /// The steps of the innermost branch.
     steps: Vec<Step>,
     open: Vec<OpenTransaction>,
 }

@@ -35,7 +35,7 @@ pub struct KeyAccess<'a> {
 pub enum Keys<'a> {
     One(&'a Key),
     Prefix(&'a str),
-    /// Those of a span that are in raft mode.
+    /// The keys of a span that are in raft mode.
     Span(&'a Span),
 }
 
