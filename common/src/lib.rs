@@ -29,10 +29,11 @@
 //! # Where to begin
 //!
 //! - **A new operation**: its fields in [`ops::keys`], [`ops::locks`] or [`ops::admin`], its line
-//!   in the table of [`ops::request`], and its effect in [`kv::state`] (raft) or [`causal`].
-//!   Parser, log and help follow from these. It compiles once `ops/view.rs` says what it touches,
-//!   from which permissions and admission follow; `ops/served.rs` names the part that serves it;
-//!   that part handles it; and `node/routing.rs` has its route.
+//!   in the table of [`ops::request`], which begins with the cluster version that it needs, and its
+//!   effect in [`kv::state`] (raft) or [`causal`]. Parser, log, help and version check follow from
+//!   these. It compiles once `ops/view.rs` says what it touches, from which permissions and
+//!   admission follow; `ops/served.rs` names the part that serves it; that part handles it; and
+//!   `node/routing.rs` has its route. `ops/version.rs` lists arguments that need a later version.
 //! - **A new field of a request or an answer**: its struct in [`ops`], and the code that uses it.
 //! - **What a mode does with a message**: `step` of [`broadcast`], [`causal`], or [`raft`] with its
 //!   [`raft_mode`] for clients. The documentation of [`raft_mode`] names its three parts.

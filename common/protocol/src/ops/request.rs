@@ -1,6 +1,7 @@
 //! The table of all operations, and the call that carries one.
 
 mod etcd_user;
+pub(super) mod feature;
 pub(super) mod need;
 mod released_names;
 pub(super) mod txn;
@@ -36,6 +37,7 @@ use crate::ops::put_many::PutMany;
 use crate::ops::range_watch::{Progress, WatchRange};
 #[doc(hidden)]
 pub use crate::ops::request::etcd_user::OfEtcdUser;
+use crate::ops::request::feature::Feature;
 use crate::ops::request::need::Need;
 #[doc(hidden)]
 pub use crate::ops::request::released_names::OPERATIONS;
@@ -71,9 +73,15 @@ pub trait Operation {
 
 /// Defines [`Request`] and everything that needs a list of the operations. `make manual` writes
 /// the protocol's page from the rows, their examples, and the comments of the types that they name.
+///
+/// A row begins with `since`: the cluster version that every request of the operation needs. It is
+/// 1 if the operation needs nothing new of other members, or does so only with some arguments,
+/// which [`crate::ops::version`] lists. `as`, on a line of its own, says what a refusal calls the
+/// operation, if not by its name.
 macro_rules! operations {
     ($(
         $(#[$about:meta])*
+        since $since:literal $(as $called:literal)?:
         $name:literal $variant:ident $(($type:ty))? -> $answer:ty: $kind:ident needs $need:ident,
     )*) => {
         /// An operation and its arguments.
@@ -148,6 +156,17 @@ macro_rules! operations {
                 }
             }
 
+            /// The `since` column: what the operation needs, whatever its arguments are.
+            pub(super) fn operation_feature(&self) -> &'static Feature {
+                match self {
+                    $(Self::$variant { .. } => {
+                        &Feature { version: $since, name: first!($($called,)? $name) }
+                    })*
+                    Self::FilteredWatch(_) => &Feature { version: 1, name: "watch" },
+                    Self::OfEtcdUser(it) => it.request.operation_feature(),
+                }
+            }
+
             pub(super) fn read_fields(
                 name: &str,
                 from: &mut FieldReader<'_>,
@@ -203,6 +222,13 @@ macro_rules! arguments {
     };
 }
 
+/// The first of one or two texts.
+macro_rules! first {
+    ($first:literal $(, $second:literal)?) => {
+        $first
+    };
+}
+
 /// Names a pattern's variable only where the operation has one.
 macro_rules! bound {
     ($it:ident $type:ty) => {
@@ -212,271 +238,283 @@ macro_rules! bound {
 
 operations! {
     // Logs and peers store an operation as its position here, from 0 on. Add new ones at the end.
-    // `Request::version` must know their version.
+    // A new one is `since` a new `cluster::hello::PROTOCOL`: older members can't apply it.
     /// Stores a value.
     /// `{"op":"put","key":"name","value":"bob","previous":true}`
-    "put" Put(Put) -> reply::Written: Write needs Write,
+    since 1: "put" Put(Put) -> reply::Written: Write needs Write,
     /// Deletes a key, or all keys with a prefix.
     /// `{"op":"delete","key":"name"}`
-    "delete" Delete(Delete) -> reply::Delete: Write needs Write,
+    since 1: "delete" Delete(Delete) -> reply::Delete: Write needs Write,
     /// Adds to a counter.
     /// `{"op":"incr","key":"visits","delta":5}`
-    "incr" Incr(Incr) -> reply::Count: Write needs Change,
+    since 1: "incr" Incr(Incr) -> reply::Count: Write needs Change,
     /// Runs several operations atomically: `put`, `delete`, `get`, `list` and `incr`.
     /// `{"op":"txn","then":[{"op":"incr","key":"visits"}]}`
-    "txn" Txn(Txn) -> reply::TxnDone: Write needs Parts,
+    since 1: "txn" Txn(Txn) -> reply::TxnDone: Write needs Parts,
     /// Reads a key.
     /// `{"op":"get","key":"name"}`
-    "get" Get(Get) -> reply::Get: Read needs Read,
+    since 1: "get" Get(Get) -> reply::Get: Read needs Read,
     /// Reads a page of keys, in byte order.
     /// `{"op":"list","prefix":"config/","limit":100}`
-    "list" List(Range) -> reply::List: Read needs ReadSome,
+    since 1: "list" List(Range) -> reply::List: Read needs ReadSome,
     /// Adds an element to a set.
     /// `{"op":"add","key":"tags/web1","value":"blue"}`
-    "add" Add(Element) -> reply::Written: Write needs Write,
+    since 1: "add" Add(Element) -> reply::Written: Write needs Write,
     /// Removes an element from a set.
     /// `{"op":"remove","key":"tags/web1","value":"blue"}`
-    "remove" Remove(Element) -> reply::Delete: Write needs Write,
+    since 1: "remove" Remove(Element) -> reply::Delete: Write needs Write,
     /// Replaces siblings with one value.
     /// `{"op":"resolve","key":"presence/web1","value":"up"}`
-    "resolve" Resolve(Resolve) -> reply::Written: Write needs Write,
+    since 1: "resolve" Resolve(Resolve) -> reply::Written: Write needs Write,
     /// Removes old history.
     /// `{"op":"compact","keep_ms":600000}`
-    "compact" Compact(Compact) -> reply::Compacted: Write needs Admin,
+    since 1: "compact" Compact(Compact) -> reply::Compacted: Write needs Admin,
     /// Creates a lease.
     /// `{"op":"lease_grant","ttl_ms":600000,"lease":"2b"}`
-    "lease_grant" LeaseGrant(LeaseGrant) -> reply::Lease: Write needs Lease,
+    since 1: "lease_grant" LeaseGrant(LeaseGrant) -> reply::Lease: Write needs Lease,
     /// Revokes a lease, and deletes its keys.
     /// `{"op":"lease_revoke","lease":"2b"}`
-    "lease_revoke" LeaseRevoke(NamedLease) -> reply::Revoked: Write needs Lease,
+    since 1: "lease_revoke" LeaseRevoke(NamedLease) -> reply::Revoked: Write needs Lease,
     /// Renews a lease for its full TTL.
     /// `{"op":"lease_keep_alive","lease":"1a"}`
-    "lease_keep_alive" LeaseKeepAlive(NamedLease) -> reply::Lease: Write needs Lease,
+    since 1: "lease_keep_alive" LeaseKeepAlive(NamedLease) -> reply::Lease: Write needs Lease,
     /// Claims a lock, and waits until it is free.
     /// `{"op":"lock","name":"backup","lease":"1a"}`
-    "lock" Lock(Lock) -> reply::Claimed: Write needs Lock,
+    since 1: "lock" Lock(Lock) -> reply::Claimed: Write needs Lock,
     /// Claims leadership, and waits until it is free.
     /// `{"op":"elect","name":"primary","lease":"1a","value":"web1"}`
-    "elect" Elect(Lock) -> reply::Claimed: Write needs Lock,
+    since 1: "elect" Elect(Lock) -> reply::Claimed: Write needs Lock,
     /// Releases a lock.
     /// `{"op":"unlock","name":"backup","lease":"1a"}`
-    "unlock" Unlock(Unlock) -> reply::Unlocked: Write needs Lock,
+    since 1: "unlock" Unlock(Unlock) -> reply::Unlocked: Write needs Lock,
     /// Gives up leadership.
     /// `{"op":"resign","name":"primary","lease":"1a"}`
-    "resign" Resign(Unlock) -> reply::Unlocked: Write needs Lock,
+    since 1: "resign" Resign(Unlock) -> reply::Unlocked: Write needs Lock,
     /// Sets the mode of all keys with a prefix.
     /// `{"op":"mode_set","prefix":"cache/","mode":"causal"}`
-    "mode_set" ModeSet(ModeSet) -> cluster::Modes: Write needs Admin,
+    since 1: "mode_set" ModeSet(ModeSet) -> cluster::Modes: Write needs Admin,
     /// Removes a member from the cluster.
     /// `{"op":"member_remove","member":"node3","dry_run":true}`
-    "member_remove" MemberRemove(OfMember) -> cluster::MemberChanged: Lead needs Admin,
+    since 1: "member_remove" MemberRemove(OfMember) -> cluster::MemberChanged: Lead needs Admin,
     /// Makes a learner a voter.
     /// `{"op":"member_promote","member":"node3","dry_run":true}`
-    "member_promote" MemberPromote(OfMember) -> cluster::MemberChanged: Lead needs Admin,
+    since 1: "member_promote" MemberPromote(OfMember) -> cluster::MemberChanged: Lead needs Admin,
     /// Transfers the cluster's leadership.
     /// `{"op":"transfer_leader","member":"node2"}`
+    since 1:
     "transfer_leader" TransferLeader(TransferLeader) -> cluster::Transferred: Lead needs Admin,
     /// Creates a join token. A repeated request creates another one.
     /// `{"op":"member_invite","name":"node4","ttl_ms":600000}`
-    "member_invite" MemberInvite(Invite) -> trust::Invited: Write needs Admin,
+    since 1: "member_invite" MemberInvite(Invite) -> trust::Invited: Write needs Admin,
     /// Revokes an invitation.
     /// `{"op":"member_withdraw","invitation":"5f0c93e1a7b2d648"}`
-    "member_withdraw" MemberWithdraw(Withdraw) -> trust::Withdrawn: Write needs Admin,
+    since 1: "member_withdraw" MemberWithdraw(Withdraw) -> trust::Withdrawn: Write needs Admin,
     /// Grants permissions to a user or a group.
     /// `{"op":"access_allow","who":"@ops","rights":["admin"],"yes":true}`
-    "access_allow" AccessAllow(Allow) -> access::AccessRules: Write needs Admin,
+    since 1: "access_allow" AccessAllow(Allow) -> access::AccessRules: Write needs Admin,
     /// Revokes permissions.
     /// `{"op":"access_remove","who":"@ops","yes":true}`
-    "access_remove" AccessRemove(Disallow) -> access::AccessRules: Write needs Admin,
+    since 1: "access_remove" AccessRemove(Disallow) -> access::AccessRules: Write needs Admin,
     /// Reports that a backup is stored, so that `health` can report its age.
     /// `{"op":"backup_done"}`
-    "backup_done" BackupDone -> backup::BackedUp: Write needs Admin,
+    since 1: "backup_done" BackupDone -> backup::BackedUp: Write needs Admin,
     /// Sets the number of voters.
     /// `{"op":"member_seats","seats":3}`
-    "member_seats" MemberSeats(Seats) -> cluster::Settings: Lead needs Admin,
+    since 1: "member_seats" MemberSeats(Seats) -> cluster::Settings: Lead needs Admin,
     /// Raises the cluster version, if all members support it. This cannot be undone.
     /// `{"op":"upgrade_finalize"}`
-    "upgrade_finalize" UpgradeFinalize -> cluster::Settings: Lead needs Admin,
+    since 1: "upgrade_finalize" UpgradeFinalize -> cluster::Settings: Lead needs Admin,
     /// Runs steps atomically: `put`, `delete_range`, `scan`, `incr`, and a nested `transact`.
     /// `{"op":"transact","then":[{"op":"put","key":"name","keep_value":true}]}`
-    "transact" Transact(Transaction) -> transaction::Transacted: Write needs Parts,
+    since 1: "transact" Transact(Transaction) -> transaction::Transacted: Write needs Parts,
     /// Deletes a range of keys in raft mode.
     /// `{"op":"delete_range","start":"a","end":"c","previous":true}`
+    since 2 as "deleting a range":
     "delete_range" DeleteRange(DeleteRange) -> scan::RangeDeleted: Write needs Write,
     /// Sets the URLs at which clients reach the gateway beside this node.
     /// `{"op":"member_urls","urls":["http://127.0.0.1:2379"]}`
+    since 2 as "setting client URLs":
     "member_urls" MemberUrls(MemberUrls) -> urls::UrlsSet: Write needs Urls,
     /// Stores values in raft mode with one log entry, each at a revision of its own.
     /// `{"op":"put_many","puts":[{"key":"a","value":"1"}]}`
-    "put_many" PutMany(PutMany) -> reply::Written: Write needs Write,
+    since 2: "put_many" PutMany(PutMany) -> reply::Written: Write needs Write,
     /// Runs a `transact` under a fencing token, or only if ranges have a given number of keys.
     /// `{"op":"transact_fenced","counts":[{"prefix":"jobs/","count":0}]}`
+    since 1:
     "transact_fenced" TransactFenced(FencedTransaction) -> transaction::Transacted: Write needs Parts,
     /// Creates an unlogged lease: the voters keep its renewals in memory, and a restart can add one
     /// TTL. A renewal that is repeated with the same `request` renews it again.
     /// `{"op":"lease_grant_unlogged","ttl_ms":600000,"lease":"3c"}`
+    since 3 as "an unlogged lease":
     "lease_grant_unlogged" LeaseGrantUnlogged(LeaseGrant) -> reply::Lease: Write needs Lease,
     /// Renews a lease, and makes it unlogged if it is not. `lease_keep_alive` may make it logged.
     /// `{"op":"lease_keep_alive_unlogged","lease":"1a"}`
+    since 3 as "an unlogged lease":
     "lease_keep_alive_unlogged" LeaseKeepAliveUnlogged(NamedLease) -> reply::Lease: Write needs Lease,
     /// Lists the cluster's secrets, or adds or removes one.
     /// `{"op":"secrets"}`
-    "secrets" Secrets(Secrets) -> forming::SecretList: Write needs Admin,
+    since 1: "secrets" Secrets(Secrets) -> forming::SecretList: Write needs Admin,
     /// Creates a token for agents of a role. A repeated request creates another one.
     /// `{"op":"agent_invite","role":"web","uses":10}`
+    since 3 as "an agent or its role":
     "agent_invite" AgentInvite(AgentInvite) -> trust::Invited: Write needs Admin,
     /// Revokes an agent, and ends its connections.
     /// `{"op":"agent_revoke","name":"web1"}`
+    since 3 as "an agent or its role":
     "agent_revoke" AgentRevoke(AgentRevoke) -> agents::AgentRevoked: Write needs Admin,
     /// Removes the members that are down and do not vote.
     /// `{"op":"member_prune","down_for_ms":3600000}`
+    since 3 as "pruning":
     "member_prune" MemberPrune(Prune) -> placement::Pruned: Lead needs Admin,
     /// Promotes an observer in place of a voter, which is demoted just after the response.
     /// `{"op":"member_swap","voter":"node2","observer":"node3"}`
+    since 3 as "a swap":
     "member_swap" MemberSwap(Swap) -> cluster::MemberChanged: Lead needs Admin,
     /// Sets or reads the zone that is preferred for the leader.
     /// `{"op":"leader_zone"}`
+    since 3 as "a zone":
     "leader_zone" LeaderZone(LeaderZone) -> placement::PreferredZone: Lead needs Admin,
     /// Changes the users and roles of etcd's clients.
     /// `{"op":"etcd_auth_change","change":{"add_role":{"role":"app"}}}`
+    since 3 as "changing etcd's users and roles":
     "etcd_auth_change" EtcdAuthChange(AuthChange) -> etcd_auth::AuthChanged: Write needs Admin,
     // The operations below are never in logs or sent to peers.
     /// Begins a backup, and reads its first chunk.
     /// `{"op":"backup","no_history":true}`
     #[serde(skip)]
-    "backup" Backup(Backup) -> backup::BackupPiece: Read needs Admin,
+    since 1: "backup" Backup(Backup) -> backup::BackupPiece: Read needs Admin,
     /// Reads the next chunk of this connection's backup.
     /// `{"op":"backup_more"}`
     #[serde(skip)]
-    "backup_more" BackupMore(BackupMore) -> backup::BackupPiece: Own needs Admin,
+    since 1: "backup_more" BackupMore(BackupMore) -> backup::BackupPiece: Own needs Admin,
     /// Lists the access rules.
     /// `{"op":"access_list"}`
     #[serde(skip)]
-    "access_list" AccessList -> access::AccessRules: Read needs Admin,
+    since 1: "access_list" AccessList -> access::AccessRules: Read needs Admin,
     /// Checks a permission of a user or group on this node.
     /// `{"op":"access_check","who":"deploy","right":"write","key":"name"}`
     #[serde(skip)]
-    "access_check" AccessCheck(Inquiry) -> access::Verdict: Own needs Oneself,
+    since 1: "access_check" AccessCheck(Inquiry) -> access::Verdict: Own needs Oneself,
     /// Reads the users and roles of etcd's clients, or checks a login.
     /// `{"op":"etcd_auth","ask":"roles"}`
     #[serde(skip)]
-    "etcd_auth" EtcdAuth(AuthQuery) -> etcd_auth::AuthFacts: Read needs Accounts,
+    since 1: "etcd_auth" EtcdAuth(AuthQuery) -> etcd_auth::AuthFacts: Read needs Accounts,
     /// Lists the open invitations. Those for agents also have a `role`.
     /// `{"op":"invitations"}`
     #[serde(skip)]
-    "invitations" Invitations -> trust::OpenInvitations: Read needs Admin,
+    since 1: "invitations" Invitations -> trust::OpenInvitations: Read needs Admin,
     /// Lists the agents.
     /// `{"op":"agents"}`
     #[serde(skip)]
-    "agents" Agents(AgentList) -> agents::AgentPage: Read needs Admin,
+    since 1: "agents" Agents(AgentList) -> agents::AgentPage: Read needs Admin,
     /// Rotates a member's key.
     /// `{"op":"member_rotate_key","member":"node2"}`
     #[serde(skip)]
-    "member_rotate_key" MemberRotateKey(RotateKey) -> trust::Rotating: Own needs Admin,
+    since 1: "member_rotate_key" MemberRotateKey(RotateKey) -> trust::Rotating: Own needs Admin,
     /// Creates a cluster, unless this node or one of its seeds has one.
     /// `{"op":"init"}`
     #[serde(skip)]
-    "init" Init(Init) -> forming::Initialized: Own needs Admin,
+    since 1: "init" Init(Init) -> forming::Initialized: Own needs Admin,
     /// Reads and counts a range of keys in raft mode.
     /// `{"op":"scan","prefix":"n","sort":"mod","descending":true,"limit":10}`
     #[serde(skip)]
-    "scan" Scan(Scan) -> scan::Page: Read needs ReadSome,
+    since 1: "scan" Scan(Scan) -> scan::Page: Read needs ReadSome,
     /// Lists the versions of a key.
     /// `{"op":"history","key":"name"}`
     #[serde(skip)]
-    "history" History(History) -> reply::History: Read needs Read,
+    since 1: "history" History(History) -> reply::History: Read needs Read,
     /// Lists the keys that differ between two revisions.
     /// `{"op":"diff","from":1}`
     #[serde(skip)]
-    "diff" Diff(Diff) -> reply::Diff: Read needs ReadSome,
+    since 1: "diff" Diff(Diff) -> reply::Diff: Read needs ReadSome,
     /// Reads a lease.
     /// `{"op":"lease_show","lease":"1a"}`
     #[serde(skip)]
-    "lease_show" LeaseShow(LeaseShow) -> reply::Lease: Read needs Lease,
+    since 1: "lease_show" LeaseShow(LeaseShow) -> reply::Lease: Read needs Lease,
     /// Lists all leases.
     /// `{"op":"lease_list"}`
     #[serde(skip)]
-    "lease_list" LeaseList(LeaseList) -> reply::Leases: Read needs Lease,
+    since 1: "lease_list" LeaseList(LeaseList) -> reply::Leases: Read needs Lease,
     /// Reads who holds a lock or leads.
     /// `{"op":"leader","name":"primary"}`
     #[serde(skip)]
-    "leader" Leader(Leader) -> reply::Holder: Read needs Observe,
+    since 1: "leader" Leader(Leader) -> reply::Holder: Read needs Observe,
     /// Lists the keys with siblings.
     /// `{"op":"conflicts","prefix":"presence/"}`
     #[serde(skip)]
-    "conflicts" Conflicts(Conflicts) -> conflict::Conflicts: Read needs ReadSome,
+    since 1: "conflicts" Conflicts(Conflicts) -> conflict::Conflicts: Read needs ReadSome,
     /// Watches changes.
     /// `{"op":"watch","id":7,"prefix":"config/"}`
     #[serde(skip)]
-    "watch" Watch(Watch) -> watching::WatchBegun: Own needs ReadSome,
+    since 1: "watch" Watch(Watch) -> watching::WatchBegun: Own needs ReadSome,
     /// Watches a range of keys in raft mode. Each event is a **RangeEvent**.
     /// `{"op":"watch_range","id":7,"start":"a","end":"c"}`
     #[serde(skip)]
-    "watch_range" WatchRange(WatchRange) -> watching::WatchBegun: Own needs ReadSome,
+    since 1: "watch_range" WatchRange(WatchRange) -> watching::WatchBegun: Own needs ReadSome,
     /// Reports the revision up to which this connection's watches are complete.
     /// `{"op":"progress"}`
     #[serde(skip)]
-    "progress" Progress(Progress) -> range_watch::Progressed: Own needs Nothing,
+    since 1: "progress" Progress(Progress) -> range_watch::Progressed: Own needs Nothing,
     /// Ends a watch or a waiting request, as a timeout would. A write in flight is not cancelled.
     /// `{"op":"cancel","target":7}`
     #[serde(skip)]
-    "cancel" Cancel(Cancel) -> reply::Cancelled: Own needs Nothing,
+    since 1: "cancel" Cancel(Cancel) -> reply::Cancelled: Own needs Nothing,
     /// Waits for a condition.
     /// `{"op":"wait","for":"members=3"}`
     #[serde(skip)]
-    "wait" Wait(Condition) -> reply::Waited: Own needs Read,
+    since 1: "wait" Wait(Condition) -> reply::Waited: Own needs Read,
     /// Returns the node's identity, features and limits.
     /// `{"op":"hello"}`
     #[serde(skip)]
-    "hello" Hello -> status::Hello: Own needs Nothing,
+    since 1: "hello" Hello -> status::Hello: Own needs Nothing,
     /// Returns the state of the node and its peers.
     /// `{"op":"status"}`
     #[serde(skip)]
-    "status" Status -> status::Status: Own needs Nothing,
+    since 1: "status" Status -> status::Status: Own needs Nothing,
     /// Reads the node's metrics.
     /// `{"op":"metrics"}`
     #[serde(skip)]
-    "metrics" Metrics -> metrics::Metrics: Own needs Nothing,
+    since 1: "metrics" Metrics -> metrics::Metrics: Own needs Nothing,
     /// Lists the members of the cluster.
     /// `{"op":"members"}`
     #[serde(skip)]
-    "members" Members -> urls::MemberList: Own needs Nothing,
+    since 1: "members" Members -> urls::MemberList: Own needs Nothing,
     /// Reads the mode table.
     /// `{"op":"modes"}`
     #[serde(skip)]
-    "modes" Modes -> cluster::Modes: Own needs Nothing,
+    since 1: "modes" Modes -> cluster::Modes: Own needs Nothing,
     /// Checks that the daemon responds.
     /// `{"op":"live"}`
     #[serde(skip)]
-    "live" Live -> status::Check: Own needs Nothing,
+    since 1: "live" Live -> status::Check: Own needs Nothing,
     /// Checks that the node is ready.
     /// `{"op":"ready"}`
     #[serde(skip)]
-    "ready" Ready -> status::Check: Own needs Nothing,
+    since 1: "ready" Ready -> status::Check: Own needs Nothing,
     /// Checks that the node and the cluster are healthy.
     /// `{"op":"health"}`
     #[serde(skip)]
-    "health" Health -> status::Health: Own needs Nothing,
+    since 1: "health" Health -> status::Health: Own needs Nothing,
     /// Explains why reads or writes work or fail.
     /// `{"op":"explain","for":"write"}`
     #[serde(skip)]
-    "explain" Explain(Explain) -> cluster::Explain: Own needs Nothing,
+    since 1: "explain" Explain(Explain) -> cluster::Explain: Own needs Nothing,
     /// Merges the state of every connected peer again.
     /// `{"op":"sync","dry_run":true}`
     #[serde(skip)]
-    "sync" Sync(Sync) -> reply::Synced: Own needs Admin,
+    since 1: "sync" Sync(Sync) -> reply::Synced: Own needs Admin,
     /// Sets, clears or lists the faults of this node's links, disk and clock.
     /// `{"op":"fault","set":"delay","peers":["node2"],"amount":50}`
     #[serde(skip)]
-    "fault" Fault(Option<Fault>) -> fault::Faults: Own needs Admin,
+    since 1: "fault" Fault(Option<Fault>) -> fault::Faults: Own needs Admin,
     /// Reads the node's recent events.
     /// `{"op":"trace","limit":10}`
     #[serde(skip)]
-    "trace" Trace(Recent) -> trace::Trace: Own needs Admin,
+    since 1: "trace" Trace(Recent) -> trace::Trace: Own needs Admin,
     /// Returns a node's diagnostics.
     /// `{"op":"inspect","member":"node2"}`
     #[serde(skip)]
-    "inspect" Inspect(Inspect) -> cluster::Report: Own needs Admin,
+    since 1: "inspect" Inspect(Inspect) -> cluster::Report: Own needs Admin,
 }
 
 /// One line of a client, parsed and checked.
@@ -572,4 +610,12 @@ pub fn unknown(op: &str) -> Failure {
     let op: String = op.chars().take(40).collect();
     Failure::new(ErrorCode::UnknownOp, format!("unknown operation {op:?}"))
         .with_hint(format!("this node supports: {}", OPERATION_NAMES.join(", ")))
+}
+
+/// The example of each row of the table.
+#[cfg(test)]
+pub(super) fn examples() -> impl Iterator<Item = &'static str> {
+    let lines = include_str!("request.rs").lines();
+    let quoted = lines.filter_map(|line| line.strip_prefix("    /// `")?.strip_suffix('`'));
+    quoted.filter(|it| it.starts_with(r#"{"op":"#))
 }

@@ -1,14 +1,7 @@
 use crate::client::session::{Seen, concerns};
 use crate::clock::context::Context;
 use crate::ops::keys::Read;
-use crate::ops::request::{Call, Request};
-
-/// The example of each row of the table.
-fn examples() -> impl Iterator<Item = &'static str> {
-    let lines = include_str!("../request.rs").lines();
-    let quoted = lines.filter_map(|line| line.strip_prefix("    /// `")?.strip_suffix('`'));
-    quoted.filter(|it| it.starts_with(r#"{"op":"#))
-}
+use crate::ops::request::{Call, Request, examples};
 
 /// The operations that accept these further fields.
 fn accepting(fields: &str) -> Vec<Request> {
