@@ -27,12 +27,12 @@ use common::text::CONVERT_HINT;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior};
 
-use crate::jinja::compiler::literals::Literals;
-use crate::jinja::compiler::program::Program;
+use crate::jinja::compiler::literals::ExtractedLiterals;
+use crate::jinja::compiler::program::CompiledTemplate;
 use crate::jinja::compiler::{header, name_check};
 use crate::jinja::filters::maps;
-use crate::jinja::render_error::Unfilled;
-use crate::support::key_snapshot::Snapshot;
+use crate::jinja::render_error::RenderError;
+use crate::support::key_snapshot::KeySnapshot;
 use crate::term::error::CliError;
 use crate::term::output::Output;
 
@@ -45,10 +45,10 @@ const TEXT_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// A template without syntax errors.
 #[derive(Debug)]
-pub(crate) struct Jinja {
+pub(crate) struct JinjaTemplate {
     name: String,
     syntax: SyntaxConfig,
-    literals: Literals,
+    literals: ExtractedLiterals,
     /// 1 if a header was removed from the text.
     lines_skipped: usize,
     /// Prefixes that look like a mistake, with the message. They count if they have no keys.
@@ -57,18 +57,18 @@ pub(crate) struct Jinja {
 
 /// What is wrong in a line of a template, whatever the keys hold.
 #[derive(Debug)]
-pub(crate) struct Mistake {
+pub(crate) struct TemplateError {
     line: usize,
     why: String,
 }
 
-impl From<Error> for Mistake {
+impl From<Error> for TemplateError {
     fn from(error: Error) -> Self {
         Self { line: error.line().unwrap_or(1), why: describe(&error) }
     }
 }
 
-impl Jinja {
+impl JinjaTemplate {
     pub(crate) fn parse(name: &str, text: Vec<u8>, output: &Output) -> Result<Self, CliError> {
         let source = String::from_utf8(text).map_err(|error| {
             let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
@@ -78,10 +78,11 @@ impl Jinja {
         let (syntax, body) = header::split(&source)
             .map_err(|why| Failure::bad_request(format!("{name}, line 1: {why}")))?;
         let lines_skipped = usize::from(body.len() < source.len());
-        let locate = |it: Mistake| format!("{name}, line {}: {}", it.line + lines_skipped, it.why);
+        let locate =
+            |it: TemplateError| format!("{name}, line {}: {}", it.line + lines_skipped, it.why);
         let refuse = |mistake| Failure::bad_request(locate(mistake));
-        let literals = Literals::extract(body, &syntax).map_err(refuse)?;
-        let program = Program::compile(&literals, &syntax).map_err(refuse)?;
+        let literals = ExtractedLiterals::extract(body, &syntax).map_err(refuse)?;
+        let program = CompiledTemplate::compile(&literals, &syntax).map_err(refuse)?;
         let findings = name_check::check(&program, &literals, &environment()).map_err(refuse)?;
         for warning in findings.warnings {
             output.note(&format!("warning: {}", locate(warning)));
@@ -93,9 +94,9 @@ impl Jinja {
     /// The text, and the snapshot with what was read for it.
     pub(crate) fn fill(
         &mut self,
-        snapshot: Snapshot,
+        snapshot: KeySnapshot,
         node: &NodeName,
-    ) -> (Result<Vec<u8>, Unfilled>, Snapshot) {
+    ) -> (Result<Vec<u8>, RenderError>, KeySnapshot) {
         let shared = Arc::new(Mutex::new(snapshot));
         let filled = self.evaluate(&shared, node);
         let snapshot = Arc::into_inner(shared).expect("the functions hold it only weakly");
@@ -106,20 +107,24 @@ impl Jinja {
     }
 
     /// A prefix that has had keys is meant as it is written, and is not doubted again.
-    fn settle_doubts(&mut self, snapshot: &Snapshot) -> Result<(), Unfilled> {
+    fn settle_doubts(&mut self, snapshot: &KeySnapshot) -> Result<(), RenderError> {
         self.doubts.retain(|(prefix, _)| snapshot.below(prefix).next().is_none());
         let was_read = |prefix: &String| snapshot.covers(&Selection::Prefix(prefix.clone()));
         match self.doubts.iter().find(|(prefix, _)| was_read(prefix)) {
-            Some((_, why)) => Err(Unfilled::Template(Failure::bad_request(why.clone()).into())),
+            Some((_, why)) => Err(RenderError::Template(Failure::bad_request(why.clone()).into())),
             None => Ok(()),
         }
     }
 
-    fn evaluate(&self, snapshot: &Arc<Mutex<Snapshot>>, node: &NodeName) -> Result<Vec<u8>, Error> {
+    fn evaluate(
+        &self,
+        snapshot: &Arc<Mutex<KeySnapshot>>,
+        node: &NodeName,
+    ) -> Result<Vec<u8>, Error> {
         let mut environment = environment();
         functions::add(&mut environment, snapshot, node);
-        let program =
-            Program::compile(&self.literals, &self.syntax).expect("it has compiled before");
+        let program = CompiledTemplate::compile(&self.literals, &self.syntax)
+            .expect("it has compiled before");
         let text = program.run(&environment).map_err(|error| {
             if error.kind() != ErrorKind::UndefinedError {
                 return error;
@@ -132,16 +137,16 @@ impl Jinja {
 
     /// Names the line. If no key was read, the keys can't be the cause.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the library may add kinds")]
-    fn explain(&self, error: &Error, has_read: bool) -> Unfilled {
+    fn explain(&self, error: &Error, has_read: bool) -> RenderError {
         let line = error.line().map(|line| line + self.lines_skipped);
         let line = line.map(|line| format!(", line {line}")).unwrap_or_default();
         let locate = |why: &str| format!("{}{line}: {why}", self.name);
         let located = |it: &CliError| CliError { message: locate(&it.message), ..it.clone() };
         let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
-        match causes.find_map(|cause| cause.downcast_ref::<Unfilled>()) {
-            Some(Unfilled::Read(problem)) => return Unfilled::Read(problem.clone()),
-            Some(Unfilled::Data(problem)) => return Unfilled::Data(located(problem)),
-            Some(Unfilled::Template(problem)) => return Unfilled::Template(located(problem)),
+        match causes.find_map(|cause| cause.downcast_ref::<RenderError>()) {
+            Some(RenderError::Read(problem)) => return RenderError::Read(problem.clone()),
+            Some(RenderError::Data(problem)) => return RenderError::Data(located(problem)),
+            Some(RenderError::Template(problem)) => return RenderError::Template(located(problem)),
             None => {}
         }
         let (code, why) = match error.kind() {
@@ -159,9 +164,9 @@ impl Jinja {
             | ErrorKind::UnknownFunction
             | ErrorKind::UnknownTest
             | ErrorKind::TooManyArguments
-            | ErrorKind::MissingArgument => Unfilled::Template(problem),
-            _ if has_read => Unfilled::Data(problem),
-            _ => Unfilled::Template(problem),
+            | ErrorKind::MissingArgument => RenderError::Template(problem),
+            _ if has_read => RenderError::Data(problem),
+            _ => RenderError::Template(problem),
         }
     }
 }

@@ -29,10 +29,10 @@ mod tools;
 
 use std::process::ExitCode;
 
-use crate::cli::usage_warnings::Guesses;
+use crate::cli::usage_warnings::UsageWarnings;
 use crate::cli::{args, dispatch, help};
 use crate::process::{helper, signals};
-use crate::term::error::{Code, OwnCode};
+use crate::term::error::{CliErrorCode, LocalErrorCode};
 use crate::term::interrupt;
 use crate::term::output::Output;
 
@@ -55,7 +55,7 @@ fn main() -> ExitCode {
     }
     let logins = args.globals.logins.clone();
     let mut output = Output::new(&args.globals);
-    let guesses = Guesses::new(&args, &words, &output);
+    let guesses = UsageWarnings::new(&args, &words, &output);
     guesses.warn_before(&output);
     args.doubts.iter().for_each(|doubt| output.note(&format!("warning: {doubt}")));
     let variables = std::mem::take(&mut args.variables);
@@ -70,7 +70,7 @@ fn main() -> ExitCode {
         Ok(exit) => exit,
         Err(problem) => {
             let exit = output.fail(&problem);
-            if problem.code == Code::Own(OwnCode::Interrupted) {
+            if problem.code == CliErrorCode::Own(LocalErrorCode::Interrupted) {
                 interrupt::die();
             }
             exit

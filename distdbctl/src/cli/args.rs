@@ -11,23 +11,23 @@ use clap::{ArgMatches, Args as ClapArgs, CommandFactory, FromArgMatches, Parser,
 use distdb_input::flags;
 use distdb_input::variables::Variables;
 
-use crate::cli::command_table::{Command, Help};
-use crate::cmd::data::conflicts::{Conflicts, Resolve};
-use crate::cmd::data::get::Get;
-use crate::cmd::data::put::Put;
-use crate::cmd::jobs::queue::flags::{Push, Queue};
-use crate::support::flags::{PutGuard, Source};
+use crate::cli::command_table::{Command, HelpArgs};
+use crate::cmd::data::conflicts::{ConflictsCommand, ResolveArgs};
+use crate::cmd::data::get::GetArgs;
+use crate::cmd::data::put::PutArgs;
+use crate::cmd::jobs::queue::flags::{QueueCommand, QueuePushArgs};
+use crate::support::flags::{PutConditionFlags, ValueSourceArgs};
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output;
 
 /// The command-line client of distdb, a replicated key-value store
 #[derive(Debug, Parser)]
 #[command(name = "distdbctl", version, disable_help_subcommand = true)]
-pub(crate) struct Args {
+pub(crate) struct CliArgs {
     #[command(flatten)]
-    pub(crate) globals: Globals,
+    pub(crate) globals: GlobalFlags,
     #[command(subcommand)]
     pub(crate) command: Command,
     /// Warnings about what may be meant otherwise.
@@ -39,14 +39,14 @@ pub(crate) struct Args {
 
 /// Why a command line is not run.
 #[derive(Debug)]
-pub(crate) enum Refusal {
+pub(crate) enum ArgsError {
     /// What clap has to say: a mistake, or the version.
     Parser(clap::Error),
     /// It is that of another tool, and this says what to type instead.
     Habit(CliError),
 }
 
-impl Refusal {
+impl ArgsError {
     /// Prints the mistake, or the version.
     pub(crate) fn print(&self, is_json: bool) -> Exit {
         match self {
@@ -62,23 +62,23 @@ impl Refusal {
 }
 
 /// Reads a command line of ours, or else one of another tool: `words` then become its translation.
-pub(crate) fn read_or_translate(words: &mut Vec<OsString>) -> Result<Args, Refusal> {
+pub(crate) fn read_or_translate(words: &mut Vec<OsString>) -> Result<CliArgs, ArgsError> {
     let own = parse(words).or_else(|error| backup_to_export(words).ok_or(error));
     let is_understood = match &own {
-        Ok(Args { command: Command::Help(_), .. }) => !translation::has_false_help(words),
+        Ok(CliArgs { command: Command::Help(_), .. }) => !translation::has_false_help(words),
         Ok(_) => true,
         Err(error) => error.kind() == ErrorKind::DisplayVersion,
     };
     let typed = words.get(1..).filter(|_| !is_understood);
     let Some(translation) = typed.and_then(translation::translate) else {
-        return own.map_err(Refusal::Parser);
+        return own.map_err(ArgsError::Parser);
     };
-    words.splice(1.., translation.map_err(Refusal::Habit)?);
-    parse(words).map_err(Refusal::Parser)
+    words.splice(1.., translation.map_err(ArgsError::Habit)?);
+    parse(words).map_err(ArgsError::Parser)
 }
 
 /// Without a path, `backup export` writes a backup to the file `export`, as in 0.3.0.
-fn backup_to_export(words: &[OsString]) -> Option<Args> {
+fn backup_to_export(words: &[OsString]) -> Option<CliArgs> {
     const FILE: &str = "./export";
     let backup = words.iter().position(|word| word == "backup")?;
     (backup..words.len()).filter(|at| words[*at] == "export").find_map(|at| {
@@ -92,22 +92,22 @@ fn backup_to_export(words: &[OsString]) -> Option<Args> {
 }
 
 /// Reads a command line; `Err` is what clap has to say: a mistake, or the version.
-pub(crate) fn parse(words: &[OsString]) -> Result<Args, clap::Error> {
+pub(crate) fn parse(words: &[OsString]) -> Result<CliArgs, clap::Error> {
     let definition = narrowed(words);
     let variables = Variables::read(&definition, words, &[]);
     let mut definition = variables.apply(definition);
     let matches = definition.try_get_matches_from_mut(words).or_else(|_| {
-        definition = variables.apply(Args::command());
+        definition = variables.apply(CliArgs::command());
         read_in_any_case(&mut definition, words)
     });
     let matches = match matches.map_err(|error| variables.blame(error)) {
         Err(error) if error.kind() == ErrorKind::DisplayHelp => {
             let (globals, doubts) = Default::default();
-            return Ok(Args { globals, command: Command::Help(help(words)), doubts, variables });
+            return Ok(CliArgs { globals, command: Command::Help(help(words)), doubts, variables });
         }
         other => other?,
     };
-    let mut args = Args::from_arg_matches(&matches)?;
+    let mut args = CliArgs::from_arg_matches(&matches)?;
     let is_default = matches.value_source("timeout") == Some(ValueSource::DefaultValue);
     args.globals.is_timeout_given = !is_default || variables.has("DISTDB_TIMEOUT");
     if !matches!(args.command, Command::Complete { .. }) {
@@ -141,17 +141,17 @@ fn read_in_any_case(
 }
 
 /// What `-h` or `--help` asks about: the commands before it.
-fn help(words: &[OsString]) -> Help {
-    let lenient = Args::command().disable_help_flag(true).ignore_errors(true);
+fn help(words: &[OsString]) -> HelpArgs {
+    let lenient = CliArgs::command().disable_help_flag(true).ignore_errors(true);
     let matches = lenient.try_get_matches_from(words).unwrap_or_default();
     let commands = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
     let topic = commands.map(|(name, _)| name.to_owned()).collect();
-    Help { topic, is_short: words.iter().all(|word| word != "--help") }
+    HelpArgs { topic, is_short: words.iter().all(|word| word != "--help") }
 }
 
 /// Reads one command after the other, without the flags of all commands.
 #[derive(Debug)]
-pub(crate) struct CommandReader {
+pub(crate) struct CommandParser {
     /// Kept, because it takes much longer to be made than a line to be read.
     definition: clap::Command,
     /// The warnings so far, each once, and how many of them were taken.
@@ -162,7 +162,7 @@ pub(crate) struct CommandReader {
 /// A script that makes one mistake makes it in each line.
 const DOUBTS_MAX: usize = 10;
 
-impl CommandReader {
+impl CommandParser {
     pub(crate) fn new() -> Self {
         let definition = clap::Command::new("batch").no_binary_name(true).disable_help_flag(true);
         let definition = definition.disable_help_subcommand(true).subcommand_required(true);
@@ -185,7 +185,7 @@ impl CommandReader {
             && !key.as_encoded_bytes().starts_with(b"-")
             && !value.as_encoded_bytes().starts_with(b"-")
         {
-            return Ok(Command::Put(Put::plain(key, value)));
+            return Ok(Command::Put(PutArgs::plain(key, value)));
         }
         let mut command = self.read_any(words)?;
         // Stdin has the lines themselves, so a value stands in the line, and `-` is one.
@@ -220,10 +220,16 @@ impl CommandReader {
 }
 
 /// Where a command has its value from, if it takes one.
-fn source(command: &mut Command) -> Option<&mut Source> {
-    if let Command::Put(Put { source, put_guard: PutGuard { keep_value: false, .. }, .. })
-    | Command::Conflicts(Conflicts::Resolve(Resolve { source, take: None, .. }))
-    | Command::Queue(Queue::Push(Push { source, .. })) = command
+fn source(command: &mut Command) -> Option<&mut ValueSourceArgs> {
+    if let Command::Put(PutArgs {
+        source,
+        put_guard: PutConditionFlags { keep_value: false, .. },
+        ..
+    })
+    | Command::Conflicts(ConflictsCommand::Resolve(ResolveArgs {
+        source, take: None, ..
+    }))
+    | Command::Queue(QueueCommand::Push(QueuePushArgs { source, .. })) = command
     {
         return Some(source);
     }
@@ -233,7 +239,7 @@ fn source(command: &mut Command) -> Option<&mut Source> {
 /// The definition of only those commands that are among the words: clap would copy the flags of
 /// all commands to each. What this one refuses is read again by the whole, which explains it.
 fn narrowed(words: &[OsString]) -> clap::Command {
-    let root = Globals::augment_args(clap::Command::new("distdbctl"));
+    let root = GlobalFlags::augment_args(clap::Command::new("distdbctl"));
     let root = root.disable_help_subcommand(true).subcommand_required(true);
     if let Some(command) = words.iter().take_while(|word| *word != "--").find_map(frequent) {
         return root.subcommand(command);
@@ -249,8 +255,8 @@ fn narrowed(words: &[OsString]) -> clap::Command {
 /// The commands that scripts run in loops. Even a list of all others costs dozens of page faults.
 fn frequent(word: &OsString) -> Option<clap::Command> {
     match word.to_str()? {
-        "put" => Some(Put::augment_args(clap::Command::new("put"))),
-        "get" => Some(Get::augment_args(clap::Command::new("get"))),
+        "put" => Some(PutArgs::augment_args(clap::Command::new("put"))),
+        "get" => Some(GetArgs::augment_args(clap::Command::new("get"))),
         _ => None,
     }
 }

@@ -7,26 +7,26 @@ mod words;
 use common::ops::failure::Applied;
 use serde::de::IgnoredAny;
 
-use crate::cli::batch::script::Script;
-use crate::cli::command_table::Batch;
-use crate::support::pipeline::{self, Outcome, Refused};
+use crate::cli::batch::script::BatchScript;
+use crate::cli::command_table::BatchArgs;
+use crate::support::pipeline::{self, LineOutcome, RefusedLine};
 use crate::term::client::decode;
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 pub(crate) fn batch(
-    globals: &Globals,
-    batch: &Batch,
+    globals: &GlobalFlags,
+    batch: &BatchArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let (mut first_failure, mut warning, mut is_in_doubt) = (None, None, false);
-    let script = Script::new(pipeline::open(batch.file.as_deref())?, output.voice());
+    let script = BatchScript::new(pipeline::open(batch.file.as_deref())?, output.voice());
     let ended = pipeline::run(globals, script, output, |outcome, output| {
         let exit = match outcome {
-            Outcome::Answered(told, reply) => {
-                let exit = line::Told::print(told, &reply, output)?;
+            LineOutcome::Answered(told, reply) => {
+                let exit = line::ReplyFormat::print(told, &reply, output)?;
                 if exit == Exit::OUTCOME_UNKNOWN
                     && let Err(problem) = decode::result::<IgnoredAny>(&reply)
                 {
@@ -34,7 +34,7 @@ pub(crate) fn batch(
                 }
                 exit
             }
-            Outcome::Refused(Refused { problem, is_json, is_last }) => {
+            LineOutcome::Refused(RefusedLine { problem, is_json, is_last }) => {
                 let note = is_last.then(|| format!("{problem}; no later line was run"));
                 let exit = line::print_refusal(problem, is_json, output)?;
                 if let Some(note) = note {

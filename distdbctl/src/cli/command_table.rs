@@ -9,50 +9,50 @@ use clap::{Args as ClapArgs, Subcommand};
 use common::ops::metrics::Metrics;
 use common::ops::request::Request;
 
-use crate::cmd::cluster::access::{self, Access};
-use crate::cmd::cluster::backup::flags::Backup;
-use crate::cmd::cluster::debug_bundle::Debugging;
-use crate::cmd::cluster::explain::{self, Explain};
-use crate::cmd::cluster::fault::{self, Fault};
-use crate::cmd::cluster::health::{self, Health};
-use crate::cmd::cluster::init::{self, Init};
+use crate::cmd::cluster::access::{self, AccessCommand};
+use crate::cmd::cluster::backup::flags::BackupArgs;
+use crate::cmd::cluster::debug_bundle::DebugCommand;
+use crate::cmd::cluster::explain::{self, ExplainArgs};
+use crate::cmd::cluster::fault::{self, FaultCommand};
+use crate::cmd::cluster::health::{self, HealthArgs};
+use crate::cmd::cluster::init::{self, InitArgs};
 use crate::cmd::cluster::member;
-use crate::cmd::cluster::member::flags::Member;
-use crate::cmd::cluster::mode::{self, Mode};
-use crate::cmd::cluster::secret::{self, Secret};
-use crate::cmd::cluster::status::{self, StatusFlags};
-use crate::cmd::cluster::sync::{self, Sync};
-use crate::cmd::cluster::upgrade::{self, Upgrade};
-use crate::cmd::cluster::wait::{self, Wait};
-use crate::cmd::config::apply::Apply;
-use crate::cmd::config::compact::{self, Compact};
-use crate::cmd::config::diff::{self, Diff};
-use crate::cmd::config::edit::Edit;
-use crate::cmd::config::history::{self, History};
-use crate::cmd::config::revert::Revert;
-use crate::cmd::data::add_remove::{self, Elements};
-use crate::cmd::data::call::Call;
-use crate::cmd::data::conflicts::{self, Conflicts};
-use crate::cmd::data::delete::{self, Delete};
-use crate::cmd::data::export::Export;
-use crate::cmd::data::get::{self, Get};
-use crate::cmd::data::import::flags::Import;
-use crate::cmd::data::incr::{self, Incr};
-use crate::cmd::data::lease::{self, Lease};
-use crate::cmd::data::list::{self, List};
-use crate::cmd::data::put::{self, Put};
-use crate::cmd::data::txn::{self, Txn};
-use crate::cmd::data::watch::flags::Watch;
-use crate::cmd::jobs::elect::Elect;
-use crate::cmd::jobs::exec::Exec;
-use crate::cmd::jobs::leader::{self, Leader};
-use crate::cmd::jobs::lock::Lock;
-use crate::cmd::jobs::once::Once;
-use crate::cmd::jobs::queue::flags::Queue;
-use crate::cmd::jobs::register::Register;
-use crate::cmd::jobs::render::Render;
-use crate::support::single_request::Ask;
-use crate::term::answer::{CommandOutput, Text};
+use crate::cmd::cluster::member::flags::MemberCommand;
+use crate::cmd::cluster::mode::{self, ModeCommand};
+use crate::cmd::cluster::secret::{self, SecretArgs};
+use crate::cmd::cluster::status::{self, StatusArgs};
+use crate::cmd::cluster::sync::{self, SyncArgs};
+use crate::cmd::cluster::upgrade::{self, UpgradeCommand};
+use crate::cmd::cluster::wait::{self, WaitArgs};
+use crate::cmd::config::apply::ApplyArgs;
+use crate::cmd::config::compact::{self, CompactArgs};
+use crate::cmd::config::diff::{self, DiffArgs};
+use crate::cmd::config::edit::EditArgs;
+use crate::cmd::config::history::{self, HistoryArgs};
+use crate::cmd::config::revert::RevertArgs;
+use crate::cmd::data::add_remove::{self, SetElementsArgs};
+use crate::cmd::data::call::CallArgs;
+use crate::cmd::data::conflicts::{self, ConflictsCommand};
+use crate::cmd::data::delete::{self, DeleteArgs};
+use crate::cmd::data::export::ExportArgs;
+use crate::cmd::data::get::{self, GetArgs};
+use crate::cmd::data::import::flags::ImportArgs;
+use crate::cmd::data::incr::{self, IncrArgs};
+use crate::cmd::data::lease::{self, LeaseCommand};
+use crate::cmd::data::list::{self, ListArgs};
+use crate::cmd::data::put::{self, PutArgs};
+use crate::cmd::data::txn::{self, TxnArgs};
+use crate::cmd::data::watch::flags::WatchArgs;
+use crate::cmd::jobs::elect::ElectArgs;
+use crate::cmd::jobs::exec::ExecArgs;
+use crate::cmd::jobs::leader::{self, LeaderArgs};
+use crate::cmd::jobs::lock::LockArgs;
+use crate::cmd::jobs::once::OnceArgs;
+use crate::cmd::jobs::queue::flags::QueueCommand;
+use crate::cmd::jobs::register::RegisterArgs;
+use crate::cmd::jobs::render::RenderArgs;
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::error::CliError;
 use crate::tools::bench::flags::BenchArgs;
 use crate::tools::check::flags::CheckCommand;
@@ -64,70 +64,70 @@ use crate::tools::trace::TraceArgs;
 #[command(defer = true)]
 pub(crate) enum Command {
     /// Store a value
-    Put(Put),
+    Put(PutArgs),
     /// Print the value of a key
-    Get(Get),
+    Get(GetArgs),
     /// Delete a key, or all keys with a prefix
     #[command(visible_alias = "del")]
-    Delete(Delete),
+    Delete(DeleteArgs),
     /// Print keys and values
     #[command(visible_alias = "ls")]
-    List(List),
+    List(ListArgs),
     /// Add to a number, and print the result
-    Incr(Incr),
+    Incr(IncrArgs),
     /// Change a value in your editor
-    Edit(Edit),
+    Edit(EditArgs),
     /// Make the keys with a prefix equal to a file or directory
-    Apply(Apply),
+    Apply(ApplyArgs),
     /// Print the changes of a key, or of all keys with a prefix
-    History(History),
+    History(HistoryArgs),
     /// Print the keys that differ between two revisions or times
-    Diff(Diff),
+    Diff(DiffArgs),
     /// Restore the old value of a key, or of all keys with a prefix
-    Revert(Revert),
+    Revert(RevertArgs),
     /// Delete old history
-    Compact(Compact),
+    Compact(CompactArgs),
     /// Run a transaction
-    Txn(Txn),
+    Txn(TxnArgs),
     /// Manage leases, which make keys expire
     #[command(subcommand)]
-    Lease(Lease),
+    Lease(LeaseCommand),
     /// Write a backup, once or continuously, or verify one
-    Backup(Backup),
+    Backup(BackupArgs),
     /// Print keys and values as JSON or as a .env file
-    Export(Export),
+    Export(ExportArgs),
     /// Import keys from distdb, etcd, Consul, .env or JSON
-    Import(Import),
+    Import(ImportArgs),
     /// Add elements to a set (causal mode)
-    Add(Elements),
+    Add(SetElementsArgs),
     /// Remove elements from a set; exit 1 if it had none of them (causal mode)
-    Remove(Elements),
+    Remove(SetElementsArgs),
     /// Show and resolve concurrent values (causal mode)
     #[command(subcommand)]
-    Conflicts(Conflicts),
+    Conflicts(ConflictsCommand),
     /// Print changes as they happen, or run a command for each
-    Watch(Watch),
+    Watch(WatchArgs),
     /// Hold a lock while a command runs
-    Lock(Lock),
+    Lock(LockArgs),
     /// Take part in an election, and run a command while leading
-    Elect(Elect),
+    Elect(ElectArgs),
     /// Print who leads an election, or holds a lock
-    Leader(Leader),
+    Leader(LeaderArgs),
     /// Run a job on one machine, once per period
-    Once(Once),
+    Once(OnceArgs),
     /// Distribute work items to workers
     #[command(subcommand)]
-    Queue(Queue),
+    Queue(QueueCommand),
     /// Run a service, and register it while it is healthy
-    Register(Register),
+    Register(RegisterArgs),
     /// Keep a file up to date from a template
-    Render(Render),
+    Render(RenderArgs),
     /// Run a command with keys as its environment
-    Exec(Exec),
+    Exec(ExecArgs),
     /// Wait for a key, a leader, or the members
-    Wait(Wait),
+    Wait(WaitArgs),
     /// Show the health of the cluster and its members
-    Status(StatusFlags),
+    Status(StatusArgs),
     /// Show the cluster's activity live
     Top(TopArgs),
     /// List the members and their roles
@@ -135,26 +135,26 @@ pub(crate) enum Command {
     /// Show this node's links to its peers
     Nodes,
     /// Print a new cluster secret, or manage the accepted ones
-    Secret(Secret),
+    Secret(SecretArgs),
     /// Create the cluster, unless it exists
-    Init(Init),
+    Init(InitArgs),
     /// Invite or remove members, move the leader, rotate keys
     #[command(subcommand)]
-    Member(Member),
+    Member(MemberCommand),
     /// Manage the permissions of users and groups
     #[command(subcommand)]
-    Access(Access),
+    Access(AccessCommand),
     /// Choose how the keys with a prefix are replicated
     #[command(subcommand)]
-    Mode(Mode),
+    Mode(ModeCommand),
     /// Finish an upgrade
     #[command(subcommand)]
-    Upgrade(Upgrade),
+    Upgrade(UpgradeCommand),
     /// Collect diagnostics for a bug report
     #[command(subcommand)]
-    Debug(Debugging),
+    Debug(DebugCommand),
     /// Explain why reads or writes fail, and what to do
-    Explain(Explain),
+    Explain(ExplainArgs),
     /// Print recent events
     Trace(TraceArgs),
     /// Liveness probe: check that the daemon responds
@@ -162,19 +162,19 @@ pub(crate) enum Command {
     /// Readiness probe: check that this node serves clients
     Ready,
     /// Check that all members are up and have disk space
-    Health(Health),
+    Health(HealthArgs),
     /// Print this node's Prometheus metrics
     Metrics,
     /// Merge the keys of all peers into this node
     #[command(visible_alias = "repair")]
-    Sync(Sync),
+    Sync(SyncArgs),
     /// Send a raw request, and print the answer
-    Call(Call),
+    Call(CallArgs),
     /// Run many commands over one connection
-    Batch(Batch),
+    Batch(BatchArgs),
     /// Inject faults into a node's links, disk or clock
     #[command(subcommand)]
-    Fault(Fault),
+    Fault(FaultCommand),
     /// Test the consistency guarantees of a running cluster
     #[command(subcommand)]
     Check(CheckCommand),
@@ -186,7 +186,7 @@ pub(crate) enum Command {
         shell: clap_complete::Shell,
     },
     /// Show a page of the manual
-    Help(Help),
+    Help(HelpArgs),
     /// Print the version
     Version,
     /// Connect stdin and stdout to the socket, for --host
@@ -208,7 +208,7 @@ pub(crate) enum Command {
 
 // `help`, and what `-h` and `--help` stand for.
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Help {
+pub(crate) struct HelpArgs {
     /// A command or a guide; default: the list of all
     pub(crate) topic: Vec<String>,
     #[arg(skip)]
@@ -216,7 +216,7 @@ pub(crate) struct Help {
 }
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Batch {
+pub(crate) struct BatchArgs {
     /// The input file; default, or '-': stdin
     #[arg(short, long)]
     pub(crate) file: Option<PathBuf>,
@@ -233,14 +233,14 @@ impl Command {
             Self::List(it) => it.binary.is_on,
             Self::Watch(it) => it.binary.is_on,
             Self::History(it) => it.binary.is_on,
-            Self::Lease(Lease::Show { binary, .. }) => binary.is_on,
+            Self::Lease(LeaseCommand::Show { binary, .. }) => binary.is_on,
             _ => false,
         }
     }
 
     /// What it asks, if one request is all that it takes.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others take more, or ask no node")]
-    pub(crate) fn into_ask(self) -> Result<Ask, CliError> {
+    pub(crate) fn into_ask(self) -> Result<PreparedRequest, CliError> {
         match self {
             Self::Put(put) => put::put(put),
             Self::Get(get) => get::get(get),
@@ -249,20 +249,26 @@ impl Command {
             Self::Incr(incr) => incr::incr(incr),
             Self::Add(add) => add_remove::only(add_remove::add(&add)?),
             Self::Remove(remove) => add_remove::only(add_remove::remove(&remove)?),
-            Self::Conflicts(Conflicts::List { prefix }) => conflicts::list(prefix.as_deref()),
-            Self::Conflicts(Conflicts::Show { key }) => conflicts::show(&key),
-            Self::Conflicts(Conflicts::Resolve(it)) if it.take.is_none() => conflicts::resolve(it),
-            Self::History(History { key: Some(key), limit: None, binary, .. }) => {
+            Self::Conflicts(ConflictsCommand::List { prefix }) => {
+                conflicts::list(prefix.as_deref())
+            }
+            Self::Conflicts(ConflictsCommand::Show { key }) => conflicts::show(&key),
+            Self::Conflicts(ConflictsCommand::Resolve(it)) if it.take.is_none() => {
+                conflicts::resolve(it)
+            }
+            Self::History(HistoryArgs { key: Some(key), limit: None, binary, .. }) => {
                 Ok(history::history(binary.key(&key)?))
             }
             Self::Diff(diff) => diff::diff(&diff),
             Self::Compact(compact) => compact::compact(&compact),
             Self::Txn(txn) => txn::txn(txn),
-            Self::Lease(Lease::Grant { ttl, id, once }) => Ok(lease::grant(ttl, id).once(once)),
-            Self::Lease(Lease::Show { id, binary }) => Ok(lease::show(id, binary)),
-            Self::Lease(Lease::List) => Ok(lease::list()),
-            Self::Lease(Lease::Renew { id }) => Ok(lease::renew(id)),
-            Self::Lease(Lease::Revoke { id, once, if_exists }) => {
+            Self::Lease(LeaseCommand::Grant { ttl, id, once }) => {
+                Ok(lease::grant(ttl, id).once(once))
+            }
+            Self::Lease(LeaseCommand::Show { id, binary }) => Ok(lease::show(id, binary)),
+            Self::Lease(LeaseCommand::List) => Ok(lease::list()),
+            Self::Lease(LeaseCommand::Renew { id }) => Ok(lease::renew(id)),
+            Self::Lease(LeaseCommand::Revoke { id, once, if_exists }) => {
                 Ok(lease::revoke(id).once(once).if_exists(if_exists))
             }
             Self::Leader(leader) => leader::leader(&leader),
@@ -270,18 +276,18 @@ impl Command {
             Self::Status(status) if !status.all => Ok(status::status()),
             Self::Members => Ok(status::members()),
             Self::Nodes => Ok(status::nodes()),
-            Self::Secret(Secret { action: Some(action) }) => secret::manage(&action),
+            Self::Secret(SecretArgs { action: Some(action) }) => secret::manage(&action),
             Self::Init(init) => Ok(init::init(&init)),
             Self::Member(member) => member::member(member),
             Self::Access(it) => access::access(it),
             Self::Mode(mode) => mode::mode(mode),
-            Self::Upgrade(Upgrade::Finalize) => Ok(upgrade::finalize()),
+            Self::Upgrade(UpgradeCommand::Finalize) => Ok(upgrade::finalize()),
             Self::Explain(explain) => explain::explain(&explain),
             Self::Live => Ok(health::check(Request::Live)),
             Self::Ready => Ok(health::check(Request::Ready)),
             Self::Health(health) => Ok(health::health(health.backup_within)),
-            Self::Metrics => Ok(Ask::new(Request::Metrics, |metrics: Metrics| {
-                CommandOutput::new(Text::plain(&metrics.text), metrics)
+            Self::Metrics => Ok(PreparedRequest::new(Request::Metrics, |metrics: Metrics| {
+                CommandOutput::new(TextOutput::plain(&metrics.text), metrics)
             })),
             Self::Sync(sync) => sync::sync(&sync),
             Self::Fault(fault) => fault::fault(fault),

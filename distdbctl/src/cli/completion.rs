@@ -11,14 +11,14 @@ use common::ops::request::{Call, OPERATION_NAMES, Request};
 use common::ops::status::Members;
 use serde::de::DeserializeOwned;
 
-use crate::cli::args::Args;
+use crate::cli::args::CliArgs;
 use crate::cli::help::pages;
 use crate::term::client::{Client, Deadline, decode, sockets};
 use crate::term::error::CliError;
 use crate::term::escape;
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
-use crate::term::manual::Page;
+use crate::term::flags::GlobalFlags;
+use crate::term::manual::ManualPage;
 use crate::term::output::Output;
 
 /// Somebody waits at the prompt.
@@ -32,14 +32,14 @@ const MARK: &str = "\u{1}";
 
 pub(crate) fn script(shell: Shell, output: &mut Output) -> Result<Exit, CliError> {
     // The shell offers these words; the commands themselves take others, too.
-    let topics: Vec<_> = pages::pages().leak().iter().map(Page::topic).collect();
+    let topics: Vec<_> = pages::pages().leak().iter().map(ManualPage::topic).collect();
     let offer = |id: &'static str, words: Vec<&'static str>| {
         move |command: clap::Command| {
             command
                 .mut_args(|it| if it.get_id() == id { it.value_parser(words.clone()) } else { it })
         }
     };
-    let mut command = Args::command();
+    let mut command = CliArgs::command();
     command.build();
     let mut command = command
         .mut_subcommand("call", offer("op", OPERATION_NAMES.to_vec()))
@@ -68,9 +68,9 @@ pub(crate) fn complete(mut words: Vec<String>, output: &mut Output) -> Result<Ex
     let is_waited_for = words.last().is_some_and(|word| word == "key");
     words.push(format!("{flag}{MARK}"));
     let matches =
-        Args::command().no_binary_name(true).ignore_errors(true).try_get_matches_from(words);
+        CliArgs::command().no_binary_name(true).ignore_errors(true).try_get_matches_from(words);
     let matches = matches.unwrap_or_default();
-    let globals = Globals::from_arg_matches(&matches).ok().filter(|_| !typed.starts_with('-'));
+    let globals = GlobalFlags::from_arg_matches(&matches).ok().filter(|_| !typed.starts_with('-'));
     // ssh may ask for a password.
     let Some(globals) = globals.filter(|it| it.host.is_none()) else { return Ok(Exit::NO) };
     let found = match marked(&matches) {
@@ -100,7 +100,7 @@ fn marked(matches: &ArgMatches) -> Option<&str> {
 }
 
 /// The keys that begin so, up to their next slash, like files.
-fn keys(globals: &Globals, typed: &str) -> Result<BTreeSet<String>, CliError> {
+fn keys(globals: &GlobalFlags, typed: &str) -> Result<BTreeSet<String>, CliError> {
     let (mut words, mut start, deadline) = (BTreeSet::new(), None, Deadline::after(TIME_MAX));
     while words.len() < WORDS_MAX && !deadline.remaining().is_zero() {
         let (prefix, limit, read) = (typed.to_owned(), Some(WORDS_MAX as u64), Some(Read::Stale));
@@ -124,7 +124,7 @@ fn keys(globals: &Globals, typed: &str) -> Result<BTreeSet<String>, CliError> {
 }
 
 fn ask<R: DeserializeOwned>(
-    globals: &Globals,
+    globals: &GlobalFlags,
     request: Request,
     deadline: Deadline,
 ) -> Result<R, CliError> {

@@ -1,16 +1,16 @@
 //! Calls the code of the command that was parsed.
 
-use crate::cli::args::Args;
+use crate::cli::args::CliArgs;
 use crate::cli::command_table::Command;
 use crate::cli::{batch, completion, help};
-use crate::cmd::cluster::debug_bundle::{self, Debugging};
-use crate::cmd::cluster::member::flags::Member;
+use crate::cmd::cluster::debug_bundle::{self, DebugCommand};
+use crate::cmd::cluster::member::flags::MemberCommand;
 use crate::cmd::cluster::member::{agents, credentials, placement};
-use crate::cmd::cluster::status::{self, StatusFlags};
+use crate::cmd::cluster::status::{self, StatusArgs};
 use crate::cmd::cluster::{backup, bridge, secret, wait};
 use crate::cmd::config::{apply, diff, edit, history, revert};
-use crate::cmd::data::conflicts::{self, Conflicts, Resolve};
-use crate::cmd::data::lease::{self, Lease};
+use crate::cmd::data::conflicts::{self, ConflictsCommand, ResolveArgs};
+use crate::cmd::data::lease::{self, LeaseCommand};
 use crate::cmd::data::{add_remove, call, delete, export, import, list, watch};
 use crate::cmd::jobs::{elect, exec, leader, lock, once, queue, register, render};
 use crate::term::client::Client;
@@ -22,7 +22,7 @@ use crate::tools::{bench, check, top, trace};
 /// Whether the command runs unattended, and its work matters more than its messages. The others
 /// wait for a slow reader, such as a pager.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others print their results")]
-pub(crate) fn is_service(args: &Args) -> bool {
+pub(crate) fn is_service(args: &CliArgs) -> bool {
     match &args.command {
         Command::Backup(backup) => backup.follow.is_some(),
         Command::Watch(watch) => !watch.command.is_empty(),
@@ -33,14 +33,14 @@ pub(crate) fn is_service(args: &Args) -> bool {
         | Command::Queue(_)
         | Command::Register(_)
         | Command::Render(_)
-        | Command::Lease(Lease::Keep { .. }) => true,
+        | Command::Lease(LeaseCommand::Keep { .. }) => true,
         _ => false,
     }
 }
 
 /// Runs a command to its end.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are one request and one answer")]
-pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, CliError> {
+pub(crate) fn run(args: CliArgs, output: &mut Output) -> Result<Exit, CliError> {
     let globals = &args.globals;
     let client = || Client::new(globals);
     if args.command.is_binary() {
@@ -53,20 +53,20 @@ pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, CliError> {
         Command::Remove(remove) => {
             add_remove::all(&mut client()?, add_remove::remove(&remove)?, output)
         }
-        Command::Conflicts(Conflicts::Resolve(Resolve { key, take: Some(dot), .. })) => {
-            conflicts::take(&mut client()?, (&key, dot), output)
-        }
+        Command::Conflicts(ConflictsCommand::Resolve(ResolveArgs {
+            key, take: Some(dot), ..
+        })) => conflicts::take(&mut client()?, (&key, dot), output),
         Command::History(asked) => history::log::print(&mut client()?, &asked, output),
         Command::Diff(diff) => diff::diff_any(globals, &diff, output),
         Command::Revert(revert) => revert::revert(globals, &revert, output),
         Command::Apply(apply) => apply::apply(globals, &apply, output),
         Command::Edit(edit) => edit::edit(globals, &edit, output),
         Command::Exec(exec) => exec::exec(globals, &exec, output),
-        Command::Lease(Lease::Show { id, binary }) => {
+        Command::Lease(LeaseCommand::Show { id, binary }) => {
             lease::show_all(&mut client()?, id, binary, output)
         }
-        Command::Lease(Lease::List) => lease::list_all(&mut client()?, output),
-        Command::Lease(Lease::Keep { id }) => lease::keep(&mut client()?, id),
+        Command::Lease(LeaseCommand::List) => lease::list_all(&mut client()?, output),
+        Command::Lease(LeaseCommand::Keep { id }) => lease::keep(&mut client()?, id),
         Command::Backup(backup) => backup::run(globals, &backup, output),
         Command::Export(export) => export::export(&mut client()?, &export, output),
         Command::Import(import) => import::import(globals, &import, output),
@@ -79,16 +79,16 @@ pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, CliError> {
         Command::Register(register) => register::register(globals, &register, output),
         Command::Render(render) => render::render(globals, &render, output),
         Command::Top(top) => top::top(globals, &top, output),
-        Command::Status(StatusFlags { all: true }) => status::status_of_all(globals, output),
+        Command::Status(StatusArgs { all: true }) => status::status_of_all(globals, output),
         Command::Status(_) => status::status_of_one(globals, output),
-        Command::Member(Member::Swap { voter, observer, dry_run }) => {
+        Command::Member(MemberCommand::Swap { voter, observer, dry_run }) => {
             placement::swap(&mut client()?, (voter, observer), dry_run, output)
         }
-        Command::Member(Member::RotateKey { member, all }) => {
+        Command::Member(MemberCommand::RotateKey { member, all }) => {
             credentials::rotate_keys(&mut client()?, member, all, output)
         }
-        Command::Member(Member::Agents) => agents::list(&mut client()?, output),
-        Command::Debug(Debugging::Bundle { file, keys }) => {
+        Command::Member(MemberCommand::Agents) => agents::list(&mut client()?, output),
+        Command::Debug(DebugCommand::Bundle { file, keys }) => {
             debug_bundle::bundle(globals, &file, keys, output)
         }
         Command::Trace(args) => trace::trace(globals, &args, output),
@@ -99,7 +99,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, CliError> {
         Command::Completion { shell } => completion::script(shell, output),
         Command::Complete { words } => completion::complete(words, output),
         Command::Bridge => bridge::bridge(globals, output),
-        Command::Secret(secret::Secret { action: None }) => secret::generate(output),
+        Command::Secret(secret::SecretArgs { action: None }) => secret::generate(output),
         Command::Version => help::version(output),
         Command::Help(topic) => help::help(&topic, output),
         Command::Man { directory } => help::man(&directory),

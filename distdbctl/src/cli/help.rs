@@ -8,14 +8,14 @@ use std::path::Path;
 use common::ops::PROTOCOL;
 use serde::Serialize;
 
-use crate::cli::command_table::Help;
-use crate::term::answer::{CommandOutput, Text};
-use crate::term::error::{CliError, OwnCode};
+use crate::cli::command_table::HelpArgs;
+use crate::term::answer::{CommandOutput, TextOutput};
+use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::exit::Exit;
 use crate::term::manual::render;
 use crate::term::output::{self, Output};
 
-pub(crate) fn help(help: &Help, output: &mut Output) -> Result<Exit, CliError> {
+pub(crate) fn help(help: &HelpArgs, output: &mut Output) -> Result<Exit, CliError> {
     let topic = help.topic.first().map_or("distdbctl", String::as_str);
     let text = if help.is_short {
         output::terminal().blocks(&pages::short(&help.topic))
@@ -43,20 +43,20 @@ pub(crate) fn man(directory: &Path) -> Result<Exit, CliError> {
         let written =
             fs::create_dir_all(&section).and_then(|()| fs::write(&file, render::roff(&page)));
         let unwritable = |error| format!("can't write {}: {error}", file.display());
-        written.map_err(|error| CliError::new(OwnCode::Output, unwritable(error)))?;
+        written.map_err(|error| CliError::new(LocalErrorCode::Output, unwritable(error)))?;
     }
     Ok(Exit::DONE)
 }
 
 /// What `version` prints as JSON.
 #[derive(Serialize)]
-struct Version {
+struct VersionOutput {
     version: &'static str,
     protocol: u32,
 }
 
 pub(crate) fn version(output: &mut Output) -> Result<Exit, CliError> {
-    let version = Version { version: env!("CARGO_PKG_VERSION"), protocol: PROTOCOL };
+    let version = VersionOutput { version: env!("CARGO_PKG_VERSION"), protocol: PROTOCOL };
     let text = format!("distdbctl {} (protocol {PROTOCOL})", version.version);
-    output.answer(&CommandOutput::new(Text::Plain(text), version))
+    output.answer(&CommandOutput::new(TextOutput::Plain(text), version))
 }

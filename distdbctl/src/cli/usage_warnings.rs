@@ -1,7 +1,7 @@
 //! Warnings about an argument that is valid, but was probably meant as something else: a pattern
 //! or a file in place of a prefix, a prefix in place of a key, a file in place of a value.
 //!
-//! The command still does what it was asked, with the same output and exit code. A [`Guess`] starts
+//! The command still does what it was asked, with the same output and exit code. A [`UsageWarning`] starts
 //! from a hint in the argument itself, so ordinary commands send no extra request. The node's local
 //! data must then confirm it, because keys may contain a `*` or end with a slash. If the node is
 //! unreachable, there is no warning. Hints that also occur in ordinary commands count only on a
@@ -18,36 +18,36 @@ use common::ops::reply::{Get, List};
 use common::ops::request::{Call, Request};
 use serde::de::DeserializeOwned;
 
-use crate::cli::args::Args;
-use crate::cli::args::translation::command_line::Line;
+use crate::cli::args::CliArgs;
+use crate::cli::args::translation::command_line::CommandLine;
 use crate::term::answer;
 use crate::term::client::{Client, Deadline, decode};
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 /// A warning is not worth a longer wait for a local node.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// What may be wrong with a command line. Only the first that is confirmed is reported.
-pub(crate) struct Guesses<'a> {
-    all: Vec<Guess>,
-    globals: Globals,
+pub(crate) struct UsageWarnings<'a> {
+    all: Vec<UsageWarning>,
+    globals: GlobalFlags,
     /// Without the program's name.
     words: &'a [OsString],
 }
 
-struct Guess {
-    moment: Moment,
+struct UsageWarning {
+    moment: WarnWhen,
     /// All must be true.
-    facts: Vec<Fact>,
+    facts: Vec<KeyCondition>,
     message: String,
     /// Makes the command that was probably meant out of the one that was typed.
-    meant: Option<Box<dyn Fn(Line) -> Line>>,
+    meant: Option<Box<dyn Fn(CommandLine) -> CommandLine>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Moment {
+enum WarnWhen {
     /// Before a command that waits, or may fail.
     Start,
     /// After any answer.
@@ -57,7 +57,7 @@ enum Moment {
 }
 
 #[derive(Debug)]
-enum Fact {
+enum KeyCondition {
     Exists(String),
     Missing(String),
     Empty(String),
@@ -65,68 +65,69 @@ enum Fact {
     SomeKeyBegins(String),
 }
 
-impl<'a> Guesses<'a> {
-    pub(crate) fn new(args: &Args, words: &'a [OsString], output: &Output) -> Self {
+impl<'a> UsageWarnings<'a> {
+    pub(crate) fn new(args: &CliArgs, words: &'a [OsString], output: &Output) -> Self {
         let (globals, is_watched) =
             (args.globals.clone(), output.is_terminal() && !output.is_json());
         // Each look at a remote node is another login.
-        let setting = rules::Setting { is_watched, is_local: globals.host.is_none() };
+        let setting = rules::InvocationContext { is_watched, is_local: globals.host.is_none() };
         let all = if globals.quiet { Vec::new() } else { setting.guesses(&args.command) };
         Self { all, globals, words: words.get(1..).unwrap_or_default() }
     }
 
     pub(crate) fn warn_before(&self, output: &Output) {
-        self.warn(&[Moment::Start], output);
+        self.warn(&[WarnWhen::Start], output);
     }
 
     pub(crate) fn warn_after(&self, exit: Exit, output: &Output) {
-        let moments = [Moment::End, Moment::Miss];
+        let moments = [WarnWhen::End, WarnWhen::Miss];
         self.warn(if exit == Exit::NO { &moments } else { &moments[..1] }, output);
     }
 
-    fn warn(&self, moments: &[Moment], output: &Output) {
-        let mut probe = Probe { globals: &self.globals, client: None, has_failed: false };
+    fn warn(&self, moments: &[WarnWhen], output: &Output) {
+        let mut probe = KeyProbe { globals: &self.globals, client: None, has_failed: false };
         let mut due = self.all.iter().filter(|guess| moments.contains(&guess.moment));
-        let is_true = |guess: &&Guess| guess.facts.iter().all(|it| probe.check(it) == Some(true));
-        let Some(Guess { message, meant, .. }) = due.find(is_true) else { return };
-        match meant.as_ref().and_then(|meant| Line::own(self.words).map(meant)) {
+        let is_true =
+            |guess: &&UsageWarning| guess.facts.iter().all(|it| probe.check(it) == Some(true));
+        let Some(UsageWarning { message, meant, .. }) = due.find(is_true) else { return };
+        match meant.as_ref().and_then(|meant| CommandLine::own(self.words).map(meant)) {
             Some(line) => output.note(&format!("{message}; did you mean: {line}")),
             None => output.note(message),
         }
     }
 }
 
-impl Guess {
-    fn new(moment: Moment, message: String) -> Self {
+impl UsageWarning {
+    fn new(moment: WarnWhen, message: String) -> Self {
         Self { moment, facts: Vec::new(), message, meant: None }
     }
 
-    fn given(mut self, fact: Fact) -> Self {
+    fn given(mut self, fact: KeyCondition) -> Self {
         self.facts.push(fact);
         self
     }
 
-    fn meaning(self, meant: impl Fn(Line) -> Line + 'static) -> Self {
+    fn meaning(self, meant: impl Fn(CommandLine) -> CommandLine + 'static) -> Self {
         Self { meant: Some(Box::new(meant)), ..self }
     }
 }
 
 /// Asks the node without a retry, and leaves the session alone.
-struct Probe<'a> {
-    globals: &'a Globals,
+struct KeyProbe<'a> {
+    globals: &'a GlobalFlags,
     client: Option<Client>,
     /// A node that is silent is asked only once.
     has_failed: bool,
 }
 
-impl Probe<'_> {
-    fn check(&mut self, fact: &Fact) -> Option<bool> {
+impl KeyProbe<'_> {
+    fn check(&mut self, fact: &KeyCondition) -> Option<bool> {
         Some(match fact {
-            Fact::Exists(key) => self.get(key)?.found,
-            Fact::Missing(key) => !self.get(key)?.found,
-            Fact::Empty(key) => answer::of(&self.get(key)?.item?).ok()?.is_empty(),
-            Fact::NoKeyBegins(prefix) => !self.has_keys(prefix)?,
-            Fact::SomeKeyBegins(prefix) => self.has_keys(prefix)?,
+            KeyCondition::Exists(key) => self.get(key)?.found,
+            KeyCondition::Missing(key) => !self.get(key)?.found,
+            KeyCondition::Empty(key) => answer::of(&self.get(key)?.item?).ok()?.is_empty(),
+            KeyCondition::NoKeyBegins(prefix) => !self.has_keys(prefix)?,
+            KeyCondition::SomeKeyBegins(prefix) => self.has_keys(prefix)?,
         })
     }
 
@@ -141,7 +142,7 @@ impl Probe<'_> {
     }
 
     fn ask<R: DeserializeOwned>(&mut self, request: Request) -> Option<R> {
-        let Globals { timeout, host, .. } = self.globals;
+        let GlobalFlags { timeout, host, .. } = self.globals;
         let timeout = if host.is_some() { *timeout } else { PROBE_TIME_MAX.min(*timeout) };
         if std::mem::replace(&mut self.has_failed, true) {
             return None;

@@ -8,16 +8,16 @@ use common::backup::format::MAGIC;
 use common::text::{self, CONVERT_HINT};
 
 use crate::formats::dollar_quote;
-use crate::formats::entries::{Document, Entries, wrong};
-use crate::formats::import_warnings::{Remark, shown};
+use crate::formats::entries::{ImportEntries, InputDocument, wrong};
+use crate::formats::import_warnings::{ImportWarning, shown};
 use crate::term::error::CliError;
 
 /// What is wrong with a value, and what to type instead.
-type Fault = (&'static str, &'static str);
+type DotenvError = (&'static str, &'static str);
 
 const SINGLE_QUOTES: &str = "put the exact value in single quotes";
 
-pub(crate) fn read(document: &Document, entries: &mut Entries) -> Result<(), CliError> {
+pub(crate) fn read(document: &InputDocument, entries: &mut ImportEntries) -> Result<(), CliError> {
     let text = with_newlines(&document.text);
     let (mut rest, mut line, mut count) = (text.as_slice(), document.line, 0);
     while !rest.is_empty() {
@@ -34,7 +34,7 @@ pub(crate) fn read(document: &Document, entries: &mut Entries) -> Result<(), Cli
 }
 
 /// Reads up to the last line of an assignment, and tells whether it had a value.
-fn assignment(rest: &mut &[u8], line: u64, entries: &mut Entries) -> Result<bool, CliError> {
+fn assignment(rest: &mut &[u8], line: u64, entries: &mut ImportEntries) -> Result<bool, CliError> {
     let exported = [&b"export "[..], b"export\t", b"declare -x "]
         .iter()
         .find_map(|word| rest.strip_prefix(*word).map(skip_blanks))
@@ -54,23 +54,24 @@ fn assignment(rest: &mut &[u8], line: u64, entries: &mut Entries) -> Result<bool
     };
     let foreign = || wrong(line, "it is not UTF-8").with_hint(CONVERT_HINT);
     let name = str::from_utf8(name).map_err(|_| foreign())?;
-    let mut value = Value { rest: raw, bytes: Vec::new(), has_variable: false, has_escape: false };
+    let mut value =
+        DotenvValue { rest: raw, bytes: Vec::new(), has_variable: false, has_escape: false };
     value.read(exported.is_some()).map_err(|(why, hint)| {
         wrong(line, &format!("the value of {} {why}", shown(name))).with_hint(hint)
     })?;
     str::from_utf8(&raw[..raw.len() - value.rest.len()]).map_err(|_| foreign())?;
     if value.has_variable {
-        entries.remarks.add(Remark::Variable, name);
+        entries.remarks.add(ImportWarning::Variable, name);
     }
     if value.has_escape {
-        entries.remarks.add(Remark::Backslash, name);
+        entries.remarks.add(ImportWarning::Backslash, name);
     }
     *rest = value.rest;
     entries.add(line, name, value.bytes).map(|_| true)
 }
 
 /// A value that is being read.
-struct Value<'a> {
+struct DotenvValue<'a> {
     rest: &'a [u8],
     bytes: Vec<u8>,
     /// Whether another program would have expanded a part of it.
@@ -79,8 +80,8 @@ struct Value<'a> {
     has_escape: bool,
 }
 
-impl<'a> Value<'a> {
-    fn read(&mut self, is_exported: bool) -> Result<(), Fault> {
+impl<'a> DotenvValue<'a> {
+    fn read(&mut self, is_exported: bool) -> Result<(), DotenvError> {
         if !matches!(skip_blanks(self.rest), [b'\'' | b'"', ..] | [b'$', b'\'', ..]) {
             return self.unquoted(is_exported);
         }
@@ -104,7 +105,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    fn unquoted(&mut self, is_exported: bool) -> Result<(), Fault> {
+    fn unquoted(&mut self, is_exported: bool) -> Result<(), DotenvError> {
         let line = first_line(self.rest);
         let comment = line.windows(2).position(|it| matches!(it, [b' ' | b'\t', b'#']));
         let (raw, rest) = self.rest.split_at(comment.unwrap_or(line.len()));
@@ -129,7 +130,7 @@ impl<'a> Value<'a> {
         Ok(())
     }
 
-    fn single_quoted(&mut self, mut text: &'a [u8]) -> Result<(), Fault> {
+    fn single_quoted(&mut self, mut text: &'a [u8]) -> Result<(), DotenvError> {
         // Compose reads \' as a quote. To a shell it is a backslash, and the end.
         let is_end = |after: &[u8]| {
             is_over(skip_blanks(after)) || after.starts_with(b"\\'") || after.starts_with(b"\"'\"")
@@ -147,7 +148,7 @@ impl<'a> Value<'a> {
         Ok(())
     }
 
-    fn double_quoted(&mut self, mut text: &'a [u8]) -> Result<(), Fault> {
+    fn double_quoted(&mut self, mut text: &'a [u8]) -> Result<(), DotenvError> {
         // Beside a drive letter or an unknown escape, as in C:\temp, a backslash may be just that.
         let mut is_path = matches!(
             text,
@@ -182,7 +183,7 @@ impl<'a> Value<'a> {
         Ok(())
     }
 
-    fn dollar_quoted(&mut self, mut text: &'a [u8]) -> Result<(), Fault> {
+    fn dollar_quoted(&mut self, mut text: &'a [u8]) -> Result<(), DotenvError> {
         self.rest = loop {
             text = match text {
                 [] => return Err(UNCLOSED),
@@ -198,7 +199,7 @@ impl<'a> Value<'a> {
     }
 }
 
-const UNCLOSED: Fault = ("has no closing quote", "add it where the value ends");
+const UNCLOSED: DotenvError = ("has no closing quote", "add it where the value ends");
 
 /// The input is in none of the formats. Names the likely ones.
 fn unknown_format(text: &[u8], line: u64) -> CliError {

@@ -7,12 +7,12 @@ use common::modes::Mode;
 use common::ops::failure::{ErrorCode, Failure};
 use common::value::Value;
 
-use crate::formats::import_warnings::{Remark, Remarks, shown};
+use crate::formats::import_warnings::{ImportWarning, ImportWarnings, shown};
 use crate::term::error::CliError;
 
 /// A key with its value, or with one element of its set.
 #[derive(Debug)]
-pub(crate) struct Entry {
+pub(crate) struct ImportEntry {
     pub(crate) line: u64,
     pub(crate) key: Key,
     pub(crate) value: Value,
@@ -24,18 +24,18 @@ pub(crate) struct Entry {
 
 /// The entries that wait for their requests.
 #[derive(Debug)]
-pub(crate) struct Entries {
+pub(crate) struct ImportEntries {
     prefix: String,
     /// Whether what another store holds, and distdb can't, is left out.
     is_partial: bool,
     /// Whether the cluster can store binary keys.
     pub(crate) takes_binary: bool,
-    waiting: VecDeque<Entry>,
+    waiting: VecDeque<ImportEntry>,
     has_had_any: bool,
-    pub(crate) remarks: Remarks,
+    pub(crate) remarks: ImportWarnings,
 }
 
-impl Entries {
+impl ImportEntries {
     pub(crate) fn new(prefix: String, is_partial: bool) -> Self {
         let (waiting, remarks) = Default::default();
         Self { prefix, is_partial, takes_binary: false, waiting, has_had_any: false, remarks }
@@ -46,7 +46,7 @@ impl Entries {
         line: u64,
         key: &str,
         value: Vec<u8>,
-    ) -> Result<&mut Entry, CliError> {
+    ) -> Result<&mut ImportEntry, CliError> {
         let whole = if self.prefix.is_empty() || key.is_empty() {
             Key::try_from(key)
         } else {
@@ -61,7 +61,7 @@ impl Entries {
         line: u64,
         key: &[u8],
         value: Vec<u8>,
-    ) -> Result<&mut Entry, CliError> {
+    ) -> Result<&mut ImportEntry, CliError> {
         let prefix = if key.is_empty() { "" } else { &self.prefix };
         let whole = Key::from_bytes(&[prefix.as_bytes(), key].concat());
         self.push(line, &String::from_utf8_lossy(key), whole, value)
@@ -73,7 +73,7 @@ impl Entries {
         key: &str,
         whole: Result<Key, KeyError>,
         value: Vec<u8>,
-    ) -> Result<&mut Entry, CliError> {
+    ) -> Result<&mut ImportEntry, CliError> {
         let wrong = |code, why: String| {
             CliError::from(Failure::new(code, format!("line {line}, key {}: {why}", shown(key))))
         };
@@ -86,10 +86,11 @@ impl Entries {
         }
         let is_glued = |it: fn(char) -> bool| self.prefix.ends_with(it) && key.starts_with(it);
         if is_glued(char::is_alphanumeric) || is_glued(|it| it == '/') {
-            self.remarks.add(Remark::Glued, whole.as_str());
+            self.remarks.add(ImportWarning::Glued, whole.as_str());
         }
         self.has_had_any = true;
-        let entry = Entry { line, key: whole, value, mode: None, element: false, ttl_ms: None };
+        let entry =
+            ImportEntry { line, key: whole, value, mode: None, element: false, ttl_ms: None };
         self.waiting.push_back(entry);
         Ok(self.waiting.back_mut().expect("it was just added"))
     }
@@ -103,7 +104,7 @@ impl Entries {
     ) -> Result<(), CliError> {
         let added = self.add_bytes(line, key, value).map(drop);
         if added.is_err() && self.is_partial {
-            self.remarks.add(Remark::Unfit, &String::from_utf8_lossy(key));
+            self.remarks.add(ImportWarning::Unfit, &String::from_utf8_lossy(key));
             return Ok(());
         }
         added.map_err(|problem| problem.with_hint("--partial leaves out such keys"))
@@ -116,7 +117,10 @@ impl Entries {
         let newest = self.waiting.split_off(self.waiting.len() - count).into_iter().rev();
         let (kept, replaced): (Vec<_>, Vec<_>) = newest.partition(|it| seen.insert(it.key.clone()));
         self.waiting.extend(kept.into_iter().rev());
-        replaced.iter().rev().for_each(|it| self.remarks.add(Remark::Repeated, it.key.as_str()));
+        replaced
+            .iter()
+            .rev()
+            .for_each(|it| self.remarks.add(ImportWarning::Repeated, it.key.as_str()));
     }
 
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
@@ -131,7 +135,7 @@ impl Entries {
         self.has_had_any
     }
 
-    pub(crate) fn pop(&mut self) -> Option<Entry> {
+    pub(crate) fn pop(&mut self) -> Option<ImportEntry> {
         self.waiting.pop_front()
     }
 }
@@ -143,7 +147,7 @@ pub(crate) fn wrong(line: u64, why: &str) -> CliError {
 
 /// What is read as a whole.
 #[derive(Debug)]
-pub(crate) struct Document {
+pub(crate) struct InputDocument {
     /// Where it begins.
     pub(crate) line: u64,
     pub(crate) text: Vec<u8>,

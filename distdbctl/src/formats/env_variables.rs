@@ -23,7 +23,7 @@ const PROTECTED: &str = "PATH HOME SHELL ENV IFS CDPATH SHELLOPTS BASHOPTS BASH_
 const VARIABLE_BYTES_MAX: usize = 128 * 1024 - 1;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, ClapArgs)]
-pub(crate) struct Naming {
+pub(crate) struct EnvNamingFlags {
     /// Write the names of variables in upper case
     #[arg(long)]
     upper: bool,
@@ -32,7 +32,7 @@ pub(crate) struct Naming {
     allow: Vec<String>,
 }
 
-impl Naming {
+impl EnvNamingFlags {
     /// All keys have the prefix. Those that can't or may not be variables get a warning.
     pub(crate) fn variables(
         &self,

@@ -12,7 +12,7 @@ pub(crate) const TTL_MS_MIN: u64 = 1_000;
 
 /// A key with its value in one of two ways; or one element of a set.
 #[derive(Debug, Serialize)]
-pub(crate) struct Line {
+pub(crate) struct ExportLine {
     #[serde(flatten, serialize_with = "key_field")]
     pub(crate) key: Key,
     /// Only `export` writes it, so it tells `import` that there must be a last line.
@@ -30,7 +30,7 @@ pub(crate) struct Line {
     pub(crate) value_b64: Option<Base64Bytes>,
 }
 
-impl Line {
+impl ExportLine {
     pub(crate) fn new(
         key: Key,
         mode: Mode,
@@ -55,7 +55,7 @@ fn key_field<S: Serializer>(key: &Key, to: S) -> Result<S::Ok, S::Error> {
 /// The last line.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Trailer {
+pub(crate) struct ExportTrailer {
     pub(crate) end: bool,
     /// The number of lines before it.
     pub(crate) lines: u64,

@@ -12,11 +12,11 @@ const NAME_CHARACTERS_MAX: usize = 80;
 
 /// Each kind that has occurred, with its count and its first key.
 #[derive(Debug, Default)]
-pub(crate) struct Remarks(BTreeMap<Remark, (u64, String)>);
+pub(crate) struct ImportWarnings(BTreeMap<ImportWarning, (u64, String)>);
 
 /// Something about a key that the user should know.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Remark {
+pub(crate) enum ImportWarning {
     /// Lines were taken for those of the store that this `--from` names.
     Decoded(&'static str),
     Moved {
@@ -38,16 +38,16 @@ pub(crate) enum Remark {
     OtherUnknown,
 }
 
-impl Remarks {
-    pub(crate) fn add(&mut self, remark: Remark, key: &str) {
+impl ImportWarnings {
+    pub(crate) fn add(&mut self, remark: ImportWarning, key: &str) {
         self.0.entry(remark).or_insert_with(|| (0, shown(key))).0 += 1;
     }
 
     pub(crate) fn add_unknown(&mut self, field: &str, key: &str) {
-        let remark = Remark::Unknown(shown(field));
-        let named = self.0.keys().filter(|it| matches!(it, Remark::Unknown(_))).count();
+        let remark = ImportWarning::Unknown(shown(field));
+        let named = self.0.keys().filter(|it| matches!(it, ImportWarning::Unknown(_))).count();
         let is_named = named < FIELDS_MAX || self.0.contains_key(&remark);
-        self.add(if is_named { remark } else { Remark::OtherUnknown }, key);
+        self.add(if is_named { remark } else { ImportWarning::OtherUnknown }, key);
     }
 
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
@@ -60,7 +60,7 @@ impl Remarks {
     }
 }
 
-impl Remark {
+impl ImportWarning {
     fn warning(&self, keys: &str) -> String {
         match self {
             Self::Decoded(store) => format!(

@@ -2,13 +2,13 @@
 
 /// The brackets and the string that are open. Whether the text is valid is for its parser to say.
 #[derive(Debug, Default)]
-pub(crate) struct Nesting {
+pub(crate) struct JsonNesting {
     depth: usize,
     is_in_string: bool,
     is_escaped: bool,
 }
 
-impl Nesting {
+impl JsonNesting {
     pub(crate) fn take(&mut self, byte: u8) {
         match (byte, self.is_in_string) {
             _ if self.is_escaped => self.is_escaped = false,

@@ -9,27 +9,27 @@ pub(crate) const DEPTH_MAX: usize = 128;
 
 /// A value, and the line in which it begins.
 #[derive(Debug, Clone)]
-pub(crate) struct Tree {
+pub(crate) struct SettingsTree {
     pub(crate) line: u64,
-    pub(crate) shape: Shape,
+    pub(crate) shape: SettingsValue,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) enum Shape {
+pub(crate) enum SettingsValue {
     /// A string in quotes, without them.
     Text(String),
     /// A scalar without quotes, as it is written: a number, a truth value, null, or a word.
     Bare(String),
-    List(Vec<Tree>),
+    List(Vec<SettingsTree>),
     /// The names are scalars.
-    Map(Vec<(Tree, Tree)>),
+    Map(Vec<(SettingsTree, SettingsTree)>),
 }
 
-impl Tree {
+impl SettingsTree {
     pub(crate) fn as_scalar(&self) -> Option<&str> {
         match &self.shape {
-            Shape::Text(text) | Shape::Bare(text) => Some(text),
-            Shape::List(_) | Shape::Map(_) => None,
+            SettingsValue::Text(text) | SettingsValue::Bare(text) => Some(text),
+            SettingsValue::List(_) | SettingsValue::Map(_) => None,
         }
     }
 }
@@ -37,20 +37,20 @@ impl Tree {
 /// Why a text can't be read.
 #[derive(Debug, thiserror::Error)]
 #[error("line {line}: {why}")]
-pub(crate) struct Malformed {
+pub(crate) struct SettingsParseError {
     line: u64,
     why: String,
 }
 
-impl Malformed {
+impl SettingsParseError {
     fn new(line: u64, why: impl Into<String>) -> Self {
         Self { line, why: why.into() }
     }
 }
 
-fn check_depth(depth: usize, line: u64) -> Result<(), Malformed> {
+fn check_depth(depth: usize, line: u64) -> Result<(), SettingsParseError> {
     if depth > DEPTH_MAX {
-        return Err(Malformed::new(
+        return Err(SettingsParseError::new(
             line,
             format!("it is nested more than {DEPTH_MAX} levels deep"),
         ));
@@ -59,12 +59,12 @@ fn check_depth(depth: usize, line: u64) -> Result<(), Malformed> {
 }
 
 /// A text, and where its lines end.
-struct Lines<'a> {
+struct LineIndex<'a> {
     text: &'a str,
     ends: Vec<usize>,
 }
 
-impl<'a> Lines<'a> {
+impl<'a> LineIndex<'a> {
     fn new(text: &'a str) -> Self {
         Self { text, ends: memchr::memchr_iter(b'\n', text.as_bytes()).collect() }
     }

@@ -6,7 +6,7 @@ use minijinja::{Error, ErrorKind, Value};
 use crate::jinja::{TEXT_BYTES_MAX, python};
 
 /// A parameter, and what was given for it.
-pub(super) struct Argument {
+pub(super) struct BoundArgument {
     name: &'static str,
     pub(super) given: Option<Value>,
 }
@@ -15,13 +15,13 @@ pub(super) struct Argument {
 pub(super) fn bind<const N: usize>(
     arguments: &[Value],
     names: &'static str,
-) -> Result<[Argument; N], Error> {
+) -> Result<[BoundArgument; N], Error> {
     let (positional, named) = split(arguments);
     if positional.len() > N {
         return Err(ErrorKind::TooManyArguments.into());
     }
     let mut names = names.split(' ');
-    let mut bound: [Argument; N] = std::array::from_fn(|at| Argument {
+    let mut bound: [BoundArgument; N] = std::array::from_fn(|at| BoundArgument {
         name: names.next().expect("each parameter has a name"),
         given: positional.get(at).cloned(),
     });
@@ -40,11 +40,11 @@ pub(super) fn split(arguments: &[Value]) -> (&[Value], &[Value]) {
 }
 
 /// The value of a filter without further parameters.
-pub(super) fn only(arguments: &[Value]) -> Result<Argument, Error> {
+pub(super) fn only(arguments: &[Value]) -> Result<BoundArgument, Error> {
     bind(arguments, "value").map(|[value]| value)
 }
 
-impl Argument {
+impl BoundArgument {
     pub(super) fn value(&self) -> Result<&Value, Error> {
         self.given.as_ref().ok_or_else(|| Error::new(ErrorKind::MissingArgument, self.name))
     }

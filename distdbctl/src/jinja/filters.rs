@@ -20,12 +20,12 @@ use crate::jinja::python::{self, all_defined, defined};
 use crate::jinja::{methods, operators, range, string_format};
 
 /// Its names, with blanks between them, and what it does. Its arguments are all defined.
-pub(super) type Filter = (&'static str, fn(&[Value]) -> Result<Value, Error>);
+pub(super) type NamedFilter = (&'static str, fn(&[Value]) -> Result<Value, Error>);
 
 /// A filter that takes undefined values, or calls other filters.
-type Special = (&'static str, fn(&mut State<'_, '_>, &[Value]) -> Result<Value, Error>);
+type StatefulFilter = (&'static str, fn(&mut State<'_, '_>, &[Value]) -> Result<Value, Error>);
 
-const TABLES: [&[Filter]; 8] = [
+const TABLES: [&[NamedFilter]; 8] = [
     json::FILTERS,
     lists::FILTERS,
     maps::FILTERS,
@@ -36,7 +36,7 @@ const TABLES: [&[Filter]; 8] = [
     yaml::FILTERS,
 ];
 
-const SPECIAL: &[Special] = &[
+const SPECIAL: &[StatefulFilter] = &[
     ("attr", attr),
     ("bool", |_, it| numbers::boolean(it)),
     ("d", default),

@@ -11,15 +11,15 @@ use minijinja::value::{Kwargs, Rest, ValueOrKwargs};
 use minijinja::{Environment, Error, ErrorKind, Value};
 
 use crate::jinja::arguments::invalid;
-use crate::jinja::render_error::Unfilled;
+use crate::jinja::render_error::RenderError;
 use crate::support::change_watcher::SELECTIONS_MAX;
-use crate::support::key_snapshot::Snapshot;
+use crate::support::key_snapshot::KeySnapshot;
 
 /// All that [`add`] defines.
 pub(super) const NAMES: [&str; 6] = ["key", "exists", "keys", "env", "node", "hostname"];
 
-pub(super) fn add(to: &mut Environment<'_>, snapshot: &Arc<Mutex<Snapshot>>, node: &NodeName) {
-    let reader = Reader(Arc::downgrade(snapshot));
+pub(super) fn add(to: &mut Environment<'_>, snapshot: &Arc<Mutex<KeySnapshot>>, node: &NodeName) {
+    let reader = TemplateKeyReader(Arc::downgrade(snapshot));
     let (for_key, for_exists) = (reader.clone(), reader.clone());
     to.add_function("key", move |name: &str, rest: Rest<ValueOrKwargs>| for_key.key(name, &rest));
     to.add_function("exists", move |name: &str| for_exists.exists(name));
@@ -33,9 +33,9 @@ pub(super) fn add(to: &mut Environment<'_>, snapshot: &Arc<Mutex<Snapshot>>, nod
 
 /// The functions' way to the snapshot, which outlives the evaluation.
 #[derive(Clone)]
-struct Reader(Weak<Mutex<Snapshot>>);
+struct TemplateKeyReader(Weak<Mutex<KeySnapshot>>);
 
-impl Reader {
+impl TemplateKeyReader {
     /// A missing key is an error, not an undefined value, which some filters would let pass.
     fn key(&self, name: &str, rest: &[ValueOrKwargs]) -> Result<Value, Error> {
         let default = default_in(rest)?;
@@ -43,7 +43,7 @@ impl Reader {
         found.or(default.map(Ok)).unwrap_or_else(|| {
             let missing = Failure::new(ErrorCode::NotFound, format!("missing key: {name}"));
             let missing = missing.with_hint("if it is optional, write key(NAME, DEFAULT)");
-            Err(raise(Unfilled::Data(missing.into())))
+            Err(raise(RenderError::Data(missing.into())))
         })
     }
 
@@ -63,7 +63,7 @@ impl Reader {
     }
 
     /// Looks at the snapshot, once it has these keys.
-    fn with<T>(&self, selection: &Selection, look: impl Fn(&Snapshot) -> T) -> Result<T, Error> {
+    fn with<T>(&self, selection: &Selection, look: impl Fn(&KeySnapshot) -> T) -> Result<T, Error> {
         let shared = self.0.upgrade().expect("it outlives the evaluation");
         let mut snapshot = shared.lock().expect("no holder panics");
         if !snapshot.covers(selection) {
@@ -72,11 +72,11 @@ impl Reader {
                     "it reads more than {SELECTIONS_MAX} keys and prefixes; call keys() for their \
                      common prefix first"
                 );
-                return Err(raise(Unfilled::Data(
+                return Err(raise(RenderError::Data(
                     Failure::new(ErrorCode::TooLarge, message).into(),
                 )));
             }
-            snapshot.read(selection).map_err(|problem| raise(Unfilled::Read(problem)))?;
+            snapshot.read(selection).map_err(|problem| raise(RenderError::Read(problem)))?;
         }
         Ok(look(&snapshot))
     }
@@ -90,7 +90,7 @@ fn variable(name: &str, rest: Rest<ValueOrKwargs>) -> Result<Value, Error> {
         (Err(VarError::NotUnicode(_)), _) => "is not UTF-8",
     };
     let failure = Failure::bad_request(format!("the environment variable {name} {why}"));
-    Err(raise(Unfilled::Template(failure.into())))
+    Err(raise(RenderError::Template(failure.into())))
 }
 
 /// The second argument, or `default=`. The library's optional arguments would drop a `none`.
@@ -117,6 +117,6 @@ fn text(key: &str, value: &[u8]) -> Result<Value, Error> {
 }
 
 /// Ends the evaluation with an error of ours.
-fn raise(unfilled: Unfilled) -> Error {
+fn raise(unfilled: RenderError) -> Error {
     invalid(unfilled.to_string()).with_source(unfilled)
 }

@@ -10,7 +10,7 @@ use crate::jinja::arguments::invalid;
 
 /// Invariant: ranges with the same numbers have the same fields. The library compares their text.
 #[derive(Debug)]
-struct Range {
+struct PythonRange {
     start: isize,
     step: isize,
     count: usize,
@@ -39,11 +39,11 @@ pub(super) fn of(numbers: &Value) -> Result<Value, Error> {
     let mut numbers = numbers.try_iter()?.map(isize::try_from);
     let start = numbers.next().transpose()?.unwrap_or(0);
     let step = numbers.next().transpose()?.map_or(1, |second| second.wrapping_sub(start));
-    Ok(Value::from_object(Range { start, step, count }))
+    Ok(Value::from_object(PythonRange { start, step, count }))
 }
 
 pub(super) fn is_range(value: &Value) -> bool {
-    value.downcast_object_ref::<Range>().is_some()
+    value.downcast_object_ref::<PythonRange>().is_some()
 }
 
 /// For the library, which takes only a list where Python also takes a range.
@@ -52,14 +52,14 @@ pub(super) fn listed(value: &Value) -> Result<Value, Error> {
 }
 
 pub(super) fn contains(range: &Value, item: &Value) -> Option<bool> {
-    let range = range.downcast_object_ref::<Range>()?;
+    let range = range.downcast_object_ref::<PythonRange>()?;
     let (start, step) = (range.start as i128, range.step as i128);
     Some(item.as_i64().map(|it| i128::from(it) - start).is_some_and(|distance| {
         distance % step == 0 && (0..range.count as i128).contains(&(distance / step))
     }))
 }
 
-impl Object for Range {
+impl Object for PythonRange {
     fn repr(self: &Arc<Self>) -> ObjectRepr {
         ObjectRepr::Plain
     }

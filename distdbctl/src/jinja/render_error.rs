@@ -4,7 +4,7 @@ use crate::term::error::CliError;
 
 /// Why a template has given no text.
 #[derive(Debug, Clone, thiserror::Error)]
-pub(crate) enum Unfilled {
+pub(crate) enum RenderError {
     /// The keys could not be read.
     #[error("{0}")]
     Read(CliError),
@@ -16,7 +16,7 @@ pub(crate) enum Unfilled {
     Template(CliError),
 }
 
-impl Unfilled {
+impl RenderError {
     pub(crate) fn into_problem(self) -> CliError {
         let (Self::Read(problem) | Self::Data(problem) | Self::Template(problem)) = self;
         problem

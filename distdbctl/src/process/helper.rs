@@ -23,7 +23,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::process::{signals, terminal};
-use crate::term::error::{CliError, OwnCode};
+use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::exit::Exit;
 use crate::term::output::{MessageStyle, Output};
 
@@ -159,9 +159,9 @@ fn read<T: DeserializeOwned>(settings: &OsStr) -> Option<T> {
 /// What to say of a command that did not start.
 pub(crate) fn not_run(program: &OsStr, error: &io::Error) -> CliError {
     let code = if error.kind() == ErrorKind::NotFound {
-        OwnCode::CommandNotFound
+        LocalErrorCode::CommandNotFound
     } else {
-        OwnCode::CannotRun
+        LocalErrorCode::CannotRun
     };
     CliError::new(code, format!("can't run {}: {error}", program.display()))
 }

@@ -8,7 +8,7 @@ use distdb_client::raw::poll_timeout;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use crate::term::error::{CliError, OwnCode};
+use crate::term::error::{CliError, LocalErrorCode};
 
 /// Waits until one of them can be read, or has ended.
 pub(crate) fn until_readable<'a>(fds: impl IntoIterator<Item = BorrowedFd<'a>>) {
@@ -39,7 +39,7 @@ pub(crate) fn for_reader(
     let (output, others) = watched.split_first().expect("it has just been put there");
     let has_come = others.iter().any(|fd| fd.any() == Some(true));
     if output.any() == Some(true) && !has_come {
-        return Err(CliError::new(OwnCode::ClosedPipe, "stdout was closed"));
+        return Err(CliError::new(LocalErrorCode::ClosedPipe, "stdout was closed"));
     }
     Ok(())
 }

@@ -15,18 +15,18 @@ use common::ops::span::Span;
 use crate::formats::dollar_quote;
 use crate::term::arguments;
 use crate::term::client::{Client, decode};
-use crate::term::error::{CliError, Code};
+use crate::term::error::{CliError, CliErrorCode};
 use crate::term::output::Output;
 
 // How a command reads its keys and bounds.
 #[derive(Debug, Clone, Copy, Default, ClapArgs)]
-pub(crate) struct Binary {
+pub(crate) struct BinaryFlag {
     /// Include binary keys; keys are typed and printed with escapes such as \x00 (raft mode)
     #[arg(id = "binary", long)]
     pub(crate) is_on: bool,
 }
 
-impl Binary {
+impl BinaryFlag {
     pub(crate) fn key(self, text: &OsStr) -> Result<Key, CliError> {
         if self.is_on {
             return Ok(
@@ -90,7 +90,9 @@ pub(crate) fn has_any(
 ) -> Result<bool, CliError> {
     use ErrorCode::{BadRequest, ModeMismatch, UnknownOp};
     match client.ask::<Page>(&counting(Span::prefix(prefix), at)) {
-        Err(CliError { code: Code::Node(BadRequest | ModeMismatch | UnknownOp), .. }) => Ok(false),
+        Err(CliError {
+            code: CliErrorCode::Node(BadRequest | ModeMismatch | UnknownOp), ..
+        }) => Ok(false),
         page => Ok(page?.omitted.is_some()),
     }
 }

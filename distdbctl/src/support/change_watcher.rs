@@ -18,9 +18,9 @@ use nix::sys::signal::Signal;
 use crate::process::signals::Signals;
 use crate::process::waiting;
 use crate::term::client::Client;
-use crate::term::error::{CliError, Code};
-use crate::term::flags::Globals;
-use crate::term::outage::Outage;
+use crate::term::error::{CliError, CliErrorCode};
+use crate::term::flags::GlobalFlags;
+use crate::term::outage::OutageReporter;
 use crate::term::output::Output;
 
 /// The most selections: a connection's watches count as its open requests.
@@ -31,28 +31,28 @@ const EVENTS_MAX: usize = 1_024;
 
 /// Why a wait has ended.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Woke {
+pub(crate) enum WakeCause {
     Changed,
     Due,
     Interrupted(Signal),
 }
 
 /// Watches, over one connection after the other.
-pub(crate) struct Changes {
+pub(crate) struct ChangeWatcher {
     pub(crate) client: Client,
-    pub(crate) outage: Outage,
+    pub(crate) outage: OutageReporter,
     watches: Watches,
     /// Whether all watches have begun since the last outage.
     has_begun: bool,
 }
 
-impl Changes {
+impl ChangeWatcher {
     /// Fails if there is no daemon: its name is probably wrong. Later outages are waited out.
-    pub(crate) fn new(globals: &Globals, selections: Vec<Selection>) -> Result<Self, CliError> {
+    pub(crate) fn new(globals: &GlobalFlags, selections: Vec<Selection>) -> Result<Self, CliError> {
         let mut client = Client::lasting(globals)?;
         client.connect(Awaits::Known, client.deadline())?;
         let watches = watches_of(selections, &client);
-        Ok(Self { client, outage: Outage::default(), watches, has_begun: false })
+        Ok(Self { client, outage: OutageReporter::default(), watches, has_begun: false })
     }
 
     /// Ends the watches, and begins these.
@@ -68,18 +68,18 @@ impl Changes {
         until: Option<Instant>,
         signals: &Signals,
         output: &Output,
-    ) -> Result<Woke, CliError> {
+    ) -> Result<WakeCause, CliError> {
         loop {
             if let Some(signal) = signals.ending() {
-                return Ok(Woke::Interrupted(signal));
+                return Ok(WakeCause::Interrupted(signal));
             }
             if signals.has_hangup() {
-                return Ok(Woke::Due);
+                return Ok(WakeCause::Due);
             }
             match self.turn() {
-                Ok(true) => return Ok(Woke::Changed),
+                Ok(true) => return Ok(WakeCause::Changed),
                 Ok(false) if until.is_some_and(|until| until <= Instant::now()) => {
-                    return Ok(Woke::Due);
+                    return Ok(WakeCause::Due);
                 }
                 Ok(false) => {}
                 Err(problem) => self.bear(problem, output)?,
@@ -111,7 +111,7 @@ impl Changes {
 
     fn rest_after(&mut self, problem: &CliError) -> Result<(), CliError> {
         let is_passing =
-            matches!(problem.code, Code::Node(ErrorCode::Quota | ErrorCode::Compacted));
+            matches!(problem.code, CliErrorCode::Node(ErrorCode::Quota | ErrorCode::Compacted));
         if !is_passing && !self.client.may_pass(problem, Patience::Lasting) {
             return Err(problem.clone());
         }

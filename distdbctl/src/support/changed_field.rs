@@ -14,13 +14,13 @@ use common::ops::trust::OpenInvitations;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::term::answer::{Answer, CommandOutput, Object, Text};
+use crate::term::answer::{CommandOutput, JsonSerializable, Printable, TextOutput};
 use crate::term::client::{Client, Deadline, decode};
-use crate::term::error::{CliError, Code};
+use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::Exit;
 
 #[derive(Debug, Clone, Copy, ClapArgs)]
-pub(crate) struct IfExists {
+pub(crate) struct IfExistsFlag {
     /// Succeed without a change if it does not exist
     #[arg(long)]
     pub(crate) if_exists: bool,
@@ -28,7 +28,7 @@ pub(crate) struct IfExists {
 
 /// The answer of `--if-exists` if there is nothing to do.
 #[derive(Serialize)]
-struct Skipped {
+struct SkippedAnswer {
     changed: bool,
     /// Only for a promotion, whose goal is not reached if the member does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -36,8 +36,9 @@ struct Skipped {
 }
 
 /// Turns a problem into an answer if it is only that the object does not exist, or already votes.
-pub(crate) fn excuse(request: &Request, problem: CliError) -> Result<Box<dyn Answer>, CliError> {
-    let is_absent = matches!(problem.code, Code::Node(ErrorCode::NotFound | ErrorCode::LeaseLost));
+pub(crate) fn excuse(request: &Request, problem: CliError) -> Result<Box<dyn Printable>, CliError> {
+    let is_absent =
+        matches!(problem.code, CliErrorCode::Node(ErrorCode::NotFound | ErrorCode::LeaseLost));
     // That refusal has no code of its own.
     let is_voter = problem.message.ends_with(" is already a voter");
     if !(is_absent || is_voter) || problem.may_be_applied() {
@@ -46,16 +47,17 @@ pub(crate) fn excuse(request: &Request, problem: CliError) -> Result<Box<dyn Ans
     let exists = matches!(request, Request::MemberPromote(_)).then_some(is_voter);
     let warning = (exists == Some(false)).then(|| format!("not promoted: {}", problem.message));
     Ok(Box::new(
-        CommandOutput::new(Text::NOTHING, Skipped { changed: false, exists }).with_warning(warning),
+        CommandOutput::new(TextOutput::NOTHING, SkippedAnswer { changed: false, exists })
+            .with_warning(warning),
     ))
 }
 
 /// Finds out from the line of an answer whether its request has changed anything.
-pub(crate) type Judge = Box<dyn Fn(&[u8]) -> Option<bool>>;
+pub(crate) type ChangeDetector = Box<dyn Fn(&[u8]) -> Option<bool>>;
 
 /// Call this before sending `request`. `None` if its answer needs no addition, or the read fails.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the answers of the others say what happened")]
-pub(crate) fn judge(client: &mut Client, request: &Request) -> Option<Judge> {
+pub(crate) fn judge(client: &mut Client, request: &Request) -> Option<ChangeDetector> {
     Some(match request {
         Request::MemberInvite(_) | Request::AgentInvite(_) | Request::AccessRemove(_) => {
             Box::new(|_| Some(true))
@@ -84,7 +86,7 @@ pub(crate) fn judge(client: &mut Client, request: &Request) -> Option<Judge> {
     })
 }
 
-fn by<R: DeserializeOwned>(differs: impl Fn(R) -> bool + 'static) -> Judge {
+fn by<R: DeserializeOwned>(differs: impl Fn(R) -> bool + 'static) -> ChangeDetector {
     Box::new(move |line| decode::result(line).ok().map(&differs))
 }
 
@@ -100,17 +102,17 @@ fn read<R: DeserializeOwned>(client: &mut Client, request: &Request) -> Option<R
 
 /// An answer with the field `changed` in each of its objects.
 #[derive(Serialize)]
-pub(crate) struct Changed {
+pub(crate) struct AnswerWithChanged {
     pub(crate) changed: bool,
     #[serde(skip)]
-    pub(crate) answer: Box<dyn Answer>,
+    pub(crate) answer: Box<dyn Printable>,
     /// Whether the field is printed even if there is no object. Released output stays empty.
     #[serde(skip)]
     pub(crate) stands_alone: bool,
 }
 
-impl Answer for Changed {
-    fn text(&self) -> Result<Text, CliError> {
+impl Printable for AnswerWithChanged {
+    fn text(&self) -> Result<TextOutput, CliError> {
         self.answer.text()
     }
 

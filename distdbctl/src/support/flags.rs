@@ -18,7 +18,7 @@ use crate::term::output::Output;
 
 // What every write takes.
 #[derive(Debug, Clone, Default, ClapArgs)]
-pub(crate) struct Writing {
+pub(crate) struct WriteFlags {
     /// How many nodes must have the write on disk before it is acknowledged (causal mode)
     #[arg(long, value_name = "N|majority|all")]
     acks: Option<Acks>,
@@ -26,10 +26,10 @@ pub(crate) struct Writing {
     #[arg(long, value_name = "TEXT")]
     pub(crate) context: Option<Context>,
     #[command(flatten)]
-    pub(crate) once: Once,
+    pub(crate) once: OnceFlag,
 }
 
-impl Writing {
+impl WriteFlags {
     pub(crate) fn acks(&self) -> Acks {
         self.acks.unwrap_or_default()
     }
@@ -37,7 +37,7 @@ impl Writing {
 
 // A value of the command line, or of stdin.
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Source {
+pub(crate) struct ValueSourceArgs {
     /// The value, up to 1 MiB (1.5 in raft mode); default, or '-': stdin
     #[arg(allow_negative_numbers = true)]
     pub(crate) value: Option<OsString>,
@@ -48,7 +48,7 @@ pub(crate) struct Source {
 
 // Under what a key is written, in raft mode.
 #[derive(Debug, Clone, Default, ClapArgs)]
-pub(crate) struct Guard {
+pub(crate) struct ConditionFlags {
     /// Only if the key was last written at this revision (0: does not exist); else exit 3 (raft mode)
     #[arg(long, value_name = "N")]
     pub(crate) if_revision: Option<u64>,
@@ -62,7 +62,7 @@ pub(crate) struct Guard {
 
 // What a put can have besides, in raft mode.
 #[derive(Debug, Clone, Default, ClapArgs)]
-pub(crate) struct PutGuard {
+pub(crate) struct PutConditionFlags {
     /// Only if the key does not exist; else exit 3 (raft mode)
     #[arg(long, conflicts_with = "if_exists")]
     pub(crate) if_absent: bool,
@@ -88,7 +88,7 @@ pub(crate) struct PutGuard {
 
 // That something is done once.
 #[derive(Debug, Clone, Default, ClapArgs)]
-pub(crate) struct Once {
+pub(crate) struct OnceFlag {
     /// An idempotency key: a repeat within 24 hours is not applied again (raft mode)
     #[arg(long, value_name = "ID", value_parser = once_id)]
     pub(crate) once: Option<OnceId>,
@@ -100,7 +100,7 @@ fn once_id(text: &str) -> Result<OnceId, String> {
 
 // A point of history.
 #[derive(Debug, Clone, Copy, Default, ClapArgs)]
-pub(crate) struct When {
+pub(crate) struct AsOfFlags {
     /// As of this revision (raft mode)
     #[arg(long, value_name = "N", conflicts_with = "at")]
     pub(crate) rev: Option<u64>,
@@ -110,7 +110,7 @@ pub(crate) struct When {
     pub(crate) at: Option<u64>,
 }
 
-impl When {
+impl AsOfFlags {
     pub(crate) fn moment(self) -> Option<Moment> {
         self.rev.map(Moment::Revision).or(self.at.map(Moment::UnixMs))
     }
@@ -119,12 +119,12 @@ impl When {
 /// A point in time, in milliseconds since 1970.
 /// A revision or a time.
 #[derive(Debug, Clone)]
-pub(crate) struct Point {
+pub(crate) struct RevisionOrTime {
     pub(crate) moment: Moment,
     doubts: Vec<String>,
 }
 
-impl Point {
+impl RevisionOrTime {
     pub(crate) fn read(text: &str) -> Result<Self, String> {
         let clock = Clock::system();
         match text.trim().parse().ok().filter(|_| clock.bare_milliseconds(text).is_none()) {
@@ -152,8 +152,8 @@ fn unix_ms(text: &str) -> Result<u64, String> {
     Clock::system().read(text).map(|it| it.unix_ms).map_err(explain)
 }
 
-pub(crate) fn conditions(guard: &Guard) -> Conditions {
-    let Guard { if_revision, fence, previous: _ } = *guard;
+pub(crate) fn conditions(guard: &ConditionFlags) -> Conditions {
+    let ConditionFlags { if_revision, fence, previous: _ } = *guard;
     Conditions { if_revision, fence, ..Conditions::default() }
 }
 

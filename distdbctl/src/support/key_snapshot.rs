@@ -16,7 +16,7 @@ use crate::support::binary_keys;
 use crate::support::change_watcher::SELECTIONS_MAX;
 use crate::term::answer;
 use crate::term::client::Client;
-use crate::term::error::{CliError, Code};
+use crate::term::error::{CliError, CliErrorCode};
 use crate::term::output::Output;
 
 /// Keys and their values, read on demand.
@@ -24,7 +24,7 @@ use crate::term::output::Output;
 /// Invariants: keys in raft mode are all of one revision, so the file never shows half of a
 /// transaction. A key keeps the value with which it was first read. A prefix is read completely.
 #[derive(Debug)]
-pub(crate) struct Snapshot {
+pub(crate) struct KeySnapshot {
     client: Client,
     /// Whether access rules may hide keys from us.
     is_limited: bool,
@@ -33,7 +33,7 @@ pub(crate) struct Snapshot {
     values: BTreeMap<Key, Vec<u8>>,
 }
 
-impl Snapshot {
+impl KeySnapshot {
     pub(crate) fn new(client: Client, hello: &Hello) -> Self {
         let is_limited = hello.peer.as_ref().is_none_or(|peer| peer.uid != 0);
         Self { client, is_limited, revision: None, read: BTreeSet::new(), values: BTreeMap::new() }
@@ -112,7 +112,7 @@ impl Snapshot {
             return Ok(());
         };
         match self.client.ask::<IgnoredAny>(&Request::get(key, Some(Read::Stale))) {
-            Err(problem) if problem.code == Code::Node(ErrorCode::Denied) => {
+            Err(problem) if problem.code == CliErrorCode::Node(ErrorCode::Denied) => {
                 let message = format!(
                     "this user lacks the right read for the whole prefix {prefix:?}, so the result \
                      would be incomplete"

@@ -23,14 +23,14 @@ use nix::sys::signal::Signal;
 use crate::process::boottime::{BootTime, BootTimer};
 use crate::process::signals::{self, Signals};
 use crate::process::{child, waiting};
-use crate::support::locking::claim::{Claim, Outcome};
+use crate::support::locking::claim::{LockClaimOutcome, PendingLockClaim};
 use crate::support::locking::held_lease::HeldLease;
-use crate::support::locking::supervised_child::{Charge, Ending};
-use crate::term::answer::{CommandOutput, Text};
+use crate::support::locking::supervised_child::{ChildOutcome, SupervisedChild};
+use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::Client;
-use crate::term::error::{CliError, Code};
+use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::{MessageStyle, Output};
 
 /// HOST:PID, the default value of a lock, which shows others who holds it.
@@ -41,14 +41,14 @@ pub(crate) fn whereabouts() -> Value {
 }
 
 /// The lock to acquire.
-pub(crate) struct Wanted {
+pub(crate) struct LockSpec {
     pub(crate) name: Key,
     pub(crate) sharing: Sharing,
     pub(crate) value: Value,
     pub(crate) is_election: bool,
 }
 
-impl Wanted {
+impl LockSpec {
     fn claim(&self, lease: LeaseId, no_wait: bool) -> Request {
         let (sharing, value) = (self.sharing, self.value.clone());
         let lock = Lock { sharing, value, no_wait, ..Lock::new(self.name.clone(), lease) };
@@ -57,23 +57,23 @@ impl Wanted {
 }
 
 /// An acquired lock.
-pub(crate) struct Held {
+pub(crate) struct HeldLock {
     pub(crate) held_lease: HeldLease,
     pub(crate) token: u64,
     pub(crate) signals: &'static Signals,
 }
 
-impl Held {
+impl HeldLock {
     /// Runs the command while it is held.
     pub(crate) fn run(
         &mut self,
         command: &[OsString],
         voice: MessageStyle,
-    ) -> Result<Ending, CliError> {
+    ) -> Result<ChildOutcome, CliError> {
         let Self { held_lease, token, signals } = self;
         let variables =
             [("DISTDB_TOKEN", token.to_string()), ("DISTDB_LEASE", held_lease.id.to_string())];
-        Charge::begin(command, &variables, None, held_lease.deadlines(), voice)?
+        SupervisedChild::begin(command, &variables, None, held_lease.deadlines(), voice)?
             .attend(held_lease, signals)
     }
 
@@ -88,9 +88,9 @@ impl Held {
 }
 
 pub(crate) fn hold(
-    globals: &Globals,
-    wanted: Wanted,
-    claim: &flags::Claim,
+    globals: &GlobalFlags,
+    wanted: LockSpec,
+    claim: &flags::LockClaimFlags,
     command: &[OsString],
     output: &mut Output,
 ) -> Result<Exit, CliError> {
@@ -103,17 +103,17 @@ pub(crate) fn hold(
         return stay(held, &wanted.name, output)?.exit(&wanted.name);
     }
     let ending = held.run(command, output.voice());
-    held.release(&wanted.name, matches!(ending, Ok(Ending::Lost(_))), output);
+    held.release(&wanted.name, matches!(ending, Ok(ChildOutcome::Lost(_))), output);
     ending?.exit(&wanted.name)
 }
 
 /// Acquires the lock, or returns the exit code for not getting it.
 pub(crate) fn get(
-    globals: &Globals,
-    wanted: &Wanted,
-    claim: &flags::Claim,
+    globals: &GlobalFlags,
+    wanted: &LockSpec,
+    claim: &flags::LockClaimFlags,
     output: &mut Output,
-) -> Result<Result<Held, Exit>, CliError> {
+) -> Result<Result<HeldLock, Exit>, CliError> {
     let wait = claim.nonblock.then_some(globals.timeout).or(claim.wait);
     let give_up_at = wait.map(|wait| BootTime::now() + wait);
     let no_wait = claim.nonblock || claim.wait.is_some_and(|wait| wait.is_zero());
@@ -127,10 +127,13 @@ pub(crate) fn get(
     let signals = Signals::catch()?;
     loop {
         let lock = wanted.claim(held_lease.id, no_wait);
-        let outcome = Claim::new(lock, no_wait, give_up_at, &mut held_lease, signals).wait(output);
+        let outcome =
+            PendingLockClaim::new(lock, no_wait, give_up_at, &mut held_lease, signals).wait(output);
         match outcome {
-            Ok(Outcome::Held(token)) => return Ok(Ok(Held { held_lease, token, signals })),
-            Ok(Outcome::Lapsed) => {
+            Ok(LockClaimOutcome::Held(token)) => {
+                return Ok(Ok(HeldLock { held_lease, token, signals }));
+            }
+            Ok(LockClaimOutcome::Lapsed) => {
                 output.note("the lease ended while waiting; rejoining the queue");
                 let client = held_lease.another_client();
                 held_lease = match HeldLease::begin_patiently(
@@ -145,14 +148,14 @@ pub(crate) fn get(
                     }
                 };
             }
-            Ok(Outcome::Interrupted(signal)) => {
+            Ok(LockClaimOutcome::Interrupted(signal)) => {
                 give_back(held_lease, None, output);
                 return Ok(Err(signals::die_of(signal)));
             }
             Err(problem) => {
                 let (client, lease) = (held_lease.another_client(), held_lease.id);
                 give_back(held_lease, None, output);
-                if problem.code != Code::Node(ErrorCode::Busy) {
+                if problem.code != CliErrorCode::Node(ErrorCode::Busy) {
                     return Err(problem);
                 }
                 let hint = holder::describe(client, &wanted.name, lease).unwrap_or_else(|| {
@@ -166,47 +169,47 @@ pub(crate) fn get(
 }
 
 /// Holds it until stdin ends.
-fn stay(mut held: Held, name: &Key, output: &mut Output) -> Result<Ending, CliError> {
-    let Held { held_lease, token, signals } = &mut held;
+fn stay(mut held: HeldLock, name: &Key, output: &mut Output) -> Result<ChildOutcome, CliError> {
+    let HeldLock { held_lease, token, signals } = &mut held;
     let outcome = tell(*token, held_lease, output).and_then(|()| wait(held_lease, signals));
-    held.release(name, matches!(outcome, Ok(Stay::Lost(_))), output);
+    held.release(name, matches!(outcome, Ok(LockHoldEnd::Lost(_))), output);
     Ok(match outcome? {
-        Stay::Over => Ending::Ended(Exit::DONE),
-        Stay::Interrupted(signal) => Ending::Ended(signals::die_of(signal)),
-        Stay::Lost(why) => Ending::Lost(why),
+        LockHoldEnd::Over => ChildOutcome::Ended(Exit::DONE),
+        LockHoldEnd::Interrupted(signal) => ChildOutcome::Ended(signals::die_of(signal)),
+        LockHoldEnd::Lost(why) => ChildOutcome::Lost(why),
     })
 }
 
 /// The token alone, or as JSON with its lease, for a script that goes on once it is there.
 fn tell(token: u64, held_lease: &HeldLease, output: &mut Output) -> Result<(), CliError> {
     let claimed = Claimed { token, lease: held_lease.id };
-    output.answer(&CommandOutput::new(Text::plain(token), claimed))?;
+    output.answer(&CommandOutput::new(TextOutput::plain(token), claimed))?;
     output.flush()
 }
 
 /// Why it is held no longer.
-enum Stay {
+enum LockHoldEnd {
     Over,
     Interrupted(Signal),
     Lost(String),
 }
 
-fn wait(held_lease: &mut HeldLease, signals: &Signals) -> Result<Stay, CliError> {
+fn wait(held_lease: &mut HeldLease, signals: &Signals) -> Result<LockHoldEnd, CliError> {
     let alarm = BootTimer::new()?;
     let stdin = io::stdin();
     loop {
         if let Err(problem) = held_lease.turn() {
-            return Ok(Stay::Lost(problem.message));
+            return Ok(LockHoldEnd::Lost(problem.message));
         }
         let kill_at = held_lease.deadlines().kill_at;
         if BootTime::now() >= kill_at {
-            return Ok(Stay::Lost("the lease could not be renewed in time".to_owned()));
+            return Ok(LockHoldEnd::Lost("the lease could not be renewed in time".to_owned()));
         }
         if let Some(signal) = signals.ending() {
-            return Ok(Stay::Interrupted(signal));
+            return Ok(LockHoldEnd::Interrupted(signal));
         }
         if waiting::has_ended(stdin.as_fd()) {
-            return Ok(Stay::Over);
+            return Ok(LockHoldEnd::Over);
         }
         let _ = alarm.set(kill_at.min(held_lease.wake_at()));
         let ours = [alarm.as_fd(), signals.as_fd(), stdin.as_fd()];

@@ -8,16 +8,16 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::sizes::RAFT_VALUE_BYTES_MAX;
 use common::value::Value;
 
-use crate::support::flags::Source;
+use crate::support::flags::ValueSourceArgs;
 use crate::term::arguments;
-use crate::term::error::{CliError, OwnCode};
+use crate::term::error::{CliError, LocalErrorCode};
 
 pub(crate) fn value_of(text: &OsStr) -> Result<Value, CliError> {
     checked(text.as_encoded_bytes().to_vec())
 }
 
 /// The value that the command line has, or stdin.
-pub(crate) fn value(source: &Source) -> Result<Value, CliError> {
+pub(crate) fn value(source: &ValueSourceArgs) -> Result<Value, CliError> {
     match &source.value {
         Some(value) if source.is_literal || value != "-" => checked(value.as_bytes().to_vec()),
         None if stdin().is_terminal() => {
@@ -35,7 +35,9 @@ fn read_value() -> Result<Vec<u8>, CliError> {
     let mut limited = stdin().lock().take(RAFT_VALUE_BYTES_MAX as u64 + 1);
     match limited.read_to_end(&mut bytes) {
         Ok(_) => Ok(bytes),
-        Err(error) => Err(CliError::new(OwnCode::Input, format!("can't read stdin: {error}"))),
+        Err(error) => {
+            Err(CliError::new(LocalErrorCode::Input, format!("can't read stdin: {error}")))
+        }
     }
 }
 

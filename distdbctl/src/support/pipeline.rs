@@ -26,14 +26,14 @@ use common::ops::failure::{Applied, ErrorCode};
 use common::text::Decoder;
 use distdb_client::raw::{Channel, Writer};
 
-use crate::support::pipeline::sender::{Pending, Sender};
+use crate::support::pipeline::sender::{InFlightLine, RequestSender};
 use crate::term::client::Client;
-use crate::term::client::session::pipelined::Running;
-use crate::term::error::{CliError, Code, OwnCode};
-use crate::term::flags::Globals;
+use crate::term::client::session::pipelined::PipelinedSession;
+use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
-pub(crate) use source::{Next, Refused, Source};
+pub(crate) use source::{NextInput, RefusedLine, RequestSource};
 
 /// Requests without an answer. Far enough below the node's bound (1,024) that it reads on, and
 /// enough to keep it busy.
@@ -43,23 +43,23 @@ pub(crate) const WINDOW: usize = 256;
 const NEXT_LINE_MAX: Duration = Duration::from_millis(100);
 
 /// A file or stdin.
-pub(crate) type Input = Decoder<Box<dyn Read + Send>>;
+pub(crate) type PipelineInput = Decoder<Box<dyn Read + Send>>;
 
 /// The outcome of a line. `T` is the caller's data about it.
-pub(crate) enum Outcome<T> {
+pub(crate) enum LineOutcome<T> {
     /// The node's reply, success or failure.
     Answered(T, Vec<u8>),
-    Refused(Refused),
+    Refused(RefusedLine),
 }
 
 /// Opens the file, or stdin.
-pub(crate) fn open(path: Option<&Path>) -> Result<Input, CliError> {
+pub(crate) fn open(path: Option<&Path>) -> Result<PipelineInput, CliError> {
     let source: Box<dyn Read + Send> = match path {
         Some(path) if path != Path::new("-") => {
             let file = File::open(path);
             Box::new(file.map_err(|error| {
                 let message = format!("can't read {}: {error}", path.display());
-                CliError::new(OwnCode::Input, message)
+                CliError::new(LocalErrorCode::Input, message)
             })?)
         }
         Some(_) | None => Box::new(io::stdin()),
@@ -68,56 +68,56 @@ pub(crate) fn open(path: Option<&Path>) -> Result<Input, CliError> {
 }
 
 pub(crate) fn unreadable(error: &io::Error) -> CliError {
-    CliError::new(OwnCode::Input, format!("can't read the input: {error}"))
+    CliError::new(LocalErrorCode::Input, format!("can't read the input: {error}"))
 }
 
 /// Sends the requests of `source`. `take` gets the outcomes in input order.
-pub(crate) fn run<S: Source>(
-    globals: &Globals,
+pub(crate) fn run<S: RequestSource>(
+    globals: &GlobalFlags,
     source: S,
     output: &mut Output,
-    mut take: impl FnMut(Outcome<S::Known>, &mut Output) -> Result<(), CliError>,
+    mut take: impl FnMut(LineOutcome<S::Known>, &mut Output) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
     let mut client = Client::new(globals)?;
-    let session = client.session()?.map(Running::begin).map(Arc::new);
+    let session = client.session()?.map(PipelinedSession::begin).map(Arc::new);
     let writer = Writer::of(client.connect(Awaits::Known, client.deadline())?.connection());
     let writer = writer.map_err(|error| unreadable(&error))?;
     let (queue, pending) = sync_channel(WINDOW);
     let (answered, taken) = mpsc::channel();
-    let sender = Sender::new(writer, (queue, taken), globals.timeout, session.clone());
+    let sender = RequestSender::new(writer, (queue, taken), globals.timeout, session.clone());
     // Not joined: it may be waiting for input that nobody needs any more.
     thread::spawn(move || sender.run(source));
-    let answers = Answers { client, answered, session: session.clone() };
+    let answers = ReplyReceiver { client, answered, session: session.clone() };
     let outcome = take_all(&pending, answers, output, &mut take);
     let outcome = outcome.map_err(|problem| match problem.code {
-        Code::Own(OwnCode::ClosedPipe) if !problem.may_be_applied() => {
+        CliErrorCode::Own(LocalErrorCode::ClosedPipe) if !problem.may_be_applied() => {
             let next = pending.recv_timeout(NEXT_LINE_MAX);
             abandoned(problem, next.is_ok_and(|next| next.may_change()), &pending)
         }
-        Code::Own(_) | Code::Node(_) => problem,
+        CliErrorCode::Own(_) | CliErrorCode::Node(_) => problem,
     });
     let saved = session.map_or(Ok(()), |session| session.save());
     outcome.and(saved)
 }
 
 fn take_all<T>(
-    pending: &Receiver<Pending<T>>,
-    mut answers: Answers,
+    pending: &Receiver<InFlightLine<T>>,
+    mut answers: ReplyReceiver,
     output: &mut Output,
-    take: &mut impl FnMut(Outcome<T>, &mut Output) -> Result<(), CliError>,
+    take: &mut impl FnMut(LineOutcome<T>, &mut Output) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
     while let Some(next) = answers.next(pending, output)? {
         let outcome = match next {
-            Pending::Refused(refused) => Outcome::Refused(refused),
-            Pending::Unreadable(problem) => return Err(problem),
-            Pending::Sent { id, known, may_change } => {
+            InFlightLine::Refused(refused) => LineOutcome::Refused(refused),
+            InFlightLine::Unreadable(problem) => return Err(problem),
+            InFlightLine::Sent { id, known, may_change } => {
                 let reply = answers.client.answer(id, || show(answers.session.as_deref(), output));
                 let reply = reply.map_err(|problem| abandoned(problem, may_change, pending))?;
                 if let Some(session) = &answers.session {
                     session.note(&reply)?;
                 }
                 let _ = answers.answered.send(()); // The sender may be done.
-                Outcome::Answered(known, reply)
+                LineOutcome::Answered(known, reply)
             }
         };
         take(outcome, output)?;
@@ -126,14 +126,18 @@ fn take_all<T>(
 }
 
 /// Adds the lines without a result to the error of a failed connection or closed stdout.
-fn abandoned<T>(problem: CliError, may_change: bool, pending: &Receiver<Pending<T>>) -> CliError {
+fn abandoned<T>(
+    problem: CliError,
+    may_change: bool,
+    pending: &Receiver<InFlightLine<T>>,
+) -> CliError {
     let (mut lines, mut is_unknown) = (1, may_change);
     for next in pending.try_iter() {
         lines += 1;
         is_unknown |= next.may_change();
     }
     // A node that stops in order has answered all that it has carried out.
-    is_unknown &= problem.code != Code::Node(ErrorCode::ShuttingDown);
+    is_unknown &= problem.code != CliErrorCode::Node(ErrorCode::ShuttingDown);
     let (applied, unknown) =
         if is_unknown { (Applied::Unknown, ", including a write") } else { (Applied::No, "") };
     let message = format!("{problem}; at least {lines} lines have no result{unknown}");
@@ -141,20 +145,20 @@ fn abandoned<T>(problem: CliError, may_change: bool, pending: &Receiver<Pending<
 }
 
 /// The receiving half.
-struct Answers {
+struct ReplyReceiver {
     client: Client,
     /// Notifies the sender of each answer.
     answered: mpsc::Sender<()>,
-    session: Option<Arc<Running>>,
+    session: Option<Arc<PipelinedSession>>,
 }
 
-impl Answers {
+impl ReplyReceiver {
     /// The next line, if any. Flushes the output before blocking.
     fn next<T>(
         &self,
-        pending: &Receiver<Pending<T>>,
+        pending: &Receiver<InFlightLine<T>>,
         output: &mut Output,
-    ) -> Result<Option<Pending<T>>, CliError> {
+    ) -> Result<Option<InFlightLine<T>>, CliError> {
         match pending.try_recv() {
             Ok(next) => Ok(Some(next)),
             Err(TryRecvError::Disconnected) => Ok(None),
@@ -167,7 +171,7 @@ impl Answers {
 }
 
 /// Saves the session, then flushes the output.
-fn show(session: Option<&Running>, output: &mut Output) -> Result<(), CliError> {
-    session.map_or(Ok(()), Running::save)?;
+fn show(session: Option<&PipelinedSession>, output: &mut Output) -> Result<(), CliError> {
+    session.map_or(Ok(()), PipelinedSession::save)?;
     output.flush()
 }

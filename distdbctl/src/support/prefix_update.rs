@@ -24,7 +24,7 @@ use crate::support::printing::differences;
 use crate::support::{binary_keys, operands};
 use crate::term::answer;
 use crate::term::client::{Client, decode};
-use crate::term::error::{CliError, Code};
+use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
 
@@ -33,19 +33,19 @@ const NAMED_MAX: usize = STEPS_MAX - 1;
 
 /// What a key has, or should have.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Setting {
+pub(crate) struct KeySetting {
     pub(crate) value: Value,
     pub(crate) lease: Option<LeaseId>,
 }
 
-impl Setting {
+impl KeySetting {
     pub(crate) fn of(item: &Item) -> Result<Self, CliError> {
         Ok(Self { value: operands::checked(answer::of(item)?)?, lease: item.lease })
     }
 }
 
 /// The keys in raft mode with a prefix, at one moment.
-pub(crate) struct Keys {
+pub(crate) struct PrefixState {
     prefix: String,
     modes: ModeTable,
     at: Moment,
@@ -53,10 +53,10 @@ pub(crate) struct Keys {
     has_binary: bool,
     /// That of the latest write to any of them. All later writes have a higher one.
     revision: u64,
-    pub(crate) settings: BTreeMap<Key, Setting>,
+    pub(crate) settings: BTreeMap<Key, KeySetting>,
 }
 
-impl Keys {
+impl PrefixState {
     pub(crate) fn read(
         client: &mut Client,
         prefix: &str,
@@ -70,7 +70,7 @@ impl Keys {
         let (mut revision, mut settings) = (0, BTreeMap::new());
         for item in items_at(client, prefix, at, &modes)? {
             revision = revision.max(item.mod_revision);
-            settings.insert(item.key.clone(), Setting::of(&item)?);
+            settings.insert(item.key.clone(), KeySetting::of(&item)?);
         }
         Ok(Self { prefix: prefix.to_owned(), modes, at, has_binary: false, revision, settings })
     }
@@ -86,7 +86,7 @@ impl Keys {
         binary_keys::pages(client, &self.prefix, Some(self.at), |items| {
             for item in items {
                 self.revision = self.revision.max(item.mod_revision);
-                self.settings.insert(item.key.clone(), Setting::of(&item)?);
+                self.settings.insert(item.key.clone(), KeySetting::of(&item)?);
             }
             Ok(())
         })
@@ -95,7 +95,7 @@ impl Keys {
     /// Writes what differs, unless these keys have changed since they were read, and prints it.
     pub(crate) fn change_to(
         &self,
-        wanted: &BTreeMap<Key, Setting>,
+        wanted: &BTreeMap<Key, KeySetting>,
         is_dry_run: bool,
         client: &mut Client,
         output: &mut Output,
@@ -137,7 +137,8 @@ impl Keys {
 
     /// Says why the command needs a newer cluster.
     fn explain(&self, problem: CliError) -> CliError {
-        let is_old = matches!(problem.code, Code::Node(ErrorCode::Version | ErrorCode::UnknownOp));
+        let is_old =
+            matches!(problem.code, CliErrorCode::Node(ErrorCode::Version | ErrorCode::UnknownOp));
         if !is_old || self.settings.len() <= NAMED_MAX {
             return problem;
         }
@@ -155,7 +156,7 @@ impl Keys {
     fn request(
         &self,
         changes: &[Difference],
-        wanted: &BTreeMap<Key, Setting>,
+        wanted: &BTreeMap<Key, KeySetting>,
     ) -> Result<Request, CliError> {
         let too_large = |size, unit, limit| {
             let message =
@@ -194,8 +195,8 @@ impl Keys {
         Request::Transact(transaction)
     }
 
-    fn step(&self, key: &Key, wanted: Option<&Setting>) -> Step {
-        let Some(Setting { value, lease }) = wanted else {
+    fn step(&self, key: &Key, wanted: Option<&KeySetting>) -> Step {
+        let Some(KeySetting { value, lease }) = wanted else {
             return Step::DeleteRange(DeleteRange::new(key.clone().into()));
         };
         let mut put = Assign::new(key.clone());
@@ -234,8 +235,8 @@ pub(crate) fn items_at(
 
 /// The keys whose values differ.
 pub(crate) fn differences(
-    before: &BTreeMap<Key, Setting>,
-    after: &BTreeMap<Key, Setting>,
+    before: &BTreeMap<Key, KeySetting>,
+    after: &BTreeMap<Key, KeySetting>,
 ) -> Vec<Difference> {
     let keys = BTreeSet::from_iter(before.keys().chain(after.keys()));
     keys.into_iter().filter_map(|key| difference(key, before.get(key), after.get(key))).collect()
@@ -243,8 +244,8 @@ pub(crate) fn differences(
 
 pub(crate) fn difference(
     key: &Key,
-    before: Option<&Setting>,
-    after: Option<&Setting>,
+    before: Option<&KeySetting>,
+    after: Option<&KeySetting>,
 ) -> Option<Difference> {
     let values = [before, after].map(|setting| setting.map(|it| it.value.clone()));
     (values[0] != values[1]).then(|| {

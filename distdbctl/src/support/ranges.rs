@@ -12,11 +12,11 @@ use common::ops::scan::{DeleteRange, RangeDeleted, Scan, Sort};
 use common::ops::span::Span;
 use common::ops::transaction::{Assign, Comparison, Step, StepDone, Transacted, Transaction};
 
-use crate::support::binary_keys::Binary;
+use crate::support::binary_keys::BinaryFlag;
 use crate::support::printing::items::{self, cells};
 use crate::support::printing::truncation;
-use crate::support::single_request::Ask;
-use crate::term::answer::{self, CommandOutput, Text};
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::client::{Client, decode};
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
@@ -25,7 +25,7 @@ use crate::term::output::Output;
 
 // The bounds of a range.
 #[derive(Debug, Clone, Default, ClapArgs)]
-pub(crate) struct Bounds {
+pub(crate) struct RangeFlags {
     /// Only this key and those after it (raft mode)
     #[arg(long, value_name = "KEY")]
     start: Option<OsString>,
@@ -34,13 +34,17 @@ pub(crate) struct Bounds {
     end: Option<OsString>,
 }
 
-impl Bounds {
+impl RangeFlags {
     pub(crate) fn are_given(&self) -> bool {
         self.start.is_some() || self.end.is_some()
     }
 
     /// The keys with `prefix` within the bounds.
-    pub(crate) fn span(&self, prefix: Option<&OsStr>, binary: Binary) -> Result<Span, CliError> {
+    pub(crate) fn span(
+        &self,
+        prefix: Option<&OsStr>,
+        binary: BinaryFlag,
+    ) -> Result<Span, CliError> {
         let (start, end) = (self.start.as_deref(), self.end.as_deref());
         // It is usually an empty variable.
         if [start, end].into_iter().flatten().any(OsStr::is_empty) {
@@ -68,7 +72,7 @@ words! {
 }
 
 /// A put that keeps the value or the lease of its key.
-pub(crate) fn put_keeping(put: keys::Put, keep_value: bool, keep_lease: bool) -> Ask {
+pub(crate) fn put_keeping(put: keys::Put, keep_value: bool, keep_lease: bool) -> PreparedRequest {
     let keys::Put { key, value, conditions, lease, previous, .. } = put;
     let mut assign = Assign::new(key.clone());
     (assign.value, assign.keep_value) = ((!keep_value).then_some(value), keep_value);
@@ -81,7 +85,7 @@ pub(crate) fn put_keeping(put: keys::Put, keep_value: bool, keep_lease: bool) ->
     let of_key = |(relation, target)| Comparison::new(key.clone().into(), relation, target);
     let mut transaction = Transaction::of([Step::Put(assign)]);
     transaction.compares = conditions.into_iter().flatten().map(of_key).collect();
-    Ask::trying(Request::Transact(transaction), kept)
+    PreparedRequest::trying(Request::Transact(transaction), kept)
 }
 
 fn kept(done: Transacted) -> Result<CommandOutput<Written>, CliError> {
@@ -98,20 +102,21 @@ fn kept(done: Transacted) -> Result<CommandOutput<Written>, CliError> {
     }
     let item = page.items.into_iter().next();
     let (previous, previous_b64) = item.map_or((None, None), |it| (it.value, it.value_b64));
-    let text = Text::Previous(done.revision.to_string(), answer::value(&previous, &previous_b64)?);
+    let text =
+        TextOutput::Previous(done.revision.to_string(), answer::value(&previous, &previous_b64)?);
     Ok(CommandOutput::new(text, Written { previous, previous_b64, ..written }))
 }
 
-pub(crate) fn delete(span: Span, previous: bool) -> Ask {
+pub(crate) fn delete(span: Span, previous: bool) -> PreparedRequest {
     let mut delete = DeleteRange::new(span);
     delete.previous = previous;
-    Ask::trying(Request::DeleteRange(delete), deleted)
+    PreparedRequest::trying(Request::DeleteRange(delete), deleted)
 }
 
 /// Outside a batch, all previous keys are fetched, page by page.
 pub(crate) fn delete_and_list(
     client: &mut Client,
-    ask: &Ask,
+    ask: &PreparedRequest,
     span: &Span,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
@@ -131,8 +136,8 @@ pub(crate) fn delete_and_list(
 /// The number of keys, or the keys as they were.
 fn deleted(done: RangeDeleted) -> Result<CommandOutput<RangeDeleted>, CliError> {
     let (text, warning) = match &done.previous {
-        Some(page) => (Text::Cells(rows(&page.items)?), truncation::in_page(page)),
-        None => (Text::plain(done.deleted), None),
+        Some(page) => (TextOutput::Cells(rows(&page.items)?), truncation::in_page(page)),
+        None => (TextOutput::plain(done.deleted), None),
     };
     let unlisted = done.previous.as_ref().and_then(|page| done.deleted.checked_sub(page.count?));
     let note = unlisted.filter(|count| *count > 0).map(|count| {

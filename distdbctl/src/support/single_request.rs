@@ -6,35 +6,35 @@ use std::sync::Arc;
 use common::ops::request::{OnceId, Request};
 use serde::de::DeserializeOwned;
 
-use crate::support::changed_field::{self, Changed, IfExists};
-use crate::support::flags::Once;
-use crate::term::answer::Answer;
+use crate::support::changed_field::{self, AnswerWithChanged, IfExistsFlag};
+use crate::support::flags::OnceFlag;
+use crate::term::answer::Printable;
 use crate::term::client::{Client, decode};
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
 use crate::term::output::Output;
 
 /// How an answer is understood.
-pub(crate) type View = Box<dyn Fn(&[u8]) -> Result<Box<dyn Answer>, CliError> + Send>;
+pub(crate) type ReplyDecoder = Box<dyn Fn(&[u8]) -> Result<Box<dyn Printable>, CliError> + Send>;
 
 /// Adds what only the command knows to a problem.
-pub(crate) type Explain = Arc<dyn Fn(CliError) -> CliError + Send + Sync>;
+pub(crate) type ErrorExplainer = Arc<dyn Fn(CliError) -> CliError + Send + Sync>;
 
 /// What a command asks, and how its answer is understood.
-pub(crate) struct Ask {
+pub(crate) struct PreparedRequest {
     pub(crate) request: Request,
     pub(crate) once: Option<OnceId>,
-    pub(crate) view: View,
+    pub(crate) view: ReplyDecoder,
     /// Improves the problem of a request that failed.
-    pub(crate) explain: Explain,
+    pub(crate) explain: ErrorExplainer,
     /// What is doubtful about its input.
     pub(crate) warnings: Vec<String>,
     pub(crate) if_exists: bool,
 }
 
-impl Ask {
+impl PreparedRequest {
     /// A request whose reply `see` turns into output.
-    pub(crate) fn new<R: DeserializeOwned, A: Answer + 'static>(
+    pub(crate) fn new<R: DeserializeOwned, A: Printable + 'static>(
         request: Request,
         see: impl Fn(R) -> A + Send + 'static,
     ) -> Self {
@@ -42,7 +42,7 @@ impl Ask {
     }
 
     /// Like `new`, but `see` may reject the reply.
-    pub(crate) fn trying<R: DeserializeOwned, A: Answer + 'static>(
+    pub(crate) fn trying<R: DeserializeOwned, A: Printable + 'static>(
         request: Request,
         see: impl Fn(R) -> Result<A, CliError> + Send + 'static,
     ) -> Self {
@@ -50,7 +50,7 @@ impl Ask {
     }
 
     /// Like `trying`, but `view` gets the reply as it came.
-    pub(crate) fn viewing(request: Request, view: View) -> Self {
+    pub(crate) fn viewing(request: Request, view: ReplyDecoder) -> Self {
         Self {
             request,
             once: None,
@@ -66,20 +66,20 @@ impl Ask {
         self,
         explain: impl Fn(CliError) -> CliError + Send + Sync + 'static,
     ) -> Self {
-        let (view, explain): (View, Explain) = (self.view, Arc::new(explain));
+        let (view, explain): (ReplyDecoder, ErrorExplainer) = (self.view, Arc::new(explain));
         let of_view = Arc::clone(&explain);
         Self { view: Box::new(move |line| view(line).map_err(&*of_view)), explain, ..self }
     }
 
     /// Makes it execute at most once under that id, across all clients.
-    pub(crate) fn once(self, once: Once) -> Self {
+    pub(crate) fn once(self, once: OnceFlag) -> Self {
         Self { once: once.once, ..self }
     }
 
     /// With that flag, it succeeds if its object does not exist.
-    pub(crate) fn if_exists(self, IfExists { if_exists }: IfExists) -> Self {
+    pub(crate) fn if_exists(self, IfExistsFlag { if_exists }: IfExistsFlag) -> Self {
         let (inner, request) = (self.view, self.request.clone());
-        let view: View = Box::new(move |line| match inner(line) {
+        let view: ReplyDecoder = Box::new(move |line| match inner(line) {
             Err(it) if if_exists => changed_field::excuse(&request, it),
             outcome => outcome,
         });
@@ -105,7 +105,7 @@ impl Ask {
             let mut answer = (self.view)(&line)?;
             if let Some(changed) = judge.as_ref().and_then(|judge| judge(&line)) {
                 let stands_alone = self.if_exists;
-                answer = Box::new(Changed { changed, answer, stands_alone });
+                answer = Box::new(AnswerWithChanged { changed, answer, stands_alone });
             }
             let answered = output.answer(&*answer)?;
             exit = if exit == Exit::DONE { answered } else { exit };

@@ -13,9 +13,9 @@ pub(crate) fn or_dash(cell: Option<impl ToString>) -> String {
 }
 
 /// An answer. As JSON it is an object, as serde has it; as text it is what each type says.
-pub(crate) trait Answer: Object {
+pub(crate) trait Printable: JsonSerializable {
     /// For people, and for scripts.
-    fn text(&self) -> Result<Text, CliError>;
+    fn text(&self) -> Result<TextOutput, CliError>;
 
     /// An object, or several, a line each.
     fn json(&self, lines: &mut Vec<u8>) {
@@ -38,12 +38,12 @@ pub(crate) trait Answer: Object {
 }
 
 /// What serde can write.
-pub(crate) trait Object {
+pub(crate) trait JsonSerializable {
     /// Appends it as a line of JSON.
     fn object(&self, lines: &mut Vec<u8>);
 }
 
-impl<T: Serialize> Object for T {
+impl<T: Serialize> JsonSerializable for T {
     fn object(&self, lines: &mut Vec<u8>) {
         serde_json::to_writer(&mut *lines, self).expect("strings and numbers serialize");
         lines.push(b'\n');
@@ -52,7 +52,7 @@ impl<T: Serialize> Object for T {
 
 /// Text, before it is laid out. A batch has one line for all of it, and tells all.
 #[derive(Debug, Clone)]
-pub(crate) enum Text {
+pub(crate) enum TextOutput {
     /// Lines of ours, as they are.
     Plain(String),
     /// Sentences, which are wrapped on a terminal.
@@ -71,7 +71,7 @@ pub(crate) enum Text {
     Table(&'static [&'static str], Vec<Vec<String>>),
 }
 
-impl Text {
+impl TextOutput {
     pub(crate) const NOTHING: Self = Self::Cells(Vec::new());
 
     pub(crate) fn plain(text: impl ToString) -> Self {
@@ -109,7 +109,7 @@ pub(crate) fn of(item: &Item) -> Result<Vec<u8>, CliError> {
 pub(crate) struct CommandOutput<R> {
     replies: Vec<R>,
     #[serde(skip)]
-    text: Text,
+    text: TextOutput,
     #[serde(skip)]
     exit: Exit,
     #[serde(skip)]
@@ -117,12 +117,12 @@ pub(crate) struct CommandOutput<R> {
 }
 
 impl<R: Serialize> CommandOutput<R> {
-    pub(crate) fn new(text: Text, reply: R) -> Self {
+    pub(crate) fn new(text: TextOutput, reply: R) -> Self {
         Self::each(text, vec![reply])
     }
 
     /// As JSON, each has a line.
-    pub(crate) fn each(text: Text, replies: Vec<R>) -> Self {
+    pub(crate) fn each(text: TextOutput, replies: Vec<R>) -> Self {
         Self { replies, text, exit: Exit::DONE, warning: None }
     }
 
@@ -141,8 +141,8 @@ impl<R: Serialize> CommandOutput<R> {
     }
 }
 
-impl<R: Serialize> Answer for CommandOutput<R> {
-    fn text(&self) -> Result<Text, CliError> {
+impl<R: Serialize> Printable for CommandOutput<R> {
+    fn text(&self) -> Result<TextOutput, CliError> {
         Ok(self.text.clone())
     }
 

@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
-use crate::term::atomic_file::destination::{Destination, directory_of};
-use crate::term::atomic_file::permissions::{Owner, Rights, copy_attributes};
-use crate::term::error::{CliError, OwnCode};
+use crate::term::atomic_file::destination::{DestinationKind, directory_of};
+use crate::term::atomic_file::permissions::{FileOwner, FilePermissions, copy_attributes};
+use crate::term::error::{CliError, LocalErrorCode};
 
 /// The ending of a file that is being written.
 pub(crate) const UNFINISHED: &str = ".unfinished";
@@ -29,7 +29,7 @@ const UNITS: &str = "automount device mount path service slice socket swap targe
 
 /// A file that is being written. It is removed if this is dropped before [`Self::finish`].
 #[derive(Debug)]
-pub(crate) struct Replacement {
+pub(crate) struct AtomicFile {
     pub(crate) path: PathBuf,
     /// `None` for a pipe, a device or an open descriptor, which is written directly.
     pub(crate) unfinished: Option<PathBuf>,
@@ -39,7 +39,7 @@ pub(crate) struct Replacement {
     folder: Option<TempDir>,
 }
 
-impl Replacement {
+impl AtomicFile {
     pub(crate) fn begin(path: &Path) -> Result<Self, CliError> {
         Self::begin_as("", path)
     }
@@ -49,8 +49,8 @@ impl Replacement {
         let (mut path, mut unfinished) = (path.to_owned(), None);
         // A descriptor shares its offset with its copy, and a socket can't be opened by name.
         let copy = |fd: BorrowedFd<'_>| fd.try_clone_to_owned().map(File::from);
-        let file = Destination::of(&path).and_then(|destination| match destination {
-            Destination::File(real) => {
+        let file = DestinationKind::of(&path).and_then(|destination| match destination {
+            DestinationKind::File(real) => {
                 let mut name = OsString::from(prefix);
                 name.push(real.file_name().unwrap_or_default());
                 name.push(format!(".{:08x}{UNFINISHED}", rand::random::<u32>()));
@@ -58,10 +58,10 @@ impl Replacement {
                 path = real;
                 OpenOptions::new().write(true).create_new(true).mode(0o600).open(new)
             }
-            Destination::Stdout => copy(io::stdout().as_fd()),
-            Destination::Stderr => copy(io::stderr().as_fd()),
-            Destination::Descriptor => OpenOptions::new().append(true).open(&path),
-            Destination::Special => OpenOptions::new().write(true).open(&path),
+            DestinationKind::Stdout => copy(io::stdout().as_fd()),
+            DestinationKind::Stderr => copy(io::stderr().as_fd()),
+            DestinationKind::Descriptor => OpenOptions::new().append(true).open(&path),
+            DestinationKind::Special => OpenOptions::new().write(true).open(&path),
         });
         let file = file.map_err(|error| unwritable(&path, &error))?;
         Ok(Self { path, unfinished, file, unsynced: 0, folder: None })
@@ -78,13 +78,13 @@ impl Replacement {
 
     /// Gives it the owner, the mode and the ACL of the file that it replaces, except for what is
     /// `wanted` instead. If there is no such file, it gets `mode`.
-    pub(crate) fn keep_rights(&self, wanted: Rights, mode: u32) -> Result<(), CliError> {
+    pub(crate) fn keep_rights(&self, wanted: FilePermissions, mode: u32) -> Result<(), CliError> {
         if self.unfinished.is_none() {
             return Ok(());
         }
         let failed = |what, error| unwritable(&self.path, &format!("its {what}: {error}"));
         let old = self.path.metadata().ok();
-        let owner = Owner {
+        let owner = FileOwner {
             uid: wanted.owner.uid.or(old.as_ref().map(MetadataExt::uid)),
             gid: wanted.owner.gid.or(old.as_ref().map(MetadataExt::gid)),
         };
@@ -95,7 +95,7 @@ impl Replacement {
                 .map_err(|it| failed("ACL can't be kept", it))?;
         }
         let mode = wanted.mode.or(old.map(|old| old.mode())).or(Some(mode));
-        let set = Rights { mode, ..Rights::default() }.give(&self.file);
+        let set = FilePermissions { mode, ..FilePermissions::default() }.give(&self.file);
         set.map_err(|error| failed("mode can't be set", error))
     }
 
@@ -127,7 +127,7 @@ impl Replacement {
 
     /// The same, but a file that is a mount point, as in a container, is overwritten: it can't be
     /// replaced. That is not atomic, so it is only for a content that can be made again.
-    pub(crate) fn finish_or_overwrite(self, wanted: Rights) -> Result<(), CliError> {
+    pub(crate) fn finish_or_overwrite(self, wanted: FilePermissions) -> Result<(), CliError> {
         let finished = match (self.rename(), &self.unfinished) {
             (Err(error), Some(unfinished)) if error.kind() == ErrorKind::ResourceBusy => {
                 overwrite(unfinished, &self.path, wanted)
@@ -145,7 +145,7 @@ impl Replacement {
     }
 }
 
-impl Drop for Replacement {
+impl Drop for AtomicFile {
     fn drop(&mut self) {
         // It is not there any more if it was finished.
         let _ = self.unfinished.as_ref().map(fs::remove_file);
@@ -177,7 +177,7 @@ fn folder_for_unit(directory: &Path, name: &OsStr) -> io::Result<TempDir> {
 }
 
 /// The file is cut only at the end, so that a reader never finds it empty.
-fn overwrite(from: &Path, to: &Path, wanted: Rights) -> io::Result<()> {
+fn overwrite(from: &Path, to: &Path, wanted: FilePermissions) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).open(to)?;
     wanted.give(&file)?;
     let length = io::copy(&mut File::open(from)?, &mut file)?;
@@ -197,5 +197,5 @@ pub(crate) fn sync_name(path: &Path) -> io::Result<()> {
 }
 
 pub(crate) fn unwritable(path: &Path, why: &impl Display) -> CliError {
-    CliError::new(OwnCode::Output, format!("can't write {}: {why}", path.display()))
+    CliError::new(LocalErrorCode::Output, format!("can't write {}: {why}", path.display()))
 }

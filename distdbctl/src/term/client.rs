@@ -28,18 +28,18 @@ use common::ops::status::Hello;
 use distdb_client::raw::{self, Clock, Link};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::term::client::connection::Connection;
+use crate::term::client::connection::NodeConnection;
 use crate::term::client::decode::{reply, result};
-use crate::term::client::route::Route;
+use crate::term::client::route::NodeConnector;
 use crate::term::client::session::file::SessionFile;
-use crate::term::error::{CliError, Code, OwnCode};
-use crate::term::flags::Globals;
+use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
+use crate::term::flags::GlobalFlags;
 
 pub(crate) use distdb_client::raw::Deadline;
 
 /// What a client is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Purpose {
+enum ClientPurpose {
     /// One command, which Ctrl-C ends.
     Command,
     /// Part of a command that handles signals itself.
@@ -51,39 +51,46 @@ enum Purpose {
 /// Asks one node at a time.
 #[derive(Debug)]
 pub(crate) struct Client {
-    pub(crate) globals: Arc<Globals>,
-    link: Link<Route>,
+    pub(crate) globals: Arc<GlobalFlags>,
+    link: Link<NodeConnector>,
     session: Option<SessionFile>,
 }
 
 impl Client {
     /// For the one node that the command line and environment name.
-    pub(crate) fn new(globals: &Globals) -> Result<Self, CliError> {
+    pub(crate) fn new(globals: &GlobalFlags) -> Result<Self, CliError> {
         let path = globals.session.as_ref().filter(|path| !path.is_empty());
         let session = path.map(|path| SessionFile::new(path.into()));
         let sockets = sockets::one(globals).map(|socket| vec![socket]);
-        Ok(Self { session, ..Self::of(globals.clone(), Purpose::Command, or_later(sockets)?) })
+        Ok(Self {
+            session,
+            ..Self::of(globals.clone(), ClientPurpose::Command, or_later(sockets)?)
+        })
     }
 
     /// For a long-running command, which may use any of the named nodes.
-    pub(crate) fn lasting(globals: &Globals) -> Result<Self, CliError> {
-        Ok(Self::of(globals.clone(), Purpose::Lasting, or_later(sockets::several(globals))?))
+    pub(crate) fn lasting(globals: &GlobalFlags) -> Result<Self, CliError> {
+        Ok(Self::of(globals.clone(), ClientPurpose::Lasting, or_later(sockets::several(globals))?))
     }
 
     /// The same for a question that any node on this machine can answer, if none is named.
-    pub(crate) fn of_any(globals: &Globals) -> Result<Self, CliError> {
+    pub(crate) fn of_any(globals: &GlobalFlags) -> Result<Self, CliError> {
         Ok(Self::among(globals, sockets::named_or_all(globals)?, globals.timeout))
     }
 
     /// The same for these nodes. It prints nothing: a screen or a prompt would be garbled.
-    pub(crate) fn among(globals: &Globals, sockets: Vec<PathBuf>, timeout: Duration) -> Self {
-        Self::of(Globals { timeout, quiet: true, ..globals.clone() }, Purpose::Lasting, sockets)
+    pub(crate) fn among(globals: &GlobalFlags, sockets: Vec<PathBuf>, timeout: Duration) -> Self {
+        Self::of(
+            GlobalFlags { timeout, quiet: true, ..globals.clone() },
+            ClientPurpose::Lasting,
+            sockets,
+        )
     }
 
     /// For the node at `path`.
-    pub(crate) fn at(globals: &Globals, path: &Path, timeout: Duration) -> Self {
-        let globals = Globals { timeout, quiet: true, ..globals.clone() };
-        Self::of(globals, Purpose::Part, vec![path.to_owned()])
+    pub(crate) fn at(globals: &GlobalFlags, path: &Path, timeout: Duration) -> Self {
+        let globals = GlobalFlags { timeout, quiet: true, ..globals.clone() };
+        Self::of(globals, ClientPurpose::Part, vec![path.to_owned()])
     }
 
     /// A second connection of this client, which starts with its current node.
@@ -92,13 +99,15 @@ impl Client {
         Self { globals, link: self.link.another(), session }
     }
 
-    fn of(globals: Globals, purpose: Purpose, sockets: Vec<PathBuf>) -> Self {
+    fn of(globals: GlobalFlags, purpose: ClientPurpose, sockets: Vec<PathBuf>) -> Self {
         let mut policy = Policy::new(globals.timeout, raw::random());
         (policy.is_lasting, policy.is_relayed) =
-            (purpose == Purpose::Lasting, globals.host.is_some());
+            (purpose == ClientPurpose::Lasting, globals.host.is_some());
         let globals = Arc::new(globals);
-        let route =
-            Route { globals: Arc::clone(&globals), guards_writes: purpose == Purpose::Command };
+        let route = NodeConnector {
+            globals: Arc::clone(&globals),
+            guards_writes: purpose == ClientPurpose::Command,
+        };
         Self { globals, link: Link::new(route, sockets, policy), session: None }
     }
 
@@ -250,7 +259,7 @@ impl Client {
         &mut self,
         awaits: Awaits,
         deadline: Deadline,
-    ) -> Result<&mut Connection, CliError> {
+    ) -> Result<&mut NodeConnection, CliError> {
         Ok(self.link.connect(awaits, deadline)?)
     }
 
@@ -293,7 +302,9 @@ impl Client {
 /// A missing socket is not an error yet: it may still appear.
 fn or_later(found: Result<Vec<PathBuf>, CliError>) -> Result<Vec<PathBuf>, CliError> {
     match found {
-        Err(problem) if problem.code == Code::Own(OwnCode::NoDaemon) => Ok(Vec::new()),
+        Err(problem) if problem.code == CliErrorCode::Own(LocalErrorCode::NoDaemon) => {
+            Ok(Vec::new())
+        }
         found => found,
     }
 }
@@ -301,7 +312,7 @@ fn or_later(found: Result<Vec<PathBuf>, CliError>) -> Result<Vec<PathBuf>, CliEr
 /// Sends a request to all nodes before reading any reply, so that several silent ones cost one
 /// timeout.
 pub(crate) fn ask_each<R: DeserializeOwned>(
-    globals: &Globals,
+    globals: &GlobalFlags,
     sockets: &[PathBuf],
     request: &Request,
     timeout: Duration,

@@ -15,7 +15,7 @@ use crate::term::exit::Exit;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
 #[error("{message}")]
 pub(crate) struct CliError {
-    pub(crate) code: Code,
+    pub(crate) code: CliErrorCode,
     /// Whether a write took effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) applied: Option<Applied>,
@@ -42,12 +42,12 @@ pub(crate) struct CliError {
 /// A node's reason, or the client's own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
-pub(crate) enum Code {
+pub(crate) enum CliErrorCode {
     Node(ErrorCode),
-    Own(OwnCode),
+    Own(LocalErrorCode),
 }
 
-impl fmt::Display for Code {
+impl fmt::Display for CliErrorCode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Node(code) => f.write_str(code.as_str()),
@@ -60,7 +60,7 @@ impl fmt::Display for Code {
 /// Errors that the client detects itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum OwnCode {
+pub(crate) enum LocalErrorCode {
     /// The command line is invalid.
     Usage,
     /// No daemon answers at the socket; one may later.
@@ -97,27 +97,27 @@ pub(crate) enum OwnCode {
 }
 
 impl CliError {
-    pub(crate) fn new(code: OwnCode, message: impl Into<String>) -> Self {
+    pub(crate) fn new(code: LocalErrorCode, message: impl Into<String>) -> Self {
         let message = message.into();
-        let code = Code::Own(code);
+        let code = CliErrorCode::Own(code);
         let (applied, acks, context, floor) = Default::default();
         let (revision, retry_after_ms, hint) = Default::default();
         Self { code, applied, acks, context, revision, floor, message, retry_after_ms, hint }
     }
 
     pub(crate) fn usage(message: impl Into<String>) -> Self {
-        Self::new(OwnCode::Usage, message)
+        Self::new(LocalErrorCode::Usage, message)
     }
 
     /// The system refuses a descriptor.
     pub(crate) fn broken(errno: nix::Error, what: &str) -> Self {
         let message = format!("can't set up {what}: {}", errno.desc());
-        Self::new(OwnCode::Configuration, message).with_hint("raise ulimit -n")
+        Self::new(LocalErrorCode::Configuration, message).with_hint("raise ulimit -n")
     }
 
     /// Whether it says that the lease of the request has ended.
     pub(crate) fn is_lease_over(&self) -> bool {
-        matches!(self.code, Code::Node(ErrorCode::LeaseLost | ErrorCode::NotFound))
+        matches!(self.code, CliErrorCode::Node(ErrorCode::LeaseLost | ErrorCode::NotFound))
     }
 
     #[must_use]
@@ -130,7 +130,7 @@ impl CliError {
     #[must_use]
     pub(crate) fn naming(mut self, variables: &Variables) -> Self {
         use OwnCode::{Ambiguous, Configuration, Input, NoDaemon, Output, UnknownNode, Usage};
-        if let Code::Own(
+        if let CliErrorCode::Own(
             Usage | NoDaemon | UnknownNode | Ambiguous | Configuration | Input | Output,
         ) = self.code
             && let Some(sources) = variables.sources(&self.message)
@@ -165,27 +165,29 @@ impl CliError {
 
     pub(crate) fn exit(&self) -> Exit {
         let code = match self.code {
-            Code::Node(code) => return Exit::of(code, self.applied),
-            Code::Own(code) => code,
+            CliErrorCode::Node(code) => return Exit::of(code, self.applied),
+            CliErrorCode::Own(code) => code,
         };
         match code {
-            OwnCode::Usage => Exit::USAGE,
-            OwnCode::NoDaemon | OwnCode::Disconnected if self.may_be_applied() => {
+            LocalErrorCode::Usage => Exit::USAGE,
+            LocalErrorCode::NoDaemon | LocalErrorCode::Disconnected if self.may_be_applied() => {
                 Exit::OUTCOME_UNKNOWN
             }
-            OwnCode::ClosedPipe if self.may_be_applied() => Exit::OUTCOME_UNKNOWN,
-            OwnCode::NoDaemon | OwnCode::UnknownNode | OwnCode::Ambiguous => Exit::NO_DAEMON,
-            OwnCode::Disconnected => Exit::UNAVAILABLE,
-            OwnCode::WaitedInVain => Exit::TIMED_OUT,
-            OwnCode::Input => Exit::NO_INPUT,
-            OwnCode::Damaged => Exit::FOUND_SOMETHING,
-            OwnCode::Output => Exit::NO_OUTPUT,
-            OwnCode::ClosedPipe => Exit::DONE,
-            OwnCode::Protocol => Exit::PROTOCOL,
-            OwnCode::Configuration => Exit::CONFIGURATION,
-            OwnCode::Interrupted => Exit::INTERRUPTED,
-            OwnCode::CannotRun => Exit::CANNOT_RUN,
-            OwnCode::CommandNotFound => Exit::COMMAND_NOT_FOUND,
+            LocalErrorCode::ClosedPipe if self.may_be_applied() => Exit::OUTCOME_UNKNOWN,
+            LocalErrorCode::NoDaemon | LocalErrorCode::UnknownNode | LocalErrorCode::Ambiguous => {
+                Exit::NO_DAEMON
+            }
+            LocalErrorCode::Disconnected => Exit::UNAVAILABLE,
+            LocalErrorCode::WaitedInVain => Exit::TIMED_OUT,
+            LocalErrorCode::Input => Exit::NO_INPUT,
+            LocalErrorCode::Damaged => Exit::FOUND_SOMETHING,
+            LocalErrorCode::Output => Exit::NO_OUTPUT,
+            LocalErrorCode::ClosedPipe => Exit::DONE,
+            LocalErrorCode::Protocol => Exit::PROTOCOL,
+            LocalErrorCode::Configuration => Exit::CONFIGURATION,
+            LocalErrorCode::Interrupted => Exit::INTERRUPTED,
+            LocalErrorCode::CannotRun => Exit::CANNOT_RUN,
+            LocalErrorCode::CommandNotFound => Exit::COMMAND_NOT_FOUND,
         }
     }
 }
@@ -194,27 +196,28 @@ impl From<Failure> for CliError {
     fn from(failure: Failure) -> Self {
         let Failure { code, applied, acks, context, floor, message, retry_after_ms, hint } =
             failure;
-        let (code, context, revision) = (Code::Node(code), context.map(Into::into), 0);
+        let (code, context, revision) = (CliErrorCode::Node(code), context.map(Into::into), 0);
         Self { code, applied, acks, context, revision, floor, message, retry_after_ms, hint }
     }
 }
 
 /// The errors of the client library, by their codes here.
-const KINDS: [(ErrorKind, OwnCode); 7] = [
-    (ErrorKind::NoDaemon, OwnCode::NoDaemon),
-    (ErrorKind::UnknownNode, OwnCode::UnknownNode),
-    (ErrorKind::Unreachable, OwnCode::Ambiguous),
-    (ErrorKind::Disconnected, OwnCode::Disconnected),
-    (ErrorKind::Protocol, OwnCode::Protocol),
-    (ErrorKind::Configuration, OwnCode::Configuration),
-    (ErrorKind::Interrupted, OwnCode::Interrupted),
+const KINDS: [(ErrorKind, LocalErrorCode); 7] = [
+    (ErrorKind::NoDaemon, LocalErrorCode::NoDaemon),
+    (ErrorKind::UnknownNode, LocalErrorCode::UnknownNode),
+    (ErrorKind::Unreachable, LocalErrorCode::Ambiguous),
+    (ErrorKind::Disconnected, LocalErrorCode::Disconnected),
+    (ErrorKind::Protocol, LocalErrorCode::Protocol),
+    (ErrorKind::Configuration, LocalErrorCode::Configuration),
+    (ErrorKind::Interrupted, LocalErrorCode::Interrupted),
 ];
 
 impl From<Error> for CliError {
     fn from(error: Error) -> Self {
         let (kind, revision, details) = error.into_parts();
         let own = KINDS.iter().find(|(known, _)| *known == kind);
-        let code = own.map_or(Code::Node(details.code), |(_, code)| Code::Own(*code));
+        let code =
+            own.map_or(CliErrorCode::Node(details.code), |(_, code)| CliErrorCode::Own(*code));
         Self { code, revision, ..details.into() }
     }
 }
@@ -234,8 +237,8 @@ impl From<CliError> for Error {
             hint,
         } = problem;
         let (kind, code) = match code {
-            Code::Node(code) => (ErrorKind::Node(code), code),
-            Code::Own(code) => {
+            CliErrorCode::Node(code) => (ErrorKind::Node(code), code),
+            CliErrorCode::Own(code) => {
                 let known = KINDS.iter().find(|(_, known)| *known == code);
                 (known.map_or(ErrorKind::Configuration, |(kind, _)| *kind), ErrorCode::Internal)
             }
@@ -271,9 +274,10 @@ mod tests {
 
     #[test]
     fn a_connection_lost_after_a_write_leaves_its_outcome_unknown() {
-        for (code, exit) in
-            [(OwnCode::Disconnected, Exit::UNAVAILABLE), (OwnCode::NoDaemon, Exit::NO_DAEMON)]
-        {
+        for (code, exit) in [
+            (LocalErrorCode::Disconnected, Exit::UNAVAILABLE),
+            (LocalErrorCode::NoDaemon, Exit::NO_DAEMON),
+        ] {
             let lost = CliError::new(code, "gone");
             assert_eq!(lost.exit(), exit);
             assert_eq!(lost.applied(Applied::Unknown).exit(), Exit::OUTCOME_UNKNOWN);

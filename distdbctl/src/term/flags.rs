@@ -10,11 +10,11 @@ use common::ops::keys::Read;
 use serde::{Deserialize, Serialize};
 
 use crate::term::arguments::duration;
-use crate::term::ssh_logins::Logins;
+use crate::term::ssh_logins::SshLogins;
 
 // How fresh a read is to be. Without a word, as fresh as the keys' mode has it.
 #[derive(Debug, Clone, Copy, Default, ClapArgs)]
-pub(crate) struct Freshness {
+pub(crate) struct FreshnessFlags {
     /// The consistency of the read
     #[arg(long, value_enum, value_name = "HOW")]
     read: Option<ReadLevel>,
@@ -23,7 +23,7 @@ pub(crate) struct Freshness {
     stale: bool,
 }
 
-impl Freshness {
+impl FreshnessFlags {
     pub(crate) fn read(self) -> Option<Read> {
         if self.stale { Some(Read::Stale) } else { self.read.map(Into::into) }
     }
@@ -43,7 +43,7 @@ words! {
 
 /// The flags of all commands, before or after the command.
 #[derive(Debug, Clone, Default, ClapArgs)]
-pub(crate) struct Globals {
+pub(crate) struct GlobalFlags {
     /// The daemon's control socket
     #[arg(long, global = true, env = "DISTDB_SOCKET", value_name = "PATH")]
     pub(crate) socket: Vec<OsString>,
@@ -60,7 +60,7 @@ pub(crate) struct Globals {
     #[arg(short = 'H', long, global = true, env = "DISTDB_HOST", value_name = "[USER@]HOST", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) host: Option<String>,
     #[arg(skip)]
-    pub(crate) logins: Arc<Logins>,
+    pub(crate) logins: Arc<SshLogins>,
 
     /// Trust a daemon that runs as this user
     #[arg(long, global = true, env = "DISTDB_DAEMON_USER", value_name = "USER")]
@@ -87,7 +87,7 @@ pub(crate) struct Globals {
         value_enum,
         default_value_t
     )]
-    pub(crate) output: Format,
+    pub(crate) output: OutputFormat,
 
     /// Print no messages on stderr
     #[arg(short, long, global = true, env = "DISTDB_QUIET", value_parser = FalseyValueParser::new())]
@@ -100,7 +100,7 @@ pub(crate) struct Globals {
 
 /// What stdout looks like.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
-pub(crate) enum Format {
+pub(crate) enum OutputFormat {
     /// Text, with tabs between columns
     #[default]
     Text,

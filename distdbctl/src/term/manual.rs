@@ -5,18 +5,18 @@ pub(crate) mod markdown;
 pub(crate) mod render;
 pub(crate) mod usage;
 
-use crate::term::manual::markdown::Block;
+use crate::term::manual::markdown::MarkdownBlock;
 
 /// A page of the manual.
 #[derive(Debug)]
-pub(crate) struct Page {
+pub(crate) struct ManualPage {
     pub(crate) name: String,
     pub(crate) section: &'static str,
     pub(crate) summary: String,
-    pub(crate) blocks: Vec<Block>,
+    pub(crate) blocks: Vec<MarkdownBlock>,
 }
 
-impl Page {
+impl ManualPage {
     /// What `distdbctl help` calls it.
     pub(crate) fn topic(&self) -> &str {
         topic(&self.name)

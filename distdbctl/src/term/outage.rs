@@ -2,31 +2,31 @@
 
 use std::time::Instant;
 
-use crate::term::error::{CliError, Code, OwnCode};
-use crate::term::flags::Globals;
+use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 /// A period in which a long-running command has no working node.
 #[derive(Debug, Default)]
-pub(crate) struct Outage {
+pub(crate) struct OutageReporter {
     /// When it began, and whether "still waiting" was printed.
     lost: Option<(Instant, bool)>,
 }
 
-impl Outage {
+impl OutageReporter {
     /// Reports a transient problem when it begins, and again after `--timeout`. If the user gave
     /// `--timeout`, it fails then instead. `then` completes "waiting ...".
     pub(crate) fn bear(
         &mut self,
         problem: CliError,
         then: &str,
-        globals: &Globals,
+        globals: &GlobalFlags,
         output: &Output,
     ) -> Result<(), CliError> {
         let Some((since, is_long)) = &mut self.lost else {
             self.lost = Some((Instant::now(), false));
-            let is_gone =
-                problem.code == Code::Own(OwnCode::Disconnected) && globals.host.is_none();
+            let is_gone = problem.code == CliErrorCode::Own(LocalErrorCode::Disconnected)
+                && globals.host.is_none();
             let why = if is_gone { "the node closed the connection" } else { &problem.message };
             output.note(&format!("{why}; waiting {then}"));
             return Ok(());

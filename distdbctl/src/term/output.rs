@@ -8,13 +8,13 @@ use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 use common::identity::NodeName;
 use serde::{Deserialize, Serialize};
 
-use crate::term::answer::{Answer, Text};
-use crate::term::error::{CliError, Code, OwnCode};
+use crate::term::answer::{Printable, TextOutput};
+use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::escape::{escape, visible};
 use crate::term::exit::Exit;
-use crate::term::flags::{Format, Globals};
-use crate::term::manual::markdown::Block;
-use crate::term::manual::render::Terminal;
+use crate::term::flags::{GlobalFlags, OutputFormat};
+use crate::term::manual::markdown::MarkdownBlock;
+use crate::term::manual::render::TerminalLayout;
 
 /// What is written at once.
 const WRITE_BYTES: usize = 64 * 1024;
@@ -22,7 +22,7 @@ const WRITE_BYTES: usize = 64 * 1024;
 /// What a command has to say.
 #[derive(Debug)]
 pub(crate) struct Output {
-    format: Format,
+    format: OutputFormat,
     is_quiet: bool,
     is_verbose: bool,
     is_terminal: bool,
@@ -33,7 +33,7 @@ pub(crate) struct Output {
 /// How messages are said.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct MessageStyle {
-    format: Format,
+    format: OutputFormat,
     is_quiet: bool,
 }
 
@@ -41,14 +41,14 @@ impl Output {
     /// That of a process that another of ours has started.
     pub(crate) fn speaking(voice: MessageStyle) -> Self {
         let MessageStyle { format, is_quiet } = voice;
-        Self::new(&Globals { output: format, quiet: is_quiet, ..Globals::default() })
+        Self::new(&GlobalFlags { output: format, quiet: is_quiet, ..GlobalFlags::default() })
     }
 
     pub(crate) fn voice(&self) -> MessageStyle {
         MessageStyle { format: self.format, is_quiet: self.is_quiet }
     }
 
-    pub(crate) fn new(globals: &Globals) -> Self {
+    pub(crate) fn new(globals: &GlobalFlags) -> Self {
         Self {
             format: globals.output,
             is_quiet: globals.quiet,
@@ -64,12 +64,12 @@ impl Output {
         self.escapes_controls = true;
     }
 
-    pub(crate) fn format(&self) -> Format {
+    pub(crate) fn format(&self) -> OutputFormat {
         self.format
     }
 
     pub(crate) fn is_json(&self) -> bool {
-        self.format == Format::Json
+        self.format == OutputFormat::Json
     }
 
     pub(crate) fn is_verbose(&self) -> bool {
@@ -87,7 +87,7 @@ impl Output {
 
     /// Whether stdout is text on a terminal.
     pub(crate) fn is_for_people(&self) -> bool {
-        self.format == Format::Text && self.is_terminal
+        self.format == OutputFormat::Text && self.is_terminal
     }
 
     /// Bytes as they are, unless a terminal would obey them.
@@ -123,20 +123,20 @@ impl Output {
                 line.push(b'\t');
             }
             match self.format {
-                Format::Raw => line.extend_from_slice(cell),
-                Format::Text | Format::Json => escape(cell, &mut line),
+                OutputFormat::Raw => line.extend_from_slice(cell),
+                OutputFormat::Text | OutputFormat::Json => escape(cell, &mut line),
             }
         }
-        if self.escapes_controls && self.format != Format::Raw {
+        if self.escapes_controls && self.format != OutputFormat::Raw {
             return self.line(visible(&line).as_bytes());
         }
         self.line(&line)
     }
 
     /// What a command has to say, in the way that is wanted; the exit code tells the same.
-    pub(crate) fn answer(&mut self, answer: &dyn Answer) -> Result<Exit, CliError> {
+    pub(crate) fn answer(&mut self, answer: &dyn Printable) -> Result<Exit, CliError> {
         answer.warning().into_iter().for_each(|warning| self.note(warning));
-        if self.format == Format::Json {
+        if self.format == OutputFormat::Json {
             let mut lines = Vec::new();
             answer.json(&mut lines);
             return self.bytes(&lines).map(|()| answer.exit());
@@ -145,28 +145,30 @@ impl Output {
             self.note(&note);
         }
         match answer.text()? {
-            Text::Extra(_) if !self.is_verbose => {}
-            Text::Plain(text) if text.ends_with('\n') => self.bytes(text.as_bytes())?,
-            Text::Prose(text) if self.is_for_people() => {
+            TextOutput::Extra(_) if !self.is_verbose => {}
+            TextOutput::Plain(text) if text.ends_with('\n') => self.bytes(text.as_bytes())?,
+            TextOutput::Prose(text) if self.is_for_people() => {
                 let options =
                     textwrap::Options::new(terminal().width).subsequent_indent("        ");
                 let text = visible(text.as_bytes());
                 let mut lines = text.lines().flat_map(|line| textwrap::wrap(line, &options));
                 lines.try_for_each(|line| self.line(line.as_bytes()))?;
             }
-            Text::Plain(text) | Text::Prose(text) | Text::Extra(text) => {
+            TextOutput::Plain(text) | TextOutput::Prose(text) | TextOutput::Extra(text) => {
                 self.line(text.as_bytes())?;
             }
-            Text::Previous(_, None) => {}
-            Text::Value(value) | Text::Previous(_, Some(value)) | Text::Set(_, value)
-                if self.format == Format::Raw =>
+            TextOutput::Previous(_, None) => {}
+            TextOutput::Value(value)
+            | TextOutput::Previous(_, Some(value))
+            | TextOutput::Set(_, value)
+                if self.format == OutputFormat::Raw =>
             {
                 self.bytes(&value)?;
             }
-            Text::Value(value) | Text::Previous(_, Some(value)) => self.line(&value)?,
-            Text::Set(elements, _) => elements.iter().try_for_each(|it| self.cells(&[it]))?,
-            Text::Cells(lines) => lines.iter().try_for_each(|cells| self.cells(cells))?,
-            Text::Table(header, rows) => self.table(header, &rows)?,
+            TextOutput::Value(value) | TextOutput::Previous(_, Some(value)) => self.line(&value)?,
+            TextOutput::Set(elements, _) => elements.iter().try_for_each(|it| self.cells(&[it]))?,
+            TextOutput::Cells(lines) => lines.iter().try_for_each(|cells| self.cells(cells))?,
+            TextOutput::Table(header, rows) => self.table(header, &rows)?,
         }
         Ok(answer.exit())
     }
@@ -226,11 +228,11 @@ fn drawn(header: &[&str], rows: &[Vec<String>], width: Option<u16>) -> String {
 }
 
 /// How help is laid out.
-pub(crate) fn terminal() -> Terminal {
+pub(crate) fn terminal() -> TerminalLayout {
     let is_plain = std::env::var_os("NO_COLOR").is_some_and(|it| !it.is_empty()) || is_dumb();
     let width = terminal_size::terminal_size().map(|(width, _)| width.0.into());
     let width = width.or_else(|| std::env::var("COLUMNS").ok()?.parse().ok()).unwrap_or(80);
-    Terminal { width, is_styled: !is_plain && io::stdout().is_terminal() }
+    TerminalLayout { width, is_styled: !is_plain && io::stdout().is_terminal() }
 }
 
 /// Whether the terminal can only print lines.
@@ -239,7 +241,7 @@ pub(crate) fn is_dumb() -> bool {
 }
 
 /// Prints help on stderr.
-pub(crate) fn complain(help: &[Block]) {
+pub(crate) fn complain(help: &[MarkdownBlock]) {
     let mut terminal = terminal();
     terminal.is_styled &= io::stderr().is_terminal();
     write_styled_line(terminal.blocks(help).trim_end());
@@ -247,7 +249,8 @@ pub(crate) fn complain(help: &[Block]) {
 
 /// Prints a problem on stderr.
 pub(crate) fn tell(problem: &CliError, is_json: bool, is_quiet: bool) {
-    let is_expected = problem.code == Code::Own(OwnCode::ClosedPipe) && !problem.may_be_applied();
+    let is_expected =
+        problem.code == CliErrorCode::Own(LocalErrorCode::ClosedPipe) && !problem.may_be_applied();
     if is_quiet || is_expected {
         return;
     }
@@ -297,7 +300,7 @@ pub(crate) fn never_block() {
 
 fn unwritable(error: &io::Error) -> CliError {
     if error.kind() == io::ErrorKind::BrokenPipe {
-        return CliError::new(OwnCode::ClosedPipe, "stdout was closed");
+        return CliError::new(LocalErrorCode::ClosedPipe, "stdout was closed");
     }
-    CliError::new(OwnCode::Output, format!("can't write the output: {error}"))
+    CliError::new(LocalErrorCode::Output, format!("can't write the output: {error}"))
 }

@@ -8,10 +8,10 @@ use distdb_client::raw::Connection;
 
 /// The processes of `ssh` of one command.
 #[derive(Debug, Default)]
-pub(crate) struct Logins(Mutex<State>);
+pub(crate) struct SshLogins(Mutex<SshLoginsState>);
 
 #[derive(Debug, Default)]
-pub(crate) struct State {
+pub(crate) struct SshLoginsState {
     /// Those that were not waited for yet.
     pub(crate) ended: Vec<Child>,
     /// A login that goes on between attempts, and since when. Locks and watches reconnect in
@@ -23,8 +23,8 @@ pub(crate) struct State {
     pub(crate) hangs: u32,
 }
 
-impl Logins {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
+impl SshLogins {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, SshLoginsState> {
         self.0.lock().expect("no holder panics")
     }
 

@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::term::atomic_file::permissions::copy_attributes;
-use crate::term::error::{CliError, OwnCode};
+use crate::term::error::{CliError, LocalErrorCode};
 
 /// Far more than a valid file needs.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -41,7 +41,8 @@ pub(crate) struct StateFile {
 
 /// The file's one line.
 #[derive(Serialize, Deserialize)]
-struct Line<T> {
+#[serde(expecting = "struct Line")] // Keeps the released message for a foreign file.
+struct StateFileLine<T> {
     version: u32,
     #[serde(flatten)]
     state: T,
@@ -98,7 +99,7 @@ impl StateFile {
         if bytes.len() as u64 > FILE_BYTES_MAX {
             return Err(self.foreign("it is larger than 1 MiB"));
         }
-        let line: Line<T> =
+        let line: StateFileLine<T> =
             serde_json::from_slice(&bytes).map_err(|error| self.foreign(&error.to_string()))?;
         if line.version != VERSION {
             return Err(self.foreign("it was written by a newer version of distdbctl"));
@@ -127,7 +128,7 @@ impl StateFile {
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
         let mut fill = || {
             file.try_lock()?;
-            let mut line = serde_json::to_vec(&Line { version: VERSION, state })?;
+            let mut line = serde_json::to_vec(&StateFileLine { version: VERSION, state })?;
             line.push(b'\n');
             file.write_all(&line)?;
             let before = old.metadata()?;
@@ -152,12 +153,12 @@ impl StateFile {
 
     pub(crate) fn unreadable(&self, error: &io::Error) -> CliError {
         let message = format!("can't read {} file {}: {error}", self.name, self.path.display());
-        CliError::new(OwnCode::Input, message)
+        CliError::new(LocalErrorCode::Input, message)
     }
 
     pub(crate) fn unwritable(&self, error: &io::Error) -> CliError {
         let message = format!("can't write {} file {}: {error}", self.name, self.path.display());
-        CliError::new(OwnCode::Output, message)
+        CliError::new(LocalErrorCode::Output, message)
             .with_hint("its directory must be writable: the file is replaced atomically")
     }
 

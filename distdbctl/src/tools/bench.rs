@@ -20,11 +20,11 @@ use common::time::millis;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
-use crate::term::answer::{CommandOutput, Text};
+use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::{Client, sockets};
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 use crate::tools::bench::engine::{BenchEngine, BenchLimits};
 use crate::tools::bench::flags::{BenchArgs, BenchOperation};
@@ -37,7 +37,7 @@ use crate::tools::bench::workload::BenchWorkload;
 const HELPERS: usize = 64;
 
 pub(crate) fn bench(
-    globals: &Globals,
+    globals: &GlobalFlags,
     bench: &BenchArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
@@ -95,7 +95,7 @@ pub(crate) fn bench(
 }
 
 fn print(report: &(impl Serialize + fmt::Display), output: &mut Output) -> Result<(), CliError> {
-    output.answer(&CommandOutput::new(Text::plain(report), report)).map(drop)
+    output.answer(&CommandOutput::new(TextOutput::plain(report), report)).map(drop)
 }
 
 /// The error for a run with failed requests, based on the first of them.

@@ -27,14 +27,14 @@ mod writer;
 use crate::process::signals;
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 use crate::tools::check::flags::CheckCommand;
 use crate::tools::check::report::CheckReport;
 use crate::tools::check::run::CheckRun;
 
 pub(crate) fn check(
-    globals: &Globals,
+    globals: &GlobalFlags,
     check: &CheckCommand,
     output: &mut Output,
 ) -> Result<Exit, CliError> {

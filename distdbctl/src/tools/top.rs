@@ -24,13 +24,13 @@ use serde::Deserialize;
 
 use crate::process::signals::{Signals, Termination};
 use crate::process::waiting;
-use crate::term::answer::{CommandOutput, Text};
+use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments::duration;
 use crate::term::client::{Client, decode};
 use crate::term::error::CliError;
 use crate::term::escape::visible;
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::{self, Output};
 
 #[derive(Debug, ClapArgs)]
@@ -49,7 +49,11 @@ const LATE: Duration = Duration::from_secs(2);
 /// Each update costs each member a handshake.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-pub(crate) fn top(globals: &Globals, top: &TopArgs, output: &mut Output) -> Result<Exit, CliError> {
+pub(crate) fn top(
+    globals: &GlobalFlags,
+    top: &TopArgs,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
     let client = Client::of_any(globals)?;
     let mut source = ReportFetcher { client, others: BTreeMap::new(), before: BTreeMap::new() };
     let (first, interval) = (source.fetch()?, top.interval.max(INTERVAL_MIN));
@@ -57,8 +61,10 @@ pub(crate) fn top(globals: &Globals, top: &TopArgs, output: &mut Output) -> Resu
         thread::sleep(interval);
         let cluster = source.fetch()?;
         let lines = layout::lines(&cluster, (output::terminal().width, 24));
-        return output
-            .answer(&CommandOutput::each(Text::Plain(lines.join("\n")), layout::rows(&cluster)));
+        return output.answer(&CommandOutput::each(
+            TextOutput::Plain(lines.join("\n")),
+            layout::rows(&cluster),
+        ));
     }
     // Keys must work while a node hangs.
     let (signals, (sender, updates)) = (Signals::catch()?, mpsc::sync_channel(0));

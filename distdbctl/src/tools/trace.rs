@@ -16,12 +16,12 @@ use common::ops::trace;
 use event::{NodeNames, TraceEvent};
 use serde_json::Value;
 
-use crate::term::answer::{CommandOutput, Text};
+use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments::duration;
 use crate::term::client::{self, sockets};
-use crate::term::error::{CliError, OwnCode};
+use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 #[derive(Debug, ClapArgs)]
@@ -41,7 +41,7 @@ pub(crate) struct TraceArgs {
 }
 
 pub(crate) fn trace(
-    globals: &Globals,
+    globals: &GlobalFlags,
     trace: &TraceArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
@@ -75,9 +75,9 @@ pub(crate) fn trace(
     };
     let shown = &events[events.len().saturating_sub(trace.limit)..];
     let text = if trace.diagram {
-        Text::Plain(diagram::draw(shown, &names, |event| say(event).join(" ")).join("\n"))
+        TextOutput::Plain(diagram::draw(shown, &names, |event| say(event).join(" ")).join("\n"))
     } else {
-        Text::Cells(shown.iter().map(|event| cells(event, say(event))).collect())
+        TextOutput::Cells(shown.iter().map(|event| cells(event, say(event))).collect())
     };
     output.answer(&CommandOutput::each(text, shown.iter().map(|event| &event.line).collect()))?;
     Ok(if all_answered { Exit::DONE } else { Exit::FOUND_SOMETHING })
@@ -90,7 +90,7 @@ fn cells(event: &TraceEvent, what: Vec<String>) -> Vec<Vec<u8>> {
 
 /// The events that the nodes report, and whether all nodes have answered.
 fn of_nodes(
-    globals: &Globals,
+    globals: &GlobalFlags,
     trace: &TraceArgs,
     output: &Output,
 ) -> Result<(Vec<TraceEvent>, bool), CliError> {
@@ -118,7 +118,10 @@ fn of_nodes(
 }
 
 fn unreadable() -> CliError {
-    CliError::new(OwnCode::Protocol, "the node sent an event that this distdbctl can't parse")
+    CliError::new(
+        LocalErrorCode::Protocol,
+        "the node sent an event that this distdbctl can't parse",
+    )
 }
 
 /// The events that `distdbd --trace` has written, or this command with `--output json`.
@@ -126,7 +129,7 @@ fn of_files(files: &[PathBuf]) -> Result<Vec<TraceEvent>, CliError> {
     let mut events = Vec::new();
     for file in files {
         let name = file.display();
-        let wrong = |what| CliError::new(OwnCode::Input, format!("{name}: {what}"));
+        let wrong = |what| CliError::new(LocalErrorCode::Input, format!("{name}: {what}"));
         let text = File::open(file).and_then(|file| common::text::read_to_string(file, u64::MAX));
         let text = text.map_err(|error| wrong(error.to_string()))?;
         // A process that was killed may have left half a line.

@@ -7,20 +7,20 @@ use super::*;
 use crate::cmd::cluster::fault::{offset, rate};
 use crate::cmd::data::conflicts::dot;
 use crate::term::arguments::{duration, duration_or_zero, ttl};
-use crate::term::flags::Format;
+use crate::term::flags::OutputFormat;
 use crate::tools::bench::flags::value_size;
 
 fn words(line: &str) -> Vec<OsString> {
     ["distdbctl"].into_iter().chain(line.split(' ')).map(OsString::from).collect()
 }
 
-fn read(line: &str) -> Args {
+fn read(line: &str) -> CliArgs {
     parse(&words(line)).expect(line)
 }
 
 #[test]
 fn the_command_line_is_sound() {
-    Args::command().debug_assert();
+    CliArgs::command().debug_assert();
 }
 
 #[test]
@@ -28,7 +28,7 @@ fn flags_stand_before_or_after_the_command() {
     for line in ["--node n -o json --timeout 2s get k", "get k --node=n -ojson --timeout 2s"] {
         let globals = read(line).globals;
         assert_eq!(globals.node, ["n"], "{line}");
-        assert_eq!(globals.output, Format::Json, "{line}");
+        assert_eq!(globals.output, OutputFormat::Json, "{line}");
         assert_eq!(globals.timeout, Duration::from_secs(2), "{line}");
     }
 }
@@ -146,7 +146,7 @@ fn a_lock_is_claimed_as_flock_does() {
 /// The short way of a batch leads where clap does.
 #[test]
 fn a_plain_put_is_read_as_any_other() {
-    let mut reader = CommandReader::new();
+    let mut reader = CommandParser::new();
     let words = || ["put", "k", "v w"].map(OsString::from).to_vec();
     let (short, long) = (reader.read(words()).unwrap(), reader.read_any(words()).unwrap());
     assert_eq!(format!("{short:?}"), format!("{long:?}"));
@@ -178,7 +178,7 @@ fn units_and_enumerations_ignore_case() {
         assert_eq!(format!("{:?}", read(line)), format!("{:?}", read(&line.to_lowercase())));
     }
     let line = ["get", "k", "--read", "STALE"].map(OsString::from).to_vec();
-    let Ok(Command::Get(get)) = CommandReader::new().read(line) else { panic!("it is a get") };
+    let Ok(Command::Get(get)) = CommandParser::new().read(line) else { panic!("it is a get") };
     assert_eq!(get.freshness.read(), Some(Read::Stale));
 }
 
@@ -214,7 +214,7 @@ fn numbers_may_be_negative() {
 #[test]
 fn a_sibling_is_taken_by_its_write() {
     let line = "conflicts resolve k --take 000000000000001a:7";
-    let Command::Conflicts(Conflicts::Resolve(resolve)) = read(line).command else {
+    let Command::Conflicts(ConflictsCommand::Resolve(resolve)) = read(line).command else {
         panic!("it resolves")
     };
     assert_eq!(resolve.take.map(|dot| dot.to_string()), Some("000000000000001a:7".to_owned()));
@@ -241,7 +241,7 @@ fn put_and_get_as_arguments_do_not_change_the_command() {
         let words: Vec<OsString> =
             ["distdbctl"].into_iter().chain(line.split(' ')).map(Into::into).collect();
         let (ours, complete) =
-            (parse(&words).expect(line), Args::try_parse_from(&words).expect(line));
+            (parse(&words).expect(line), CliArgs::try_parse_from(&words).expect(line));
         assert_eq!(format!("{:?}", ours.command), format!("{:?}", complete.command));
     }
 }

@@ -1,7 +1,7 @@
 //! Command lines of other tools: etcdctl (API versions 2 and 3), `consul kv` and `consul lock`.
 //!
 //! Only a line that distdbctl's own parser rejects comes here, so no valid line changes its
-//! meaning. A [`Line`] is translated by the row of its command in [`HABITS`]. The translation is
+//! meaning. A [`CommandLine`] is translated by the row of its command in [`HABITS`]. The translation is
 //!
 //! - run, if it is unambiguous and has the same effect;
 //! - shown in the error message, if it differs, or if the line may mean something else.
@@ -16,7 +16,7 @@ mod watch_lock;
 
 use std::ffi::{OsStr, OsString};
 
-use crate::cli::args::translation::command_line::{Line, Syntax};
+use crate::cli::args::translation::command_line::{CommandLine, FlagSyntax};
 use crate::cli::args::{parse, problem};
 use crate::term::error::CliError;
 
@@ -25,23 +25,23 @@ pub(crate) const TOPIC: &str = "etcdctl";
 
 /// Why a line has no translation.
 #[derive(Debug)]
-enum Untranslated {
+enum TranslationError {
     /// It is no habit that we know, and the parser's own message is the best.
     Unknown,
     /// No single command of distdbctl does that.
     Lacking(CliError),
 }
 
-type Translated = Result<(), Untranslated>;
+type TranslationResult = Result<(), TranslationError>;
 
-fn lacking(message: impl Into<String>, hint: impl Into<String>) -> Translated {
-    Err(Untranslated::Lacking(CliError::usage(message).with_hint(hint)))
+fn lacking(message: impl Into<String>, hint: impl Into<String>) -> TranslationResult {
+    Err(TranslationError::Lacking(CliError::usage(message).with_hint(hint)))
 }
 
 /// The words of a command elsewhere, those of the closest command here, and what else must change.
-type Habit = (&'static str, &'static str, fn(&mut Line) -> Translated);
+type TranslationRule = (&'static str, &'static str, fn(&mut CommandLine) -> TranslationResult);
 
-const HABITS: &[Habit] = &[
+const HABITS: &[TranslationRule] = &[
     ("get", "get", keys::get),
     ("kv get", "get", keys::get),
     ("list", "list", keys::list),
@@ -108,12 +108,12 @@ const HABITS: &[Habit] = &[
     ("role", "access list", cluster::role),
 ];
 
-fn same(_: &mut Line) -> Translated {
+fn same(_: &mut CommandLine) -> TranslationResult {
     Ok(())
 }
 
-fn one_operand(line: &mut Line) -> Translated {
-    if line.operands.len() == 1 { Ok(()) } else { Err(Untranslated::Unknown) }
+fn one_operand(line: &mut CommandLine) -> TranslationResult {
+    if line.operands.len() == 1 { Ok(()) } else { Err(TranslationError::Unknown) }
 }
 
 /// Whether it is the first word of a command in the table.
@@ -131,16 +131,16 @@ pub(crate) fn has_false_help(words: &[OsString]) -> bool {
 /// The words to run in place of those that were refused, or what to tell the user. `None` if the
 /// line has no habit of another tool. The words lack the program's name.
 pub(crate) fn translate(words: &[OsString]) -> Option<Result<Vec<OsString>, CliError>> {
-    let leading = Line::leading(words);
-    let is_typed = |(theirs, ..): &&Habit| {
+    let leading = CommandLine::leading(words);
+    let is_typed = |(theirs, ..): &&TranslationRule| {
         (0..).zip(theirs.split(' ')).all(|(at, word)| leading.get(at).is_some_and(|it| it == word))
     };
     let (mut line, change) = match HABITS.iter().filter(is_typed).max_by_key(|it| it.0.len()) {
         Some(&(theirs, ours, change)) => {
-            let syntax = Syntax { theirs, ours, begins_program: watch_lock::begins(theirs) };
-            (Line::foreign(words, &syntax), change)
+            let syntax = FlagSyntax { theirs, ours, begins_program: watch_lock::begins(theirs) };
+            (CommandLine::foreign(words, &syntax), change)
         }
-        None => (Line::own(words)?, same as fn(&mut Line) -> Translated),
+        None => (CommandLine::own(words)?, same as fn(&mut CommandLine) -> TranslationResult),
     };
     if line.is_foreign() && line.switch(&["-h", "--help"]) {
         return Some(Ok(vec!["help".into(), TOPIC.into()]));
@@ -148,14 +148,14 @@ pub(crate) fn translate(words: &[OsString]) -> Option<Result<Vec<OsString>, CliE
     let translated = common_flags::translate(&mut line).and_then(|()| change(&mut line));
     match translated.map(|()| check_value(&mut line, words)) {
         Ok(()) if line.is_foreign() => Some(conclude(&line)),
-        Err(Untranslated::Unknown) if line.is_renamed() => Some(Err(misused(&line))),
-        Ok(()) | Err(Untranslated::Unknown) => None,
-        Err(Untranslated::Lacking(problem)) => Some(Err(problem)),
+        Err(TranslationError::Unknown) if line.is_renamed() => Some(Err(misused(&line))),
+        Ok(()) | Err(TranslationError::Unknown) => None,
+        Err(TranslationError::Lacking(problem)) => Some(Err(problem)),
     }
 }
 
 /// A flag that was taken out may have been meant as the value, which would then come from stdin.
-fn check_value(line: &mut Line, words: &[OsString]) {
+fn check_value(line: &mut CommandLine, words: &[OsString]) {
     let takes_value = ["put", "queue push", "conflicts resolve"].contains(&&*line.command);
     let is_run = line.is_changed() && line.reason().is_none();
     let follows_key = matches!(line.operands.as_slice(), [key] if Some(key) != words.last());
@@ -166,20 +166,20 @@ fn check_value(line: &mut Line, words: &[OsString]) {
     }
 }
 
-fn conclude(line: &Line) -> Result<Vec<OsString>, CliError> {
+fn conclude(line: &CommandLine) -> Result<Vec<OsString>, CliError> {
     let Some(reason) = line.reason() else { return Ok(line.words()) };
     check(line)?;
     Err(CliError::usage(reason).with_hint(format!("use: {line}")))
 }
 
 /// Whether our own definition accepts it.
-fn check(line: &Line) -> Result<(), CliError> {
+fn check(line: &CommandLine) -> Result<(), CliError> {
     let whole: Vec<_> = ["distdbctl".into()].into_iter().chain(line.words()).collect();
     parse(&whole).map(drop).map_err(|error| problem(&error))
 }
 
 /// A command of another tool, with operands that fit neither tool.
-fn misused(line: &Line) -> CliError {
+fn misused(line: &CommandLine) -> CliError {
     CliError::usage(format!("wrong arguments for a command that distdbctl calls {}", line.command))
         .with_hint(format!("see distdbctl {} -h, and distdbctl help {TOPIC}", line.command))
 }

@@ -11,27 +11,27 @@ use common::ops::request::{Call, Request};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::cli::args::CommandReader;
+use crate::cli::args::CommandParser;
 use crate::cmd::data::call;
 use crate::support::printing::truncation;
-use crate::support::single_request::{Ask, View};
-use crate::term::answer::Answer;
+use crate::support::single_request::{PreparedRequest, ReplyDecoder};
+use crate::term::answer::Printable;
 use crate::term::client::decode;
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::term::flags::Format;
+use crate::term::flags::OutputFormat;
 use crate::term::output::Output;
 
 /// How the answer is printed. A request for a list is kept, to find out whether that was cut.
-pub(super) enum Told {
+pub(super) enum ReplyFormat {
     /// In the command's format, after these warnings.
-    Command(View, Vec<String>, Option<Box<Request>>),
+    Command(ReplyDecoder, Vec<String>, Option<Box<Request>>),
     /// As it came, with the id that the line had.
     Line(Option<Id>, Option<Box<Request>>),
 }
 
 /// A request of the protocol, with our id in place of its own.
-pub(super) fn request(line: &[u8], id: u64) -> Result<(Asked, Told), CliError> {
+pub(super) fn request(line: &[u8], id: u64) -> Result<(Asked, ReplyFormat), CliError> {
     let members: Result<Map<String, Value>, _> = serde_json::from_slice(line);
     let mut members = members.map_err(|error| wrong(format!("not a JSON object: {error}")))?;
     let own_id = members.insert("id".to_owned(), Value::from(id));
@@ -45,18 +45,18 @@ pub(super) fn request(line: &[u8], id: u64) -> Result<(Asked, Told), CliError> {
     let (request, may_change) = call::understand(&line);
     let list = request.filter(Request::lists).map(Box::new);
     line.push(b'\n');
-    Ok((Asked::Line { line, may_change }, Told::Line(own_id, list)))
+    Ok((Asked::Line { line, may_change }, ReplyFormat::Line(own_id, list)))
 }
 
 pub(super) fn command(
-    reader: &mut CommandReader,
+    reader: &mut CommandParser,
     words: Vec<Vec<u8>>,
-) -> Result<(Asked, Told), CliError> {
+) -> Result<(Asked, ReplyFormat), CliError> {
     let words = words.into_iter().map(OsString::from_vec).collect();
-    let Ask { request, once, view, warnings, .. } = reader.read(words)?.into_ask()?;
+    let PreparedRequest { request, once, view, warnings, .. } = reader.read(words)?.into_ask()?;
     let list = request.lists().then(|| Box::new(request.clone()));
     let call = Call { once, ..Call::new(request) };
-    Ok((Asked::Command(Box::new(call)), Told::Command(view, warnings, list)))
+    Ok((Asked::Command(Box::new(call)), ReplyFormat::Command(view, warnings, list)))
 }
 
 fn wrong(message: String) -> CliError {
@@ -65,11 +65,11 @@ fn wrong(message: String) -> CliError {
 
 /// Whether a transaction succeeded. Other results lack this field.
 #[derive(Deserialize)]
-struct Verdict {
+struct TxnVerdict {
     succeeded: Option<bool>,
 }
 
-impl Told {
+impl ReplyFormat {
     /// Prints the result of the line that `reply` answers.
     pub(super) fn print(self, reply: &[u8], output: &mut Output) -> Result<Exit, CliError> {
         let (exit, id) = match self {
@@ -78,7 +78,7 @@ impl Told {
                 warnings.extend(list.and_then(|list| truncation::in_batch(*list, reply)));
                 warnings.extend(outcome.iter().filter_map(|it| it.warning().map(str::to_owned)));
                 warnings.iter().for_each(|warning| output.note(warning));
-                match (outcome, output.format() == Format::Json) {
+                match (outcome, output.format() == OutputFormat::Json) {
                     (Ok(answer), false) => return print_text(&*answer, output),
                     (Err(problem), false) => return print_refusal(problem, false, output),
                     (Ok(answer), true) => (answer.exit(), None),
@@ -101,13 +101,13 @@ impl Told {
 
 fn verdict(reply: &[u8]) -> Exit {
     match decode::result(reply) {
-        Ok(Verdict { succeeded: Some(false) }) => Exit::CONDITION_FAILED,
-        Ok(Verdict { succeeded: Some(true) | None }) => Exit::DONE,
+        Ok(TxnVerdict { succeeded: Some(false) }) => Exit::CONDITION_FAILED,
+        Ok(TxnVerdict { succeeded: Some(true) | None }) => Exit::DONE,
         Err(problem) => problem.exit(),
     }
 }
 
-fn print_text(answer: &dyn Answer, output: &mut Output) -> Result<Exit, CliError> {
+fn print_text(answer: &dyn Printable, output: &mut Output) -> Result<Exit, CliError> {
     let exit = answer.exit();
     let verdict = match exit {
         Exit::DONE => "ok",
@@ -121,7 +121,7 @@ fn print_text(answer: &dyn Answer, output: &mut Output) -> Result<Exit, CliError
 
 /// What is printed in JSON for a line that was not sent.
 #[derive(Serialize)]
-struct Refusal {
+struct RejectedLine {
     ok: bool,
     error: CliError,
 }
@@ -133,8 +133,8 @@ pub(super) fn print_refusal(
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let exit = problem.exit();
-    if is_json || output.format() == Format::Json {
-        output.json(&Refusal { ok: false, error: problem })?;
+    if is_json || output.format() == OutputFormat::Json {
+        output.json(&RejectedLine { ok: false, error: problem })?;
     } else {
         output.cells(&["error", &problem.code.to_string(), &problem.message])?;
     }
@@ -146,12 +146,12 @@ mod tests {
     use common::ops::acks::Acks;
 
     use super::*;
-    use crate::cli::batch::words::Words;
+    use crate::cli::batch::words::ShellWords;
 
     fn read(line: &str) -> Result<Call, CliError> {
-        let mut words = Words::default();
+        let mut words = ShellWords::default();
         assert_eq!(words.read(line.as_bytes()), Ok(true));
-        match command(&mut CommandReader::new(), words.finish(false))?.0 {
+        match command(&mut CommandParser::new(), words.finish(false))?.0 {
             Asked::Command(call) => Ok(*call),
             Asked::Line { .. } => panic!("{line} is a command"),
         }

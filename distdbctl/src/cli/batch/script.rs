@@ -10,11 +10,11 @@ use common::ops::failure::Failure;
 use common::sizes::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
 use common::text::{self, CONVERT_HINT};
 
-use crate::cli::args::CommandReader;
-use crate::cli::batch::line::{self, Told};
-use crate::cli::batch::words::Words;
-use crate::formats::json_nesting::Nesting;
-use crate::support::pipeline::{self, Input, Next, Refused, Source};
+use crate::cli::args::CommandParser;
+use crate::cli::batch::line::{self, ReplyFormat};
+use crate::cli::batch::words::ShellWords;
+use crate::formats::json_nesting::JsonNesting;
+use crate::support::pipeline::{self, NextInput, PipelineInput, RefusedLine, RequestSource};
 use crate::term::error::CliError;
 use crate::term::output::{MessageStyle, Output};
 
@@ -22,74 +22,74 @@ use crate::term::output::{MessageStyle, Output};
 const COMMAND_BYTES_MAX: usize = 16 * VALUE_BYTES_MAX;
 
 /// The commands of a file or stream.
-pub(super) struct Script {
-    input: Input,
-    reader: CommandReader,
+pub(super) struct BatchScript {
+    input: PipelineInput,
+    reader: CommandParser,
     voice: MessageStyle,
     /// The number of lines that were read.
     lines: u64,
     /// Whether the last command ended with CRLF.
     is_crlf: bool,
-    open: Option<Open>,
+    open: Option<PartialCommand>,
 }
 
 /// A command whose end has not come yet.
-struct Open {
+struct PartialCommand {
     first_line: u64,
     bytes: usize,
     /// The first line that is not UTF-8.
     foreign_line: Option<u64>,
-    form: Form,
+    form: CommandSyntax,
 }
 
-enum Form {
-    Command(Words),
-    Request(Vec<u8>, Nesting),
+enum CommandSyntax {
+    Command(ShellWords),
+    Request(Vec<u8>, JsonNesting),
 }
 
-impl Source for Script {
-    type Known = Told;
+impl RequestSource for BatchScript {
+    type Known = ReplyFormat;
 
     fn is_ready(&self) -> bool {
         memchr::memchr(b'\n', self.input.buffer()).is_some()
     }
 
-    fn next(&mut self, id: u64) -> Next<Told> {
+    fn next(&mut self, id: u64) -> NextInput<ReplyFormat> {
         let bytes_left = COMMAND_BYTES_MAX - self.open.as_ref().map_or(0, |open| open.bytes);
         let mut line = Vec::new();
         match self.input.by_ref().take(bytes_left as u64 + 1).read_until(b'\n', &mut line) {
-            Ok(0) => self.open.take().map_or(Next::End, |open| open.cut_off()),
+            Ok(0) => self.open.take().map_or(NextInput::End, |open| open.cut_off()),
             Ok(bytes) if bytes > bytes_left => {
                 let line = self.open.as_ref().map_or(self.lines + 1, |open| open.first_line);
                 let why =
                     "the command is longer than the limit of 16 MiB; check for an unclosed quote";
-                Next::Broken(at_line(line, why))
+                NextInput::Broken(at_line(line, why))
             }
             Ok(_) => self.take(&line, id),
-            Err(error) => Next::Broken(pipeline::unreadable(&error)),
+            Err(error) => NextInput::Broken(pipeline::unreadable(&error)),
         }
     }
 }
 
-impl Script {
-    pub(super) fn new(input: Input, voice: MessageStyle) -> Self {
-        Self { input, reader: CommandReader::new(), voice, lines: 0, is_crlf: false, open: None }
+impl BatchScript {
+    pub(super) fn new(input: PipelineInput, voice: MessageStyle) -> Self {
+        Self { input, reader: CommandParser::new(), voice, lines: 0, is_crlf: false, open: None }
     }
 
-    fn take(&mut self, line: &[u8], id: u64) -> Next<Told> {
+    fn take(&mut self, line: &[u8], id: u64) -> NextInput<ReplyFormat> {
         self.lines += 1;
         let (mut open, line) = match self.open.take() {
             Some(open) => (open, line),
             None => {
                 let line = text::unmarked(line).trim_ascii_start();
-                (Open::new(line, self.lines), line)
+                (PartialCommand::new(line, self.lines), line)
             }
         };
         match open.read(line, self.lines) {
             Ok(true) => {}
             Ok(false) => {
                 self.open = Some(open);
-                return Next::Nothing;
+                return NextInput::Nothing;
             }
             Err(problem) => return open.last(problem),
         }
@@ -99,20 +99,20 @@ impl Script {
         self.finish(open, id)
     }
 
-    fn finish(&mut self, open: Open, id: u64) -> Next<Told> {
-        let is_json = matches!(open.form, Form::Request(..));
+    fn finish(&mut self, open: PartialCommand, id: u64) -> NextInput<ReplyFormat> {
+        let is_json = matches!(open.form, CommandSyntax::Request(..));
         let (parsed, is_in_doubt) = match open.form {
-            Form::Request(json, nesting) => {
+            CommandSyntax::Request(json, nesting) => {
                 // A quote within the value has ended it, and the rest of the line is its text.
                 let has_value = memchr::memmem::find(&json, b"\"value\"").is_some();
                 let is_cut = nesting.is_open() && !json.trim_ascii_end().ends_with(b"\"");
                 (line::request(&json, id), has_value && is_cut)
             }
-            Form::Command(words) => {
+            CommandSyntax::Command(words) => {
                 let is_in_doubt = words.has_odd_quote();
                 let words = words.finish(self.is_crlf);
                 if words.is_empty() {
-                    return Next::Nothing;
+                    return NextInput::Nothing;
                 }
                 match open.foreign_line {
                     Some(line) if words.iter().any(|word| str::from_utf8(word).is_err()) => {
@@ -132,25 +132,25 @@ impl Script {
             Ok((asked, _)) if open.bytes > LINE_BYTES_MAX / 8 && is_too_long(&asked) => {
                 let why = "the request is longer than the limit of 4,194,304 bytes";
                 let problem = at_line(open.first_line, why);
-                Next::Refused(Refused { problem, is_json, is_last: false })
+                NextInput::Refused(RefusedLine { problem, is_json, is_last: false })
             }
-            Ok((asked, told)) => Next::Ask(asked, told),
+            Ok((asked, told)) => NextInput::Ask(asked, told),
             Err(problem) if is_in_doubt => {
                 let line = open.first_line;
                 let message = format!("line {line}: {problem}; a quote may need a backslash");
                 let problem = CliError { message, ..problem };
-                Next::Refused(Refused { problem, is_json, is_last: true })
+                NextInput::Refused(RefusedLine { problem, is_json, is_last: true })
             }
-            Err(problem) => Next::Refused(Refused { problem, is_json, is_last: false }),
+            Err(problem) => NextInput::Refused(RefusedLine { problem, is_json, is_last: false }),
         }
     }
 }
 
-impl Open {
+impl PartialCommand {
     fn new(line: &[u8], first_line: u64) -> Self {
         let form = match line {
-            [b'{', ..] => Form::Request(Vec::new(), Nesting::default()),
-            _ => Form::Command(Words::default()),
+            [b'{', ..] => CommandSyntax::Request(Vec::new(), JsonNesting::default()),
+            _ => CommandSyntax::Command(ShellWords::default()),
         };
         Self { first_line, bytes: 0, foreign_line: None, form }
     }
@@ -160,8 +160,10 @@ impl Open {
         self.bytes += line.len();
         self.foreign_line = self.foreign_line.or(str::from_utf8(line).err().map(|_| number));
         match &mut self.form {
-            Form::Command(words) => words.read(line).map_err(|it| at_line(number, &it.to_string())),
-            Form::Request(json, nesting) => {
+            CommandSyntax::Command(words) => {
+                words.read(line).map_err(|it| at_line(number, &it.to_string()))
+            }
+            CommandSyntax::Request(json, nesting) => {
                 json.extend(line);
                 line.iter().for_each(|byte| nesting.take(*byte));
                 // A request that merely lacks its last bracket is refused at once.
@@ -173,10 +175,10 @@ impl Open {
         }
     }
 
-    fn cut_off(&self) -> Next<Told> {
+    fn cut_off(&self) -> NextInput<ReplyFormat> {
         let why = match &self.form {
-            Form::Request(..) => "the JSON object is never closed".to_owned(),
-            Form::Command(words) => match words.open_quote() {
+            CommandSyntax::Request(..) => "the JSON object is never closed".to_owned(),
+            CommandSyntax::Command(words) => match words.open_quote() {
                 Some(quote) => format!("missing closing quote; add {quote}, or write \\{quote}"),
                 None => "the input ends after a backslash; write \\\\ for a literal backslash"
                     .to_owned(),
@@ -185,9 +187,9 @@ impl Open {
         self.last(at_line(self.first_line, &why))
     }
 
-    fn last(&self, problem: CliError) -> Next<Told> {
-        let is_json = matches!(self.form, Form::Request(..));
-        Next::Refused(Refused { problem, is_json, is_last: true })
+    fn last(&self, problem: CliError) -> NextInput<ReplyFormat> {
+        let is_json = matches!(self.form, CommandSyntax::Request(..));
+        NextInput::Refused(RefusedLine { problem, is_json, is_last: true })
     }
 }
 

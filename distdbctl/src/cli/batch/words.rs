@@ -7,11 +7,11 @@ use crate::formats::dollar_quote;
 
 /// A command that is read line by line.
 #[derive(Debug, Default)]
-pub(super) struct Words {
+pub(super) struct ShellWords {
     words: Vec<Vec<u8>>,
     /// Whether the last word goes on.
     is_in_word: bool,
-    quote: Option<Quote>,
+    quote: Option<QuoteState>,
     /// The word and the offset of each CR that is part of a quoted line end.
     returns: Vec<(usize, usize)>,
     has_odd_quote: bool,
@@ -22,7 +22,7 @@ pub(super) struct Words {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Quote {
+enum QuoteState {
     Single,
     Double,
     Dollar,
@@ -30,7 +30,7 @@ enum Quote {
 
 /// Why the end of a command can't be known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Unclear {
+pub(super) enum ShellSyntaxError {
     #[error("an apostrophe opens a quote; write \\' or put the word in double quotes")]
     Apostrophe,
     #[error("a double quote is not closed; if it is text, put the word in single quotes")]
@@ -41,21 +41,21 @@ pub(super) enum Unclear {
     CarriageReturns,
 }
 
-impl Words {
+impl ShellWords {
     /// Takes a line with its end, and tells whether the command is complete.
-    pub(super) fn read(&mut self, line: &[u8]) -> Result<bool, Unclear> {
+    pub(super) fn read(&mut self, line: &[u8]) -> Result<bool, ShellSyntaxError> {
         let body = line.strip_suffix(b"\r\n").or(line.strip_suffix(b"\n")).unwrap_or(line);
         let (end, blanks) = (&line[body.len()..], body.len() - body.trim_ascii_end().len());
         let mut rest = body;
         while let [byte, tail @ ..] = rest {
             let before = body[..body.len() - rest.len()].last().copied();
             rest = match (self.quote, byte) {
-                (None | Some(Quote::Double), b'\\') if tail.is_empty() && !end.is_empty() => {
+                (None | Some(QuoteState::Double), b'\\') if tail.is_empty() && !end.is_empty() => {
                     return Ok(false);
                 }
                 (Some(quote), _) => self.quoted(quote, *byte, tail),
                 (None, _) if rest.len() <= blanks => break,
-                (None, b'\r') if end.is_empty() => return Err(Unclear::CarriageReturns),
+                (None, b'\r') if end.is_empty() => return Err(ShellSyntaxError::CarriageReturns),
                 (None, b'#') if !self.is_in_word => {
                     // Up to a CR, so that the lines after it are noticed.
                     let length = memchr::memchr(b'\r', rest).filter(|_| end.is_empty());
@@ -70,8 +70,10 @@ impl Words {
         // The backslash at the end of "C:\dir\" hides its quote.
         let is_path = matches!(&self.word()[..], [b'A'..=b'Z', b':', b'\\', path @ .., b'"'] if !path.contains(&b'"'));
         match self.quote {
-            Some(Quote::Double) if self.is_stray || is_path => return Err(Unclear::DoubleQuote),
-            Some(_) if self.is_stray => return Err(Unclear::Apostrophe),
+            Some(QuoteState::Double) if self.is_stray || is_path => {
+                return Err(ShellSyntaxError::DoubleQuote);
+            }
+            Some(_) if self.is_stray => return Err(ShellSyntaxError::Apostrophe),
             Some(_) | None => {}
         }
         if end == b"\r\n" {
@@ -84,7 +86,7 @@ impl Words {
 
     /// The sign that would close the open quote.
     pub(super) fn open_quote(&self) -> Option<char> {
-        self.quote.map(|quote| if quote == Quote::Double { '"' } else { '\'' })
+        self.quote.map(|quote| if quote == QuoteState::Double { '"' } else { '\'' })
     }
 
     /// Whether a quote stands within a word, or text follows a quoted value, as when a quote in the
@@ -113,18 +115,18 @@ impl Words {
         before: Option<u8>,
         byte: u8,
         tail: &'a [u8],
-    ) -> Result<&'a [u8], Unclear> {
+    ) -> Result<&'a [u8], ShellSyntaxError> {
         let (quote, rest) = match (byte, tail) {
-            (b'\'', _) => (Quote::Single, tail),
-            (b'"', _) => (Quote::Double, tail),
-            (b'$', [b'\'', rest @ ..]) => (Quote::Dollar, rest),
+            (b'\'', _) => (QuoteState::Single, tail),
+            (b'"', _) => (QuoteState::Double, tail),
+            (b'$', [b'\'', rest @ ..]) => (QuoteState::Dollar, rest),
             (b' ' | b'\t', _) => {
                 self.is_in_word = false;
                 return Ok(tail);
             }
             (b'<', [b'<', rest @ ..]) if is_delimiter(rest) => {
                 if !self.is_in_word {
-                    return Err(Unclear::HereDocument);
+                    return Err(ShellSyntaxError::HereDocument);
                 }
                 self.has_odd_quote = true;
                 self.word().push(byte);
@@ -153,15 +155,15 @@ impl Words {
         Ok(rest)
     }
 
-    fn quoted<'a>(&mut self, quote: Quote, byte: u8, tail: &'a [u8]) -> &'a [u8] {
+    fn quoted<'a>(&mut self, quote: QuoteState, byte: u8, tail: &'a [u8]) -> &'a [u8] {
         match (quote, byte, tail) {
-            (Quote::Single | Quote::Dollar, b'\'', _) | (Quote::Double, b'"', _) => {
+            (QuoteState::Single | QuoteState::Dollar, b'\'', _) | (QuoteState::Double, b'"', _) => {
                 (self.quote, self.is_after_value) = (None, self.words.len() > 2);
                 self.has_odd_quote |= tail.first().is_some_and(u8::is_ascii_alphanumeric);
                 tail
             }
-            (Quote::Dollar, b'\\', _) => dollar_quote::unescape(tail, self.word()),
-            (Quote::Double, b'\\', [byte @ (b'$' | b'`' | b'"' | b'\\'), rest @ ..]) => {
+            (QuoteState::Dollar, b'\\', _) => dollar_quote::unescape(tail, self.word()),
+            (QuoteState::Double, b'\\', [byte @ (b'$' | b'`' | b'"' | b'\\'), rest @ ..]) => {
                 self.word().push(*byte);
                 rest
             }

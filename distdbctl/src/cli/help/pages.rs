@@ -5,9 +5,9 @@
 
 use clap::{Command, CommandFactory};
 
-use crate::cli::args::{Args, translation};
-use crate::term::manual::markdown::{self, Block};
-use crate::term::manual::{Page, usage};
+use crate::cli::args::{CliArgs, translation};
+use crate::term::manual::markdown::{self, MarkdownBlock};
+use crate::term::manual::{ManualPage, usage};
 
 macro_rules! files {
     ($($name:literal),*) => { [$(include_str!(concat!("../../../manual/", $name, ".md"))),*] };
@@ -63,19 +63,19 @@ const EVERYDAY: [&str; 14] = [
 ];
 
 /// All pages: the topics, then the commands.
-pub(crate) fn pages() -> Vec<Page> {
+pub(crate) fn pages() -> Vec<ManualPage> {
     let root = definition();
     let topics = TOPICS.iter().map(|file| {
         let (name, section, summary, text) = title(file);
         let blocks = markdown::parse(text, &|part| included(&root, part));
-        Page { name: name.to_owned(), section, summary: summary.to_owned(), blocks }
+        ManualPage { name: name.to_owned(), section, summary: summary.to_owned(), blocks }
     });
     let commands = GROUPS.iter().flat_map(|file| group(&root, file).1);
     topics.chain(commands.map(|(command, text)| of_command(command, text))).collect()
 }
 
 /// The page about a topic or a command, by any of its names.
-pub(crate) fn page(word: &str) -> Option<Page> {
+pub(crate) fn page(word: &str) -> Option<ManualPage> {
     let root = definition();
     let word = match word.split_once('(').map_or(word, |(name, _section)| name) {
         "modes" => "distdb",
@@ -104,29 +104,29 @@ pub(crate) fn page(word: &str) -> Option<Page> {
 }
 
 /// What `-h` shows after these commands.
-pub(crate) fn short(path: &[String]) -> Vec<Block> {
+pub(crate) fn short(path: &[String]) -> Vec<MarkdownBlock> {
     let root = definition();
     let command = path.iter().fold(&root, |at, name| at.find_subcommand(name).unwrap_or(at));
-    let mut blocks = vec![Block::heading("Usage"), usage::synopsis(command)];
+    let mut blocks = vec![MarkdownBlock::heading("Usage"), usage::synopsis(command)];
     let more = if let Some(name) = path.first() {
-        blocks.push(Block::Paragraph(usage::about(command)));
-        blocks.push(Block::List(command.get_subcommands().map(usage::summary).collect()));
+        blocks.push(MarkdownBlock::Paragraph(usage::about(command)));
+        blocks.push(MarkdownBlock::List(command.get_subcommands().map(usage::summary).collect()));
         blocks.push(usage::arguments(command, false));
         format!("`distdbctl help {name}` has details and examples.")
     } else {
         let commands = EVERYDAY.iter().filter_map(|name| root.find_subcommand(name));
-        let commands = Block::List(commands.map(usage::summary).collect());
-        blocks.extend([Block::heading("Common commands"), commands]);
+        let commands = MarkdownBlock::List(commands.map(usage::summary).collect());
+        blocks.extend([MarkdownBlock::heading("Common commands"), commands]);
         "`distdbctl --help` lists all commands, the global flags and the guides. \
          `distdbctl help COMMAND` describes one command."
             .to_owned()
     };
-    blocks.extend([Block::heading("More"), Block::Paragraph(more)]);
+    blocks.extend([MarkdownBlock::heading("More"), MarkdownBlock::Paragraph(more)]);
     blocks
 }
 
 fn definition() -> Command {
-    let mut root = Args::command();
+    let mut root = CliArgs::command();
     root.build();
     root
 }
@@ -142,7 +142,7 @@ fn title(file: &str) -> (&str, &str, &str, &str) {
 }
 
 /// What stands in a page in place of a paragraph that is only a link to `part`.
-fn included(root: &Command, part: &str) -> Option<Vec<Block>> {
+fn included(root: &Command, part: &str) -> Option<Vec<MarkdownBlock>> {
     let [file] = match part {
         "generated/exit-codes.md" => files!["generated/exit-codes"],
         "generated/distdbd-flags.md" => files!["generated/distdbd-flags"],
@@ -167,31 +167,36 @@ fn group<'a>(root: &'a Command, file: &'a str) -> (&'a str, Vec<(&'a Command, &'
     (title.expect("a group begins with its title"), commands.collect())
 }
 
-fn groups(root: &Command) -> Vec<Block> {
+fn groups(root: &Command) -> Vec<MarkdownBlock> {
     let blocks = GROUPS.iter().map(|file| group(root, file)).flat_map(|(title, commands)| {
         let rows = commands.into_iter().map(|(command, _)| usage::summary(command));
-        [Block::heading(title), Block::List(rows.collect())]
+        [MarkdownBlock::heading(title), MarkdownBlock::List(rows.collect())]
     });
     blocks.collect()
 }
 
-fn of_command(command: &Command, text: &str) -> Page {
+fn of_command(command: &Command, text: &str) -> ManualPage {
     let parse = |text: &str| markdown::parse(&text.replace("\n### ", "\n## "), &|_| None);
     let (description, examples) = text.split_at(text.find("\n### Example").unwrap_or(text.len()));
-    let mut blocks = vec![Block::heading("Synopsis"), usage::synopsis(command)];
-    blocks.push(Block::heading("Description"));
+    let mut blocks = vec![MarkdownBlock::heading("Synopsis"), usage::synopsis(command)];
+    blocks.push(MarkdownBlock::heading("Description"));
     blocks.extend(parse(description));
-    blocks.extend([Block::heading("Options"), usage::arguments(command, true)]);
+    blocks.extend([MarkdownBlock::heading("Options"), usage::arguments(command, true)]);
     let common = "For `--node`, `--timeout`, `--output` and the other global flags, see \
                   `distdbctl --help`.";
-    blocks.push(Block::Paragraph(common.to_owned()));
+    blocks.push(MarkdownBlock::Paragraph(common.to_owned()));
     for inner in command.get_subcommands() {
-        blocks.push(Block::Subheading(format!("{} {}", command.get_name(), inner.get_name())));
-        blocks.extend([Block::Paragraph(usage::about(inner)), usage::arguments(inner, true)]);
+        blocks.push(MarkdownBlock::Subheading(format!(
+            "{} {}",
+            command.get_name(),
+            inner.get_name()
+        )));
+        blocks
+            .extend([MarkdownBlock::Paragraph(usage::about(inner)), usage::arguments(inner, true)]);
     }
     blocks.extend(parse(examples));
     let name = format!("distdbctl-{}", command.get_name());
-    Page { name, section: "1", summary: usage::about(command), blocks }
+    ManualPage { name, section: "1", summary: usage::about(command), blocks }
 }
 
 #[cfg(test)]
@@ -206,7 +211,10 @@ mod tests {
             let name = command.get_name();
             let its: Vec<_> = pages.iter().filter(|page| page.topic() == name).collect();
             assert_eq!(its.len(), 1, "{name}");
-            assert!(its[0].blocks.iter().any(|block| matches!(block, Block::Code(_))), "{name}");
+            assert!(
+                its[0].blocks.iter().any(|block| matches!(block, MarkdownBlock::Code(_))),
+                "{name}"
+            );
         }
     }
 
@@ -227,7 +235,7 @@ mod tests {
     #[test]
     fn no_line_of_a_page_passes_the_width() {
         for (page, width) in pages().iter().flat_map(|page| [(page, 80), (page, 93), (page, 200)]) {
-            let text = render::Terminal { width, is_styled: false }.page(page);
+            let text = render::TerminalLayout { width, is_styled: false }.page(page);
             let long = text.lines().find(|line| line.chars().count() > width);
             assert_eq!(long, None, "{} at {width} columns", page.name);
         }
@@ -270,8 +278,8 @@ mod tests {
         command.get_subcommands().filter(|it| !it.is_hide_set()).for_each(|it| describe(it, page));
     }
 
-    fn table(list: Block) -> String {
-        let Block::List(rows) = list else { unreachable!("flags are a list") };
+    fn table(list: MarkdownBlock) -> String {
+        let MarkdownBlock::List(rows) = list else { unreachable!("flags are a list") };
         let cell = |text: &str| text.replace('|', "\\|").replace('<', "\\<").replace('\n', ". ");
         let head = if rows.is_empty() { "" } else { "\n| argument | meaning |\n|---|---|\n" };
         rows.iter().fold(head.to_owned(), |table, (label, text)| {

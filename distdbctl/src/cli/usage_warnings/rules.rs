@@ -4,23 +4,23 @@ use std::ffi::{OsStr, OsString};
 use std::io::{IsTerminal, stdin};
 use std::path::Path;
 
-use crate::cli::args::translation::command_line::Line;
+use crate::cli::args::translation::command_line::CommandLine;
 use crate::cli::command_table::Command;
-use crate::cli::usage_warnings::{Fact, Guess, Moment};
-use crate::cmd::cluster::access::Access;
-use crate::cmd::cluster::backup::flags::{BACKUP_VERBS, Backup};
-use crate::cmd::cluster::mode::Mode;
-use crate::cmd::config::diff::Diff;
-use crate::cmd::config::history::History;
-use crate::cmd::data::conflicts::{Conflicts, Resolve};
-use crate::cmd::data::delete::Delete;
-use crate::cmd::data::get::Get;
-use crate::cmd::data::list::List;
-use crate::cmd::data::put::Put;
-use crate::cmd::data::txn::Txn;
-use crate::cmd::data::watch::flags::Watch;
-use crate::cmd::jobs::queue::flags::{Push, Queue};
-use crate::support::flags::Source;
+use crate::cli::usage_warnings::{KeyCondition, UsageWarning, WarnWhen};
+use crate::cmd::cluster::access::AccessCommand;
+use crate::cmd::cluster::backup::flags::{BACKUP_VERBS, BackupArgs};
+use crate::cmd::cluster::mode::ModeCommand;
+use crate::cmd::config::diff::DiffArgs;
+use crate::cmd::config::history::HistoryArgs;
+use crate::cmd::data::conflicts::{ConflictsCommand, ResolveArgs};
+use crate::cmd::data::delete::DeleteArgs;
+use crate::cmd::data::get::GetArgs;
+use crate::cmd::data::list::ListArgs;
+use crate::cmd::data::put::PutArgs;
+use crate::cmd::data::txn::TxnArgs;
+use crate::cmd::data::watch::flags::WatchArgs;
+use crate::cmd::jobs::queue::flags::{QueueCommand, QueuePushArgs};
+use crate::support::flags::ValueSourceArgs;
 use crate::term::quoting::quoted;
 
 /// Files whose contents are more likely to be a value than their names.
@@ -29,49 +29,54 @@ const CONTENTS: &str = "json ndjson jsonl yaml yml toml conf cfg ini env propert
 
 /// Where the command runs.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Setting {
+pub(super) struct InvocationContext {
     /// Whether the output goes to a person.
     pub(super) is_watched: bool,
     pub(super) is_local: bool,
 }
 
 /// Makes the command for all keys with a prefix out of that for one key.
-type ForPrefix = fn(Line, &str, &str) -> Line;
+type PrefixRewrite = fn(CommandLine, &str, &str) -> CommandLine;
 
-impl Setting {
+impl InvocationContext {
     /// The likeliest comes first.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others refuse a wrong guess")]
-    pub(super) fn guesses(self, command: &Command) -> Vec<Guess> {
-        let list: ForPrefix = |line, _, prefix| line.another("list").with_operand(prefix);
+    pub(super) fn guesses(self, command: &Command) -> Vec<UsageWarning> {
+        let list: PrefixRewrite = |line, _, prefix| line.another("list").with_operand(prefix);
         match command {
-            Command::Get(Get { when, .. }) | Command::List(List { when, .. })
+            Command::Get(GetArgs { when, .. }) | Command::List(ListArgs { when, .. })
                 if when.rev == Some(0) =>
             {
                 let message = "--rev 0 is not the latest revision, as it is in etcdctl".to_owned();
-                vec![Guess::new(Moment::Start, message).meaning(|line| line.without_flag("--rev"))]
+                vec![
+                    UsageWarning::new(WarnWhen::Start, message)
+                        .meaning(|line| line.without_flag("--rev")),
+                ]
             }
             // A probe would not understand the escapes.
             _ if command.is_binary() => Vec::new(),
             // A probe would see the present.
-            Command::Get(Get { when, .. }) | Command::List(List { when, .. })
+            Command::Get(GetArgs { when, .. }) | Command::List(ListArgs { when, .. })
                 if when.rev.is_some() || when.at.is_some() =>
             {
                 Vec::new()
             }
             Command::Get(get) => self.get(&get.key, list),
-            Command::History(History { key: Some(key), .. }) => {
-                self.key(key, Moment::End, |line, _, prefix| {
+            Command::History(HistoryArgs { key: Some(key), .. }) => {
+                self.key(key, WarnWhen::End, |line, _, prefix| {
                     line.without_last_operand().with_flag("--prefix", Some(prefix.as_ref()))
                 })
             }
-            Command::History(History { prefix, .. }) => self.prefix(prefix.as_deref(), Moment::End),
-            Command::Delete(Delete { key: Some(key), .. }) => {
-                self.key(key, Moment::Miss, |line, _, prefix| {
+            Command::History(HistoryArgs { prefix, .. }) => {
+                self.prefix(prefix.as_deref(), WarnWhen::End)
+            }
+            Command::Delete(DeleteArgs { key: Some(key), .. }) => {
+                self.key(key, WarnWhen::Miss, |line, _, prefix| {
                     line.without_last_operand().with_flag("--prefix", Some(prefix.as_ref()))
                 })
             }
-            Command::Watch(Watch { key: Some(key), prefix: false, .. }) => {
-                self.key(key, Moment::Start, |line, key, prefix| {
+            Command::Watch(WatchArgs { key: Some(key), prefix: false, .. }) => {
+                self.key(key, WarnWhen::Start, |line, key, prefix| {
                     line.replacing(key, prefix).with_flag("--prefix", None)
                 })
             }
@@ -79,32 +84,37 @@ impl Setting {
                 [what, key] if what == "key" => awaited(key),
                 _ => Vec::new(),
             },
-            Command::Watch(Watch { key: prefix, .. })
-            | Command::Sync(crate::cmd::cluster::sync::Sync { prefix, .. }) => {
-                self.prefix(prefix.as_deref(), Moment::Start)
+            Command::Watch(WatchArgs { key: prefix, .. })
+            | Command::Sync(crate::cmd::cluster::sync::SyncArgs { prefix, .. }) => {
+                self.prefix(prefix.as_deref(), WarnWhen::Start)
             }
-            Command::Delete(Delete { prefix, .. }) => self.prefix(prefix.as_deref(), Moment::Miss),
+            Command::Delete(DeleteArgs { prefix, .. }) => {
+                self.prefix(prefix.as_deref(), WarnWhen::Miss)
+            }
             Command::List(list) => {
-                let mut guesses = self.prefix(list.prefix.as_deref(), Moment::End);
+                let mut guesses = self.prefix(list.prefix.as_deref(), WarnWhen::End);
                 let name = list.prefix.as_deref().and_then(OsStr::to_str);
                 guesses
                     .extend(name.filter(|name| has_contents(name) && !list.count).map(output_file));
                 guesses
             }
-            Command::Diff(Diff { prefix, .. }) | Command::Conflicts(Conflicts::List { prefix }) => {
-                self.prefix(prefix.as_deref(), Moment::End)
+            Command::Diff(DiffArgs { prefix, .. })
+            | Command::Conflicts(ConflictsCommand::List { prefix }) => {
+                self.prefix(prefix.as_deref(), WarnWhen::End)
             }
             Command::Export(export) => self.export(export.prefix.as_deref()),
-            Command::Mode(Mode::Set { prefix, .. }) => pattern(prefix, Moment::End),
-            Command::Access(Access::Allow { prefix: Some(prefix), .. }) => {
-                pattern(prefix.as_ref(), Moment::Start)
+            Command::Mode(ModeCommand::Set { prefix, .. }) => pattern(prefix, WarnWhen::End),
+            Command::Access(AccessCommand::Allow { prefix: Some(prefix), .. }) => {
+                pattern(prefix.as_ref(), WarnWhen::Start)
             }
             Command::Put(put) => without_value(put).into_iter().chain(value(&put.source)).collect(),
-            Command::Queue(Queue::Push(Push { source, .. }))
-            | Command::Conflicts(Conflicts::Resolve(Resolve { source, .. })) => {
+            Command::Queue(QueueCommand::Push(QueuePushArgs { source, .. }))
+            | Command::Conflicts(ConflictsCommand::Resolve(ResolveArgs { source, .. })) => {
                 value(source).into_iter().collect()
             }
-            Command::Txn(Txn { text: Some(text), .. }) => transaction(text).into_iter().collect(),
+            Command::Txn(TxnArgs { text: Some(text), .. }) => {
+                transaction(text).into_iter().collect()
+            }
             Command::Backup(backup) => verb(backup).into_iter().collect(),
             _ => Vec::new(),
         }
@@ -115,26 +125,34 @@ impl Setting {
         self.is_watched && self.is_local
     }
 
-    fn get(self, key: &OsStr, list: ForPrefix) -> Vec<Guess> {
-        let mut guesses = self.key(key, Moment::Miss, list);
+    fn get(self, key: &OsStr, list: PrefixRewrite) -> Vec<UsageWarning> {
+        let mut guesses = self.key(key, WarnWhen::Miss, list);
         if self.is_watched {
-            guesses.push(Guess::new(Moment::Miss, format!("there is no key {}", quoted(key))));
+            guesses.push(UsageWarning::new(
+                WarnWhen::Miss,
+                format!("there is no key {}", quoted(key)),
+            ));
         }
         guesses
     }
 
     /// An argument that is one key.
-    fn key(self, word: &OsStr, moment: Moment, for_prefix: ForPrefix) -> Vec<Guess> {
+    fn key(self, word: &OsStr, moment: WarnWhen, for_prefix: PrefixRewrite) -> Vec<UsageWarning> {
         let is_odd =
             word.as_encoded_bytes().contains(&b'*') || word.as_encoded_bytes().ends_with(b"/");
         let Some(key) = word.to_str().filter(|_| is_odd || self.looks_closer()) else {
             return Vec::new();
         };
         let missing = |detail: &str| {
-            let guess = Guess::new(moment, format!("there is no key {}{detail}", quoted(word)));
-            if moment == Moment::Miss { guess } else { guess.given(Fact::Missing(key.into())) }
+            let guess =
+                UsageWarning::new(moment, format!("there is no key {}{detail}", quoted(word)));
+            if moment == WarnWhen::Miss {
+                guess
+            } else {
+                guess.given(KeyCondition::Missing(key.into()))
+            }
         };
-        let meaning = |guess: Guess, prefix: &str| {
+        let meaning = |guess: UsageWarning, prefix: &str| {
             let (key, prefix) = (key.to_owned(), prefix.to_owned());
             guess.meaning(move |line| for_prefix(line, &key, &prefix))
         };
@@ -146,30 +164,31 @@ impl Setting {
             }];
         }
         let folder = if is_odd { key.to_owned() } else { format!("{key}/") };
-        let below = if is_odd && moment == Moment::Start {
+        let below = if is_odd && moment == WarnWhen::Start {
             missing(", and without --prefix the keys below it are not watched")
         } else {
-            missing(", but there are keys below it").given(Fact::SomeKeyBegins(folder.clone()))
+            missing(", but there are keys below it")
+                .given(KeyCondition::SomeKeyBegins(folder.clone()))
         };
         let mut guesses = vec![meaning(below, &folder)];
         if self.looks_closer() {
             let (key, other) = (key.to_owned(), other_root(key));
-            let guess = missing("").given(Fact::Exists(other.clone()));
+            let guess = missing("").given(KeyCondition::Exists(other.clone()));
             guesses.push(guess.meaning(move |line| line.replacing(&key, &other)));
         }
         guesses
     }
 
     /// An argument that is a prefix.
-    fn prefix(self, word: Option<&OsStr>, moment: Moment) -> Vec<Guess> {
+    fn prefix(self, word: Option<&OsStr>, moment: WarnWhen) -> Vec<UsageWarning> {
         let Some(word) = word.filter(|word| !word.is_empty()) else { return Vec::new() };
         let mut guesses = pattern(word, moment);
         if let Some(prefix) = word.to_str().filter(|_| self.looks_closer()) {
             let (prefix, other) = (prefix.to_owned(), other_root(prefix));
-            let guess =
-                no_key_begins(&prefix, moment, "").given(Fact::SomeKeyBegins(other.clone()));
+            let guess = no_key_begins(&prefix, moment, "")
+                .given(KeyCondition::SomeKeyBegins(other.clone()));
             // No warning suggests deleting everything.
-            if !other.is_empty() || moment != Moment::Miss {
+            if !other.is_empty() || moment != WarnWhen::Miss {
                 guesses.push(guess.meaning(move |line| line.replacing(&prefix, &other)));
             }
         }
@@ -177,8 +196,8 @@ impl Setting {
     }
 
     /// Nobody wants an empty export of a prefix that does not even end with a slash.
-    fn export(self, word: Option<&OsStr>) -> Vec<Guess> {
-        let mut guesses = self.prefix(word, Moment::End);
+    fn export(self, word: Option<&OsStr>) -> Vec<UsageWarning> {
+        let mut guesses = self.prefix(word, WarnWhen::End);
         let Some(prefix) = word.and_then(OsStr::to_str) else { return guesses };
         if prefix.is_empty() || prefix.ends_with('/') {
             return guesses;
@@ -187,30 +206,31 @@ impl Setting {
             guesses.push(output_file(prefix));
         } else if self.is_local {
             let detail = ", so the export is empty; export takes a prefix, and writes to stdout";
-            guesses.push(no_key_begins(prefix, Moment::End, detail));
+            guesses.push(no_key_begins(prefix, WarnWhen::End, detail));
         }
         guesses
     }
 }
 
 /// `wait` has no form for a prefix.
-fn awaited(key: &str) -> Vec<Guess> {
+fn awaited(key: &str) -> Vec<UsageWarning> {
     let message = format!("waiting for exactly the key {}", quoted(key.as_ref()));
-    let guess = Guess::new(Moment::Start, format!("{message}; wait has no prefixes or wildcards"));
+    let guess =
+        UsageWarning::new(WarnWhen::Start, format!("{message}; wait has no prefixes or wildcards"));
     let is_odd = key.contains('*') || key.ends_with('/');
-    is_odd.then(|| guess.given(Fact::Missing(key.into()))).into_iter().collect()
+    is_odd.then(|| guess.given(KeyCondition::Missing(key.into()))).into_iter().collect()
 }
 
-fn no_key_begins(prefix: &str, moment: Moment, detail: &str) -> Guess {
+fn no_key_begins(prefix: &str, moment: WarnWhen, detail: &str) -> UsageWarning {
     let message = format!("no key begins with {}{detail}", quoted(prefix.as_ref()));
-    Guess::new(moment, message).given(Fact::NoKeyBegins(prefix.to_owned()))
+    UsageWarning::new(moment, message).given(KeyCondition::NoKeyBegins(prefix.to_owned()))
 }
 
 /// A prefix that looks like the file to write to.
-fn output_file(prefix: &str) -> Guess {
+fn output_file(prefix: &str) -> UsageWarning {
     let file = OsString::from(prefix);
     let detail = ", so the output is empty: the argument is a prefix, not a file";
-    let guess = no_key_begins(prefix, Moment::End, detail);
+    let guess = no_key_begins(prefix, WarnWhen::End, detail);
     // No suggestion overwrites a file.
     if Path::new(prefix).exists() {
         return guess;
@@ -222,7 +242,7 @@ fn output_file(prefix: &str) -> Guess {
 }
 
 /// A prefix that looks like a pattern.
-fn pattern(word: &OsStr, moment: Moment) -> Vec<Guess> {
+fn pattern(word: &OsStr, moment: WarnWhen) -> Vec<UsageWarning> {
     let Some(prefix) = word.to_str().filter(|it| it.contains('*')) else { return Vec::new() };
     let guess = no_key_begins(prefix, moment, ": * is not a wildcard in a prefix");
     let Some(stem) = stem(prefix).map(str::to_owned) else { return vec![guess] };
@@ -244,17 +264,17 @@ fn other_root(key: &str) -> String {
 }
 
 /// `put KEY=VALUE` or `put FILE`. With a value on stdin, both are ordinary keys.
-fn without_value(put: &Put) -> Option<Guess> {
+fn without_value(put: &PutArgs) -> Option<UsageWarning> {
     let word = put.key.to_str().filter(|_| put.source.value.is_none())?;
     let pair = word.split_once('=').filter(|(key, _)| !key.is_empty());
     if pair.is_none() && !(has_contents(word) && Path::new(word).is_file()) {
         return None;
     }
     let guess = if stdin().is_terminal() {
-        Guess::new(Moment::Start, format!("{} is taken as the key", quoted(&put.key)))
+        UsageWarning::new(WarnWhen::Start, format!("{} is taken as the key", quoted(&put.key)))
     } else {
         let message = format!("the key {} now has an empty value, from stdin", quoted(&put.key));
-        Guess::new(Moment::End, message).given(Fact::Empty(word.to_owned()))
+        UsageWarning::new(WarnWhen::End, message).given(KeyCondition::Empty(word.to_owned()))
     };
     let (pair, file) =
         (pair.map(|(key, value)| (key.to_owned(), value.to_owned())), put.key.clone());
@@ -271,26 +291,28 @@ fn has_contents(word: &str) -> bool {
 }
 
 /// A value that is `@FILE`, or the bare name of a file here. A path is an ordinary value.
-fn value(source: &Source) -> Option<Guess> {
+fn value(source: &ValueSourceArgs) -> Option<UsageWarning> {
     let word = source.value.as_deref().filter(|_| !source.is_literal)?;
     let text = word.to_str()?;
     let file = text.strip_prefix('@').or(has_contents(text).then_some(text));
     let file = file.filter(|file| Path::new(file).is_file())?;
     let message = format!("the value is the text {}, not the contents of that file", quoted(word));
     let file = OsString::from(file);
-    let from_file = move |line: Line| line.without_last_operand().with_redirection('<', &file);
-    Some(Guess::new(Moment::End, message).meaning(from_file))
+    let from_file =
+        move |line: CommandLine| line.without_last_operand().with_redirection('<', &file);
+    Some(UsageWarning::new(WarnWhen::End, message).meaning(from_file))
 }
 
-fn transaction(text: &OsStr) -> Option<Guess> {
+fn transaction(text: &OsStr) -> Option<UsageWarning> {
     let is_one_word = !text.as_encoded_bytes().iter().any(u8::is_ascii_whitespace);
     let file =
         (is_one_word && text != "-" && Path::new(text).is_file()).then(|| text.to_owned())?;
-    let guess = Guess::new(Moment::Start, format!("{} is taken as the transaction", quoted(text)));
+    let guess =
+        UsageWarning::new(WarnWhen::Start, format!("{} is taken as the transaction", quoted(text)));
     Some(guess.meaning(move |line| line.without_last_operand().with_flag("--file", Some(&file))))
 }
 
-fn verb(backup: &Backup) -> Option<Guess> {
+fn verb(backup: &BackupArgs) -> Option<UsageWarning> {
     let file = backup.file.as_deref()?.to_str()?;
     let message = || {
         format!(
@@ -298,5 +320,8 @@ fn verb(backup: &Backup) -> Option<Guess> {
              backup -h"
         )
     };
-    BACKUP_VERBS.split(' ').any(|it| it == file).then(|| Guess::new(Moment::End, message()))
+    BACKUP_VERBS
+        .split(' ')
+        .any(|it| it == file)
+        .then(|| UsageWarning::new(WarnWhen::End, message()))
 }

@@ -5,9 +5,9 @@ use common::access::Right;
 use common::ops::access::{AccessRules, Allow, Disallow, Inquiry, Verdict};
 use common::ops::request::Request;
 
-use crate::support::changed_field::IfExists;
-use crate::support::single_request::Ask;
-use crate::term::answer::{CommandOutput, Text};
+use crate::support::changed_field::IfExistsFlag;
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
 use crate::term::flags::words;
@@ -15,7 +15,7 @@ use crate::term::flags::words;
 /// `access`.
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
-pub(crate) enum Access {
+pub(crate) enum AccessCommand {
     /// Grant permissions to a user or a group, and print the rules
     Allow {
         /// A user's name or uid, @ and a group's name or gid, or role:ROLE for agents
@@ -46,7 +46,7 @@ pub(crate) enum Access {
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
-        if_exists: IfExists,
+        if_exists: IfExistsFlag,
     },
     /// Print the rule that grants a permission on this node; exit 77 if none does
     Check {
@@ -74,31 +74,31 @@ words! {
     }
 }
 
-pub(crate) fn access(access: Access) -> Result<Ask, CliError> {
+pub(crate) fn access(access: AccessCommand) -> Result<PreparedRequest, CliError> {
     let all = |rights: Vec<RightName>| rights.into_iter().map(Right::from).collect();
     let request = match access {
         // An unset variable in a script must not open all keys.
-        Access::Allow { prefix: Some(prefix), .. } if prefix.is_empty() => {
+        AccessCommand::Allow { prefix: Some(prefix), .. } if prefix.is_empty() => {
             return Err(CliError::usage("the prefix is empty")
                 .with_hint("omit the prefix to cover all keys"));
         }
-        Access::Allow { who, rights, prefix, yes } => Request::AccessAllow(Allow {
+        AccessCommand::Allow { who, rights, prefix, yes } => Request::AccessAllow(Allow {
             who,
             rights: all(rights),
             prefix: prefix.unwrap_or_default(),
             yes,
         }),
-        Access::Remove { who, rights, prefix, yes, if_exists } => {
+        AccessCommand::Remove { who, rights, prefix, yes, if_exists } => {
             let disallow = Disallow { who, rights: rights.map(all), prefix, yes };
             return Ok(printing_rules(Request::AccessRemove(disallow)).if_exists(if_exists));
         }
-        Access::List => Request::AccessList,
-        Access::Check { who, right, key } => {
+        AccessCommand::List => Request::AccessList,
+        AccessCommand::Check { who, right, key } => {
             let inquiry =
                 Inquiry { key: key.unwrap_or_default(), ..Inquiry::new(who, right.into()) };
-            return Ok(Ask::new(Request::AccessCheck(inquiry), |verdict: Verdict| {
+            return Ok(PreparedRequest::new(Request::AccessCheck(inquiry), |verdict: Verdict| {
                 let is_allowed = verdict.allowed;
-                CommandOutput::new(Text::plain(&verdict.reason), verdict)
+                CommandOutput::new(TextOutput::plain(&verdict.reason), verdict)
                     .or(is_allowed, Exit::NOT_PERMITTED)
             }));
         }
@@ -106,12 +106,12 @@ pub(crate) fn access(access: Access) -> Result<Ask, CliError> {
     Ok(printing_rules(request))
 }
 
-fn printing_rules(request: Request) -> Ask {
-    Ask::new(request, |AccessRules { rules }| {
+fn printing_rules(request: Request) -> PreparedRequest {
+    PreparedRequest::new(request, |AccessRules { rules }| {
         let rows = rules.iter().map(|rule| {
             let rights: Vec<_> = rule.rights.iter().map(Right::to_string).collect();
             vec![rule.who.clone(), rights.join(","), rule.prefix.clone()]
         });
-        CommandOutput::each(Text::Table(&["who", "rights", "prefix"], rows.collect()), rules)
+        CommandOutput::each(TextOutput::Table(&["who", "rights", "prefix"], rows.collect()), rules)
     })
 }

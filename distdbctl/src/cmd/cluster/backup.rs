@@ -21,19 +21,23 @@ use common::ops::failure::ErrorCode;
 use common::ops::request::{Call, Request};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::cmd::cluster::backup::flags::{Backup, Look};
-use crate::cmd::cluster::backup::format2::Migrated;
+use crate::cmd::cluster::backup::flags::{BackupArgs, BackupCommand};
+use crate::cmd::cluster::backup::format2::MigratedBackup;
 use crate::support::operands;
-use crate::term::atomic_file::destination::Destination;
-use crate::term::atomic_file::{Replacement, unwritable};
+use crate::term::atomic_file::destination::DestinationKind;
+use crate::term::atomic_file::{AtomicFile, unwritable};
 use crate::term::client::{Client, decode};
-use crate::term::error::{CliError, Code};
+use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 use crate::term::{arguments, interrupt};
 
-pub(crate) fn run(globals: &Globals, args: &Backup, output: &mut Output) -> Result<Exit, CliError> {
+pub(crate) fn run(
+    globals: &GlobalFlags,
+    args: &BackupArgs,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
     let (read, no_history) = (args.freshness.read(), args.no_history);
     let asked = backup::Backup { read, no_history, ..backup::Backup::new() };
     let target = args.file.as_deref().or(args.follow.as_deref());
@@ -44,9 +48,9 @@ pub(crate) fn run(globals: &Globals, args: &Backup, output: &mut Output) -> Resu
         (Some(_), _) if args.file.is_some() || args.follow.is_some() => {
             Err(CliError::usage("show, verify and export take only a path"))
         }
-        (Some(Look::Show { path, spans }), _) => inspect::show(path, *spans, output),
-        (Some(Look::Verify { path }), _) => inspect::verify(path, output),
-        (Some(Look::Export { path, at, prefix }), _) => {
+        (Some(BackupCommand::Show { path, spans }), _) => inspect::show(path, *spans, output),
+        (Some(BackupCommand::Verify { path }), _) => inspect::verify(path, output),
+        (Some(BackupCommand::Export { path, at, prefix }), _) => {
             let prefix = operands::prefix(prefix.as_deref())?;
             export::export(path, at.as_ref().map(|at| at.warned(output)), &prefix, output)
         }
@@ -89,12 +93,12 @@ fn once(
     });
     bar.finish_and_clear();
     let revision = match fetched {
-        Err(refusal) if refusal.code == Code::Node(ErrorCode::UnknownOp) => {
+        Err(refusal) if refusal.code == CliErrorCode::Node(ErrorCode::UnknownOp) => {
             return store(format2::migrate(client, asked, locks)?, file, output);
         }
         fetched => fetched?,
     };
-    file.map_or_else(|| output.flush(), Replacement::finish)?;
+    file.map_or_else(|| output.flush(), AtomicFile::finish)?;
     report(client, asked);
     if output.is_verbose() {
         output.note(&format!("{} bytes, as of revision {revision}", bar.position()));
@@ -104,8 +108,8 @@ fn once(
 
 /// Writes a backup that was built here, and says what it lacks.
 fn store(
-    Migrated { contents, notes }: Migrated,
-    file: Option<Replacement>,
+    MigratedBackup { contents, notes }: MigratedBackup,
+    file: Option<AtomicFile>,
     output: &mut Output,
 ) -> Result<(), CliError> {
     let mut bytes = Vec::new();
@@ -123,7 +127,7 @@ fn store(
 }
 
 /// Only an older backup is replaced, and only by a whole one.
-fn replacement(path: &Path) -> Result<Replacement, CliError> {
+fn replacement(path: &Path) -> Result<AtomicFile, CliError> {
     if path.is_file() {
         let mut begin = Vec::new();
         let read =
@@ -133,7 +137,7 @@ fn replacement(path: &Path) -> Result<Replacement, CliError> {
             return Err(unwritable(path, &"it exists, and is not a backup"));
         }
         // An open descriptor is written where it stands.
-        if !matches!(Destination::of(path), Ok(Destination::File(_))) {
+        if !matches!(DestinationKind::of(path), Ok(DestinationKind::File(_))) {
             if !begin.is_empty() {
                 return Err(unwritable(
                     path,
@@ -144,7 +148,7 @@ fn replacement(path: &Path) -> Result<Replacement, CliError> {
             let _ = fs::set_permissions(path, Permissions::from_mode(0o600));
         }
     }
-    Replacement::begin(path)
+    AtomicFile::begin(path)
 }
 
 /// Asks for a section, and passes its bytes on. Returns its revision.

@@ -6,15 +6,15 @@ use std::time::Instant;
 
 use distdb_client::raw::discovery;
 
-use crate::term::client::connection::Connection;
-use crate::term::client::connection::remote::Greeting;
+use crate::term::client::connection::NodeConnection;
+use crate::term::client::connection::remote::BridgeGreeting;
 use crate::term::client::sockets;
-use crate::term::error::{CliError, Code, OwnCode};
+use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
-pub(crate) fn bridge(globals: &Globals, output: &mut Output) -> Result<Exit, CliError> {
+pub(crate) fn bridge(globals: &GlobalFlags, output: &mut Output) -> Result<Exit, CliError> {
     let mut globals = globals.clone();
     // A command over ssh has no profile that would name the directory of the system's daemon.
     if globals.runtime_dir.is_none() && sockets::all(&globals).is_err() {
@@ -22,19 +22,19 @@ pub(crate) fn bridge(globals: &Globals, output: &mut Output) -> Result<Exit, Cli
     }
     let deadline = Instant::now() + globals.timeout;
     let mut stream =
-        match sockets::one(&globals).and_then(|it| Connection::open(&globals, &it, deadline)) {
+        match sockets::one(&globals).and_then(|it| NodeConnection::open(&globals, &it, deadline)) {
             Ok(connection) => connection.into_stream(),
             Err(problem) => return output.json(&greeting(&problem)).map(|()| problem.exit()),
         };
     let requests = stream.set_nonblocking(false).and_then(|()| stream.try_clone());
     let mut requests =
-        requests.map_err(|error| CliError::new(OwnCode::Input, error.to_string()))?;
+        requests.map_err(|error| CliError::new(LocalErrorCode::Input, error.to_string()))?;
     std::thread::spawn(move || {
         // However it ends, the client is gone, and so are its watches.
         let _ = io::copy(&mut io::stdin() as &mut dyn Read, &mut requests);
         let _ = requests.shutdown(Shutdown::Both);
     });
-    output.json(&Greeting::Connected)?;
+    output.json(&BridgeGreeting::Connected)?;
     let mut answers = vec![0; 64 * 1024];
     loop {
         output.flush()?;
@@ -43,12 +43,14 @@ pub(crate) fn bridge(globals: &Globals, output: &mut Output) -> Result<Exit, Cli
     }
 }
 
-fn greeting(problem: &CliError) -> Greeting {
+fn greeting(problem: &CliError) -> BridgeGreeting {
     let hint = problem.hint.as_ref().map_or(String::new(), |hint| format!("; {hint}"));
     let message = format!("{problem}{hint}");
     match problem.code {
-        Code::Own(OwnCode::NoDaemon) => Greeting::Absent(message),
-        Code::Node(_) if problem.exit() == Exit::NOT_PERMITTED => Greeting::Denied(message),
-        Code::Own(_) | Code::Node(_) => Greeting::Failed(message),
+        CliErrorCode::Own(LocalErrorCode::NoDaemon) => BridgeGreeting::Absent(message),
+        CliErrorCode::Node(_) if problem.exit() == Exit::NOT_PERMITTED => {
+            BridgeGreeting::Denied(message)
+        }
+        CliErrorCode::Own(_) | CliErrorCode::Node(_) => BridgeGreeting::Failed(message),
     }
 }

@@ -10,16 +10,16 @@ use common::ops::request::Request;
 use common::ops::status::Members;
 use serde_json::{Map, json};
 
-use crate::term::atomic_file::{Replacement, unwritable};
+use crate::term::atomic_file::{AtomicFile, unwritable};
 use crate::term::client::{Client, ask_each, sockets};
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 /// `debug`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Debugging {
+pub(crate) enum DebugCommand {
     /// Write the diagnostics of all reachable nodes to a file
     Bundle {
         /// The file, which must not exist; '-' for stdout
@@ -34,7 +34,7 @@ pub(crate) enum Debugging {
 const STEP_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) fn bundle(
-    globals: &Globals,
+    globals: &GlobalFlags,
     path: &Path,
     keys: bool,
     output: &mut Output,
@@ -42,7 +42,7 @@ pub(crate) fn bundle(
     if path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0) {
         return Err(unwritable(path, &"it already exists"));
     }
-    let file = (path != Path::new("-")).then(|| Replacement::begin(path)).transpose()?;
+    let file = (path != Path::new("-")).then(|| AtomicFile::begin(path)).transpose()?;
     let (socket, members) = first_answer(globals)?;
     let ask = |member| {
         let inspect = Request::Inspect(Inspect { member: Some(member), keys, activity: false });
@@ -75,7 +75,7 @@ pub(crate) fn bundle(
 }
 
 /// A node that answers, and the members that it knows.
-fn first_answer(globals: &Globals) -> Result<(PathBuf, Members), CliError> {
+fn first_answer(globals: &GlobalFlags) -> Result<(PathBuf, Members), CliError> {
     let sockets = sockets::named_or_all(globals)?;
     let answers =
         ask_each(globals, &sockets, &Request::Members, globals.timeout.min(STEP_TIME_MAX));

@@ -7,14 +7,14 @@ use common::ops::admin::{self, Purpose};
 use common::ops::cluster;
 use common::ops::request::Request;
 
-use crate::support::single_request::Ask;
-use crate::term::answer::{CommandOutput, Text};
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments;
 use crate::term::error::CliError;
 use crate::term::flags::words;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Explain {
+pub(crate) struct ExplainArgs {
     /// The key; default: keys in the cluster's default mode
     pub(crate) key: Option<OsString>,
     /// Check only reads, or only writes
@@ -32,14 +32,14 @@ words! {
     }
 }
 
-pub(crate) fn explain(explain: &Explain) -> Result<Ask, CliError> {
+pub(crate) fn explain(explain: &ExplainArgs) -> Result<PreparedRequest, CliError> {
     let key = explain.key.as_deref().map(arguments::key).transpose()?;
     let purpose = explain.purpose.map(Into::into);
     let see = |reply: cluster::Explain| {
         let is_well = reply.ok;
-        CommandOutput::new(Text::Prose(screen(&reply)), reply).if_well(is_well)
+        CommandOutput::new(TextOutput::Prose(screen(&reply)), reply).if_well(is_well)
     };
-    Ok(Ask::new(Request::Explain(admin::Explain { key, purpose }), see))
+    Ok(PreparedRequest::new(Request::Explain(admin::Explain { key, purpose }), see))
 }
 
 /// The verdict, what it follows from, and what to do, on one screen.

@@ -7,24 +7,24 @@ use common::ops::fault::{self, Direction, FaultKind, Faults};
 use common::ops::request::Request;
 use distdb_input::{duration, size};
 
-use crate::support::single_request::Ask;
-use crate::term::answer::{CommandOutput, Text, or_dash};
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{CommandOutput, TextOutput, or_dash};
 use crate::term::arguments::duration_or_zero;
 use crate::term::error::CliError;
 
 /// `fault`.
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
-pub(crate) enum Fault {
+pub(crate) enum FaultCommand {
     /// Cut all links
-    Isolate(Ways),
+    Isolate(DirectionFlags),
     /// Cut the links to some peers
     Partition {
         /// Their names
         #[arg(required = true)]
         peers: Vec<String>,
         #[command(flatten)]
-        ways: Ways,
+        ways: DirectionFlags,
     },
     /// Drop messages
     Drop {
@@ -33,7 +33,7 @@ pub(crate) enum Fault {
         /// The probability, 0 to 1
         probability: f64,
         #[command(flatten)]
-        ways: Ways,
+        ways: DirectionFlags,
     },
     /// Delay messages
     Delay {
@@ -43,7 +43,7 @@ pub(crate) enum Fault {
         #[arg(value_parser = duration_or_zero)]
         duration: Duration,
         #[command(flatten)]
-        ways: Ways,
+        ways: DirectionFlags,
     },
     /// Deliver messages twice
     Duplicate {
@@ -52,7 +52,7 @@ pub(crate) enum Fault {
         /// The probability, 0 to 1
         probability: f64,
         #[command(flatten)]
-        ways: Ways,
+        ways: DirectionFlags,
     },
     /// Limit the node's outgoing bandwidth
     Rate {
@@ -85,7 +85,7 @@ pub(crate) enum Fault {
 
 // Which way a fault works. Both, if none is named.
 #[derive(Debug, Clone, Copy, ClapArgs)]
-pub(crate) struct Ways {
+pub(crate) struct DirectionFlags {
     /// Only messages from the peer
     #[arg(long = "in", conflicts_with = "outward")]
     pub(crate) inward: bool,
@@ -113,54 +113,54 @@ pub(crate) fn rate(text: &str) -> Result<u32, String> {
         .map_err(|_| "must be below 4096M".to_owned())
 }
 
-pub(crate) fn fault(fault: Fault) -> Result<Ask, CliError> {
-    Ok(Ask::new(Request::Fault(requested(fault)?), |Faults { faults }: Faults| {
+pub(crate) fn fault(fault: FaultCommand) -> Result<PreparedRequest, CliError> {
+    Ok(PreparedRequest::new(Request::Fault(requested(fault)?), |Faults { faults }: Faults| {
         let rows = faults.iter().map(|fault| {
             let direction = spelled(fault.direction).to_owned();
             vec![fault.fault.clone(), fault.peer.clone(), direction, or_dash(fault.amount)]
         });
-        let text = Text::Table(&["fault", "peer", "direction", "amount"], rows.collect());
+        let text = TextOutput::Table(&["fault", "peer", "direction", "amount"], rows.collect());
         CommandOutput::each(text, faults)
     }))
 }
 
 /// The fault to set; `None` only lists them.
-fn requested(fault: Fault) -> Result<Option<fault::Fault>, CliError> {
+fn requested(fault: FaultCommand) -> Result<Option<fault::Fault>, CliError> {
     let one = |kind, peer: String, ways| fault::Fault {
         kind,
         peers: if peer == ALL { Vec::new() } else { vec![peer] },
         direction: direction(ways),
     };
     Ok(Some(match fault {
-        Fault::List => return Ok(None),
-        Fault::Isolate(ways) => one(FaultKind::Isolate, ALL.to_owned(), ways),
-        Fault::Partition { peers, ways } => {
+        FaultCommand::List => return Ok(None),
+        FaultCommand::Isolate(ways) => one(FaultKind::Isolate, ALL.to_owned(), ways),
+        FaultCommand::Partition { peers, ways } => {
             let direction = direction(ways);
             fault::Fault { kind: FaultKind::Partition, peers: named(peers), direction }
         }
-        Fault::Drop { peer, probability, ways } => {
+        FaultCommand::Drop { peer, probability, ways } => {
             one(FaultKind::Drop(checked(probability)?), peer, ways)
         }
-        Fault::Delay { peer, duration, ways } => one(FaultKind::Delay(duration), peer, ways),
-        Fault::Duplicate { peer, probability, ways } => {
+        FaultCommand::Delay { peer, duration, ways } => one(FaultKind::Delay(duration), peer, ways),
+        FaultCommand::Duplicate { peer, probability, ways } => {
             one(FaultKind::Duplicate(checked(probability)?), peer, ways)
         }
-        Fault::Rate { peer, bytes } => fault::Fault {
+        FaultCommand::Rate { peer, bytes } => fault::Fault {
             kind: FaultKind::Rate(bytes),
             peers: named(vec![peer]),
             direction: Direction::Out,
         },
-        Fault::Disk { duration } => fault::Fault {
+        FaultCommand::Disk { duration } => fault::Fault {
             kind: FaultKind::Disk(duration),
             peers: Vec::new(),
             direction: Direction::Both,
         },
-        Fault::Clock { ms } => fault::Fault {
+        FaultCommand::Clock { ms } => fault::Fault {
             kind: FaultKind::Clock(ms),
             peers: Vec::new(),
             direction: Direction::Both,
         },
-        Fault::Heal { peers } => {
+        FaultCommand::Heal { peers } => {
             let direction = Direction::Both;
             fault::Fault { kind: FaultKind::Heal, peers: named(peers), direction }
         }
@@ -183,7 +183,7 @@ fn checked(probability: f64) -> Result<f64, CliError> {
     Err(CliError::usage(format!("expected a probability from 0 to 1, found {probability}")))
 }
 
-fn direction(ways: Ways) -> Direction {
+fn direction(ways: DirectionFlags) -> Direction {
     match (ways.inward, ways.outward) {
         (true, false) => Direction::In,
         (false, true) => Direction::Out,

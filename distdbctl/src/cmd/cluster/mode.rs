@@ -8,8 +8,8 @@ use common::ops::admin::ModeSet;
 use common::ops::cluster::Modes;
 use common::ops::request::Request;
 
-use crate::support::single_request::Ask;
-use crate::term::answer::{CommandOutput, Text};
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments;
 use crate::term::error::CliError;
 use crate::term::flags::words;
@@ -17,7 +17,7 @@ use crate::term::flags::words;
 /// `mode`.
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
-pub(crate) enum Mode {
+pub(crate) enum ModeCommand {
     /// Print the table of prefixes; the longest matching prefix decides
     #[command(visible_alias = "ls")]
     List,
@@ -67,21 +67,24 @@ words! {
     }
 }
 
-pub(crate) fn mode(mode: Mode) -> Result<Ask, CliError> {
+pub(crate) fn mode(mode: ModeCommand) -> Result<PreparedRequest, CliError> {
     let request = match mode {
-        Mode::List => Request::Modes,
-        Mode::Set { prefix, mode, resolver, dry_run } => {
+        ModeCommand::List => Request::Modes,
+        ModeCommand::Set { prefix, mode, resolver, dry_run } => {
             let rule = Rule::new(mode.into(), resolver.map(Into::into));
             let rule =
                 rule.ok_or_else(|| CliError::usage("--resolver applies only to causal mode"))?;
             Request::ModeSet(ModeSet { dry_run, ..ModeSet::new(arguments::prefix(&prefix)?, rule) })
         }
     };
-    Ok(Ask::new(request, |reply: Modes| {
+    Ok(PreparedRequest::new(request, |reply: Modes| {
         let rows = reply.modes.iter().map(|row| {
             let resolver = row.resolver.map_or("-", Resolver::as_str);
             vec![row.prefix.clone(), row.mode.as_str().to_owned(), resolver.to_owned()]
         });
-        CommandOutput::new(Text::Table(&["prefix", "mode", "resolver"], rows.collect()), reply)
+        CommandOutput::new(
+            TextOutput::Table(&["prefix", "mode", "resolver"], rows.collect()),
+            reply,
+        )
     }))
 }

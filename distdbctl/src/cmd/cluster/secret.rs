@@ -14,21 +14,21 @@ use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
 use serde::Serialize;
 
-use crate::support::changed_field::IfExists;
-use crate::support::single_request::Ask;
-use crate::term::answer::{CommandOutput, Text};
-use crate::term::error::{CliError, OwnCode};
+use crate::support::changed_field::IfExistsFlag;
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{CommandOutput, TextOutput};
+use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Secret {
+pub(crate) struct SecretArgs {
     #[command(subcommand)]
-    pub(crate) action: Option<Action>,
+    pub(crate) action: Option<SecretCommand>,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Action {
+pub(crate) enum SecretCommand {
     /// Print the ids of the secrets that the cluster accepts
     #[command(visible_alias = "ls")]
     List,
@@ -44,12 +44,12 @@ pub(crate) enum Action {
         #[arg(value_name = "FILE|ID")]
         file: PathBuf,
         #[command(flatten)]
-        if_exists: IfExists,
+        if_exists: IfExistsFlag,
     },
 }
 
 #[derive(Serialize)]
-struct Generated {
+struct GeneratedSecret {
     secret: String,
     id: InvitationId,
 }
@@ -57,32 +57,37 @@ struct Generated {
 pub(crate) fn generate(output: &mut Output) -> Result<Exit, CliError> {
     let mut secret = secret::Secret([0; 32]);
     SystemRandom::new().fill(&mut secret.0).expect("the system has random numbers");
-    let generated = Generated { secret: secret.to_string(), id: verifier(secret).id() };
-    output.answer(&CommandOutput::new(Text::plain(secret), generated))
+    let generated = GeneratedSecret { secret: secret.to_string(), id: verifier(secret).id() };
+    output.answer(&CommandOutput::new(TextOutput::plain(secret), generated))
 }
 
-pub(crate) fn manage(action: &Action) -> Result<Ask, CliError> {
+pub(crate) fn manage(action: &SecretCommand) -> Result<PreparedRequest, CliError> {
     let mut request = Secrets::new();
     match action {
-        Action::List => {}
-        Action::Add { file } => {
+        SecretCommand::List => {}
+        SecretCommand::Add { file } => {
             request.add = Some(read(file)?.0.map(|it| format!("{it:02x}")).concat());
         }
-        Action::Remove { file, .. } => {
+        SecretCommand::Remove { file, .. } => {
             let id = file.to_str().filter(|it| it.len() == 16 && !file.exists());
             let id = id.and_then(|it| u64::from_str_radix(it, 16).ok()).map(InvitationId);
             request.remove = Some(id.map_or_else(|| read(file).map(|it| it.id()), Ok)?);
         }
     }
-    let (added, is_list) = (request.added().map(|it| it.id()), matches!(action, Action::List));
-    let ask = Ask::new(Request::Secrets(request), move |reply: SecretList| {
+    let (added, is_list) =
+        (request.added().map(|it| it.id()), matches!(action, SecretCommand::List));
+    let ask = PreparedRequest::new(Request::Secrets(request), move |reply: SecretList| {
         let shown = reply.secrets.iter().filter(|id| is_list || Some(**id) == added);
-        let text = Text::Cells(shown.map(|id| vec![id.to_string().into()]).collect());
+        let text = TextOutput::Cells(shown.map(|id| vec![id.to_string().into()]).collect());
         let warning = "no secret is left, so new machines need a token";
         let warning = (reply.changed && reply.secrets.is_empty()).then(|| warning.to_owned());
         CommandOutput::new(text, reply).with_warning(warning)
     });
-    Ok(if let Action::Remove { if_exists, .. } = action { ask.if_exists(*if_exists) } else { ask })
+    Ok(if let SecretCommand::Remove { if_exists, .. } = action {
+        ask.if_exists(*if_exists)
+    } else {
+        ask
+    })
 }
 
 fn read(path: &Path) -> Result<Verifier, CliError> {
@@ -94,7 +99,10 @@ fn read(path: &Path) -> Result<Verifier, CliError> {
         _ => File::open(path).and_then(|file| text::read_to_string(file, secret::FILE_BYTES_MAX)),
     };
     let wrong = |why: String| {
-        CliError::new(OwnCode::Input, format!("can't read a secret from {}: {why}", path.display()))
+        CliError::new(
+            LocalErrorCode::Input,
+            format!("can't read a secret from {}: {why}", path.display()),
+        )
     };
     let secret = text.map_err(|error| wrong(error.to_string()))?.parse::<secret::Secret>();
     secret.map(verifier).map_err(|error| wrong(error.to_string()))

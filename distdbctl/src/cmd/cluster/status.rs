@@ -14,16 +14,16 @@ use common::ops::status::{
 };
 use common::ops::urls::{ListedMember, MemberList};
 
-use crate::support::single_request::Ask;
-use crate::term::answer::{CommandOutput, Text, or_dash};
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{CommandOutput, TextOutput, or_dash};
 use crate::term::client::{self, Client, decode, sockets};
-use crate::term::error::{CliError, Code, OwnCode};
+use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct StatusFlags {
+pub(crate) struct StatusArgs {
     /// Query every node on this machine; also exit 7 if their states differ at the same log index
     #[arg(long)]
     pub(crate) all: bool,
@@ -74,13 +74,14 @@ const NODE_COLUMNS: [&str; 9] = [
     "unacked",
 ];
 
-pub(crate) fn status() -> Ask {
-    Ask::new(Request::Status, |status: Status| told(vec![status]))
+pub(crate) fn status() -> PreparedRequest {
+    PreparedRequest::new(Request::Status, |status: Status| told(vec![status]))
 }
 
 /// Scripts get the row of one node. A terminal gets the whole cluster, as that node sees it.
-pub(crate) fn status_of_one(globals: &Globals, output: &mut Output) -> Result<Exit, CliError> {
-    let is_ambiguous = |problem: CliError| problem.code == Code::Own(OwnCode::Ambiguous);
+pub(crate) fn status_of_one(globals: &GlobalFlags, output: &mut Output) -> Result<Exit, CliError> {
+    let is_ambiguous =
+        |problem: CliError| problem.code == CliErrorCode::Own(LocalErrorCode::Ambiguous);
     if output.is_for_people() && sockets::one(globals).is_err_and(is_ambiguous) {
         return status_of_all(globals, output);
     }
@@ -92,15 +93,17 @@ pub(crate) fn status_of_one(globals: &Globals, output: &mut Output) -> Result<Ex
     }
     let MemberList { members, .. } = client.ask(&Request::Members)?;
     let members: Vec<_> = members.into_iter().map(|it| it.member).collect();
-    output
-        .answer(&CommandOutput::new(Text::Prose(verdict(std::slice::from_ref(&found), &[])), ()))?;
-    let overview = CommandOutput::new(Text::Plain(overview::text(&found, &members)), ());
+    output.answer(&CommandOutput::new(
+        TextOutput::Prose(verdict(std::slice::from_ref(&found), &[])),
+        (),
+    ))?;
+    let overview = CommandOutput::new(TextOutput::Plain(overview::text(&found, &members)), ());
     let exit = output.answer(&overview.if_well(is_whole(&found)))?;
     if output.is_verbose() { output.answer(&told(vec![found])) } else { Ok(exit) }
 }
 
 /// Of all nodes that have a socket.
-pub(crate) fn status_of_all(globals: &Globals, output: &mut Output) -> Result<Exit, CliError> {
+pub(crate) fn status_of_all(globals: &GlobalFlags, output: &mut Output) -> Result<Exit, CliError> {
     let (names, sockets): (Vec<_>, Vec<_>) = sockets::all(globals)?.into_iter().unzip();
     let answers = client::ask_each::<Status>(globals, &sockets, &Request::Status, globals.timeout);
     let (mut found, mut troubles) = (Vec::new(), Vec::new());
@@ -118,7 +121,7 @@ pub(crate) fn status_of_all(globals: &Globals, output: &mut Output) -> Result<Ex
 fn show(found: Vec<Status>, troubles: &[String], output: &mut Output) -> Result<Exit, CliError> {
     let is_well = troubles.is_empty() && found.iter().all(is_whole);
     if output.is_for_people() {
-        output.answer(&CommandOutput::new(Text::Prose(verdict(&found, troubles)), ()))?;
+        output.answer(&CommandOutput::new(TextOutput::Prose(verdict(&found, troubles)), ()))?;
     } else {
         troubles.iter().for_each(|trouble| output.note(trouble));
     }
@@ -209,7 +212,7 @@ fn told(found: Vec<Status>) -> CommandOutput<Status> {
 }
 
 /// Clusters without zones keep the released columns.
-fn table(columns: &'static [&'static str], found: &[Status]) -> Text {
+fn table(columns: &'static [&'static str], found: &[Status]) -> TextOutput {
     let has_zones = found.iter().any(|status| !status.zones.is_empty());
     let shown = columns.iter().take_while(|column| has_zones || **column != "zone").count();
     let columns = &columns[..shown];
@@ -217,7 +220,7 @@ fn table(columns: &'static [&'static str], found: &[Status]) -> Text {
         let cells = STATUS_COLUMNS.iter().zip(status_row(status));
         cells.filter(|(column, _)| columns.contains(column)).map(|(_, cell)| cell).collect()
     };
-    Text::Table(columns, found.iter().map(row).collect())
+    TextOutput::Table(columns, found.iter().map(row).collect())
 }
 
 fn status_row(status: &Status) -> Vec<String> {
@@ -279,8 +282,8 @@ fn own_lag(status: &Status) -> Option<MemberProgress> {
     status.progress.filter(|progress| *progress != MemberProgress::CaughtUp)
 }
 
-pub(crate) fn members() -> Ask {
-    Ask::new(Request::Members, |MemberList { members, .. }: MemberList| {
+pub(crate) fn members() -> PreparedRequest {
+    PreparedRequest::new(Request::Members, |MemberList { members, .. }: MemberList| {
         const WITH_URLS: &[&str] =
             &["name", "id", "address", "role", "state", "client_urls", "link", "zone"];
         const WITHOUT_URLS: &[&str] = &["name", "id", "address", "role", "state", "link"];
@@ -299,7 +302,7 @@ pub(crate) fn members() -> Ask {
         let columns = &columns
             [..5 + [has_urls, has_one_way, has_zones].map(usize::from).iter().sum::<usize>()];
         let is_well = members.iter().all(|it| it.member.state == PeerState::Up);
-        CommandOutput::each(Text::Table(columns, members.iter().map(row).collect()), members)
+        CommandOutput::each(TextOutput::Table(columns, members.iter().map(row).collect()), members)
             .if_well(is_well)
     })
 }
@@ -315,8 +318,8 @@ fn member_row(member: &MemberStatus) -> Vec<String> {
 }
 
 /// A node and its peers, as it sees them.
-pub(crate) fn nodes() -> Ask {
-    Ask::new(Request::Status, |status: Status| {
+pub(crate) fn nodes() -> PreparedRequest {
+    PreparedRequest::new(Request::Status, |status: Status| {
         let own = PeerStatus {
             name: status.node.clone(),
             address: status.address.clone(),
@@ -330,7 +333,7 @@ pub(crate) fn nodes() -> Ask {
         };
         let is_well = is_whole(&status);
         let nodes: Vec<_> = [own].into_iter().chain(status.peers).collect();
-        let text = Text::Table(&NODE_COLUMNS, nodes.iter().map(node_row).collect());
+        let text = TextOutput::Table(&NODE_COLUMNS, nodes.iter().map(node_row).collect());
         CommandOutput::each(text, nodes).if_well(is_well)
     })
 }

@@ -8,13 +8,13 @@ use common::ops::admin;
 use common::ops::reply::Synced;
 use common::ops::request::Request;
 
-use crate::support::single_request::Ask;
-use crate::term::answer::{Answer, Text};
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{Printable, TextOutput};
 use crate::term::arguments;
 use crate::term::error::CliError;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Sync {
+pub(crate) struct SyncArgs {
     /// Only keys with this prefix; default: all
     pub(crate) prefix: Option<OsString>,
     /// Only print the keys in causal mode that differ
@@ -22,18 +22,20 @@ pub(crate) struct Sync {
     pub(crate) dry_run: bool,
 }
 
-pub(crate) fn sync(sync: &Sync) -> Result<Ask, CliError> {
+pub(crate) fn sync(sync: &SyncArgs) -> Result<PreparedRequest, CliError> {
     let prefix = sync.prefix.as_deref().map(arguments::prefix).transpose()?;
     let request = Request::Sync(admin::Sync { prefix, dry_run: sync.dry_run });
-    Ok(Ask::new(request, |reply: Synced| reply))
+    Ok(PreparedRequest::new(request, |reply: Synced| reply))
 }
 
 /// How many keys have changed; of a dry run, which would.
-impl Answer for Synced {
-    fn text(&self) -> Result<Text, CliError> {
+impl Printable for Synced {
+    fn text(&self) -> Result<TextOutput, CliError> {
         Ok(match &self.differing {
-            Some(keys) => Text::Cells(keys.iter().map(|key| vec![key.as_str().into()]).collect()),
-            None => Text::plain(self.changed),
+            Some(keys) => {
+                TextOutput::Cells(keys.iter().map(|key| vec![key.as_str().into()]).collect())
+            }
+            None => TextOutput::plain(self.changed),
         })
     }
 

@@ -4,24 +4,24 @@ use clap::Subcommand;
 use common::ops::cluster::Settings;
 use common::ops::request::Request;
 
-use crate::support::single_request::Ask;
-use crate::term::answer::{CommandOutput, Text};
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{CommandOutput, TextOutput};
 
 /// `upgrade`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Upgrade {
+pub(crate) enum UpgradeCommand {
     /// Raise the cluster version once all members are upgraded; this cannot be undone
     Finalize,
 }
 
-pub(crate) fn finalize() -> Ask {
-    Ask::new(Request::UpgradeFinalize, |reply: Settings| {
+pub(crate) fn finalize() -> PreparedRequest {
+    PreparedRequest::new(Request::UpgradeFinalize, |reply: Settings| {
         let when = if reply.changed { "now" } else { "already" };
         let history = "history, with any deleted secrets, is now kept for up to 30 days, unless \
                        distdbd has --history-age; see distdbctl help security";
         let warning = (reply.changed && reply.version >= 3).then(|| history.to_owned());
         CommandOutput::new(
-            Text::plain(format!("the cluster is {when} at version {}", reply.version)),
+            TextOutput::plain(format!("the cluster is {when} at version {}", reply.version)),
             reply,
         )
         .with_warning(warning)

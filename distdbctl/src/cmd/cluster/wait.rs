@@ -9,36 +9,36 @@ use common::ops::reply::{Get, Waited};
 use common::ops::request::Request;
 use common::ops::status::Hello;
 
-use crate::support::single_request::Ask;
-use crate::term::answer::{CommandOutput, Text};
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::{Client, Deadline};
-use crate::term::error::{CliError, Code, OwnCode};
+use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::interrupt;
 use crate::term::output::Output;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Wait {
+pub(crate) struct WaitArgs {
     /// synced, leader, stopping, members=N, key KEY or 'revision>=N'
     #[arg(required = true, value_name = "CONDITION")]
     pub(crate) words: Vec<String>,
 }
 
-pub(crate) fn wait(wait: &Wait) -> Result<Ask, CliError> {
+pub(crate) fn wait(wait: &WaitArgs) -> Result<PreparedRequest, CliError> {
     let condition: Result<Condition, _> = wait.words.join(" ").parse();
     let condition = condition.map_err(|error| CliError::usage(error.to_string()))?;
-    let see = |reply: Waited| CommandOutput::new(Text::plain(&reply.became), reply);
-    Ok(Ask::new(Request::Wait(condition), see).explaining(in_vain))
+    let see = |reply: Waited| CommandOutput::new(TextOutput::plain(&reply.became), reply);
+    Ok(PreparedRequest::new(Request::Wait(condition), see).explaining(in_vain))
 }
 
 /// For `wait`, a timeout is the answer; it does not mean that the node is unavailable.
 fn in_vain(problem: CliError) -> CliError {
     match problem.code {
-        Code::Node(ErrorCode::Timeout) => {
-            CliError { code: Code::Own(OwnCode::WaitedInVain), ..problem }
+        CliErrorCode::Node(ErrorCode::Timeout) => {
+            CliError { code: CliErrorCode::Own(LocalErrorCode::WaitedInVain), ..problem }
         }
-        Code::Node(_) | Code::Own(_) => problem,
+        CliErrorCode::Node(_) | CliErrorCode::Own(_) => problem,
     }
 }
 
@@ -55,9 +55,9 @@ pub(crate) fn catch_up(client: &mut Client, request: &Request) -> Result<(), Cli
 
 /// A wait fails when its node stops. At an agent, it goes on with the next member.
 pub(crate) fn wait_across_members(
-    globals: &Globals,
+    globals: &GlobalFlags,
     mut client: Client,
-    ask: &Ask,
+    ask: &PreparedRequest,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let deadline = client.deadline();
@@ -69,7 +69,7 @@ pub(crate) fn wait_across_members(
         if !has_moved(&mut client, problem.clone(), deadline) {
             return Err(problem);
         }
-        client = Client::new(&Globals { timeout: deadline.remaining(), ..globals.clone() })?;
+        client = Client::new(&GlobalFlags { timeout: deadline.remaining(), ..globals.clone() })?;
     }
 }
 

@@ -10,20 +10,20 @@ use std::path::{Path, PathBuf};
 use clap::Args as ClapArgs;
 use common::ops::failure::{ErrorCode, Failure};
 
-use crate::cmd::config::apply::file::Format;
-use crate::support::prefix_update::{Keys, Setting};
+use crate::cmd::config::apply::file::SettingsFormat;
+use crate::support::prefix_update::{KeySetting, PrefixState};
 use crate::term::arguments;
 use crate::term::client::Client;
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 /// The source is in memory as a whole. This is four times what one transaction can change.
 const SOURCE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Apply {
+pub(crate) struct ApplyArgs {
     /// A directory, or a YAML, TOML, JSON or .env file; '-' for stdin
     path: PathBuf,
     /// The prefix of the keys, such as app/
@@ -37,12 +37,12 @@ pub(crate) struct Apply {
     dry_run: bool,
     /// The format of the file; default: by its name
     #[arg(long, value_enum, value_name = "FORMAT")]
-    from: Option<Format>,
+    from: Option<SettingsFormat>,
 }
 
 pub(crate) fn apply(
-    globals: &Globals,
-    asked: &Apply,
+    globals: &GlobalFlags,
+    asked: &ApplyArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let (path, prefix) = (&asked.path, arguments::prefix(&asked.prefix)?);
@@ -68,7 +68,7 @@ pub(crate) fn apply(
         output.note(&format!("warning: {message}"));
     }
     let client = &mut Client::new(globals)?;
-    let now = Keys::read(client, &prefix, None)?;
+    let now = PrefixState::read(client, &prefix, None)?;
     if asked.prune && now.omits_any(client)? {
         output.note("binary keys stay as they are; list --binary shows them");
     }
@@ -78,7 +78,7 @@ pub(crate) fn apply(
         if lease.is_some() {
             output.note(&format!("warning: {key} keeps its lease, and expires with it"));
         }
-        wanted.insert(key, Setting { value, lease });
+        wanted.insert(key, KeySetting { value, lease });
     }
     now.change_to(&wanted, asked.dry_run, client, output)
 }

@@ -9,13 +9,13 @@ use common::ops::reply::Compacted;
 use common::ops::request::Request;
 use common::time::millis;
 
-use crate::support::single_request::Ask;
-use crate::term::answer::{CommandOutput, Text};
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments::duration;
 use crate::term::error::CliError;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Compact {
+pub(crate) struct CompactArgs {
     /// The first revision to keep
     #[arg(required_unless_present = "keep", conflicts_with = "keep")]
     pub(crate) revision: Option<u64>,
@@ -24,7 +24,7 @@ pub(crate) struct Compact {
     pub(crate) keep: Option<Duration>,
 }
 
-pub(crate) fn compact(compact: &Compact) -> Result<Ask, CliError> {
+pub(crate) fn compact(compact: &CompactArgs) -> Result<PreparedRequest, CliError> {
     let keep = match (compact.revision, compact.keep) {
         (Some(revision), _) => keys::Compact::To(revision),
         (None, Some(age)) => keys::Compact::Older(millis(age)),
@@ -33,6 +33,6 @@ pub(crate) fn compact(compact: &Compact) -> Result<Ask, CliError> {
             return Err(failure.into());
         }
     };
-    let see = |reply: Compacted| CommandOutput::new(Text::plain(reply.floor), reply);
-    Ok(Ask::new(Request::Compact(keep), see))
+    let see = |reply: Compacted| CommandOutput::new(TextOutput::plain(reply.floor), reply);
+    Ok(PreparedRequest::new(Request::Compact(keep), see))
 }

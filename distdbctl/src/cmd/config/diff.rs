@@ -8,31 +8,31 @@ use common::ops::reply;
 use common::ops::request::Request;
 use common::ops::span::Span;
 
-use crate::support::flags::Point;
-use crate::support::prefix_update::{self, Keys};
+use crate::support::flags::RevisionOrTime;
+use crate::support::prefix_update::{self, PrefixState};
 use crate::support::printing::differences;
-use crate::support::single_request::Ask;
+use crate::support::single_request::PreparedRequest;
 use crate::support::{binary_keys, operands};
 use crate::term::client::Client;
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Diff {
+pub(crate) struct DiffArgs {
     /// The older revision or time
-    #[arg(value_parser = Point::read)]
-    pub(crate) from: Point,
+    #[arg(value_parser = RevisionOrTime::read)]
+    pub(crate) from: RevisionOrTime,
     /// The newer revision or time; default: the latest
-    #[arg(value_parser = Point::read)]
-    pub(crate) to: Option<Point>,
+    #[arg(value_parser = RevisionOrTime::read)]
+    pub(crate) to: Option<RevisionOrTime>,
     /// Only keys with this prefix
     #[arg(long)]
     pub(crate) prefix: Option<OsString>,
 }
 
-impl Diff {
+impl DiffArgs {
     /// `None` if it has a time.
     fn revisions(&self) -> Option<(u64, Option<u64>)> {
         match (self.from.moment, self.to.as_ref().map(|to| to.moment)) {
@@ -43,12 +43,12 @@ impl Diff {
     }
 }
 
-pub(crate) fn diff(diff: &Diff) -> Result<Ask, CliError> {
+pub(crate) fn diff(diff: &DiffArgs) -> Result<PreparedRequest, CliError> {
     let prefix = operands::prefix(diff.prefix.as_deref())?;
     let (from, to) =
         diff.revisions().ok_or_else(|| CliError::usage("in a batch, diff takes only revisions"))?;
     let request = Request::Diff(keys::Diff { prefix, to, ..keys::Diff::new(from) });
-    Ok(Ask::trying(request, |reply: reply::Diff| {
+    Ok(PreparedRequest::trying(request, |reply: reply::Diff| {
         let is_same = reply.items.is_empty();
         Ok(differences::listed(reply.items)?.or(is_same, Exit::NO))
     }))
@@ -56,8 +56,8 @@ pub(crate) fn diff(diff: &Diff) -> Result<Ask, CliError> {
 
 /// Outside a batch, it also takes times, and says what it leaves out.
 pub(crate) fn diff_any(
-    globals: &Globals,
-    diff: &Diff,
+    globals: &GlobalFlags,
+    diff: &DiffArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let span = Span::prefix(&operands::prefix(diff.prefix.as_deref())?);
@@ -72,10 +72,10 @@ pub(crate) fn diff_any(
 }
 
 /// A node compares only revisions, so both states are read.
-fn diff_times(client: &mut Client, diff: &Diff, output: &mut Output) -> Result<Exit, CliError> {
+fn diff_times(client: &mut Client, diff: &DiffArgs, output: &mut Output) -> Result<Exit, CliError> {
     let prefix = operands::prefix(diff.prefix.as_deref())?;
-    let before = Keys::read(client, &prefix, Some(diff.from.warned(output)))?;
-    let after = Keys::read(client, &prefix, diff.to.as_ref().map(|to| to.warned(output)))?;
+    let before = PrefixState::read(client, &prefix, Some(diff.from.warned(output)))?;
+    let after = PrefixState::read(client, &prefix, diff.to.as_ref().map(|to| to.warned(output)))?;
     let items = prefix_update::differences(&before.settings, &after.settings);
     let is_same = items.is_empty();
     output.answer(&differences::listed(items)?.or(is_same, Exit::NO))

@@ -21,9 +21,9 @@ use crate::support::printing::items;
 use crate::support::{operands, pipeline, prefix_update};
 use crate::term::atomic_file::unwritable;
 use crate::term::client::Client;
-use crate::term::error::{CliError, Code};
+use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 use crate::term::{answer, arguments};
 
@@ -31,12 +31,16 @@ use crate::term::{answer, arguments};
 const NAME_BYTES_MAX: usize = 100;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Edit {
+pub(crate) struct EditArgs {
     /// The key; it need not exist
     key: OsString,
 }
 
-pub(crate) fn edit(globals: &Globals, asked: &Edit, output: &mut Output) -> Result<Exit, CliError> {
+pub(crate) fn edit(
+    globals: &GlobalFlags,
+    asked: &EditArgs,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
     let (key, mut client) = (arguments::key(&asked.key)?, Client::new(globals)?);
     let item = client.ask::<reply::Get>(&Request::get(key.clone(), None))?.item;
     let mode = prefix_update::modes(&mut client)?.mode_of(key.as_str());
@@ -64,7 +68,7 @@ pub(crate) fn edit(globals: &Globals, asked: &Edit, output: &mut Output) -> Resu
         return Ok(exit);
     }
     let written = store(&mut client, &key, item.as_ref(), new).map_err(|problem| {
-        let is_overtaken = problem.code == Code::Node(ErrorCode::ConditionFailed);
+        let is_overtaken = problem.code == CliErrorCode::Node(ErrorCode::ConditionFailed);
         let why =
             if is_overtaken { format!("{key} has changed meanwhile") } else { problem.to_string() };
         CliError { message: format!("{why}; {kept}"), ..problem }

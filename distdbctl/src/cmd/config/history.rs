@@ -11,13 +11,13 @@ use common::ops::keys;
 use common::ops::reply::{self, Version};
 use common::ops::request::Request;
 
-use crate::support::binary_keys::Binary;
-use crate::support::single_request::Ask;
-use crate::term::answer::{self, CommandOutput, Text, or_dash};
+use crate::support::binary_keys::BinaryFlag;
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{self, CommandOutput, TextOutput, or_dash};
 use crate::term::error::CliError;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct History {
+pub(crate) struct HistoryArgs {
     /// The key
     #[arg(required_unless_present = "prefix", conflicts_with = "prefix")]
     pub(crate) key: Option<OsString>,
@@ -28,15 +28,15 @@ pub(crate) struct History {
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
     #[command(flatten)]
-    pub(crate) binary: Binary,
+    pub(crate) binary: BinaryFlag,
 }
 
 /// For a batch, which has only one request for it.
-pub(crate) fn history(key: Key) -> Ask {
+pub(crate) fn history(key: Key) -> PreparedRequest {
     let request = Request::History(keys::History::new(key));
-    Ask::trying(request, |reply: reply::History| {
+    PreparedRequest::trying(request, |reply: reply::History| {
         let lines = reply.versions.iter().map(cells).collect::<Result<_, _>>()?;
-        Ok(CommandOutput::each(Text::Cells(lines), reply.versions)
+        Ok(CommandOutput::each(TextOutput::Cells(lines), reply.versions)
             .with_warning(log::cut_at(reply.floor)))
     })
 }

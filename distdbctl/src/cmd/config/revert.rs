@@ -13,18 +13,18 @@ use common::ops::reply::{self, Item};
 use common::ops::request::Request;
 
 use crate::cmd::config::history::log;
-use crate::support::flags::{Once, Point};
-use crate::support::prefix_update::{self, Keys, Setting};
+use crate::support::flags::{OnceFlag, RevisionOrTime};
+use crate::support::prefix_update::{self, KeySetting, PrefixState};
 use crate::support::printing::{differences, items};
 use crate::term::arguments;
 use crate::term::client::{Client, decode};
-use crate::term::error::{CliError, Code};
+use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Revert {
+pub(crate) struct RevertArgs {
     /// The key, unless you give --prefix
     key: Option<OsString>,
     /// Restore the state as of this revision or time; required
@@ -36,12 +36,12 @@ pub(crate) struct Revert {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    once: Once,
+    once: OnceFlag,
 }
 
 pub(crate) fn revert(
-    globals: &Globals,
-    asked: &Revert,
+    globals: &GlobalFlags,
+    asked: &RevertArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     // clap fills the operands from the left.
@@ -51,7 +51,7 @@ pub(crate) fn revert(
         return Err(CliError::usage("expected KEY REVISION, or --prefix PREFIX REVISION"));
     };
     let wrong = |why| CliError::usage(format!("{point:?} is no revision or time: {why}"));
-    let at = Point::read(&point.to_string_lossy()).map_err(wrong)?.warned(output);
+    let at = RevisionOrTime::read(&point.to_string_lossy()).map_err(wrong)?.warned(output);
     let client = &mut Client::new(globals)?;
     if asked.prefix.is_some() {
         all(client, &arguments::prefix(name)?, at, asked.dry_run, output)
@@ -73,7 +73,7 @@ fn all(
         return Err(problem.with_hint("name a prefix, such as app/"));
     }
     let (mut then, mut now) =
-        (Keys::read(client, prefix, Some(at))?, Keys::read(client, prefix, None)?);
+        (PrefixState::read(client, prefix, Some(at))?, PrefixState::read(client, prefix, None)?);
     // It must undo the deletion of a prefix, which includes binary keys.
     if then.omits_any(client)? || now.omits_any(client)? {
         then.add_binary(client)?;
@@ -110,12 +110,12 @@ fn one(
     client: &mut Client,
     key: &Key,
     at: Moment,
-    asked: &Revert,
+    asked: &RevertArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
-    let then = old_item(client, key, at)?.as_ref().map(Setting::of).transpose()?;
+    let then = old_item(client, key, at)?.as_ref().map(KeySetting::of).transpose()?;
     let item = client.ask::<reply::Get>(&Request::get(key.clone(), None))?.item;
-    let now = item.as_ref().map(Setting::of).transpose()?;
+    let now = item.as_ref().map(KeySetting::of).transpose()?;
     let wanted = then.as_ref().map(|then| restored(client, then, now.as_ref())).transpose()?;
     let warning = match (then.as_ref().zip(wanted.as_ref()), &now) {
         (Some((then, wanted)), _) => lost_ttl(key, then, now.as_ref(), wanted),
@@ -134,7 +134,7 @@ fn one(
     let if_revision = once.is_none().then(|| item.map_or(0, |item| item.mod_revision));
     let conditions = Conditions { if_revision, ..Conditions::default() };
     let request = match wanted {
-        Some(Setting { value, lease }) => {
+        Some(KeySetting { value, lease }) => {
             Request::Put(Put { conditions, lease, ..Put::new(key.clone(), value) })
         }
         None => Request::Delete(Delete { conditions, ..Delete::new(Selection::Key(key.clone())) }),
@@ -158,23 +158,32 @@ fn old_item(client: &mut Client, key: &Key, at: Moment) -> Result<Option<Item>, 
 /// A key that had a lease keeps its current one, or else gets the old one, if that still exists.
 fn restored(
     client: &mut Client,
-    then: &Setting,
-    now: Option<&Setting>,
-) -> Result<Setting, CliError> {
+    then: &KeySetting,
+    now: Option<&KeySetting>,
+) -> Result<KeySetting, CliError> {
     let lease = match (then.lease, now.and_then(|now| now.lease)) {
         (None, _) => None,
         (Some(_), Some(current)) => Some(current),
         (Some(old), None) => {
             match client.ask::<reply::Lease>(&Request::LeaseShow(LeaseShow::new(old))) {
-                Err(it) if it.is_lease_over() || it.code == Code::Node(ErrorCode::Denied) => None,
+                Err(it)
+                    if it.is_lease_over() || it.code == CliErrorCode::Node(ErrorCode::Denied) =>
+                {
+                    None
+                }
                 shown => Some(shown?.lease),
             }
         }
     };
-    Ok(Setting { value: then.value.clone(), lease })
+    Ok(KeySetting { value: then.value.clone(), lease })
 }
 
-fn lost_ttl(key: &Key, then: &Setting, now: Option<&Setting>, wanted: &Setting) -> Option<String> {
+fn lost_ttl(
+    key: &Key,
+    then: &KeySetting,
+    now: Option<&KeySetting>,
+    wanted: &KeySetting,
+) -> Option<String> {
     let why = match (wanted.lease, then.lease, now.and_then(|now| now.lease)) {
         (Some(_), ..) | (None, None, None) => return None,
         (None, Some(_), _) => "its lease has ended",

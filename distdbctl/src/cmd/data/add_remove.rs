@@ -10,11 +10,11 @@ use common::ops::reply;
 use common::ops::request::Request;
 use common::value::Value;
 
-use crate::support::flags::Writing;
+use crate::support::flags::WriteFlags;
 use crate::support::operands;
 use crate::support::printing::items;
-use crate::support::single_request::Ask;
-use crate::term::answer::{CommandOutput, Text};
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments;
 use crate::term::client::Client;
 use crate::term::error::CliError;
@@ -22,33 +22,36 @@ use crate::term::exit::Exit;
 use crate::term::output::Output;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Elements {
+pub(crate) struct SetElementsArgs {
     /// The set
     pub(crate) key: OsString,
     /// The elements; each is a separate request
     #[arg(required = true, value_name = "ELEMENT", allow_negative_numbers = true)]
     pub(crate) elements: Vec<OsString>,
     #[command(flatten)]
-    pub(crate) writing: Writing,
+    pub(crate) writing: WriteFlags,
 }
 
 /// A request for each element.
-pub(crate) fn add(add: &Elements) -> Result<Vec<Ask>, CliError> {
-    each(add, |element| Ask::new(Request::Add(element), items::written))
+pub(crate) fn add(add: &SetElementsArgs) -> Result<Vec<PreparedRequest>, CliError> {
+    each(add, |element| PreparedRequest::new(Request::Add(element), items::written))
 }
 
 /// A request for each element.
-pub(crate) fn remove(remove: &Elements) -> Result<Vec<Ask>, CliError> {
+pub(crate) fn remove(remove: &SetElementsArgs) -> Result<Vec<PreparedRequest>, CliError> {
     each(remove, |element| {
-        Ask::new(Request::Remove(element), |reply: reply::Delete| {
+        PreparedRequest::new(Request::Remove(element), |reply: reply::Delete| {
             let is_any = reply.deleted > 0;
-            CommandOutput::new(Text::Extra(reply.written.revision.to_string()), reply)
+            CommandOutput::new(TextOutput::Extra(reply.written.revision.to_string()), reply)
                 .or(is_any, Exit::NO)
         })
     })
 }
 
-fn each(elements: &Elements, ask: impl Fn(Element) -> Ask) -> Result<Vec<Ask>, CliError> {
+fn each(
+    elements: &SetElementsArgs,
+    ask: impl Fn(Element) -> PreparedRequest,
+) -> Result<Vec<PreparedRequest>, CliError> {
     let (key, writing) = (arguments::key(&elements.key)?, &elements.writing);
     let asks = elements.elements.iter().map(|element| {
         let value = operands::checked(element.as_bytes().to_vec())?;
@@ -60,7 +63,7 @@ fn each(elements: &Elements, ask: impl Fn(Element) -> Ask) -> Result<Vec<Ask>, C
 }
 
 /// Fails unless there is just one request.
-pub(crate) fn only(mut asks: Vec<Ask>) -> Result<Ask, CliError> {
+pub(crate) fn only(mut asks: Vec<PreparedRequest>) -> Result<PreparedRequest, CliError> {
     let one = asks.pop().filter(|_| asks.is_empty());
     one.ok_or_else(|| CliError::usage("only one element per line is allowed in a batch"))
 }
@@ -68,7 +71,7 @@ pub(crate) fn only(mut asks: Vec<Ask>) -> Result<Ask, CliError> {
 /// Sends the requests in turn. Exits 0 if any of them does.
 pub(crate) fn all(
     client: &mut Client,
-    asks: Vec<Ask>,
+    asks: Vec<PreparedRequest>,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let mut exit = Exit::NO;

@@ -16,7 +16,7 @@ use crate::term::exit::Exit;
 use crate::term::output::Output;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Call {
+pub(crate) struct CallArgs {
     /// The operation
     pub(crate) op: String,
     /// The other fields, as a JSON object
@@ -25,7 +25,7 @@ pub(crate) struct Call {
 
 /// The fields of a reply that `call` needs.
 #[derive(Deserialize)]
-struct Outline {
+struct ReplyStatusFields {
     ok: Option<bool>,
     end: Option<bool>,
     error: Option<Failure>,
@@ -33,7 +33,7 @@ struct Outline {
 
 pub(crate) fn call(
     client: &mut Client,
-    call: &Call,
+    call: &CallArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let members = members(call)?;
@@ -50,7 +50,7 @@ pub(crate) fn call(
     loop {
         output.line(&reply)?;
         output.flush()?;
-        let outline: Outline =
+        let outline: ReplyStatusFields =
             serde_json::from_slice(&reply).map_err(|error| decode::unreadable(&error))?;
         if let Some(failure) = outline.error {
             // The reply is on stdout already; only the warning is added.
@@ -82,7 +82,7 @@ pub(crate) fn understand(line: &[u8]) -> (Option<requests::Request>, bool) {
     (request, may_change)
 }
 
-fn members(call: &Call) -> Result<Map<String, Value>, CliError> {
+fn members(call: &CallArgs) -> Result<Map<String, Value>, CliError> {
     let json = call.json.as_deref().map(|json| text::unmarked(json.as_bytes()));
     let mut members = match json.map(serde_json::from_slice) {
         None => Map::new(),

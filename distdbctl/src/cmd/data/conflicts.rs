@@ -10,21 +10,21 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::request::Request;
 use common::ops::{keys, reply};
 
-use crate::support::flags::Source;
+use crate::support::flags::ValueSourceArgs;
 use crate::support::operands;
 use crate::support::printing::{items, siblings};
-use crate::support::single_request::Ask;
-use crate::term::answer::{self, CommandOutput, Text};
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::arguments;
 use crate::term::client::Client;
-use crate::term::error::{CliError, OwnCode};
+use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
 
 /// `conflicts`.
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
-pub(crate) enum Conflicts {
+pub(crate) enum ConflictsCommand {
     /// List the keys with conflicts, and the number of their values; exit 5 if there are any
     #[command(visible_alias = "ls")]
     List {
@@ -37,15 +37,15 @@ pub(crate) enum Conflicts {
         key: OsString,
     },
     /// Replace all concurrent values with one
-    Resolve(Resolve),
+    Resolve(ResolveArgs),
 }
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Resolve {
+pub(crate) struct ResolveArgs {
     /// The key
     pub(crate) key: OsString,
     #[command(flatten)]
-    pub(crate) source: Source,
+    pub(crate) source: ValueSourceArgs,
     /// Use the value of this write
     #[arg(long, value_name = "NODE:COUNTER", conflicts_with = "value", value_parser = dot)]
     pub(crate) take: Option<Dot>,
@@ -66,28 +66,28 @@ pub(crate) fn dot(text: &str) -> Result<Dot, String> {
     }
 }
 
-pub(crate) fn list(prefix: Option<&OsStr>) -> Result<Ask, CliError> {
+pub(crate) fn list(prefix: Option<&OsStr>) -> Result<PreparedRequest, CliError> {
     let prefix = operands::prefix(prefix)?;
     let request = Request::Conflicts(keys::Conflicts { prefix, ..keys::Conflicts::new() });
-    Ok(Ask::new(request, |conflict::Conflicts { items, .. }| {
+    Ok(PreparedRequest::new(request, |conflict::Conflicts { items, .. }| {
         let cells = |item: &ConflictingKey| {
             vec![item.key.as_str().into(), item.siblings.to_string().into_bytes()]
         };
-        let text = Text::Cells(items.iter().map(cells).collect());
+        let text = TextOutput::Cells(items.iter().map(cells).collect());
         let is_well = items.is_empty();
         CommandOutput::each(text, items).or(is_well, Exit::CONFLICT)
     }))
 }
 
-pub(crate) fn show(key: &OsStr) -> Result<Ask, CliError> {
-    Ok(Ask::trying(Request::get(arguments::key(key)?, None), siblings::shown))
+pub(crate) fn show(key: &OsStr) -> Result<PreparedRequest, CliError> {
+    Ok(PreparedRequest::trying(Request::get(arguments::key(key)?, None), siblings::shown))
 }
 
-pub(crate) fn resolve(resolve: Resolve) -> Result<Ask, CliError> {
+pub(crate) fn resolve(resolve: ResolveArgs) -> Result<PreparedRequest, CliError> {
     let (key, context) = (arguments::key(&resolve.key)?, resolve.context);
     let resolve = keys::Resolve::new(key, operands::value(&resolve.source)?);
     let request = Request::Resolve(keys::Resolve { context, ..resolve });
-    Ok(Ask::new(request, items::written))
+    Ok(PreparedRequest::new(request, items::written))
 }
 
 /// Replaces the current siblings with one of them. A sibling written meanwhile is kept.
@@ -99,7 +99,7 @@ pub(crate) fn take(
     let key = arguments::key(key)?;
     let reply: reply::Get = client.ask(&Request::get(key.clone(), None))?;
     let context = reply.context.as_deref().map(str::parse).transpose().map_err(|error| {
-        CliError::new(OwnCode::Protocol, format!("can't parse the node's reply: {error}"))
+        CliError::new(LocalErrorCode::Protocol, format!("can't parse the node's reply: {error}"))
     })?;
     let found = reply.siblings.into_iter().find(|sibling| sibling.dot() == dot);
     let Sibling { value, value_b64, .. } = found.ok_or_else(|| {

@@ -11,14 +11,14 @@ use common::ops::request::Request;
 use common::ops::scan::{DeleteRange, RangeDeleted};
 use common::ops::span::Span;
 
-use crate::support::binary_keys::{self, Binary};
-use crate::support::flags::{Guard, Writing, check_acks, conditions};
+use crate::support::binary_keys::{self, BinaryFlag};
+use crate::support::flags::{ConditionFlags, WriteFlags, check_acks, conditions};
 use crate::support::operands::prefix;
-use crate::support::ranges::{self, Bounds};
-use crate::support::single_request::Ask;
-use crate::term::answer::{self, CommandOutput, Text};
+use crate::support::ranges::{self, RangeFlags};
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::client::Client;
-use crate::term::error::{CliError, Code};
+use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
 
@@ -26,7 +26,7 @@ use crate::term::output::Output;
 const MANY: [&str; 4] = ["prefix", "all", "start", "end"];
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Delete {
+pub(crate) struct DeleteArgs {
     /// The key
     #[arg(required_unless_present_any = MANY, conflicts_with_all = MANY)]
     pub(crate) key: Option<OsString>,
@@ -37,16 +37,16 @@ pub(crate) struct Delete {
     #[arg(long, conflicts_with_all = ["prefix", "start", "end"])]
     pub(crate) all: bool,
     #[command(flatten)]
-    pub(crate) bounds: Bounds,
+    pub(crate) bounds: RangeFlags,
     #[command(flatten)]
-    pub(crate) guard: Guard,
+    pub(crate) guard: ConditionFlags,
     #[command(flatten)]
-    pub(crate) writing: Writing,
+    pub(crate) writing: WriteFlags,
     #[command(flatten)]
-    pub(crate) binary: Binary,
+    pub(crate) binary: BinaryFlag,
 }
 
-pub(crate) fn delete(delete: Delete) -> Result<Ask, CliError> {
+pub(crate) fn delete(delete: DeleteArgs) -> Result<PreparedRequest, CliError> {
     let (binary, named) = (delete.binary, delete.prefix.as_deref());
     if named.is_some_and(OsStr::is_empty) {
         return Err(CliError::usage("an empty --prefix would delete every key")
@@ -74,16 +74,20 @@ pub(crate) fn delete(delete: Delete) -> Result<Ask, CliError> {
     };
     check_acks(asked.takes_consensus(), asked.acks)?;
     let (previous, once) = (asked.previous, delete.writing.once);
-    Ok(Ask::trying(Request::Delete(asked), move |reply| deleted(reply, previous)).once(once))
+    Ok(PreparedRequest::trying(Request::Delete(asked), move |reply| deleted(reply, previous))
+        .once(once))
 }
 
 /// How many there were, or the value before.
 fn deleted(reply: reply::Delete, previous: bool) -> Result<CommandOutput<reply::Delete>, CliError> {
     let (count, is_any) = (reply.deleted.to_string(), reply.deleted > 0);
     let text = if previous {
-        Text::Previous(count, answer::value(&reply.written.previous, &reply.written.previous_b64)?)
+        TextOutput::Previous(
+            count,
+            answer::value(&reply.written.previous, &reply.written.previous_b64)?,
+        )
     } else {
-        Text::Plain(count)
+        TextOutput::Plain(count)
     };
     Ok(CommandOutput::new(text, reply).or(is_any, Exit::NO))
 }
@@ -91,7 +95,7 @@ fn deleted(reply: reply::Delete, previous: bool) -> Result<CommandOutput<reply::
 /// Outside a batch, a prefix may span several modes.
 pub(crate) fn delete_any(
     client: &mut Client,
-    delete: Delete,
+    delete: DeleteArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let ask = self::delete(delete)?;
@@ -100,7 +104,8 @@ pub(crate) fn delete_any(
     }
     match ask.ask(client) {
         Err(problem)
-            if problem.code == Code::Node(ErrorCode::ModeMismatch) && ask.once.is_none() =>
+            if problem.code == CliErrorCode::Node(ErrorCode::ModeMismatch)
+                && ask.once.is_none() =>
         {
             let reply = delete_of_modes(client, &ask.request, problem)?;
             output.answer(&deleted(reply, false)?)

@@ -15,32 +15,32 @@ use common::ops::reply::{Get, Item, Leases, List};
 use common::ops::request::Request;
 use common::ops::span::Span;
 
-use crate::formats::env_variables::{self, Naming};
-use crate::formats::export_lines::{Line, TTL_MS_MIN, Trailer};
+use crate::formats::env_variables::{self, EnvNamingFlags};
+use crate::formats::export_lines::{ExportLine, ExportTrailer, TTL_MS_MIN};
 use crate::support::prefix_update::modes;
 use crate::support::{binary_keys, operands};
 use crate::term::answer;
 use crate::term::client::Client;
-use crate::term::error::{CliError, Code};
+use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::Exit;
-use crate::term::flags::Freshness;
+use crate::term::flags::FreshnessFlags;
 use crate::term::output::Output;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Export {
+pub(crate) struct ExportArgs {
     /// Only keys with this prefix
     pub(crate) prefix: Option<OsString>,
     #[command(flatten)]
-    pub(crate) freshness: Freshness,
+    pub(crate) freshness: FreshnessFlags,
     /// The format of the output
-    #[arg(long, alias = "to", value_enum, default_value_t = Format::Json)]
-    format: Format,
+    #[arg(long, alias = "to", value_enum, default_value_t = ExportFormat::Json)]
+    format: ExportFormat,
     #[command(flatten)]
-    naming: Naming,
+    naming: EnvNamingFlags,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Format {
+enum ExportFormat {
     /// One object per line
     Json,
     /// Lines of NAME=VALUE, with the names that exec uses
@@ -51,18 +51,19 @@ enum Format {
 /// Page by page, all as of one revision where the mode has such.
 pub(crate) fn export(
     client: &mut Client,
-    export: &Export,
+    export: &ExportArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let (prefix, read) = (operands::prefix(export.prefix.as_deref())?, export.freshness.read());
     let range = Range { prefix: prefix.clone(), read, ..Range::new() };
-    if export.format == Format::Env {
+    if export.format == ExportFormat::Env {
         return export_variables(client, range, &export.naming, output);
     }
-    if export.naming != Naming::default() {
+    if export.naming != EnvNamingFlags::default() {
         return Err(CliError::usage("--upper and --allow need --format env"));
     }
-    let mut lookup = Lookup { client: client.another(), read, modes: None, ttls: BTreeMap::new() };
+    let mut lookup =
+        KeyMetadataLookup { client: client.another(), read, modes: None, ttls: BTreeMap::new() };
     let (mut lines, mut without_ttl, mut is_causal) = (0, 0_u64, false);
     let torn = read_all(client, range, |items| {
         lookup.find_ttls(&items)?;
@@ -76,7 +77,7 @@ pub(crate) fn export(
         }
         Ok(())
     })?;
-    output.json(&Trailer { end: true, lines })?;
+    output.json(&ExportTrailer { end: true, lines })?;
     if let Some(why) = torn {
         output.note(&format!("the export is not a point-in-time snapshot: {why}"));
     }
@@ -129,7 +130,7 @@ fn read_all(
 fn export_variables(
     client: &mut Client,
     range: Range,
-    naming: &Naming,
+    naming: &EnvNamingFlags,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let (prefix, mut values) = (range.prefix.clone(), BTreeMap::new());
@@ -164,14 +165,14 @@ fn lost_siblings(client: &mut Client, prefix: String) -> Option<String> {
 }
 
 /// What a page does not tell.
-struct Lookup {
+struct KeyMetadataLookup {
     client: Client,
     read: Option<Read>,
     modes: Option<ModeTable>,
     ttls: BTreeMap<LeaseId, u64>,
 }
 
-impl Lookup {
+impl KeyMetadataLookup {
     /// Reads the leases again if a key has a new one. One that is not there has just ended, unless
     /// the user may not see it.
     fn find_ttls(&mut self, items: &[Item]) -> Result<(), CliError> {
@@ -185,9 +186,9 @@ impl Lookup {
             ttls.extend(page.leases.iter().map(|it| (it.lease, it.remaining_ms.max(TTL_MS_MIN))));
             Ok(())
         });
-        listed.or_else(
-            |it| if it.code == Code::Node(ErrorCode::Denied) { Ok(()) } else { Err(it) },
-        )?;
+        listed.or_else(|it| {
+            if it.code == CliErrorCode::Node(ErrorCode::Denied) { Ok(()) } else { Err(it) }
+        })?;
         for item in items {
             let Some(lease) = item.lease.filter(|lease| !ttls.contains_key(lease)) else {
                 continue;
@@ -200,7 +201,7 @@ impl Lookup {
         Ok(())
     }
 
-    fn lines(&mut self, item: Item) -> Result<Vec<Line>, CliError> {
+    fn lines(&mut self, item: Item) -> Result<Vec<ExportLine>, CliError> {
         let table = match self.modes.take() {
             Some(table) => table,
             None => modes(&mut self.client)?,
@@ -215,7 +216,7 @@ impl Lookup {
         };
         let (key, lease) = (item.key, item.lease);
         let ttl_ms = lease.and_then(|lease| self.ttls.get(&lease).copied());
-        let line = |(value, value_b64)| Line {
+        let line = |(value, value_b64)| ExportLine {
             key: key.clone(),
             mode,
             element,

@@ -7,17 +7,17 @@ use common::clock::context::Context;
 use common::ops::request::Request;
 use common::ops::{keys, reply};
 
-use crate::support::binary_keys::Binary;
-use crate::support::flags::When;
+use crate::support::binary_keys::BinaryFlag;
+use crate::support::flags::AsOfFlags;
 use crate::support::printing::siblings;
-use crate::support::single_request::Ask;
-use crate::term::answer::{self, Answer, Text};
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{self, Printable, TextOutput};
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::term::flags::Freshness;
+use crate::term::flags::FreshnessFlags;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Get {
+pub(crate) struct GetArgs {
     /// The key
     pub(crate) key: OsString,
     /// Print all concurrent values, one per line: value, NODE:COUNTER of its write, time
@@ -27,14 +27,14 @@ pub(crate) struct Get {
     #[arg(long, value_name = "TEXT")]
     pub(crate) context: Option<Context>,
     #[command(flatten)]
-    pub(crate) when: When,
+    pub(crate) when: AsOfFlags,
     #[command(flatten)]
-    pub(crate) freshness: Freshness,
+    pub(crate) freshness: FreshnessFlags,
     #[command(flatten)]
-    pub(crate) binary: Binary,
+    pub(crate) binary: BinaryFlag,
 }
 
-pub(crate) fn get(get: Get) -> Result<Ask, CliError> {
+pub(crate) fn get(get: GetArgs) -> Result<PreparedRequest, CliError> {
     let request = Request::Get(keys::Get {
         read: get.freshness.read(),
         context: get.context,
@@ -42,21 +42,21 @@ pub(crate) fn get(get: Get) -> Result<Ask, CliError> {
         ..keys::Get::new(get.binary.key(&get.key)?)
     });
     Ok(if get.siblings {
-        Ask::trying(request, siblings::shown)
+        PreparedRequest::trying(request, siblings::shown)
     } else {
-        Ask::new(request, |reply: reply::Get| reply)
+        PreparedRequest::new(request, |reply: reply::Get| reply)
     })
 }
 
 /// The value and a newline; of a set the elements, a line each.
-impl Answer for reply::Get {
-    fn text(&self) -> Result<Text, CliError> {
-        let Some(item) = &self.item else { return Ok(Text::NOTHING) };
+impl Printable for reply::Get {
+    fn text(&self) -> Result<TextOutput, CliError> {
+        let Some(item) = &self.item else { return Ok(TextOutput::NOTHING) };
         let value = answer::of(item)?;
         Ok(if self.conflict || self.siblings.is_empty() {
-            Text::Value(value)
+            TextOutput::Value(value)
         } else {
-            Text::Set(siblings::elements(&self.siblings)?, value)
+            TextOutput::Set(siblings::elements(&self.siblings)?, value)
         })
     }
 

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! A document is a JSON object or array, or all of a .env file. It is validated completely before
-//! any of its keys is stored. Information that cannot be imported is counted in [`Remarks`].
+//! any of its keys is stored. Information that cannot be imported is counted in [`ImportWarnings`].
 
 mod documents;
 mod existing_keys;
@@ -22,24 +22,24 @@ use common::ops::reply;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
-use crate::cmd::data::import::documents::{Documents, Piece};
-use crate::cmd::data::import::flags::{Import, OnConflict, Origin};
-use crate::cmd::data::import::reader::Reader;
-use crate::cmd::data::import::target::{Pending, Target};
-use crate::formats::entries::Entries;
-use crate::formats::import_warnings::{Remark, Remarks};
+use crate::cmd::data::import::documents::{DocumentSplitter, SplitOutcome};
+use crate::cmd::data::import::flags::{ImportArgs, ImportFormat, OnConflict};
+use crate::cmd::data::import::reader::DocumentReader;
+use crate::cmd::data::import::target::{ImportTarget, PendingImport};
+use crate::formats::entries::ImportEntries;
+use crate::formats::import_warnings::{ImportWarning, ImportWarnings};
 use crate::support::operands;
-use crate::support::pipeline::{self, Next, Outcome, Refused, Source, WINDOW};
-use crate::term::answer::{Answer, Text};
+use crate::support::pipeline::{self, LineOutcome, NextInput, RefusedLine, RequestSource, WINDOW};
+use crate::term::answer::{Printable, TextOutput};
 use crate::term::client::{Client, decode};
-use crate::term::error::{CliError, Code};
+use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 /// What was done.
 #[derive(Debug, Default, Serialize)]
-struct Done {
+struct ImportSummary {
     stored: u64,
     skipped: u64,
     /// Keys that don't take such a value, or no put at all.
@@ -48,12 +48,12 @@ struct Done {
     #[serde(skip)]
     refusal: Option<CliError>,
     #[serde(skip)]
-    remarks: Remarks,
+    remarks: ImportWarnings,
 }
 
-impl Answer for Done {
-    fn text(&self) -> Result<Text, CliError> {
-        Ok(Text::NOTHING)
+impl Printable for ImportSummary {
+    fn text(&self) -> Result<TextOutput, CliError> {
+        Ok(TextOutput::NOTHING)
     }
 
     fn note(&self, is_verbose: bool) -> Option<String> {
@@ -63,24 +63,26 @@ impl Answer for Done {
 }
 
 pub(crate) fn import(
-    globals: &Globals,
-    import: &Import,
+    globals: &GlobalFlags,
+    import: &ImportArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let (file, on_conflict) = (import.file.as_deref(), import.on_conflict);
     let prefix = operands::prefix(import.prefix.as_deref())?;
-    let mut entries = Entries::new(prefix.clone(), import.partial);
-    let target = Target::new(Client::new(globals)?, on_conflict, prefix)?;
+    let mut entries = ImportEntries::new(prefix.clone(), import.partial);
+    let target = ImportTarget::new(Client::new(globals)?, on_conflict, prefix)?;
     entries.takes_binary = target.takes_binary;
-    let documents = Documents::new(pipeline::open(file)?, import.from == Some(Origin::Env));
+    let documents =
+        DocumentSplitter::new(pipeline::open(file)?, import.from == Some(ImportFormat::Env));
     let bytes = file.and_then(|path| fs::metadata(path).ok()).map(|data| data.len());
     let bar = progress(bytes, output);
-    let shared = Arc::new(Mutex::new((Reader::new(import.from, entries), target)));
-    let source = Importer { documents, shared: shared.clone(), bar: bar.clone(), is_over: false };
-    let mut done = Done::default();
+    let shared = Arc::new(Mutex::new((DocumentReader::new(import.from, entries), target)));
+    let source =
+        KeyImporter { documents, shared: shared.clone(), bar: bar.clone(), is_over: false };
+    let mut done = ImportSummary::default();
     let outcome = pipeline::run(globals, source, output, |outcome, _| match outcome {
-        Outcome::Answered(pending, reply) => done.take(&pending, &reply, on_conflict),
-        Outcome::Refused(Refused { problem, .. }) => {
+        LineOutcome::Answered(pending, reply) => done.take(&pending, &reply, on_conflict),
+        LineOutcome::Refused(RefusedLine { problem, .. }) => {
             let message = format!("{problem}; keys stored before: {}", done.stored);
             Err(CliError { message, ..problem })
         }
@@ -106,69 +108,71 @@ pub(crate) fn import(
 }
 
 /// The steps from the input to requests.
-struct Importer {
-    documents: Documents,
+struct KeyImporter {
+    documents: DocumentSplitter,
     /// Reported on at the end, when the sender may still wait for input. It holds no lock then.
-    shared: Arc<Mutex<(Reader, Target)>>,
+    shared: Arc<Mutex<(DocumentReader, ImportTarget)>>,
     bar: ProgressBar,
     is_over: bool,
 }
 
-impl Source for Importer {
-    type Known = Pending;
+impl RequestSource for KeyImporter {
+    type Known = PendingImport;
 
     fn is_ready(&self) -> bool {
         self.documents.is_ready() || self.shared.lock().expect("no holder panics").0.has_entries()
     }
 
-    fn next(&mut self, _: u64) -> Next<Pending> {
+    fn next(&mut self, _: u64) -> NextInput<PendingImport> {
         // Nothing behind a bad entry is stored.
-        let last = |problem| Next::Refused(Refused { problem, is_json: false, is_last: true });
+        let last =
+            |problem| NextInput::Refused(RefusedLine { problem, is_json: false, is_last: true });
         self.advance().unwrap_or_else(last)
     }
 }
 
-impl Importer {
-    fn advance(&mut self) -> Result<Next<Pending>, CliError> {
+impl KeyImporter {
+    fn advance(&mut self) -> Result<NextInput<PendingImport>, CliError> {
         let shared = || self.shared.lock().expect("no holder panics");
         let entry = shared().0.next_entry();
         if let Some(entry) = entry {
             let request = shared().1.request(entry)?;
-            return Ok(request.map_or(Next::Nothing, |(asked, pending)| Next::Ask(asked, pending)));
+            return Ok(request
+                .map_or(NextInput::Nothing, |(asked, pending)| NextInput::Ask(asked, pending)));
         }
         if self.is_over {
-            return Ok(Next::End);
+            return Ok(NextInput::End);
         }
         match self.documents.next()? {
-            Piece::Document(document) => {
+            SplitOutcome::Document(document) => {
                 self.bar.inc(document.text.len() as u64);
                 shared().0.read(&document)?;
             }
-            Piece::Nothing => {}
-            Piece::End => {
+            SplitOutcome::Nothing => {}
+            SplitOutcome::End => {
                 shared().0.finish();
                 self.is_over = true;
             }
         }
-        Ok(Next::Nothing)
+        Ok(NextInput::Nothing)
     }
 }
 
-impl Done {
+impl ImportSummary {
     fn take(
         &mut self,
-        Pending { line: number, key, moved }: &Pending,
+        PendingImport { line: number, key, moved }: &PendingImport,
         reply: &[u8],
         on_conflict: OnConflict,
     ) -> Result<(), CliError> {
         let Err(problem) = decode::result::<reply::Written>(reply) else {
             self.stored += 1;
             if let Some((from, to)) = *moved {
-                self.remarks.add(Remark::Moved { from, to }, key.as_str());
+                self.remarks.add(ImportWarning::Moved { from, to }, key.as_str());
             }
             return Ok(());
         };
-        let is_there = problem.code == Code::Node(ErrorCode::ConditionFailed);
+        let is_there = problem.code == CliErrorCode::Node(ErrorCode::ConditionFailed);
         if is_there && on_conflict == OnConflict::Skip {
             self.skipped += 1;
             return Ok(());
@@ -191,7 +195,7 @@ impl Done {
 /// Whether the failure concerns only this line, so that the import can continue.
 fn is_about_the_key(problem: &CliError) -> bool {
     let lasting = [ErrorCode::ModeMismatch, ErrorCode::BadRequest, ErrorCode::TooLarge];
-    lasting.map(Code::Node).contains(&problem.code)
+    lasting.map(CliErrorCode::Node).contains(&problem.code)
 }
 
 fn progress(bytes: Option<u64>, output: &Output) -> ProgressBar {

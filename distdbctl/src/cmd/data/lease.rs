@@ -11,14 +11,14 @@ use common::ops::request::Request;
 use common::ops::status::Hello;
 use common::time::millis;
 
-use crate::support::binary_keys::Binary;
-use crate::support::changed_field::IfExists;
-use crate::support::flags::Once;
-use crate::support::single_request::Ask;
-use crate::term::answer::{CommandOutput, Text};
+use crate::support::binary_keys::BinaryFlag;
+use crate::support::changed_field::IfExistsFlag;
+use crate::support::flags::OnceFlag;
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments::duration;
 use crate::term::client::Client;
-use crate::term::error::{CliError, Code};
+use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::Exit;
 use crate::term::interrupt;
 use crate::term::output::Output;
@@ -26,7 +26,7 @@ use crate::term::output::Output;
 /// `lease`.
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
-pub(crate) enum Lease {
+pub(crate) enum LeaseCommand {
     /// Create a lease, and print its id
     Grant {
         /// Its time to live
@@ -36,14 +36,14 @@ pub(crate) enum Lease {
         #[arg(long, value_name = "ID")]
         id: Option<LeaseId>,
         #[command(flatten)]
-        once: Once,
+        once: OnceFlag,
     },
     /// Show the remaining time and the keys of a lease
     Show {
         /// Its id
         id: LeaseId,
         #[command(flatten)]
-        binary: Binary,
+        binary: BinaryFlag,
     },
     /// List all leases
     #[command(visible_alias = "ls")]
@@ -63,31 +63,31 @@ pub(crate) enum Lease {
         /// Its id
         id: LeaseId,
         #[command(flatten)]
-        once: Once,
+        once: OnceFlag,
         #[command(flatten)]
-        if_exists: IfExists,
+        if_exists: IfExistsFlag,
     },
 }
 
-pub(crate) fn grant(ttl: Duration, lease: Option<LeaseId>) -> Ask {
+pub(crate) fn grant(ttl: Duration, lease: Option<LeaseId>) -> PreparedRequest {
     let request = LeaseGrant { lease, ..LeaseGrant::new(millis(ttl)) };
-    let see = |reply: reply::Lease| CommandOutput::new(Text::plain(reply.lease), reply);
-    Ask::new(Request::LeaseGrant(request), see)
+    let see = |reply: reply::Lease| CommandOutput::new(TextOutput::plain(reply.lease), reply);
+    PreparedRequest::new(Request::LeaseGrant(request), see)
 }
 
-pub(crate) fn renew(lease: LeaseId) -> Ask {
-    let see = |reply: reply::Lease| CommandOutput::new(Text::NOTHING, reply);
-    Ask::new(Request::LeaseKeepAlive(NamedLease { lease }), see)
+pub(crate) fn renew(lease: LeaseId) -> PreparedRequest {
+    let see = |reply: reply::Lease| CommandOutput::new(TextOutput::NOTHING, reply);
+    PreparedRequest::new(Request::LeaseKeepAlive(NamedLease { lease }), see)
 }
 
-pub(crate) fn revoke(lease: LeaseId) -> Ask {
-    let see = |reply: Revoked| CommandOutput::new(Text::plain(reply.deleted), reply);
-    Ask::new(Request::LeaseRevoke(NamedLease { lease }), see)
+pub(crate) fn revoke(lease: LeaseId) -> PreparedRequest {
+    let see = |reply: Revoked| CommandOutput::new(TextOutput::plain(reply.deleted), reply);
+    PreparedRequest::new(Request::LeaseRevoke(NamedLease { lease }), see)
 }
 
-pub(crate) fn show(lease: LeaseId, binary: Binary) -> Ask {
+pub(crate) fn show(lease: LeaseId, binary: BinaryFlag) -> PreparedRequest {
     let show = if binary.is_on { LeaseShow::from_bytes(lease, b"") } else { LeaseShow::new(lease) };
-    Ask::new(Request::LeaseShow(show), shown)
+    PreparedRequest::new(Request::LeaseShow(show), shown)
 }
 
 /// How long it lasts, and the keys, a line each.
@@ -95,14 +95,14 @@ fn shown(lease: reply::Lease) -> CommandOutput<reply::Lease> {
     let keys = lease.keys.iter().flatten().map(|key| vec![key.as_bytes().into()]);
     let row = row(&lease).into_iter().map(String::into_bytes).collect();
     let lines = [row].into_iter().chain(keys).collect();
-    CommandOutput::new(Text::Cells(lines), lease)
+    CommandOutput::new(TextOutput::Cells(lines), lease)
 }
 
 /// Shows a lease with all pages of its keys.
 pub(crate) fn show_all(
     client: &mut Client,
     lease: LeaseId,
-    binary: Binary,
+    binary: BinaryFlag,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let mut all: Option<reply::Lease> = None;
@@ -120,13 +120,15 @@ pub(crate) fn show_all(
     output.answer(&shown(all))
 }
 
-pub(crate) fn list() -> Ask {
-    Ask::new(Request::LeaseList(LeaseList::new()), |Leases { leases, .. }: Leases| listed(leases))
+pub(crate) fn list() -> PreparedRequest {
+    PreparedRequest::new(Request::LeaseList(LeaseList::new()), |Leases { leases, .. }: Leases| {
+        listed(leases)
+    })
 }
 
 fn listed(leases: Vec<reply::Lease>) -> CommandOutput<reply::Lease> {
     let rows = leases.iter().map(row).collect();
-    CommandOutput::each(Text::Table(&["lease", "ttl", "remaining", "keys"], rows), leases)
+    CommandOutput::each(TextOutput::Table(&["lease", "ttl", "remaining", "keys"], rows), leases)
 }
 
 /// Lists all pages of leases.
@@ -173,14 +175,14 @@ pub(crate) fn keep(client: &mut Client, id: LeaseId) -> Result<Exit, CliError> {
                 (kept, ttl) = (asked, Duration::from_millis(reply.ttl_ms));
                 pause = ttl / 3;
             }
-            Err(problem) if problem.code == Code::Node(ErrorCode::LeaseLost) => {
+            Err(problem) if problem.code == CliErrorCode::Node(ErrorCode::LeaseLost) => {
                 return Err(problem);
             }
             // The node may be about to come back, or the lease to be kept by it all the same.
             Err(problem) if kept.elapsed() >= ttl => {
                 let message = format!("the lease could not be kept alive in time: {problem}");
                 return Err(CliError {
-                    code: Code::Node(ErrorCode::LeaseLost),
+                    code: CliErrorCode::Node(ErrorCode::LeaseLost),
                     message,
                     ..problem
                 });

@@ -10,22 +10,22 @@ use common::ops::scan::{Page, Sort};
 use common::ops::span::Span;
 use serde::Serialize;
 
-use crate::support::binary_keys::{self, Binary};
-use crate::support::flags::When;
+use crate::support::binary_keys::{self, BinaryFlag};
+use crate::support::flags::AsOfFlags;
 use crate::support::operands::prefix;
 use crate::support::printing::items::listed;
 use crate::support::ranges::SortBy;
-use crate::support::single_request::Ask;
-use crate::term::answer::{CommandOutput, Text};
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments;
 use crate::term::client::Client;
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::term::flags::{Freshness, Globals};
+use crate::term::flags::{FreshnessFlags, GlobalFlags};
 use crate::term::output::Output;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct List {
+pub(crate) struct ListArgs {
     /// Only keys with this prefix; default: all
     pub(crate) prefix: Option<OsString>,
     /// Print only the keys
@@ -53,14 +53,14 @@ pub(crate) struct List {
     #[arg(long, conflicts_with_all = ["count", "at"])]
     pub(crate) reverse: bool,
     #[command(flatten)]
-    pub(crate) when: When,
+    pub(crate) when: AsOfFlags,
     #[command(flatten)]
-    pub(crate) freshness: Freshness,
+    pub(crate) freshness: FreshnessFlags,
     #[command(flatten)]
-    pub(crate) binary: Binary,
+    pub(crate) binary: BinaryFlag,
 }
 
-impl List {
+impl ListArgs {
     fn span(&self) -> Result<Span, CliError> {
         self.binary.span(self.prefix.as_deref(), self.start.as_deref(), self.end.as_deref())
     }
@@ -68,13 +68,13 @@ impl List {
 
 /// What `list --count` prints as JSON.
 #[derive(Serialize)]
-struct Count {
+struct KeyCountOutput {
     count: u64,
 }
 
 /// However long the list, the memory it takes is a page's. In raft mode all pages are as of the
 /// revision of the first.
-pub(crate) fn list(list: &List) -> Result<Ask, CliError> {
+pub(crate) fn list(list: &ListArgs) -> Result<PreparedRequest, CliError> {
     let (sort, values) = (list.sort_by.map_or(Sort::Key, Sort::from), list.values);
     if sort != Sort::Key || list.reverse || list.binary.is_on {
         let mut scan = binary_keys::scan(list.span()?, list.when.moment());
@@ -82,9 +82,11 @@ pub(crate) fn list(list: &List) -> Result<Ask, CliError> {
         (scan.keys_only, scan.count_only, scan.read) =
             (list.keys, list.count, list.freshness.read());
         return Ok(if list.count {
-            Ask::new(Request::Scan(scan), |page: Page| counted(page.count.unwrap_or(0)))
+            PreparedRequest::new(Request::Scan(scan), |page: Page| counted(page.count.unwrap_or(0)))
         } else {
-            Ask::trying(Request::Scan(scan), move |page: Page| listed(page.items, values))
+            PreparedRequest::trying(Request::Scan(scan), move |page: Page| {
+                listed(page.items, values)
+            })
         });
     }
     let range = Range {
@@ -101,20 +103,20 @@ pub(crate) fn list(list: &List) -> Result<Ask, CliError> {
     };
     let request = Request::List(range);
     Ok(if list.count {
-        Ask::new(request, |reply: reply::List| counted(reply.count))
+        PreparedRequest::new(request, |reply: reply::List| counted(reply.count))
     } else {
-        Ask::trying(request, move |reply: reply::List| listed(reply.items, values))
+        PreparedRequest::trying(request, move |reply: reply::List| listed(reply.items, values))
     })
 }
 
-fn counted(count: u64) -> CommandOutput<Count> {
-    CommandOutput::new(Text::plain(count), Count { count })
+fn counted(count: u64) -> CommandOutput<KeyCountOutput> {
+    CommandOutput::new(TextOutput::plain(count), KeyCountOutput { count })
 }
 
 /// Outside a batch, it also says what it leaves out.
 pub(crate) fn list_any(
-    globals: &Globals,
-    list: &List,
+    globals: &GlobalFlags,
+    list: &ListArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let (ask, client) = (self::list(list)?, &mut Client::new(globals)?);

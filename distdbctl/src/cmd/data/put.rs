@@ -10,42 +10,44 @@ use common::ops::{keys, reply};
 use common::time::millis;
 use common::value::Value;
 
-use crate::support::binary_keys::Binary;
-use crate::support::flags::{Guard, PutGuard, Source, Writing, check_acks, conditions};
+use crate::support::binary_keys::BinaryFlag;
+use crate::support::flags::{
+    ConditionFlags, PutConditionFlags, ValueSourceArgs, WriteFlags, check_acks, conditions,
+};
 use crate::support::operands::{checked, value};
 use crate::support::printing::items::written;
 use crate::support::ranges;
-use crate::support::single_request::Ask;
-use crate::term::answer::{self, CommandOutput, Text};
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::error::CliError;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Put {
+pub(crate) struct PutArgs {
     /// The key: 1 to 1,024 bytes of UTF-8 without control characters
     pub(crate) key: OsString,
     #[command(flatten)]
-    pub(crate) source: Source,
+    pub(crate) source: ValueSourceArgs,
     #[command(flatten)]
-    pub(crate) guard: Guard,
+    pub(crate) guard: ConditionFlags,
     #[command(flatten)]
-    pub(crate) put_guard: PutGuard,
+    pub(crate) put_guard: PutConditionFlags,
     #[command(flatten)]
-    pub(crate) writing: Writing,
+    pub(crate) writing: WriteFlags,
     #[command(flatten)]
-    pub(crate) binary: Binary,
+    pub(crate) binary: BinaryFlag,
 }
 
-impl Put {
+impl PutArgs {
     /// One without a flag.
     pub(crate) fn plain(key: &OsStr, value: &OsStr) -> Self {
-        let source = Source { value: Some(value.into()), is_literal: false };
+        let source = ValueSourceArgs { value: Some(value.into()), is_literal: false };
         let (guard, put_guard, writing, binary) = Default::default();
         Self { key: key.into(), source, guard, put_guard, writing, binary }
     }
 }
 
 /// The value is read last, after all arguments have been checked.
-pub(crate) fn put(put: Put) -> Result<Ask, CliError> {
+pub(crate) fn put(put: PutArgs) -> Result<PreparedRequest, CliError> {
     let (guard, previous) = (put.put_guard, put.guard.previous);
     let if_value = guard.if_value.map(|value| checked(value.as_bytes().to_vec()));
     let conditions = Conditions {
@@ -73,12 +75,12 @@ pub(crate) fn put(put: Put) -> Result<Ask, CliError> {
     }
     let request = Request::Put(asked);
     let ask = if previous {
-        Ask::trying(request, |reply: reply::Written| {
+        PreparedRequest::trying(request, |reply: reply::Written| {
             let value = answer::value(&reply.previous, &reply.previous_b64)?;
-            Ok(CommandOutput::new(Text::Previous(reply.revision.to_string(), value), reply))
+            Ok(CommandOutput::new(TextOutput::Previous(reply.revision.to_string(), value), reply))
         })
     } else {
-        Ask::new(request, written)
+        PreparedRequest::new(request, written)
     };
     Ok(ask.once(put.writing.once))
 }

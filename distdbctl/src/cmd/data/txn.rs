@@ -20,13 +20,13 @@ use common::ops::request::{Call, Request};
 use common::{client, text};
 
 use crate::formats::dollar_quote;
-use crate::support::flags::Once;
-use crate::support::single_request::Ask;
+use crate::support::flags::OnceFlag;
+use crate::support::single_request::PreparedRequest;
 use crate::term::arguments;
-use crate::term::error::{CliError, Code, OwnCode};
+use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Txn {
+pub(crate) struct TxnArgs {
     /// The transaction, as text or JSON; default, or '-': stdin
     pub(crate) text: Option<OsString>,
     /// Read it from this file
@@ -36,10 +36,10 @@ pub(crate) struct Txn {
     #[arg(long, value_name = "TOKEN")]
     pub(crate) fence: Option<u64>,
     #[command(flatten)]
-    pub(crate) once: Once,
+    pub(crate) once: OnceFlag,
 }
 
-impl Txn {
+impl TxnArgs {
     /// Whether neither a word nor a file has it.
     pub(crate) fn is_from_stdin(&self) -> bool {
         let is_stdin = |text: &OsStr| text == "-";
@@ -51,16 +51,17 @@ impl Txn {
 /// A transaction has no more bytes than a line of the protocol, but its text may have escapes.
 const TEXT_BYTES_MAX: u64 = 4 * common::sizes::LINE_BYTES_MAX as u64;
 
-pub(crate) fn txn(txn: Txn) -> Result<Ask, CliError> {
+pub(crate) fn txn(txn: TxnArgs) -> Result<PreparedRequest, CliError> {
     let (request, warnings) = parse(&read(&txn)?)?;
     let request = match txn.fence {
         Some(token) => fenced(&request, token)?,
         None => request,
     };
     let (asked, blamed) = (request.clone(), request.clone());
-    let ask = Ask::viewing(request, Box::new(move |line| results::answer(&asked, line)));
+    let ask =
+        PreparedRequest::viewing(request, Box::new(move |line| results::answer(&asked, line)));
     let ask = ask.explaining(move |problem| blame_version(&blamed, problem));
-    Ok(Ask { warnings, ..ask.once(txn.once) })
+    Ok(PreparedRequest { warnings, ..ask.once(txn.once) })
 }
 
 fn fenced(request: &Request, token: u64) -> Result<Request, CliError> {
@@ -77,11 +78,11 @@ fn fenced(request: &Request, token: u64) -> Result<Request, CliError> {
 
 /// A daemon that knows only version 1 takes a later condition for a malformed one.
 fn blame_version(request: &Request, problem: CliError) -> CliError {
-    if problem.code == Code::Node(ErrorCode::UnknownOp) {
+    if problem.code == CliErrorCode::Node(ErrorCode::UnknownOp) {
         return problem.with_hint("upgrade all members, then run distdbctl upgrade finalize");
     }
     let is_unread = matches!(request, Request::Txn(_))
-        && problem.code == Code::Node(ErrorCode::BadRequest)
+        && problem.code == CliErrorCode::Node(ErrorCode::BadRequest)
         && problem.message.starts_with("field `if[");
     match request.check_version(1) {
         Err(failure) if is_unread => CliError { applied: problem.applied, ..failure.into() },
@@ -120,7 +121,7 @@ fn warning_of_json(request: &Request) -> Option<String> {
     ))
 }
 
-fn read(txn: &Txn) -> Result<String, CliError> {
+fn read(txn: &TxnArgs) -> Result<String, CliError> {
     let (name, read) = match (&txn.text, &txn.file) {
         (None, None) if stdin().is_terminal() => {
             return Err(CliError::usage("the transaction is missing, and stdin is a terminal")
@@ -136,5 +137,7 @@ fn read(txn: &Txn) -> Result<String, CliError> {
         }
         (_, _) => ("stdin".to_owned(), text::read_to_string(stdin().lock(), TEXT_BYTES_MAX)),
     };
-    read.map_err(|error| CliError::new(OwnCode::Input, format!("can't read {name}: {error}")))
+    read.map_err(|error| {
+        CliError::new(LocalErrorCode::Input, format!("can't read {name}: {error}"))
+    })
 }

@@ -22,24 +22,24 @@ use common::ops::watching::EventKind;
 use nix::sys::signal::Signal;
 use serde::de::IgnoredAny;
 
-use crate::cmd::data::watch::cursor::Cursor;
-use crate::cmd::data::watch::delivery::{Batch, Hand};
-use crate::cmd::data::watch::flags::{Deliver, Watch};
-use crate::cmd::data::watch::initial_state::Initial;
-use crate::cmd::data::watch::stream::{Item, Stream};
+use crate::cmd::data::watch::cursor::WatchCursor;
+use crate::cmd::data::watch::delivery::{ChangeBatch, ChangeConsumer};
+use crate::cmd::data::watch::flags::{DeliveryUnit, WatchArgs};
+use crate::cmd::data::watch::initial_state::InitialKeys;
+use crate::cmd::data::watch::stream::{ResumingWatch, WatchStreamItem};
 use crate::process::signals::Termination;
 use crate::process::{child, waiting};
 use crate::support::binary_keys;
 use crate::term::arguments;
 use crate::term::client::{Client, Deadline};
-use crate::term::error::{CliError, Code};
+use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 pub(crate) fn watch(
-    globals: &Globals,
-    watch: &Watch,
+    globals: &GlobalFlags,
+    watch: &WatchArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     if !watch.command.is_empty() {
@@ -48,17 +48,17 @@ pub(crate) fn watch(
     let (selection, span) = watched(watch)?;
     let mut client = Client::lasting(globals)?;
     let mut cursor = match &watch.cursor {
-        Some(path) => Some(Cursor::open(path, &mut client)?),
+        Some(path) => Some(WatchCursor::open(path, &mut client)?),
         None => None,
     };
-    let mut hand = Hand::new(watch, output)?;
-    let mut from = match cursor.as_ref().and_then(Cursor::position) {
+    let mut hand = ChangeConsumer::new(watch, output)?;
+    let mut from = match cursor.as_ref().and_then(WatchCursor::position) {
         Some(handled) => Some(handled + 1),
         None => watch.from,
     };
     let range = span.clone().unwrap_or_else(|| selection.clone().into());
-    let wish = Wish::new(selection, span, watch);
-    if let Some(handled) = cursor.as_ref().and_then(Cursor::position) {
+    let wish = WatchRequestSpec::new(selection, span, watch);
+    if let Some(handled) = cursor.as_ref().and_then(WatchCursor::position) {
         let deadline = client.deadline();
         check_reached(&mut client, &wish, handled, deadline)?;
     }
@@ -67,14 +67,14 @@ pub(crate) fn watch(
         // A cursor has no place amid what is there: that is handed out as a whole.
         hand.is_whole = cursor.is_some();
         match take_initial(&mut client, &wish, &mut hand, output)? {
-            Begun::At(revision) => from = Some(revision + 1),
-            Begun::Over(end) => return Ok(end.reach()),
+            InitialDeliveryOutcome::At(revision) => from = Some(revision + 1),
+            InitialDeliveryOutcome::Over(end) => return Ok(end.reach()),
         }
         hand.is_whole = false;
     }
     // With --host, another connection would be another login.
     let other = globals.host.is_none().then(|| client.another());
-    let (mut stream, begun) = Stream::begin(client, wish, from)
+    let (mut stream, begun) = ResumingWatch::begin(client, wish, from)
         .map_err(|it| if is_initial { after_initial(it) } else { it })?;
     if let Some(cursor) = &mut cursor {
         let last = cursor.last().cloned();
@@ -90,13 +90,13 @@ pub(crate) fn watch(
     } else if output.is_verbose() {
         output.note(&format!("watching from revision {}", begun.from));
     }
-    Follower { watch, stream, hand, cursor }.follow(output).map(Termination::reach)
+    RunningWatch { watch, stream, hand, cursor }.follow(output).map(Termination::reach)
 }
 
 /// Corrects the hint of a watch that can't begin after the initial keys. Only version 0.1 refuses
 /// it without a compaction revision, in the modes that have no history.
 fn after_initial(problem: CliError) -> CliError {
-    if problem.code != Code::Node(ErrorCode::Compacted) || problem.floor.is_some() {
+    if problem.code != CliErrorCode::Node(ErrorCode::Compacted) || problem.floor.is_some() {
         return problem;
     }
     problem.with_hint(
@@ -109,12 +109,12 @@ fn after_initial(problem: CliError) -> CliError {
 /// copy, and its next revisions don't continue ours.
 fn check_reached(
     client: &mut Client,
-    wish: &Wish,
+    wish: &WatchRequestSpec,
     handled: u64,
     deadline: Deadline,
 ) -> Result<(), CliError> {
     match client.ask_until::<IgnoredAny>(&has_reached(&wish.selection, handled), deadline) {
-        Err(problem) if problem.code == Code::Node(ErrorCode::BadRequest) => {
+        Err(problem) if problem.code == CliErrorCode::Node(ErrorCode::BadRequest) => {
             // A node that does not know this read can't tell.
             let hello = client.ask_until(&Request::Hello, deadline).ok().and_then(|it| it.result);
             let is_known = hello.is_none_or(|hello| !session::lacks_seen(&hello));
@@ -125,8 +125,8 @@ fn check_reached(
 }
 
 /// The keys, and their span if it takes a `watch_range`.
-fn watched(watch: &Watch) -> Result<(Selection, Option<Span>), CliError> {
-    let Watch { key, bounds, binary, .. } = watch;
+fn watched(watch: &WatchArgs) -> Result<(Selection, Option<Span>), CliError> {
+    let WatchArgs { key, bounds, binary, .. } = watch;
     let span = match key.as_deref() {
         Some(key) if !watch.prefix => Span::Key(binary.key(key)?),
         prefix if binary.is_on || bounds.are_given() => bounds.span(prefix, *binary)?,
@@ -138,7 +138,7 @@ fn watched(watch: &Watch) -> Result<(Selection, Option<Span>), CliError> {
 }
 
 /// The watch to request, from any node.
-struct Wish {
+struct WatchRequestSpec {
     selection: Selection,
     /// A range within the selection.
     span: Option<Span>,
@@ -149,8 +149,8 @@ struct Wish {
     anew: String,
 }
 
-impl Wish {
-    fn new(selection: Selection, span: Option<Span>, watch: &Watch) -> Self {
+impl WatchRequestSpec {
+    fn new(selection: Selection, span: Option<Span>, watch: &WatchArgs) -> Self {
         let only: Vec<_> = watch.only.iter().copied().map(EventKind::from).collect();
         let anew = watch.cursor.as_ref().map_or_else(
             || "start again with --initial".to_owned(),
@@ -183,7 +183,7 @@ impl Wish {
 }
 
 /// The outcome of delivering the initial keys.
-enum Begun {
+enum InitialDeliveryOutcome {
     /// All up to this revision was handed out.
     At(u64),
     /// More is not wanted, or was not handled.
@@ -194,28 +194,28 @@ enum Begun {
 /// keys come with the watch.
 fn take_initial(
     client: &mut Client,
-    wish: &Wish,
-    hand: &mut Hand<'_>,
+    wish: &WatchRequestSpec,
+    hand: &mut ChangeConsumer<'_>,
     output: &mut Output,
-) -> Result<Begun, CliError> {
-    let mut initial = Initial::new(&wish.selection, wish.span.clone());
+) -> Result<InitialDeliveryOutcome, CliError> {
+    let mut initial = InitialKeys::new(&wish.selection, wish.span.clone());
     while let Some(mut events) = initial.page(client)? {
         if !wish.has(EventKind::Put) {
             events.clear();
         }
-        if let Some(end) = hand.take(Batch::new(events, initial.revision()), output)?.end {
-            return Ok(Begun::Over(end));
+        if let Some(end) = hand.take(ChangeBatch::new(events, initial.revision()), output)?.end {
+            return Ok(InitialDeliveryOutcome::Over(end));
         }
     }
-    Ok(Begun::At(initial.revision()))
+    Ok(InitialDeliveryOutcome::At(initial.revision()))
 }
 
 /// A running watch.
-struct Follower<'a> {
-    watch: &'a Watch,
-    stream: Stream,
-    hand: Hand<'a>,
-    cursor: Option<Cursor>,
+struct RunningWatch<'a> {
+    watch: &'a WatchArgs,
+    stream: ResumingWatch,
+    hand: ChangeConsumer<'a>,
+    cursor: Option<WatchCursor>,
 }
 
 /// Waiting changes that are handed out at once; more are left to the node, and to the socket.
@@ -224,17 +224,17 @@ const EVENTS_MAX: usize = 10_000;
 /// The same, in bytes as they came.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 
-impl Follower<'_> {
+impl RunningWatch<'_> {
     fn follow(mut self, output: &mut Output) -> Result<Termination, CliError> {
         while !self.hand.is_done() {
             match self.stream.ready(output)? {
-                Some(Item::Events { events, revision, bytes }) => {
-                    let batch = self.gather(Batch::new(events, revision), bytes, output)?;
+                Some(WatchStreamItem::Events { events, revision, bytes }) => {
+                    let batch = self.gather(ChangeBatch::new(events, revision), bytes, output)?;
                     if let Some(end) = self.hand_out(batch, output)? {
                         return Ok(end);
                     }
                 }
-                Some(Item::Progress(revision)) => self.on_progress(revision, output)?,
+                Some(WatchStreamItem::Progress(revision)) => self.on_progress(revision, output)?,
                 None => {
                     if let Some(signal) = self.wait()? {
                         return Ok(Termination::By(signal));
@@ -248,18 +248,18 @@ impl Follower<'_> {
     /// Collects further pending changes, if the command takes them in batches.
     fn gather(
         &mut self,
-        mut batch: Batch,
+        mut batch: ChangeBatch,
         mut bytes: usize,
         output: &Output,
-    ) -> Result<Batch, CliError> {
-        let is_gathered = self.watch.deliver != Deliver::Each;
+    ) -> Result<ChangeBatch, CliError> {
+        let is_gathered = self.watch.deliver != DeliveryUnit::Each;
         while is_gathered && batch.events.len() < EVENTS_MAX && bytes < BYTES_MAX {
             match self.stream.ready(output)? {
-                Some(Item::Events { events, revision, bytes: more }) => {
+                Some(WatchStreamItem::Events { events, revision, bytes: more }) => {
                     bytes += more;
                     batch.append(events, revision);
                 }
-                Some(Item::Progress(_)) => batch.append(Vec::new(), self.stream.told()),
+                Some(WatchStreamItem::Progress(_)) => batch.append(Vec::new(), self.stream.told()),
                 None => break,
             }
         }
@@ -268,7 +268,7 @@ impl Follower<'_> {
 
     fn hand_out(
         &mut self,
-        batch: Batch,
+        batch: ChangeBatch,
         output: &mut Output,
     ) -> Result<Option<Termination>, CliError> {
         let taken = self.hand.take(batch, output)?;

@@ -6,17 +6,17 @@ use clap::Args as ClapArgs;
 use common::ops::locks::Sharing;
 
 use crate::cmd::jobs::leader;
-use crate::support::locking::flags::Claim;
-use crate::support::locking::{Wanted, hold};
+use crate::support::locking::flags::LockClaimFlags;
+use crate::support::locking::{LockSpec, hold};
 use crate::support::operands::value_of;
 use crate::term::arguments;
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Elect {
+pub(crate) struct ElectArgs {
     /// The name of the election
     pub(crate) name: OsString,
     /// The value that others see while this command leads
@@ -26,15 +26,15 @@ pub(crate) struct Elect {
     #[arg(long, conflicts_with_all = ["value", "nonblock", "wait", "ttl", "command"])]
     pub(crate) observe: bool,
     #[command(flatten)]
-    pub(crate) claim: Claim,
+    pub(crate) claim: LockClaimFlags,
     /// The command to run; without one, the lock is held until stdin ends
     #[arg(last = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,
 }
 
 pub(crate) fn elect(
-    globals: &Globals,
-    elect: &Elect,
+    globals: &GlobalFlags,
+    elect: &ElectArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let name = arguments::key(&elect.name)?;
@@ -44,7 +44,7 @@ pub(crate) fn elect(
     let (sharing, value) = (Sharing::Exclusive, value_of(value)?);
     hold(
         globals,
-        Wanted { name, sharing, value, is_election: true },
+        LockSpec { name, sharing, value, is_election: true },
         &elect.claim,
         &elect.command,
         output,

@@ -13,8 +13,8 @@ use clap::Args as ClapArgs;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::cmd::jobs::exec::updates::Updates;
-use crate::formats::env_variables::Naming;
+use crate::cmd::jobs::exec::updates::KeyUpdates;
+use crate::formats::env_variables::EnvNamingFlags;
 use crate::process::forward::ForwardedSignal;
 use crate::process::helper::{ChildSetup, LaunchSpec, descendants, not_run};
 use crate::process::signals::Signals;
@@ -23,15 +23,15 @@ use crate::term::arguments::{self, duration};
 use crate::term::client::Client;
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Exec {
+pub(crate) struct ExecArgs {
     /// The key PREFIX + NAME sets the variable NAME
     prefix: OsString,
     #[command(flatten)]
-    naming: Naming,
+    naming: EnvNamingFlags,
     /// Restart the command when its variables change
     #[arg(long)]
     pub(crate) restart: bool,
@@ -43,7 +43,11 @@ pub(crate) struct Exec {
     command: Vec<OsString>,
 }
 
-pub(crate) fn exec(globals: &Globals, asked: &Exec, output: &Output) -> Result<Exit, CliError> {
+pub(crate) fn exec(
+    globals: &GlobalFlags,
+    asked: &ExecArgs,
+    output: &Output,
+) -> Result<Exit, CliError> {
     let (prefix, program) = (arguments::prefix(&asked.prefix)?, &asked.command[0]);
     if asked.restart {
         child::close_inherited();
@@ -58,8 +62,8 @@ pub(crate) fn exec(globals: &Globals, asked: &Exec, output: &Output) -> Result<E
         return Err(not_run(program, &error));
     }
     let signals = Signals::catch()?;
-    let updates = Updates::follow(globals, prefix.clone(), values, output.voice())?;
-    let mut service = Service { asked, prefix, variables, updates, signals, output };
+    let updates = KeyUpdates::follow(globals, prefix.clone(), values, output.voice())?;
+    let mut service = RestartingCommand { asked, prefix, variables, updates, signals, output };
     loop {
         if let Some(exit) = service.run().map_err(|error| not_run(program, &error))? {
             return Ok(exit);
@@ -68,16 +72,16 @@ pub(crate) fn exec(globals: &Globals, asked: &Exec, output: &Output) -> Result<E
 }
 
 /// A command that is restarted.
-struct Service<'a> {
-    asked: &'a Exec,
+struct RestartingCommand<'a> {
+    asked: &'a ExecArgs,
     prefix: String,
     variables: BTreeMap<String, OsString>,
-    updates: Updates,
+    updates: KeyUpdates,
     signals: &'static Signals,
     output: &'a Output,
 }
 
-impl Service<'_> {
+impl RestartingCommand<'_> {
     /// Runs it once. Returns `None` if it was stopped for a restart.
     fn run(&mut self) -> io::Result<Option<Exit>> {
         let setup = ChildSetup::new(self.output.voice());
@@ -85,7 +89,7 @@ impl Service<'_> {
             LaunchSpec::spawn(setup, Signal::SIGTERM, &self.asked.command, |command| {
                 command.envs(&self.variables);
             })?;
-        let (mut stop, mut is_ending) = (None::<Stop>, false);
+        let (mut stop, mut is_ending) = (None::<GracefulStop>, false);
         loop {
             let running = launched.gate.is_none().then_some(launched.pid);
             let status = launched.process.try_wait()?;
@@ -101,9 +105,11 @@ impl Service<'_> {
             let status = launched.process.try_wait()?;
             if self.has_changed() && stop.is_none() && status.is_none() && !is_ending {
                 self.output.note("the variables have changed; restarting the command");
-                stop = Some(Stop::begin(launched.pid, self.asked.kill_after));
+                stop = Some(GracefulStop::begin(launched.pid, self.asked.kill_after));
             }
-            if let (true, Some(status)) = (stop.as_mut().is_none_or(Stop::is_complete), status) {
+            if let (true, Some(status)) =
+                (stop.as_mut().is_none_or(GracefulStop::is_complete), status)
+            {
                 if std::process::id() == 1 {
                     descendants::reap();
                 }
@@ -131,12 +137,12 @@ impl Service<'_> {
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
 
 /// Ends a command and its descendants, so that the next run finds its ports and files free.
-struct Stop {
+struct GracefulStop {
     left: BTreeSet<Pid>,
     kill_at: Instant,
 }
 
-impl Stop {
+impl GracefulStop {
     fn begin(command: Pid, patience: Duration) -> Self {
         let left = descendants::of(command).into_iter().chain([command]).collect();
         ForwardedSignal::to_group(Signal::SIGTERM).send(command);

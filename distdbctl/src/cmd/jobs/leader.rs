@@ -12,18 +12,18 @@ use common::ops::reply::Holder;
 use common::ops::request::{Call, Request};
 
 use crate::process::waiting;
-use crate::support::single_request::Ask;
-use crate::term::answer::{self, CommandOutput, Text};
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::arguments;
 use crate::term::client::{Client, decode};
-use crate::term::error::{CliError, Code};
+use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
-use crate::term::outage::Outage;
+use crate::term::flags::GlobalFlags;
+use crate::term::outage::OutageReporter;
 use crate::term::output::Output;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Leader {
+pub(crate) struct LeaderArgs {
     /// The name of the election or lock
     pub(crate) name: OsString,
 }
@@ -32,14 +32,14 @@ pub(crate) struct Leader {
 /// another node if there is one.
 const POLL: Duration = Duration::from_secs(10);
 
-pub(crate) fn leader(leader: &Leader) -> Result<Ask, CliError> {
-    Ok(Ask::trying(request(&arguments::key(&leader.name)?, None), told))
+pub(crate) fn leader(leader: &LeaderArgs) -> Result<PreparedRequest, CliError> {
+    Ok(PreparedRequest::trying(request(&arguments::key(&leader.name)?, None), told))
 }
 
 /// Outside a batch, any of the named nodes may answer.
 pub(crate) fn look(
-    globals: &Globals,
-    leader: &Leader,
+    globals: &GlobalFlags,
+    leader: &LeaderArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let ask = self::leader(leader)?;
@@ -54,7 +54,7 @@ fn request(name: &Key, after: Option<u64>) -> Request {
 fn told(holder: Holder) -> Result<CommandOutput<Holder>, CliError> {
     let (value, is_found) = (answer::value(&holder.value, &holder.value_b64)?, holder.found);
     let lines = if is_found { vec![vec![value.unwrap_or_default()]] } else { Vec::new() };
-    Ok(CommandOutput::new(Text::Cells(lines), holder).or(is_found, Exit::NO))
+    Ok(CommandOutput::new(TextOutput::Cells(lines), holder).or(is_found, Exit::NO))
 }
 
 fn print(holder: Holder, output: &mut Output) -> Result<(), CliError> {
@@ -64,11 +64,11 @@ fn print(holder: Holder, output: &mut Output) -> Result<(), CliError> {
 
 /// Prints each leader's value, until nobody reads it.
 pub(crate) fn observe(
-    globals: &Globals,
+    globals: &GlobalFlags,
     name: &Key,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
-    let (mut client, mut outage) = (Client::lasting(globals)?, Outage::default());
+    let (mut client, mut outage) = (Client::lasting(globals)?, OutageReporter::default());
     let first: Holder = client.ask(&request(name, None))?;
     // With no token, the next request is answered at once; zero was never anybody's.
     let mut token = first.token.unwrap_or(0);
@@ -84,7 +84,7 @@ pub(crate) fn observe(
                 }
             }
             Err(problem) if client.may_pass(&problem, Patience::Lasting) => {
-                let is_quiet = problem.code == Code::Node(ErrorCode::Timeout);
+                let is_quiet = problem.code == CliErrorCode::Node(ErrorCode::Timeout);
                 client.leave();
                 let pause = if is_quiet { Duration::ZERO } else { client.pause_after(&problem) };
                 if !is_quiet {

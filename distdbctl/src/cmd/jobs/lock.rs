@@ -5,17 +5,17 @@ use std::ffi::{OsStr, OsString};
 use clap::Args as ClapArgs;
 use common::ops::locks::Sharing;
 
-use crate::support::locking::flags::Claim;
-use crate::support::locking::{Wanted, hold, whereabouts};
+use crate::support::locking::flags::LockClaimFlags;
+use crate::support::locking::{LockSpec, hold, whereabouts};
 use crate::support::operands::value_of;
 use crate::term::arguments;
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Lock {
+pub(crate) struct LockArgs {
     /// The name of the lock
     pub(crate) name: OsString,
     /// Share it with other holders that use --shared
@@ -37,13 +37,17 @@ pub(crate) struct Lock {
     #[arg(long = "close")]
     _close: bool,
     #[command(flatten)]
-    pub(crate) claim: Claim,
+    pub(crate) claim: LockClaimFlags,
     /// The command to run; without one, the lock is held until stdin ends
     #[arg(last = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,
 }
 
-pub(crate) fn lock(globals: &Globals, lock: &Lock, output: &mut Output) -> Result<Exit, CliError> {
+pub(crate) fn lock(
+    globals: &GlobalFlags,
+    lock: &LockArgs,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
     let command = lock.line.as_deref().map_or_else(|| lock.command.clone(), in_users_shell);
     // Who wants a list would wait for one, and hold it.
     if command.is_empty() && ["list", "ls"].iter().any(|name| lock.name == *name) {
@@ -61,7 +65,7 @@ pub(crate) fn lock(globals: &Globals, lock: &Lock, output: &mut Output) -> Resul
         Some(value) => value_of(value)?,
         None => whereabouts(),
     };
-    let wanted = Wanted { name: arguments::key(&lock.name)?, sharing, value, is_election: false };
+    let wanted = LockSpec { name: arguments::key(&lock.name)?, sharing, value, is_election: false };
     hold(globals, wanted, &lock.claim, &command, output)
 }
 

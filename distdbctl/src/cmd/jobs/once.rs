@@ -18,23 +18,23 @@ use common::ops::reply::{Get, Written};
 use common::ops::request::Request;
 use humantime::{format_rfc3339_millis, parse_rfc3339};
 
-use crate::cmd::jobs::once::period::Record;
+use crate::cmd::jobs::once::period::PeriodRecord;
 use crate::process::child;
 use crate::support::job_flags::name;
-use crate::support::locking::flags::Claim;
-use crate::support::locking::supervised_child::Ending;
-use crate::support::locking::{self, Held, Wanted};
+use crate::support::locking::flags::LockClaimFlags;
+use crate::support::locking::supervised_child::ChildOutcome;
+use crate::support::locking::{self, HeldLock, LockSpec};
 use crate::support::operands;
 use crate::term::answer;
 use crate::term::arguments::{self, duration};
 use crate::term::client::Client;
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Once {
+pub(crate) struct OnceArgs {
     /// The name of the job
     #[arg(value_parser = name)]
     pub(crate) name: String,
@@ -45,18 +45,22 @@ pub(crate) struct Once {
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]
-    pub(crate) claim: Claim,
+    pub(crate) claim: LockClaimFlags,
     /// The command to run
     #[arg(last = true, required = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,
 }
 
-pub(crate) fn once(globals: &Globals, once: &Once, output: &mut Output) -> Result<Exit, CliError> {
+pub(crate) fn once(
+    globals: &GlobalFlags,
+    once: &OnceArgs,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
     child::close_inherited();
     let (name, called) =
         (arguments::key(OsStr::new(&format!("once/{}", once.name)))?, SystemTime::now());
     let (sharing, value) = (Sharing::Exclusive, locking::whereabouts());
-    let wanted = Wanted { name: name.clone(), sharing, value, is_election: false };
+    let wanted = LockSpec { name: name.clone(), sharing, value, is_election: false };
     let mut held = match locking::get(globals, &wanted, &once.claim, output)? {
         Ok(held) => held,
         Err(exit) => return Ok(exit),
@@ -65,27 +69,27 @@ pub(crate) fn once(globals: &Globals, once: &Once, output: &mut Output) -> Resul
         Some(per) => run_if_due(&mut held, &name, once, (per, called), output),
         None => held.run(&once.command, output.voice()),
     };
-    held.release(&name, matches!(ending, Ok(Ending::Lost(_))), output);
+    held.release(&name, matches!(ending, Ok(ChildOutcome::Lost(_))), output);
     ending?.exit(&name)
 }
 
 fn run_if_due(
-    held: &mut Held,
+    held: &mut HeldLock,
     name: &Key,
-    once: &Once,
+    once: &OnceArgs,
     (per, called): (Duration, SystemTime),
     output: &Output,
-) -> Result<Ending, CliError> {
+) -> Result<ChildOutcome, CliError> {
     let tried_key = arguments::key(OsStr::new(&format!("once/{}/tried", once.name)))?;
     let mut client = held.held_lease.another_client();
     let (done, tried) = (read(&mut client, name)?, read(&mut client, &tried_key)?);
-    let record = Record { done: start_in(&done), tried: start_in(&tried) };
+    let record = PeriodRecord { done: start_in(&done), tried: start_in(&tried) };
     let Some(period) = record.due(per, called, SystemTime::now()) else {
         // Cron would send it as a mail from all other machines.
         if output.has_spectator() || output.is_verbose() {
             output.note(&format!("{} has already run in this period: {done}", once.name));
         }
-        return Ok(Ending::Ended(Exit::of_code(Some(once.claim.conflict_exit_code.into()))));
+        return Ok(ChildOutcome::Ended(Exit::of_code(Some(once.claim.conflict_exit_code.into()))));
     };
     let period = format!("{} ", format_rfc3339_millis(period));
     let period = [period.as_bytes(), locking::whereabouts().as_bytes()].concat();
@@ -94,10 +98,10 @@ fn run_if_due(
     write(held, &tried_key, period.clone())?;
     held.held_lease.freshen()?;
     if let Some(signal) = held.signals.ending() {
-        return Ok(Ending::Ended(Exit::of_signal(signal as i32)));
+        return Ok(ChildOutcome::Ended(Exit::of_signal(signal as i32)));
     }
     let ending = held.run(&once.command, output.voice())?;
-    if ending == Ending::Ended(Exit::DONE) {
+    if ending == ChildOutcome::Ended(Exit::DONE) {
         write(held, name, period).map_err(|problem| locking::unrecorded(&problem))?;
     }
     Ok(ending)
@@ -115,7 +119,7 @@ fn start_in(value: &str) -> Option<SystemTime> {
 }
 
 /// Fails if somebody has got the lock after us.
-fn write(held: &Held, key: &Key, value: Vec<u8>) -> Result<(), CliError> {
+fn write(held: &HeldLock, key: &Key, value: Vec<u8>) -> Result<(), CliError> {
     let conditions = Conditions { fence: Some(held.token), ..Conditions::default() };
     let put = Put { conditions, ..Put::new(key.clone(), operands::checked(value)?) };
     held.held_lease.conclude::<Written>(&Request::Put(put)).map(drop)

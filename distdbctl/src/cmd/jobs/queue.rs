@@ -35,25 +35,25 @@ use common::ops::request::Request;
 use common::ops::status::Status;
 use serde::Serialize;
 
-use crate::cmd::jobs::queue::flags::Push;
+use crate::cmd::jobs::queue::flags::QueuePushArgs;
 use crate::support::operands;
-use crate::term::answer::{self, CommandOutput, Text};
+use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::client::Client;
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 pub(crate) fn queue(
-    globals: &Globals,
-    queue: &flags::Queue,
+    globals: &GlobalFlags,
+    queue: &flags::QueueCommand,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     match queue {
-        flags::Queue::Push(asked) => push(&mut Client::new(globals)?, asked, output),
-        flags::Queue::Take(take) => worker::take(globals, take, output),
-        flags::Queue::List { name } => {
-            list(&mut Client::new(globals)?, &Queue::named(name), output)
+        flags::QueueCommand::Push(asked) => push(&mut Client::new(globals)?, asked, output),
+        flags::QueueCommand::Take(take) => worker::take(globals, take, output),
+        flags::QueueCommand::List { name } => {
+            list(&mut Client::new(globals)?, &QueueKeys::named(name), output)
         }
     }
 }
@@ -62,11 +62,11 @@ pub(crate) fn queue(
 const DELAYED: &str = "--retry-after";
 
 /// The keys of a queue.
-struct Queue {
+struct QueueKeys {
     prefix: String,
 }
 
-impl Queue {
+impl QueueKeys {
     fn named(name: &str) -> Self {
         Self { prefix: format!("queue/{name}/") }
     }
@@ -116,12 +116,12 @@ impl Queue {
 
 /// What `push` prints as JSON.
 #[derive(Serialize)]
-struct Pushed {
+struct PushOutput {
     id: String,
 }
 
-fn push(client: &mut Client, push: &Push, output: &mut Output) -> Result<Exit, CliError> {
-    let (queue, value) = (Queue::named(&push.name), operands::value(&push.source)?);
+fn push(client: &mut Client, push: &QueuePushArgs, output: &mut Output) -> Result<Exit, CliError> {
+    let (queue, value) = (QueueKeys::named(&push.name), operands::value(&push.source)?);
     // An id that is lost costs nothing.
     let id = queue.next_id(client).map_err(|problem| problem.applied(Applied::No))?;
     // Taking an item needs space, too: a queue that filled the quota could never be emptied.
@@ -137,12 +137,12 @@ fn push(client: &mut Client, push: &Push, output: &mut Output) -> Result<Exit, C
     let conditions = Conditions { if_absent: true, ..Conditions::default() };
     let put = Put { conditions, ..Put::new(queue.key("items/", &id), value) };
     client.ask::<Written>(&Request::Put(put))?;
-    output.answer(&CommandOutput::new(Text::Extra(id.clone()), Pushed { id }))
+    output.answer(&CommandOutput::new(TextOutput::Extra(id.clone()), PushOutput { id }))
 }
 
 /// What `list` prints as JSON.
 #[derive(Serialize)]
-struct Row<'a> {
+struct QueueItemRow<'a> {
     id: &'a str,
     tries: u64,
     /// HOST:PID, while it is taken.
@@ -156,7 +156,7 @@ struct Row<'a> {
     value_b64: &'a Option<Base64Bytes>,
 }
 
-fn list(client: &mut Client, queue: &Queue, output: &mut Output) -> Result<Exit, CliError> {
+fn list(client: &mut Client, queue: &QueueKeys, output: &mut Output) -> Result<Exit, CliError> {
     let (taken, tries) = (queue.values(client, "taken/")?, queue.values(client, "tries/")?);
     client.pages(Request::List(queue.range("items/")), |_, page: List| {
         for item @ Item { value, value_b64, .. } in &page.items {
@@ -164,13 +164,13 @@ fn list(client: &mut Client, queue: &Queue, output: &mut Output) -> Result<Exit,
             let tries = tries.get(id).and_then(|tries| tries.parse().ok()).unwrap_or(0);
             let delayed = taken.get(id).is_some_and(|it| it == DELAYED);
             let worker = taken.get(id).filter(|_| !delayed);
-            let row = Row { id, tries, worker, delayed, value, value_b64 };
+            let row = QueueItemRow { id, tries, worker, delayed, value, value_b64 };
             let state = if delayed { "delayed" } else { "waiting" };
             let state = worker.map_or(state.to_owned(), |it| format!("taken by {it}"));
             let mut cells =
                 Vec::from([id.to_owned(), state, tries.to_string()].map(String::into_bytes));
             cells.extend(answer::value(value, value_b64)?);
-            output.answer(&CommandOutput::new(Text::Cells(vec![cells]), row))?;
+            output.answer(&CommandOutput::new(TextOutput::Cells(vec![cells]), row))?;
         }
         Ok(())
     })?;

@@ -19,25 +19,25 @@ use common::ops::request::Request;
 use common::ops::status::Hello;
 use nix::errno::Errno;
 
-use crate::cmd::jobs::register::draining::Departure;
-use crate::cmd::jobs::register::entry::{Entry, News};
-use crate::cmd::jobs::register::health_check::Check;
+use crate::cmd::jobs::register::draining::ServiceDrain;
+use crate::cmd::jobs::register::entry::{ServiceEntry, ServiceEvent};
+use crate::cmd::jobs::register::health_check::ServiceHealthCheck;
 use crate::process::boottime::BootTime;
 use crate::process::child;
 use crate::process::helper::guard::KillDeadlines;
 use crate::process::signals::Signals;
 use crate::support::job_flags::{name, shell_line};
-use crate::support::locking::supervised_child::Charge;
+use crate::support::locking::supervised_child::SupervisedChild;
 use crate::support::operands;
 use crate::term::arguments::{self, duration, duration_or_zero, ttl};
 use crate::term::client::Client;
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Register {
+pub(crate) struct RegisterArgs {
     /// The name of the service
     #[arg(value_parser = name)]
     pub(crate) name: String,
@@ -73,8 +73,8 @@ pub(crate) struct Register {
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
 
 pub(crate) fn register(
-    globals: &Globals,
-    asked: &Register,
+    globals: &GlobalFlags,
+    asked: &RegisterArgs,
     output: &Output,
 ) -> Result<Exit, CliError> {
     child::close_inherited();
@@ -89,24 +89,25 @@ pub(crate) fn register(
     let signals = Signals::catch()?;
     let (is_healthy, voice) = (asked.check.is_none(), output.voice());
     let (has_left, leaving) = io::pipe().map_err(|_| CliError::broken(Errno::last(), "a pipe"))?;
-    let mut entry = Entry::new(client, cluster, key.clone(), value, asked.ttl);
+    let mut entry = ServiceEntry::new(client, cluster, key.clone(), value, asked.ttl);
     entry.begin(is_healthy)?;
     let never = BootTime::now() + CENTURY;
     let (variables, deadlines) =
         ([("DISTDB_KEY", key.to_string())], KillDeadlines { term_at: never, kill_at: never });
-    let charge = Charge::begin(&asked.command, &variables, None, deadlines, voice);
+    let charge = SupervisedChild::begin(&asked.command, &variables, None, deadlines, voice);
     let (tell, news) = mpsc::channel();
-    let departure = Departure::new(tell.clone(), has_left, entry.patience(), asked.drain);
+    let departure = ServiceDrain::new(tell.clone(), has_left, entry.patience(), asked.drain);
     entry::watch(globals, key.clone(), tell.clone());
     let keeper =
         thread::spawn(move || entry.follow(is_healthy, &news, leaving, &Output::speaking(voice)));
     if let Some(line) = asked.check.clone() {
         let (pause, timeout, failures) = (asked.check_every, asked.check_timeout, asked.failures);
-        let (check, tell) = (Check { line, pause, timeout, failures, voice }, tell.clone());
+        let (check, tell) =
+            (ServiceHealthCheck { line, pause, timeout, failures, voice }, tell.clone());
         thread::spawn(move || check.repeat(&tell));
     }
     let ending = charge.map(|charge| departure.attend(charge, signals));
-    let _ = tell.send(News::Ended);
+    let _ = tell.send(ServiceEvent::Ended);
     keeper.join().expect("it does not panic");
     ending?.exit(&key)
 }

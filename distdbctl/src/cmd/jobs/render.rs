@@ -1,6 +1,6 @@
 //! `render`: keeps a file up to date with keys.
 //!
-//! Each pass reads a [`Snapshot`] of the keys, fills the [`template_file`] with it, and gives the
+//! Each pass reads a [`KeySnapshot`] of the keys, fills the [`template_file`] with it, and gives the
 //! text to the [`output_file`]. The keys that the pass has read are watched until the next one.
 
 mod flags;
@@ -14,19 +14,19 @@ use common::ops::keys::Selection;
 use common::ops::request::Request;
 use common::ops::status::Hello;
 
-use crate::cmd::jobs::render::output_file::{Outcome, Target};
-use crate::cmd::jobs::render::template_file::Source;
-use crate::jinja::render_error::Unfilled;
+use crate::cmd::jobs::render::output_file::{FileUpdateOutcome, OutputFile};
+use crate::cmd::jobs::render::template_file::TemplateFile;
+use crate::jinja::render_error::RenderError;
 use crate::process::child::{self, CommandRunner};
 use crate::process::signals;
-use crate::support::change_watcher::{Changes, Woke};
-use crate::support::key_snapshot::Snapshot;
-use crate::term::error::{CliError, Code, OwnCode};
+use crate::support::change_watcher::{ChangeWatcher, WakeCause};
+use crate::support::key_snapshot::KeySnapshot;
+use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
-pub(crate) use flags::Render;
+pub(crate) use flags::RenderArgs;
 
 /// The first and the longest pause before a write, a check or a reload is tried again.
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
@@ -35,30 +35,40 @@ const RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::fr
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) fn render(
-    globals: &Globals,
-    asked: &Render,
+    globals: &GlobalFlags,
+    asked: &RenderArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     // Before inherited descriptors are closed: the template may be one.
-    let source = Source::load(asked, output)?;
-    let target = Target::new(asked)?;
+    let source = TemplateFile::load(asked, output)?;
+    let target = OutputFile::new(asked)?;
     let watched = source.selections();
-    let changes = Changes::new(globals, watched.clone())?;
+    let changes = ChangeWatcher::new(globals, watched.clone())?;
     let shell = child::shell("");
     let runner = CommandRunner::new(&shell, output.voice())?;
     let (hello, retry, told) = Default::default();
     let is_first = true;
-    let mut keeper =
-        Keeper { asked, source, target, changes, runner, watched, hello, is_first, retry, told };
+    let mut keeper = RenderLoop {
+        asked,
+        source,
+        target,
+        changes,
+        runner,
+        watched,
+        hello,
+        is_first,
+        retry,
+        told,
+    };
     if asked.once { keeper.once(output) } else { keeper.follow(output) }
 }
 
 /// What lasts from one pass to the next.
-struct Keeper<'a> {
-    asked: &'a Render,
-    source: Source,
-    target: Target<'a>,
-    changes: Changes,
+struct RenderLoop<'a> {
+    asked: &'a RenderArgs,
+    source: TemplateFile,
+    target: OutputFile<'a>,
+    changes: ChangeWatcher,
     /// For the check and the reload.
     runner: CommandRunner<'a>,
     watched: Vec<Selection>,
@@ -72,13 +82,13 @@ struct Keeper<'a> {
     told: Option<String>,
 }
 
-impl Keeper<'_> {
+impl RenderLoop<'_> {
     fn once(&mut self, output: &mut Output) -> Result<Exit, CliError> {
-        let text = self.fill(output).map_err(Unfilled::into_problem)?;
+        let text = self.fill(output).map_err(RenderError::into_problem)?;
         Ok(match self.target.update(text, self.source.mode(), &self.runner, output)? {
-            Outcome::Done => Exit::DONE,
-            Outcome::ReloadFailed(exit) => exit,
-            Outcome::Rejected(exit) => {
+            FileUpdateOutcome::Done => Exit::DONE,
+            FileUpdateOutcome::ReloadFailed(exit) => exit,
+            FileUpdateOutcome::Rejected(exit) => {
                 if let Some(signal) = self.runner.signals.ending() {
                     return Ok(signals::die_of(signal));
                 }
@@ -92,7 +102,7 @@ impl Keeper<'_> {
         self.runner.signals.keep_hangups();
         loop {
             let woke = self.wait(output)?;
-            if let Woke::Interrupted(signal) = woke {
+            if let WakeCause::Interrupted(signal) = woke {
                 return Ok(signals::die_of(signal));
             }
             let has_hung_up = self.runner.signals.take_hangup();
@@ -101,24 +111,24 @@ impl Keeper<'_> {
             }
             let is_restored = self.target.restore(self.source.mode(), output);
             let is_due = self.retry.is_some_and(|(at, _)| at <= Instant::now());
-            if woke == Woke::Changed || has_hung_up || is_restored || is_due {
+            if woke == WakeCause::Changed || has_hung_up || is_restored || is_due {
                 self.pass(output)?;
             }
         }
     }
 
     /// Waits for a change, and then for the end of its burst; or until it is time to look again.
-    fn wait(&mut self, output: &Output) -> Result<Woke, CliError> {
+    fn wait(&mut self, output: &Output) -> Result<WakeCause, CliError> {
         let look_at = Instant::now() + LOOK_PAUSE;
         let until = self.retry.map_or(look_at, |(at, _)| at.min(look_at));
         let woke = self.changes.wait(Some(until), self.runner.signals, output)?;
         let latest = Instant::now() + self.asked.settle * 10;
-        while !self.is_first && woke == Woke::Changed && Instant::now() < latest {
+        while !self.is_first && woke == WakeCause::Changed && Instant::now() < latest {
             let until = latest.min(Instant::now() + self.asked.settle);
             match self.changes.wait(Some(until), self.runner.signals, output)? {
-                Woke::Changed => {}
-                Woke::Due => break,
-                interrupted @ Woke::Interrupted(_) => return Ok(interrupted),
+                WakeCause::Changed => {}
+                WakeCause::Due => break,
+                interrupted @ WakeCause::Interrupted(_) => return Ok(interrupted),
             }
         }
         Ok(woke)
@@ -134,9 +144,9 @@ impl Keeper<'_> {
                 let has_failed = trouble.is_some();
                 (trouble, has_failed)
             }
-            Err(Unfilled::Read(problem)) => return self.changes.bear(problem, output),
-            Err(Unfilled::Template(problem)) if self.is_first => return Err(problem),
-            Err(Unfilled::Template(problem) | Unfilled::Data(problem)) => {
+            Err(RenderError::Read(problem)) => return self.changes.bear(problem, output),
+            Err(RenderError::Template(problem)) if self.is_first => return Err(problem),
+            Err(RenderError::Template(problem) | RenderError::Data(problem)) => {
                 let reloaded = self.target.reload_if_due(&self.runner);
                 (Some(format!("{problem}; {file} stays as it is")), reloaded != Ok(Exit::DONE))
             }
@@ -151,19 +161,19 @@ impl Keeper<'_> {
     }
 
     /// Reads the keys and fills the template. From then on, the keys that it has read are watched.
-    fn fill(&mut self, output: &Output) -> Result<Vec<u8>, Unfilled> {
+    fn fill(&mut self, output: &Output) -> Result<Vec<u8>, RenderError> {
         let mut client = self.changes.client.another();
         let hello = match self.hello.take() {
             Some(hello) => hello,
-            None => client.ask(&Request::Hello).map_err(Unfilled::Read)?,
+            None => client.ask(&Request::Hello).map_err(RenderError::Read)?,
         };
         let hello = self.hello.insert(hello);
-        let (filled, mut snapshot) = self.source.fill(Snapshot::new(client, hello), &hello.node);
+        let (filled, mut snapshot) = self.source.fill(KeySnapshot::new(client, hello), &hello.node);
         if self.is_first && filled.is_ok() {
             snapshot.note_omitted(output);
         }
         let needed = snapshot.to_watch();
-        if !matches!(filled, Err(Unfilled::Read(_))) && needed != self.watched {
+        if !matches!(filled, Err(RenderError::Read(_))) && needed != self.watched {
             // Their beginning counts as a change, so nothing is missed since the read.
             self.changes.watch_instead(needed.clone());
             self.watched = needed;
@@ -174,13 +184,15 @@ impl Keeper<'_> {
     /// Returns the trouble, if there is any that may pass.
     fn deliver(&mut self, text: Vec<u8>, output: &mut Output) -> Result<Option<String>, CliError> {
         match self.target.update(text, self.source.mode(), &self.runner, output) {
-            Ok(Outcome::Done) => Ok(None),
-            Ok(Outcome::Rejected(exit)) => Ok(Some(self.rejection(exit))),
-            Ok(Outcome::ReloadFailed(exit)) => {
+            Ok(FileUpdateOutcome::Done) => Ok(None),
+            Ok(FileUpdateOutcome::Rejected(exit)) => Ok(Some(self.rejection(exit))),
+            Ok(FileUpdateOutcome::ReloadFailed(exit)) => {
                 Ok(Some(format!("the reload failed with exit code {}; retrying", exit.code())))
             }
             // At the start it is a mistake; later, a full disk.
-            Err(problem) if problem.code == Code::Own(OwnCode::Output) && !self.is_first => {
+            Err(problem)
+                if problem.code == CliErrorCode::Own(LocalErrorCode::Output) && !self.is_first =>
+            {
                 Ok(Some(problem.message))
             }
             Err(problem) => Err(problem),

@@ -9,31 +9,31 @@ use minijinja::Value;
 use minijinja::machinery::{Span, Token, parse, parse_expr, tokenize};
 use minijinja::syntax::SyntaxConfig;
 
-use crate::jinja::Mistake;
+use crate::jinja::TemplateError;
 
 /// With a number, it stands for a literal.
 const VARIABLE: &str = "__distdb_literal_";
 
 /// A template whose literals are set aside.
 #[derive(Debug, Default)]
-pub(crate) struct Literals {
+pub(crate) struct ExtractedLiterals {
     /// It has the same lines as the original.
     pub(crate) source: String,
     values: Vec<Value>,
-    pub(crate) arguments: Vec<Argument>,
+    pub(crate) arguments: Vec<LiteralArgument>,
 }
 
 /// A string among the first arguments of a filter or a function.
 #[derive(Debug)]
-pub(crate) struct Argument {
+pub(crate) struct LiteralArgument {
     pub(crate) line: usize,
     pub(crate) callee: String,
     pub(crate) position: usize,
     pub(crate) text: String,
 }
 
-impl Literals {
-    pub(crate) fn extract(source: &str, syntax: &SyntaxConfig) -> Result<Self, Mistake> {
+impl ExtractedLiterals {
+    pub(crate) fn extract(source: &str, syntax: &SyntaxConfig) -> Result<Self, TemplateError> {
         parse(source, "", syntax.clone())?;
         let tokens = tokenize(source, false, syntax.clone()).collect::<Result<Vec<_>, _>>()?;
         let (tokens, spans): (Vec<Token<'_>>, Vec<Span>) = tokens.into_iter().unzip();
@@ -60,15 +60,15 @@ impl Literals {
             let (written, line) = (&source[start..end], usize::from(first.start_line));
             if matches!((run, written.as_bytes()), ([Token::Int(1..)], [b'0', b'0'..=b'9', ..])) {
                 let why = format!("a number can't begin with 0; put {written} in quotes");
-                return Err(Mistake { line, why });
+                return Err(TemplateError { line, why });
             }
             let why = "this literal is not supported".to_owned();
-            let value = value_of(written).ok_or(Mistake { line, why })?;
+            let value = value_of(written).ok_or(TemplateError { line, why })?;
             if let (Some(text), Some((callee, position)), [Token::Comma | Token::ParenClose, ..]) =
                 (value.as_str(), callee(before), &tokens[next..])
             {
                 let (callee, text) = (callee.to_owned(), text.to_owned());
-                literals.arguments.push(Argument { line, callee, position, text });
+                literals.arguments.push(LiteralArgument { line, callee, position, text });
             }
             let (number, newlines) =
                 (literals.values.len(), String::from_iter(written.matches('\n')));

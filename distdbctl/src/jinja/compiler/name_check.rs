@@ -8,43 +8,46 @@ use minijinja::machinery::Instruction;
 use minijinja::tests::{is_filter, is_test};
 
 use crate::formats::template_syntax;
-use crate::jinja::compiler::literals::{Argument, Literals};
-use crate::jinja::compiler::program::{COLLECTION, Program};
-use crate::jinja::{Mistake, functions, methods};
+use crate::jinja::compiler::literals::{ExtractedLiterals, LiteralArgument};
+use crate::jinja::compiler::program::{COLLECTION, CompiledTemplate};
+use crate::jinja::{TemplateError, functions, methods};
 
 /// What may be a mistake.
-pub(crate) struct Findings {
-    pub(crate) warnings: Vec<Mistake>,
+pub(crate) struct TemplateWarnings {
+    pub(crate) warnings: Vec<TemplateError>,
     /// Prefixes that are mistakes unless they have keys.
-    pub(crate) doubts: Vec<(String, Mistake)>,
+    pub(crate) doubts: Vec<(String, TemplateError)>,
 }
 
 pub(crate) fn check(
-    program: &Program<'_>,
-    literals: &Literals,
+    program: &CompiledTemplate<'_>,
+    literals: &ExtractedLiterals,
     environment: &Environment<'_>,
-) -> Result<Findings, Mistake> {
-    let names = Names::new(program, environment);
+) -> Result<TemplateWarnings, TemplateError> {
+    let names = TemplateNames::new(program, environment);
     let mut blocks = BTreeSet::new();
     for (instruction, line) in program.instructions() {
         // The block would see the variables around the call, unlike in Jinja2.
         if matches!(instruction, Instruction::CallBlock(name) if !blocks.insert(*name)) {
-            return Err(Mistake { line, why: "a block can't be called; use a macro".to_owned() });
+            return Err(TemplateError {
+                line,
+                why: "a block can't be called; use a macro".to_owned(),
+            });
         }
-        names.check_instruction(instruction).map_err(|why| Mistake { line, why })?;
+        names.check_instruction(instruction).map_err(|why| TemplateError { line, why })?;
     }
     let mut doubts = Vec::new();
     for argument in literals.arguments.iter().filter(|it| !names.own.contains(&*it.callee)) {
-        let mistake = |why| Mistake { line: argument.line, why };
+        let mistake = |why| TemplateError { line: argument.line, why };
         names.check_argument(argument).map_err(mistake)?;
         let doubt =
             template_syntax::in_jinja_prefix(&argument.text).filter(|_| argument.callee == "keys");
         doubts.extend(doubt.map(|why| (argument.text.clone(), mistake(why))));
     }
-    Ok(Findings { warnings: names.undefined_in_loops(program), doubts })
+    Ok(TemplateWarnings { warnings: names.undefined_in_loops(program), doubts })
 }
 
-struct Names<'a> {
+struct TemplateNames<'a> {
     environment: &'a Environment<'a>,
     /// The template's variables and macros.
     own: BTreeSet<&'a str>,
@@ -55,8 +58,8 @@ struct Names<'a> {
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "other instructions have no such names")]
-impl<'a> Names<'a> {
-    fn new(program: &'a Program<'_>, environment: &'a Environment<'a>) -> Self {
+impl<'a> TemplateNames<'a> {
+    fn new(program: &'a CompiledTemplate<'_>, environment: &'a Environment<'a>) -> Self {
         let [mut own, mut fields, mut optional] = [const { BTreeSet::new() }; 3];
         let mut last_string = None;
         for (instruction, _) in program.instructions() {
@@ -94,7 +97,7 @@ impl<'a> Names<'a> {
         }
     }
 
-    fn check_argument(&self, argument: &Argument) -> Result<(), String> {
+    fn check_argument(&self, argument: &LiteralArgument) -> Result<(), String> {
         let text = argument.text.as_str();
         let wrong = |error| format!("{text:?}: {error}");
         match (argument.callee.as_str(), argument.position) {
@@ -117,7 +120,7 @@ impl<'a> Names<'a> {
     }
 
     /// Variables in loops that nothing sets, and for which the template has no test or default.
-    fn undefined_in_loops(&self, program: &Program<'_>) -> Vec<Mistake> {
+    fn undefined_in_loops(&self, program: &CompiledTemplate<'_>) -> Vec<TemplateError> {
         let (mut used, mut guarded, mut loops) = (BTreeMap::new(), BTreeSet::new(), 0);
         // Those of the current tag.
         let mut recent = Vec::new();
@@ -141,7 +144,8 @@ impl<'a> Names<'a> {
             }
         }
         used.retain(|name, _| !guarded.contains(name));
-        let mistake = |(name, line)| Mistake { line, why: format!("{name} is never defined") };
+        let mistake =
+            |(name, line)| TemplateError { line, why: format!("{name} is never defined") };
         used.into_iter().map(mistake).collect()
     }
 }

@@ -6,25 +6,28 @@ use minijinja::machinery::{self, Instruction, Instructions};
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, Value};
 
-use crate::jinja::compiler::literals::Literals;
-use crate::jinja::compiler::statements::Compiler;
+use crate::jinja::compiler::literals::ExtractedLiterals;
+use crate::jinja::compiler::statements::StatementCompiler;
 use crate::jinja::operators::{
     CHAIN, CHAIN_IN, CONCAT, FIELD, IN, INDEX, ITERABLE, LIKE, MAP, POWER, PRODUCT, REMAINDER,
     SLICE, SUM, UNCACHED,
 };
-use crate::jinja::{Mistake, methods};
+use crate::jinja::{TemplateError, methods};
 
 /// Ansible's own filters and tests may be written with it.
 pub(crate) const COLLECTION: &str = "ansible.builtin.";
 
-pub(crate) struct Program<'a> {
+pub(crate) struct CompiledTemplate<'a> {
     main: Instructions<'a>,
     blocks: BTreeMap<&'a str, Instructions<'a>>,
 }
 
-impl<'a> Program<'a> {
-    pub(crate) fn compile(literals: &'a Literals, syntax: &SyntaxConfig) -> Result<Self, Mistake> {
-        let mut compiler = Compiler::new(&literals.source);
+impl<'a> CompiledTemplate<'a> {
+    pub(crate) fn compile(
+        literals: &'a ExtractedLiterals,
+        syntax: &SyntaxConfig,
+    ) -> Result<Self, TemplateError> {
+        let mut compiler = StatementCompiler::new(&literals.source);
         compiler.statement(&machinery::parse(&literals.source, "", syntax.clone())?)?;
         let (mut main, mut blocks) = compiler.finish();
         blocks.values_mut().chain([&mut main]).for_each(|code| adapt(code, literals));
@@ -64,7 +67,7 @@ impl<'a> Program<'a> {
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others work as in Jinja2")]
-fn adapt<'a>(code: &mut Instructions<'a>, literals: &Literals) {
+fn adapt<'a>(code: &mut Instructions<'a>, literals: &ExtractedLiterals) {
     let test = |name| Instruction::PerformTest(name, Some(2), UNCACHED);
     let filter = |name| Instruction::ApplyFilter(name, Some(2), UNCACHED);
     // The program ends here. Detours are added behind it.

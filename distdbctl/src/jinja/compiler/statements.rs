@@ -12,7 +12,7 @@ use minijinja::machinery::{CodeGenerator, Instruction, Instructions, Span, parse
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::Tuple;
 
-use crate::jinja::Mistake;
+use crate::jinja::TemplateError;
 use crate::jinja::operators::{SKIPPED, UNCACHED};
 
 /// The library's flag for a macro that takes a `caller`.
@@ -22,7 +22,7 @@ const TAKES_CALLER: u8 = 2;
 const HAS_VARIABLE: u8 = 1;
 const RECURSIVE: u8 = 2;
 
-pub(crate) struct Compiler<'a> {
+pub(crate) struct StatementCompiler<'a> {
     source: &'a str,
     code: CodeGenerator<'a>,
     blocks: BTreeMap<&'a str, Instructions<'a>>,
@@ -37,7 +37,7 @@ pub(crate) struct Compiler<'a> {
     unwanted: Vec<u32>,
 }
 
-impl<'a> Compiler<'a> {
+impl<'a> StatementCompiler<'a> {
     pub(crate) fn new(source: &'a str) -> Self {
         let code = CodeGenerator::new("", source);
         Self {
@@ -57,7 +57,7 @@ impl<'a> Compiler<'a> {
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others have no body")]
-    pub(crate) fn statement(&mut self, statement: &Stmt<'a>) -> Result<(), Mistake> {
+    pub(crate) fn statement(&mut self, statement: &Stmt<'a>) -> Result<(), TemplateError> {
         if self.depth == 0 && !matches!(statement, Stmt::Template(_) | Stmt::IfCond(_)) {
             self.locals = assigned(&compiled(|code| code.compile_stmt(statement)));
         }
@@ -107,7 +107,7 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
-    fn leave(&mut self, statement: &Stmt<'a>, span: Span) -> Result<(), Mistake> {
+    fn leave(&mut self, statement: &Stmt<'a>, span: Span) -> Result<(), TemplateError> {
         if self.exits.iter().any(|it| matches!(it, Instruction::Return)) {
             return Err(unsupported(span, "break or continue in the else of a recursive loop"));
         }
@@ -122,12 +122,12 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    fn all(&mut self, body: &[Stmt<'a>]) -> Result<(), Mistake> {
+    fn all(&mut self, body: &[Stmt<'a>]) -> Result<(), TemplateError> {
         body.iter().try_for_each(|it| self.statement(it))
     }
 
     /// A body with variables of its own. `exits` leave it early.
-    fn scope(&mut self, body: &[Stmt<'a>], exits: &[Instruction<'a>]) -> Result<(), Mistake> {
+    fn scope(&mut self, body: &[Stmt<'a>], exits: &[Instruction<'a>]) -> Result<(), TemplateError> {
         self.exits.extend(exits.iter().rev().cloned());
         self.depth += 1;
         self.all(body)?;
@@ -136,7 +136,7 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
-    fn framed(&mut self, body: &[Stmt<'a>]) -> Result<(), Mistake> {
+    fn framed(&mut self, body: &[Stmt<'a>]) -> Result<(), TemplateError> {
         self.add([Instruction::PushWith]);
         self.scope(body, &[Instruction::PopFrame])?;
         self.add([Instruction::PopFrame]);
@@ -144,7 +144,7 @@ impl<'a> Compiler<'a> {
     }
 
     /// All values are computed before the first is assigned.
-    fn with(&mut self, with: &WithBlock<'a>) -> Result<(), Mistake> {
+    fn with(&mut self, with: &WithBlock<'a>) -> Result<(), TemplateError> {
         let count = with.assignments.len();
         with.assignments.iter().for_each(|(_, value)| self.code.compile_expr(value));
         self.add([Instruction::BuildList(Some(count)), Instruction::UnpackList(count)]);
@@ -156,7 +156,11 @@ impl<'a> Compiler<'a> {
     }
 
     /// Leaves the text of the body on the stack.
-    fn capture(&mut self, body: &[Stmt<'a>], filter: Option<&Expr<'a>>) -> Result<(), Mistake> {
+    fn capture(
+        &mut self,
+        body: &[Stmt<'a>],
+        filter: Option<&Expr<'a>>,
+    ) -> Result<(), TemplateError> {
         self.add([Instruction::PushWith, begin_capture()]);
         self.scope(
             body,
@@ -170,7 +174,7 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
-    fn for_loop(&mut self, it: &ForLoop<'a>, span: Span) -> Result<(), Mistake> {
+    fn for_loop(&mut self, it: &ForLoop<'a>, span: Span) -> Result<(), TemplateError> {
         let has_else = !it.else_body.is_empty();
         let body = compiled(|code| it.body.iter().for_each(|it| code.compile_stmt(it)));
         self.code.compile_expr(&it.iter);
@@ -192,7 +196,7 @@ impl<'a> Compiler<'a> {
     }
 
     /// Runs the body for the item on the stack.
-    fn round(&mut self, it: &ForLoop<'a>, body: &[Instruction<'a>]) -> Result<(), Mistake> {
+    fn round(&mut self, it: &ForLoop<'a>, body: &[Instruction<'a>]) -> Result<(), TemplateError> {
         self.code.compile_assignment(&it.target);
         let outer = mem::take(&mut self.exits);
         // Macros would keep the variables of earlier rounds, unless each round has a frame.
@@ -213,7 +217,7 @@ impl<'a> Compiler<'a> {
         it: &ForLoop<'a>,
         body: &[Instruction<'a>],
         span: Span,
-    ) -> Result<(), Mistake> {
+    ) -> Result<(), TemplateError> {
         use Instruction::{DiscardTop, LoadConst, Lookup, PopFrame, PushWith, StoreLocal};
         let is_counted = reads_position(body);
         let early = it.filter_expr.as_ref().and_then(|it| unchanging_part(it, body));
@@ -284,7 +288,7 @@ impl<'a> Compiler<'a> {
         self.add([Instruction::BuildList(None)]);
     }
 
-    fn block(&mut self, block: &Block<'a>, span: Span) -> Result<(), Mistake> {
+    fn block(&mut self, block: &Block<'a>, span: Span) -> Result<(), TemplateError> {
         let body = compiled(|code| block.body.iter().for_each(|it| code.compile_stmt(it)));
         // It would see the variables around it, unlike in Jinja2.
         let local = variables(&body).into_iter().find(|it| self.locals.contains(it));
@@ -313,7 +317,7 @@ impl<'a> Compiler<'a> {
     }
 
     /// Leaves the macro on the stack.
-    fn build_macro(&mut self, it: &Macro<'a>, span: Span) -> Result<(), Mistake> {
+    fn build_macro(&mut self, it: &Macro<'a>, span: Span) -> Result<(), TemplateError> {
         let parameters =
             variables(&compiled(|code| it.args.iter().for_each(|it| code.compile_expr(it))));
         let inner = compiled(|code| {
@@ -354,7 +358,7 @@ impl<'a> Compiler<'a> {
     }
 
     /// The body is a macro, which the callee gets as the argument `caller`.
-    fn call(&mut self, it: &CallBlock<'a>, span: Span) -> Result<(), Mistake> {
+    fn call(&mut self, it: &CallBlock<'a>, span: Span) -> Result<(), TemplateError> {
         self.code.compile_expr(&it.call.expr);
         self.add([Instruction::BuildList(Some(1))]);
         let (mut lists, mut named) = (1, Vec::new());
@@ -471,6 +475,6 @@ fn begin_capture<'a>() -> Instruction<'a> {
     compiled(|code| code.compile_stmt(&sample.expect("it is well-formed"))).swap_remove(0)
 }
 
-fn unsupported(span: Span, what: &str) -> Mistake {
-    Mistake { line: span.start_line.into(), why: format!("{what} is not supported") }
+fn unsupported(span: Span, what: &str) -> TemplateError {
+    TemplateError { line: span.start_line.into(), why: format!("{what} is not supported") }
 }

@@ -3,12 +3,12 @@
 use minijinja::value::ValueKind;
 use minijinja::{Error, Value};
 
-use crate::formats::tree::{self, Shape, Tree};
+use crate::formats::tree::{self, SettingsTree, SettingsValue};
 use crate::jinja::arguments::{bind, check_length, invalid, only};
-use crate::jinja::filters::Filter;
+use crate::jinja::filters::NamedFilter;
 use crate::jinja::{python, range};
 
-pub(crate) const FILTERS: &[Filter] = &[
+pub(crate) const FILTERS: &[NamedFilter] = &[
     ("from_json fromjson", read),
     ("to_json", |it| write(it, None, false).map(Value::from)),
     ("to_nice_json", |it| write(it, Some(4), true).map(Value::from)),
@@ -30,15 +30,18 @@ fn scalar(text: &str) -> Option<Value> {
 }
 
 /// `scalar` reads what has no quotes.
-pub(crate) fn value_of(tree: &Tree, scalar: fn(&str) -> Option<Value>) -> Result<Value, Error> {
+pub(crate) fn value_of(
+    tree: &SettingsTree,
+    scalar: fn(&str) -> Option<Value>,
+) -> Result<Value, Error> {
     let part = |it| value_of(it, scalar);
     match &tree.shape {
-        Shape::Text(text) => Ok(text.as_str().into()),
-        Shape::Bare(text) => scalar(text).ok_or_else(|| {
+        SettingsValue::Text(text) => Ok(text.as_str().into()),
+        SettingsValue::Bare(text) => scalar(text).ok_or_else(|| {
             invalid(format!("{text}, in line {} of the value, needs quotes", tree.line))
         }),
-        Shape::List(items) => items.iter().map(part).collect(),
-        Shape::Map(fields) => {
+        SettingsValue::List(items) => items.iter().map(part).collect(),
+        SettingsValue::Map(fields) => {
             let pairs = fields.iter().map(|(name, value)| Ok((part(name)?, part(value)?)));
             pairs.collect::<Result<Vec<_>, _>>().map(Value::from_pairs)
         }
@@ -70,11 +73,11 @@ fn write(arguments: &[Value], width: Option<usize>, is_sorted: bool) -> Result<S
         Some(_) => return Err(separators.expected("a pair")),
     };
     let (is_sorted, is_ascii) = (sort_keys.flag_or(is_sorted), ensure_ascii.flag_or(true));
-    let mut writer = Writer { text: String::new(), indent, comma, colon, is_sorted, is_ascii };
+    let mut writer = JsonWriter { text: String::new(), indent, comma, colon, is_sorted, is_ascii };
     writer.value(value.value()?, 0).map(|()| writer.text)
 }
 
-struct Writer {
+struct JsonWriter {
     text: String,
     indent: Option<usize>,
     comma: String,
@@ -83,7 +86,7 @@ struct Writer {
     is_ascii: bool,
 }
 
-impl Writer {
+impl JsonWriter {
     fn value(&mut self, value: &Value, depth: usize) -> Result<(), Error> {
         let (brackets, parts): (_, Vec<_>) = if python::is_map(value) {
             let pairs =

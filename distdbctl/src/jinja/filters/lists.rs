@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use minijinja::value::Tuple;
 use minijinja::{Error, ErrorKind, Value};
 
-use crate::jinja::arguments::{Argument, bind, check_length, invalid};
-use crate::jinja::filters::Filter;
+use crate::jinja::arguments::{BoundArgument, bind, check_length, invalid};
+use crate::jinja::filters::NamedFilter;
 use crate::jinja::python;
 
-pub(crate) const FILTERS: &[Filter] = &[
+pub(crate) const FILTERS: &[NamedFilter] = &[
     ("batch", batch),
     ("flatten", flatten),
     ("max", |it| extreme(it, Ordering::Greater)),
@@ -21,7 +21,10 @@ pub(crate) const FILTERS: &[Filter] = &[
 ];
 
 /// The items, or this attribute of each.
-pub(crate) fn attributes(all: &Argument, attribute: &Argument) -> Result<Vec<Value>, Error> {
+pub(crate) fn attributes(
+    all: &BoundArgument,
+    attribute: &BoundArgument,
+) -> Result<Vec<Value>, Error> {
     let Some(path) = attribute.optional() else { return all.items() };
     all.items()?.iter().map(|item| follow(item, &path.to_string())).collect()
 }
@@ -35,7 +38,7 @@ fn follow(item: &Value, path: &str) -> Result<Value, Error> {
 }
 
 /// What a value is compared by.
-pub(crate) fn folded(value: &Value, case_sensitive: &Argument) -> Value {
+pub(crate) fn folded(value: &Value, case_sensitive: &BoundArgument) -> Value {
     let text = value.as_str().filter(|_| !case_sensitive.flag_or(false));
     let folded = text.map(|it| it.to_lowercase().into()).or_else(|| python::number(value));
     folded.unwrap_or_else(|| value.clone())

@@ -4,10 +4,10 @@ use minijinja::value::Tuple;
 use minijinja::{Error, Value};
 use regex_lite::{Captures, Regex, RegexBuilder};
 
-use crate::jinja::arguments::{self, Argument, bind, check_length, invalid, only};
-use crate::jinja::filters::Filter;
+use crate::jinja::arguments::{self, BoundArgument, bind, check_length, invalid, only};
+use crate::jinja::filters::NamedFilter;
 
-pub(crate) const FILTERS: &[Filter] = &[
+pub(crate) const FILTERS: &[NamedFilter] = &[
     ("regex_escape", escape),
     ("regex_findall", find_all),
     ("regex_replace", replace),
@@ -15,13 +15,13 @@ pub(crate) const FILTERS: &[Filter] = &[
 ];
 
 /// A pattern, and the text that it was compiled for.
-struct Search {
+struct RegexSearch {
     regex: Regex,
     text: String,
 }
 
-impl Search {
-    fn new([value, pattern, ignorecase, multiline]: [&Argument; 4]) -> Result<Self, Error> {
+impl RegexSearch {
+    fn new([value, pattern, ignorecase, multiline]: [&BoundArgument; 4]) -> Result<Self, Error> {
         let (text, pattern) = (value.text()?, pattern.string()?);
         let wrong = |why: &str| invalid(format!("the pattern {pattern:?}: {why}"));
         let has_flag = |rest: &str, flag| {
@@ -148,14 +148,14 @@ fn translate(pattern: &str, text: &str, is_multiline: bool) -> Result<String, &'
 /// Where the first match begins.
 pub(crate) fn position(arguments: &[Value]) -> Result<Option<usize>, Error> {
     let bound = bind(arguments, "value pattern ignorecase multiline")?;
-    let search = Search::new(bound.each_ref())?;
+    let search = RegexSearch::new(bound.each_ref())?;
     Ok(search.regex.find(&search.text).map(|found| found.start()))
 }
 
 fn replace(arguments: &[Value]) -> Result<Value, Error> {
     let [value, pattern, replacement, ignorecase, multiline, count] =
         bind(arguments, "value pattern replacement ignorecase multiline count")?;
-    let search = Search::new([&value, &pattern, &ignorecase, &multiline])?;
+    let search = RegexSearch::new([&value, &pattern, &ignorecase, &multiline])?;
     let parts = search.replacement(replacement.string_or("")?)?;
     let most = Some(count.size_or(0)?).filter(|it| *it > 0).unwrap_or(usize::MAX);
     let (mut result, mut copied) = (String::new(), 0);
@@ -176,7 +176,7 @@ fn find_all(arguments: &[Value]) -> Result<Value, Error> {
     let [value, pattern, multiline, ignorecase] =
         bind(arguments, "value regex multiline ignorecase")?;
     let mut all = Vec::new();
-    Search::new([&value, &pattern, &ignorecase, &multiline])?.each(usize::MAX, |found| {
+    RegexSearch::new([&value, &pattern, &ignorecase, &multiline])?.each(usize::MAX, |found| {
         let group = |at| Value::from(found.get(at).map_or("", |it| it.as_str()));
         all.push(match found.len() {
             count @ (1 | 2) => group(count - 1),
@@ -191,7 +191,7 @@ fn search(arguments: &[Value]) -> Result<Value, Error> {
     let (positional, named) = arguments::split(arguments);
     let (first, groups) = positional.split_at(positional.len().min(2));
     let bound = bind(&[first, named].concat(), "value regex ignorecase multiline")?;
-    let search = Search::new(bound.each_ref())?;
+    let search = RegexSearch::new(bound.each_ref())?;
     let Some(found) = search.regex.captures(&search.text) else { return Ok(().into()) };
     let group = |reference: &Value| {
         let reference = reference.as_str().and_then(|it| it.strip_prefix('\\'));

@@ -6,20 +6,20 @@ use std::collections::BTreeSet;
 use minijinja::{Error, Value};
 
 use crate::jinja::arguments::bind;
-use crate::jinja::filters::Filter;
+use crate::jinja::filters::NamedFilter;
 use crate::jinja::filters::lists::identity;
 use crate::jinja::python;
 
-pub(crate) const FILTERS: &[Filter] = &[
-    ("difference", |it| combine(it, Table::difference, |left, right| left && !right)),
-    ("intersect", |it| combine(it, Table::intersection, |left, right| left && right)),
-    ("symmetric_difference", |it| combine(it, Table::either, |left, right| left != right)),
+pub(crate) const FILTERS: &[NamedFilter] = &[
+    ("difference", |it| combine(it, PythonSetTable::difference, |left, right| left && !right)),
+    ("intersect", |it| combine(it, PythonSetTable::intersection, |left, right| left && right)),
+    ("symmetric_difference", |it| combine(it, PythonSetTable::either, |left, right| left != right)),
     ("union", |it| combine(it, |left, right| left.copy().merged(right), |_, _| true)),
 ];
 
 fn combine(
     arguments: &[Value],
-    of_tables: fn(&Table, &Table) -> Table,
+    of_tables: fn(&PythonSetTable, &PythonSetTable) -> PythonSetTable,
     keeps: fn(bool, bool) -> bool,
 ) -> Result<Value, Error> {
     let [left, right] = bind(arguments, "a b")?;
@@ -27,7 +27,7 @@ fn combine(
     let hashed = |item: &Value| Some((hash(item)?, item.clone()));
     let entries = lists.each_ref().map(|it| it.iter().map(hashed).collect::<Option<Vec<_>>>());
     if let [Some(left), Some(right)] = entries {
-        let table = of_tables(&Table::of(0, &left), &Table::of(0, &right));
+        let table = of_tables(&PythonSetTable::of(0, &left), &PythonSetTable::of(0, &right));
         return Ok(table.entries().map(|(_, item)| item.clone()).collect());
     }
     let [left, right] = lists.each_ref().map(|it| BTreeSet::from_iter(it.iter().map(identity)));
@@ -63,32 +63,32 @@ fn hash(value: &Value) -> Option<u64> {
 }
 
 /// An item after its hash.
-type Entry = (u64, Value);
+type HashedItem = (u64, Value);
 
 /// A hash table that probes and grows as a set of CPython does. Its size is a power of two.
 #[derive(Clone)]
-struct Table {
-    slots: Vec<Option<Entry>>,
+struct PythonSetTable {
+    slots: Vec<Option<HashedItem>>,
     /// The empty slots that have had an entry.
     vacated: BTreeSet<usize>,
     count: usize,
 }
 
-impl Table {
+impl PythonSetTable {
     /// It begins with more than `size` slots.
-    fn of<'a>(size: usize, entries: impl IntoIterator<Item = &'a Entry>) -> Self {
+    fn of<'a>(size: usize, entries: impl IntoIterator<Item = &'a HashedItem>) -> Self {
         let slots = vec![None; (size + 1).next_power_of_two().max(8)];
         let mut table = Self { slots, vacated: BTreeSet::new(), count: 0 };
         entries.into_iter().for_each(|it| table.insert(it));
         table
     }
 
-    fn entries(&self) -> impl Iterator<Item = &Entry> {
+    fn entries(&self) -> impl Iterator<Item = &HashedItem> {
         self.slots.iter().flatten()
     }
 
     /// The slot that has the entry, or else the one that would get it.
-    fn find(&self, entry: &Entry) -> Result<usize, usize> {
+    fn find(&self, entry: &HashedItem) -> Result<usize, usize> {
         let (mut next, mut rest, mut vacated) = (entry.0, entry.0, None);
         loop {
             let first = usize::try_from(next % self.slots.len() as u64).expect("it is an index");
@@ -106,7 +106,7 @@ impl Table {
         }
     }
 
-    fn insert(&mut self, entry: &Entry) {
+    fn insert(&mut self, entry: &HashedItem) {
         let Err(at) = self.find(entry) else { return };
         self.slots[at] = Some(entry.clone());
         self.count += 1;
@@ -116,7 +116,7 @@ impl Table {
     }
 
     /// Whether it was there.
-    fn remove(&mut self, entry: &Entry) -> bool {
+    fn remove(&mut self, entry: &HashedItem) -> bool {
         let Ok(at) = self.find(entry) else { return false };
         self.slots[at] = None;
         self.count -= 1;

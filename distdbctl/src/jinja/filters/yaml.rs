@@ -9,9 +9,9 @@ use regex_lite::Regex;
 
 use crate::formats::tree;
 use crate::jinja::arguments::{invalid, only};
-use crate::jinja::filters::{Filter, json};
+use crate::jinja::filters::{NamedFilter, json};
 
-pub(crate) const FILTERS: &[Filter] = &[
+pub(crate) const FILTERS: &[NamedFilter] = &[
     ("from_yaml", read),
     ("to_nice_yaml", |it| writer::write(it, 4, Some(false))),
     ("to_yaml", |it| writer::write(it, 2, None)),

@@ -15,7 +15,7 @@ use crate::process::waiting;
 use crate::support::locking::held_lease::{HeldLease, not_renewed};
 use crate::support::locking::holder;
 use crate::term::client::Client;
-use crate::term::error::{CliError, Code};
+use crate::term::error::{CliError, CliErrorCode};
 use crate::term::output::Output;
 
 /// A shorter wait is not worth a message.
@@ -23,7 +23,7 @@ const NOTE_AFTER: Duration = Duration::from_millis(300);
 
 /// What came of a claim.
 #[derive(Debug)]
-pub(super) enum Outcome {
+pub(super) enum LockClaimOutcome {
     /// It is ours, under this token.
     Held(u64),
     /// The lease has ended before: the position in the queue is lost.
@@ -33,7 +33,7 @@ pub(super) enum Outcome {
 }
 
 /// A claim to a lock that was not granted yet.
-pub(super) struct Claim<'a> {
+pub(super) struct PendingLockClaim<'a> {
     name: Key,
     /// Whether to fail at once if the lock is taken.
     no_wait: bool,
@@ -46,7 +46,7 @@ pub(super) struct Claim<'a> {
     reconnects: u64,
 }
 
-impl<'a> Claim<'a> {
+impl<'a> PendingLockClaim<'a> {
     pub(super) fn new(
         lock: Request,
         no_wait: bool,
@@ -62,7 +62,7 @@ impl<'a> Claim<'a> {
     }
 
     /// Waits until the lock is granted and enough of the lease is left to start a command.
-    pub(super) fn wait(mut self, output: &Output) -> Result<Outcome, CliError> {
+    pub(super) fn wait(mut self, output: &Output) -> Result<LockClaimOutcome, CliError> {
         let alarm = BootTimer::new()?;
         let (mut token, mut renew_by, mut was_overdue) = (None, None, false);
         let is_watched = !self.no_wait && output.has_spectator();
@@ -72,19 +72,19 @@ impl<'a> Claim<'a> {
                 return lapsed(problem);
             }
             if let Some(signal) = self.signals.ending() {
-                return Ok(Outcome::Interrupted(signal));
+                return Ok(LockClaimOutcome::Interrupted(signal));
             }
             if token.is_none() {
                 match self.turn() {
                     Ok(answer) => token = answer,
-                    Err(problem) if problem.code == Code::Node(ErrorCode::LeaseLost) => {
+                    Err(problem) if problem.code == CliErrorCode::Node(ErrorCode::LeaseLost) => {
                         return lapsed(problem);
                     }
                     Err(problem) => return Err(problem),
                 }
             }
             if let Some(token) = token.filter(|_| self.held_lease.is_fresh()) {
-                return Ok(Outcome::Held(token));
+                return Ok(LockClaimOutcome::Held(token));
             }
             // Keep-alives that commit too late to count would keep the lock for ever.
             if token.is_some()
@@ -134,6 +134,6 @@ impl<'a> Claim<'a> {
 }
 
 /// An ended lease is an ordinary outcome; any other problem is an error.
-fn lapsed(problem: CliError) -> Result<Outcome, CliError> {
-    if problem.is_lease_over() { Ok(Outcome::Lapsed) } else { Err(problem) }
+fn lapsed(problem: CliError) -> Result<LockClaimOutcome, CliError> {
+    if problem.is_lease_over() { Ok(LockClaimOutcome::Lapsed) } else { Err(problem) }
 }

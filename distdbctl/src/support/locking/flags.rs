@@ -8,7 +8,7 @@ use crate::term::arguments::{duration_or_zero, ttl};
 
 // What holding takes.
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Claim {
+pub(crate) struct LockClaimFlags {
     /// Fail instead of waiting
     #[arg(short = 'n', long, visible_alias = "nb", alias = "nonblocking")]
     pub(crate) nonblock: bool,

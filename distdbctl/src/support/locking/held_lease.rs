@@ -20,7 +20,7 @@ use crate::process::helper::guard::KillDeadlines;
 use crate::process::signals::Signals;
 use crate::process::waiting;
 use crate::term::client::{Client, Deadline};
-use crate::term::error::{CliError, Code, OwnCode};
+use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 
 /// A live node accepts a connection at once.
 const CONNECT_MAX: Duration = Duration::from_millis(100);
@@ -58,13 +58,13 @@ impl HeldLease {
             let problem = match grant(&mut client, ttl, deadline) {
                 Ok((lease, keep_alive)) => return Ok(Self { client, id: lease, keep_alive }),
                 // Whether a lease was granted that nobody uses is no unknown outcome for the user.
-                Err(problem) if problem.code == Code::Node(ErrorCode::LeaderLost) => {
+                Err(problem) if problem.code == CliErrorCode::Node(ErrorCode::LeaderLost) => {
                     Failure::new(ErrorCode::NoLeader, "the cluster has lost its leader").into()
                 }
                 Err(problem) => CliError { applied: None, ..problem },
             };
             let pause = client.pause_after(&problem);
-            let is_mistyped = problem.code == Code::Own(OwnCode::UnknownNode);
+            let is_mistyped = problem.code == CliErrorCode::Own(LocalErrorCode::UnknownNode);
             if is_mistyped
                 || !client.may_pass(&problem, Patience::Lasting)
                 || pause >= left()

@@ -33,7 +33,7 @@ use crate::term::output::MessageStyle;
 const GUARD_LATE: Duration = Duration::from_millis(200);
 
 /// The command, seen from the holder.
-pub(crate) struct Charge {
+pub(crate) struct SupervisedChild {
     guard: Child,
     orders: PipeWriter,
     reports: PipeReader,
@@ -52,7 +52,7 @@ pub(crate) struct Charge {
 
 /// How it went.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum ChildOutcome {
     /// The command ended by itself.
     Ended(Exit),
     /// It was ended because the lock was not safe any more, and why that was.
@@ -61,7 +61,7 @@ pub(crate) enum Ending {
     Unguarded,
 }
 
-impl Ending {
+impl ChildOutcome {
     /// The command's exit code, or why it was ended. `name` is what was held.
     pub(crate) fn exit(self, name: &Key) -> Result<Exit, CliError> {
         match self {
@@ -75,7 +75,7 @@ impl Ending {
     }
 }
 
-impl Charge {
+impl SupervisedChild {
     /// Starts the command, with `variables` in its environment. Without `input` it gets our stdin.
     pub(crate) fn begin(
         words: &[OsString],
@@ -125,7 +125,7 @@ impl Charge {
         mut self,
         held_lease: &mut HeldLease,
         signals: &Signals,
-    ) -> Result<Ending, CliError> {
+    ) -> Result<ChildOutcome, CliError> {
         let alarm = BootTimer::new()?;
         loop {
             // Before anything else: we may have been stopped for long.
@@ -152,7 +152,7 @@ impl Charge {
     pub(crate) fn turn(
         &mut self,
         mut next: impl FnMut() -> Option<ReceivedSignal>,
-    ) -> Option<Ending> {
+    ) -> Option<ChildOutcome> {
         let running = self.command;
         let ending = self.read_reports();
         while let Some(received) = next() {
@@ -161,8 +161,8 @@ impl Charge {
             }
         }
         match (running, self.command, &ending) {
-            (_, _, Some(Ending::Ended(_))) => _ = self.guard.wait(),
-            (_, _, Some(Ending::Lost(_) | Ending::Unguarded)) => {
+            (_, _, Some(ChildOutcome::Ended(_))) => _ = self.guard.wait(),
+            (_, _, Some(ChildOutcome::Lost(_) | ChildOutcome::Unguarded)) => {
                 let _ = self.guard.wait();
                 terminal::reclaim();
             }
@@ -218,7 +218,7 @@ impl Charge {
     }
 
     /// Takes note of what the guard says.
-    fn read_reports(&mut self) -> Option<Ending> {
+    fn read_reports(&mut self) -> Option<ChildOutcome> {
         let mut buffer = [0; 1024];
         let is_over = loop {
             match self.reports.read(&mut buffer) {
@@ -234,10 +234,12 @@ impl Charge {
                 Ok(GuardReport::Started(pid)) => self.command = Some(Pid::from_raw(pid)),
                 Ok(GuardReport::Ended { is_late: true, .. }) => {
                     let why = "the lease could not be renewed in time; the command was terminated";
-                    return Some(Ending::Lost(self.lost.take().unwrap_or_else(|| why.to_owned())));
+                    return Some(ChildOutcome::Lost(
+                        self.lost.take().unwrap_or_else(|| why.to_owned()),
+                    ));
                 }
                 Ok(GuardReport::Ended { code, .. }) => {
-                    return Some(Ending::Ended(Exit::of_code(Some(code.into()))));
+                    return Some(ChildOutcome::Ended(Exit::of_code(Some(code.into()))));
                 }
                 Err(_) => {}
             }
@@ -246,7 +248,7 @@ impl Charge {
     }
 
     /// The guard has ended without a report: it was killed, or could not begin.
-    fn bury_guard(&mut self) -> Ending {
+    fn bury_guard(&mut self) -> ChildOutcome {
         let status = self.guard.wait();
         descendants::kill_except(&self.bystanders);
         let is_late = BootTime::now() >= self.deadlines.kill_at;
@@ -255,11 +257,11 @@ impl Charge {
             (None, Ok(status), None)
                 if !is_late && status.signal() != Some(Signal::SIGKILL as i32) =>
             {
-                Ending::Ended(Exit::of_child(status))
+                ChildOutcome::Ended(Exit::of_child(status))
             }
-            (_, _, Some(why)) => Ending::Lost(why),
-            (_, _, None) if is_late => Ending::Lost("its lease expired".to_owned()),
-            (_, _, None) => Ending::Unguarded,
+            (_, _, Some(why)) => ChildOutcome::Lost(why),
+            (_, _, None) if is_late => ChildOutcome::Lost("its lease expired".to_owned()),
+            (_, _, None) => ChildOutcome::Unguarded,
         }
     }
 }

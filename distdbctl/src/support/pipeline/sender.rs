@@ -9,95 +9,97 @@ use common::ops::Id;
 use common::ops::request::Call;
 use distdb_client::raw::Writer;
 
-use crate::support::pipeline::source::{Next, Refused, Source};
-use crate::term::client::session::pipelined::Running;
+use crate::support::pipeline::source::{NextInput, RefusedLine, RequestSource};
+use crate::term::client::session::pipelined::PipelinedSession;
 use crate::term::error::CliError;
 
 /// A line of input, on its way from the sender to the receiver.
-pub(super) enum Pending<T> {
+pub(super) enum InFlightLine<T> {
     /// It was sent, and will be answered.
     Sent {
         id: u64,
         known: T,
         may_change: bool,
     },
-    Refused(Refused),
+    Refused(RefusedLine),
     /// The input can't be read any further.
     Unreadable(CliError),
 }
 
-impl<T> Pending<T> {
+impl<T> InFlightLine<T> {
     pub(super) fn may_change(&self) -> bool {
         matches!(self, Self::Sent { may_change: true, .. })
     }
 }
 
 /// Why the sender stops early: nobody takes what it sends.
-struct Stop;
+struct ReceiverGone;
 
 /// The sending half.
-pub(super) struct Sender<T> {
+pub(super) struct RequestSender<T> {
     writer: Writer,
-    queue: SyncSender<Pending<T>>,
+    queue: SyncSender<InFlightLine<T>>,
     /// Has an element for each answer that the receiver has taken.
     answered: Receiver<()>,
     /// Requests without an answer, as far as is known.
     unanswered: usize,
     order: Order,
     timeout: Duration,
-    session: Option<Arc<Running>>,
+    session: Option<Arc<PipelinedSession>>,
     id: u64,
 }
 
-impl<T> Sender<T> {
+impl<T> RequestSender<T> {
     pub(super) fn new(
         writer: Writer,
-        (queue, answered): (SyncSender<Pending<T>>, Receiver<()>),
+        (queue, answered): (SyncSender<InFlightLine<T>>, Receiver<()>),
         timeout: Duration,
-        session: Option<Arc<Running>>,
+        session: Option<Arc<PipelinedSession>>,
     ) -> Self {
         let order = Order::new(session.is_some());
         Self { writer, queue, answered, unanswered: 0, order, timeout, session, id: 0 }
     }
 
     /// Sends all requests. Once it returns, the queue has an end.
-    pub(super) fn run(mut self, mut source: impl Source<Known = T>) {
+    pub(super) fn run(mut self, mut source: impl RequestSource<Known = T>) {
         // Nobody takes what is left: then nobody needs to know.
         let _ = self.send_all(&mut source).and_then(|()| self.flush());
     }
 
-    fn send_all(&mut self, source: &mut impl Source<Known = T>) -> Result<(), Stop> {
+    fn send_all(&mut self, source: &mut impl RequestSource<Known = T>) -> Result<(), ReceiverGone> {
         loop {
             if !source.is_ready() {
                 self.flush()?; // The next line may be long in coming.
             }
             self.id += 1;
             match source.next(self.id) {
-                Next::Ask(asked, known) => self.send(asked, known)?,
-                Next::Nothing => {}
-                Next::Refused(last) if last.is_last => return self.queue(Pending::Refused(last)),
-                Next::Refused(refused) => self.queue(Pending::Refused(refused))?,
-                Next::Broken(problem) => return self.queue(Pending::Unreadable(problem)),
-                Next::End => return Ok(()),
+                NextInput::Ask(asked, known) => self.send(asked, known)?,
+                NextInput::Nothing => {}
+                NextInput::Refused(last) if last.is_last => {
+                    return self.queue(InFlightLine::Refused(last));
+                }
+                NextInput::Refused(refused) => self.queue(InFlightLine::Refused(refused))?,
+                NextInput::Broken(problem) => return self.queue(InFlightLine::Unreadable(problem)),
+                NextInput::End => return Ok(()),
             }
         }
     }
 
-    fn send(&mut self, asked: Asked, known: T) -> Result<(), Stop> {
+    fn send(&mut self, asked: Asked, known: T) -> Result<(), ReceiverGone> {
         self.keep_order(&asked)?;
         let may_change = asked.may_change();
-        self.queue(Pending::Sent { id: self.id, known, may_change })?;
+        self.queue(InFlightLine::Sent { id: self.id, known, may_change })?;
         let line = self.line(asked);
-        self.writer.send(&line).map_err(|_| Stop)
+        self.writer.send(&line).map_err(|_| ReceiverGone)
     }
 
     /// Waits for the earlier answers, if the request must see what those lines did.
-    fn keep_order(&mut self, asked: &Asked) -> Result<(), Stop> {
+    fn keep_order(&mut self, asked: &Asked) -> Result<(), ReceiverGone> {
         self.unanswered -= self.answered.try_iter().count();
         if self.order.add(asked) {
             self.flush()?;
             while self.unanswered > 0 {
-                self.answered.recv().map_err(|_| Stop)?;
+                self.answered.recv().map_err(|_| ReceiverGone)?;
                 self.unanswered -= 1;
             }
         }
@@ -120,18 +122,18 @@ impl<T> Sender<T> {
 
     /// Queues what the receiver is to wait for. If the queue is full, all answers that could
     /// drain it must have been requested.
-    fn queue(&mut self, pending: Pending<T>) -> Result<(), Stop> {
+    fn queue(&mut self, pending: InFlightLine<T>) -> Result<(), ReceiverGone> {
         match self.queue.try_send(pending) {
             Ok(()) => Ok(()),
-            Err(TrySendError::Disconnected(_)) => Err(Stop),
+            Err(TrySendError::Disconnected(_)) => Err(ReceiverGone),
             Err(TrySendError::Full(pending)) => {
                 self.flush()?;
-                self.queue.send(pending).map_err(|_| Stop)
+                self.queue.send(pending).map_err(|_| ReceiverGone)
             }
         }
     }
 
-    fn flush(&mut self) -> Result<(), Stop> {
-        self.writer.flush().map_err(|_| Stop) // The receiver finds out, and says so.
+    fn flush(&mut self) -> Result<(), ReceiverGone> {
+        self.writer.flush().map_err(|_| ReceiverGone) // The receiver finds out, and says so.
     }
 }

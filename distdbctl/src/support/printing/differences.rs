@@ -2,12 +2,12 @@
 
 use common::ops::reply::Difference;
 
-use crate::term::answer::{self, CommandOutput, Text};
+use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::error::CliError;
 
 pub(crate) fn listed(items: Vec<Difference>) -> Result<CommandOutput<Difference>, CliError> {
     let lines = items.iter().map(difference).collect::<Result<_, _>>()?;
-    Ok(CommandOutput::each(Text::Cells(lines), items))
+    Ok(CommandOutput::each(TextOutput::Cells(lines), items))
 }
 
 fn difference(item: &Difference) -> Result<Vec<Vec<u8>>, CliError> {

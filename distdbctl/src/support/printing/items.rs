@@ -2,12 +2,12 @@
 
 use common::ops::reply;
 
-use crate::term::answer::{self, CommandOutput, Text};
+use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::error::CliError;
 
 /// A write prints nothing by default.
 pub(crate) fn written(reply: reply::Written) -> CommandOutput<reply::Written> {
-    CommandOutput::new(Text::Extra(reply.revision.to_string()), reply)
+    CommandOutput::new(TextOutput::Extra(reply.revision.to_string()), reply)
 }
 
 /// A line for each item; with `values`, without its key.
@@ -17,7 +17,7 @@ pub(crate) fn listed(
 ) -> Result<CommandOutput<reply::Item>, CliError> {
     let shown = |it| if values { answer::of(it).map(|it| vec![it]) } else { cells(it) };
     let lines = items.iter().map(shown).collect::<Result<_, _>>()?;
-    Ok(CommandOutput::each(Text::Cells(lines), items))
+    Ok(CommandOutput::each(TextOutput::Cells(lines), items))
 }
 
 /// A key, and its value if that was asked for.

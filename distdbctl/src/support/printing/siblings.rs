@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use common::ops::conflict::Sibling;
 use common::ops::reply;
 
-use crate::term::answer::{self, Answer, CommandOutput, Text};
+use crate::term::answer::{self, CommandOutput, Printable, TextOutput};
 use crate::term::error::CliError;
 
 /// The elements of a set, each once, in the order of their bytes.
@@ -31,7 +31,7 @@ pub(crate) fn shown(reply: reply::Get) -> Result<CommandOutput<reply::Get>, CliE
         Some(_) | None => reply.siblings.iter().map(cells).collect::<Result<_, _>>()?,
     };
     let exit = reply.exit();
-    Ok(CommandOutput::new(Text::Cells(lines), reply).or(false, exit))
+    Ok(CommandOutput::new(TextOutput::Cells(lines), reply).or(false, exit))
 }
 
 fn cells(sibling: &Sibling) -> Result<Vec<Vec<u8>>, CliError> {

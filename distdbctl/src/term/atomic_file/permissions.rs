@@ -18,18 +18,18 @@ const ATTRIBUTE_BYTES_MAX: usize = 64 * 1024;
 
 /// What a file is to have. `None` leaves a part as it is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Rights {
+pub(crate) struct FilePermissions {
     pub(crate) mode: Option<u32>,
-    pub(crate) owner: Owner,
+    pub(crate) owner: FileOwner,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Owner {
+pub(crate) struct FileOwner {
     pub(crate) uid: Option<u32>,
     pub(crate) gid: Option<u32>,
 }
 
-impl Rights {
+impl FilePermissions {
     /// Whether a file has them.
     pub(crate) fn hold(self, file: &Metadata) -> bool {
         self.mode.is_none_or(|mode| mode == file.mode() & 0o7777)
@@ -44,7 +44,7 @@ impl Rights {
     }
 }
 
-impl Owner {
+impl FileOwner {
     pub(super) fn give(self, file: &File) -> io::Result<()> {
         if self == Self::default() { Ok(()) } else { fchown(file, self.uid, self.gid) }
     }
@@ -85,7 +85,7 @@ mod tests {
     use rustix::fs::setxattr;
 
     use super::*;
-    use crate::term::atomic_file::Replacement;
+    use crate::term::atomic_file::AtomicFile;
 
     #[test]
     fn a_replaced_file_keeps_its_acl_and_gets_none_from_the_directory() {
@@ -99,9 +99,9 @@ mod tests {
         }
         set(directory.path(), b"system.posix_acl_default", 70_002).unwrap();
         for (path, kept) in [(&with, Some(acl(70_001))), (&without, None)] {
-            let mut file = Replacement::begin(path).unwrap();
+            let mut file = AtomicFile::begin(path).unwrap();
             file.write(b"new").unwrap();
-            file.keep_rights(Rights::default(), 0o644).unwrap();
+            file.keep_rights(FilePermissions::default(), 0o644).unwrap();
             file.finish().unwrap();
             let mut value = [0; 256];
             let length = getxattr(path, ACL, &mut value[..]).ok();

@@ -15,30 +15,30 @@ use common::ops::failure::Applied;
 use common::ops::request::Call;
 use distdb_client::raw::{self, Channel, Lost, OpenError};
 
-use crate::term::client::connection::probe::Probe;
-use crate::term::client::connection::remote::Ssh;
+use crate::term::client::connection::probe::SshLivenessProbe;
+use crate::term::client::connection::remote::SshProcess;
 use crate::term::client::sockets;
-use crate::term::error::{CliError, Code, OwnCode};
-use crate::term::flags::Globals;
+use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
+use crate::term::flags::GlobalFlags;
 
 /// Makes a descriptor that ends each wait once it is readable.
-type Interrupter = fn() -> io::Result<OwnedFd>;
+type InterruptFdFactory = fn() -> io::Result<OwnedFd>;
 
 /// A connection to a node, on this machine or through `ssh`.
 #[derive(Debug)]
-pub(crate) struct Connection {
+pub(crate) struct NodeConnection {
     inner: raw::Connection,
     /// Called before each write.
-    write_interrupter: Option<Interrupter>,
+    write_interrupter: Option<InterruptFdFactory>,
     /// Both only with `--host`.
-    ssh: Option<Ssh>,
-    probe: Option<Probe>,
+    ssh: Option<SshProcess>,
+    probe: Option<SshLivenessProbe>,
 }
 
-impl Connection {
+impl NodeConnection {
     /// Connects, or says why nobody can be asked.
     pub(crate) fn open(
-        globals: &Globals,
+        globals: &GlobalFlags,
         path: &Path,
         deadline: Instant,
     ) -> Result<Self, CliError> {
@@ -55,7 +55,7 @@ impl Connection {
     pub(crate) fn set_probing(&mut self, is_active: bool) {
         if is_active && self.ssh.is_some() && self.probe.is_none() {
             // Without a thread, the request works all the same.
-            self.probe = Probe::start(self.inner.stream()).ok();
+            self.probe = SshLivenessProbe::start(self.inner.stream()).ok();
         }
         if let Some(probe) = &self.probe {
             probe.lock().is_active = is_active;
@@ -73,19 +73,19 @@ impl Connection {
     }
 
     /// Lets waits be interrupted. If that fails, they only can't report their interruption.
-    pub(crate) fn interrupt_by(&mut self, interrupter: Interrupter) {
+    pub(crate) fn interrupt_by(&mut self, interrupter: InterruptFdFactory) {
         if let Ok(descriptor) = interrupter() {
             self.inner.interrupt_by(descriptor);
         }
     }
 
     /// The same from the first write on.
-    pub(super) fn interrupt_writes_by(&mut self, interrupter: Interrupter) {
+    pub(super) fn interrupt_writes_by(&mut self, interrupter: InterruptFdFactory) {
         self.write_interrupter = Some(interrupter);
     }
 
     fn has_given_up(&self) -> bool {
-        self.probe.as_ref().is_some_and(Probe::has_given_up)
+        self.probe.as_ref().is_some_and(SshLivenessProbe::has_given_up)
     }
 
     fn read_line(&mut self) -> Result<Option<Vec<u8>>, Lost> {
@@ -96,7 +96,7 @@ impl Connection {
             ssh.on_heard();
             self.probe.iter().for_each(|probe| probe.lock().silent_ticks = 0);
         }
-        ssh.is_suspect = self.probe.as_ref().is_some_and(Probe::is_unanswered);
+        ssh.is_suspect = self.probe.as_ref().is_some_and(SshLivenessProbe::is_unanswered);
         if line == Err(Lost::Closed) && has_given_up {
             ssh.on_dead();
         }
@@ -104,14 +104,14 @@ impl Connection {
     }
 }
 
-impl Channel for Connection {
+impl Channel for NodeConnection {
     fn connection(&self) -> &raw::Connection {
         &self.inner
     }
 
     fn send(&mut self, line: &[u8], deadline: Instant) -> Result<(), (Lost, Applied)> {
-        let _not_probed = self.probe.as_ref().map(Probe::lock);
-        self.ssh.iter_mut().for_each(Ssh::on_sent);
+        let _not_probed = self.probe.as_ref().map(SshLivenessProbe::lock);
+        self.ssh.iter_mut().for_each(SshProcess::on_sent);
         self.inner.send(line, deadline)
     }
 
@@ -132,7 +132,7 @@ impl Channel for Connection {
     fn receive_ready(&mut self) -> Result<Option<Vec<u8>>, Lost> {
         loop {
             match self.read_line()? {
-                Some(line) if self.probe.is_some() && Probe::is_answer(&line) => {}
+                Some(line) if self.probe.is_some() && SshLivenessProbe::is_answer(&line) => {}
                 line => return Ok(line),
             }
         }
@@ -149,7 +149,7 @@ impl Channel for Connection {
 }
 
 /// Adds the flags and the other nodes that may have been meant.
-fn not_open(error: OpenError, path: &Path, globals: &Globals) -> CliError {
+fn not_open(error: OpenError, path: &Path, globals: &GlobalFlags) -> CliError {
     match &error {
         OpenError::Other(_) => error.into_error(path).into(),
         OpenError::Stranger(name) => {
@@ -160,11 +160,15 @@ fn not_open(error: OpenError, path: &Path, globals: &Globals) -> CliError {
     }
 }
 
-fn absent(problem: CliError, path: &Path, globals: &Globals) -> CliError {
+fn absent(problem: CliError, path: &Path, globals: &GlobalFlags) -> CliError {
     let neighbours = sockets::neighbours(path);
     let has_directory = path.parent().is_some_and(Path::exists);
     let is_known = has_directory || neighbours.is_empty();
-    let code = Code::Own(if is_known { OwnCode::NoDaemon } else { OwnCode::UnknownNode });
+    let code = CliErrorCode::Own(if is_known {
+        LocalErrorCode::NoDaemon
+    } else {
+        LocalErrorCode::UnknownNode
+    });
     let mut hint = "is distdbd running?".to_owned();
     if !neighbours.is_empty() {
         let names: Vec<_> = neighbours.iter().map(common::identity::NodeName::as_str).collect();

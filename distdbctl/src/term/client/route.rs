@@ -7,29 +7,29 @@ use std::time::{Duration, Instant};
 use common::client::{Error, ErrorKind};
 use distdb_client::raw::Transport;
 
-use crate::term::client::connection::Connection;
+use crate::term::client::connection::NodeConnection;
 use crate::term::client::sockets;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::interrupt;
 use crate::term::output::Output;
 
 /// How a command reaches the nodes that its flags name.
 #[derive(Debug, Clone)]
-pub(crate) struct Route {
-    pub(crate) globals: Arc<Globals>,
+pub(crate) struct NodeConnector {
+    pub(crate) globals: Arc<GlobalFlags>,
     /// Whether Ctrl-C is caught once a write is sent, so that its outcome can be reported.
     pub(crate) guards_writes: bool,
 }
 
-impl Transport for Route {
-    type Channel = Connection;
+impl Transport for NodeConnector {
+    type Channel = NodeConnection;
 
     fn sockets(&self) -> Result<Vec<PathBuf>, Error> {
         Ok(sockets::several(&self.globals)?)
     }
 
-    fn open(&self, socket: &Path, deadline: Instant) -> Result<Connection, Error> {
-        let mut connection = Connection::open(&self.globals, socket, deadline)?;
+    fn open(&self, socket: &Path, deadline: Instant) -> Result<NodeConnection, Error> {
+        let mut connection = NodeConnection::open(&self.globals, socket, deadline)?;
         if self.guards_writes {
             connection.interrupt_writes_by(interrupt::catch);
         }

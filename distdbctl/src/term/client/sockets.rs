@@ -14,12 +14,12 @@ use common::ops::failure::{ErrorCode, Failure};
 use distdb_client::raw::discovery::{self, SOCKET, sockets_in};
 
 use crate::term::arguments;
-use crate::term::error::{CliError, OwnCode};
-use crate::term::flags::Globals;
+use crate::term::error::{CliError, LocalErrorCode};
+use crate::term::flags::GlobalFlags;
 use crate::term::quoting::quoted;
 
 /// The one socket that the command is for.
-pub(crate) fn one(globals: &Globals) -> Result<PathBuf, CliError> {
+pub(crate) fn one(globals: &GlobalFlags) -> Result<PathBuf, CliError> {
     let mut sockets = several(globals)?;
     match (sockets.pop(), sockets.is_empty()) {
         (Some(socket), true) => Ok(socket),
@@ -30,7 +30,7 @@ pub(crate) fn one(globals: &Globals) -> Result<PathBuf, CliError> {
 }
 
 /// The sockets that the command is for, one at least.
-pub(crate) fn several(globals: &Globals) -> Result<Vec<PathBuf>, CliError> {
+pub(crate) fn several(globals: &GlobalFlags) -> Result<Vec<PathBuf>, CliError> {
     if let Some(host) = &globals.host {
         return Ok(vec![host.into()]); // The socket is chosen there.
     }
@@ -54,7 +54,7 @@ pub(crate) fn several(globals: &Globals) -> Result<Vec<PathBuf>, CliError> {
 }
 
 /// The sockets of the nodes that are named; where none is, all in the runtime directory.
-pub(crate) fn named_or_all(globals: &Globals) -> Result<Vec<PathBuf>, CliError> {
+pub(crate) fn named_or_all(globals: &GlobalFlags) -> Result<Vec<PathBuf>, CliError> {
     let is_named = globals.socket.iter().any(|path| !path.is_empty())
         || globals.node.iter().any(|name| !name.is_empty());
     if is_named || globals.host.is_some() {
@@ -64,7 +64,7 @@ pub(crate) fn named_or_all(globals: &Globals) -> Result<Vec<PathBuf>, CliError> 
 }
 
 /// All sockets in the runtime directory, with their nodes' names, in the order of these.
-pub(crate) fn all(globals: &Globals) -> Result<Vec<(NodeName, PathBuf)>, CliError> {
+pub(crate) fn all(globals: &GlobalFlags) -> Result<Vec<(NodeName, PathBuf)>, CliError> {
     if globals.host.is_some() {
         return Err(CliError::usage("--host reaches a single node, not all"));
     }
@@ -82,7 +82,7 @@ pub(crate) fn neighbours(socket: &Path) -> Vec<NodeName> {
 }
 
 /// The `--node` that has led to a socket.
-pub(crate) fn node_of<'a>(globals: &'a Globals, socket: &Path) -> Option<&'a str> {
+pub(crate) fn node_of<'a>(globals: &'a GlobalFlags, socket: &Path) -> Option<&'a str> {
     let name = socket.parent()?.file_name()?;
     let by_name = globals.socket.iter().all(|path| path.is_empty());
     globals.node.iter().map(String::as_str).find(|node| by_name && name == *node)
@@ -105,7 +105,7 @@ fn only(runtime_dir: &Path) -> Result<PathBuf, CliError> {
             let dir = runtime_dir.display();
             let message = format!("{dir} has several sockets: {}", names.join(", "));
             let hint = format!("choose one with --node {} or DISTDB_NODE={}", names[0], names[0]);
-            Err(CliError::new(OwnCode::Ambiguous, message).with_hint(hint))
+            Err(CliError::new(LocalErrorCode::Ambiguous, message).with_hint(hint))
         }
     }
 }
@@ -123,12 +123,12 @@ fn no_socket(runtime_dir: &Path) -> CliError {
         return Failure::new(ErrorCode::Denied, message).with_hint(hint).into();
     }
     let message = format!("no daemon: no socket was found in {}", runtime_dir.display());
-    CliError::new(OwnCode::NoDaemon, message).with_hint(
+    CliError::new(LocalErrorCode::NoDaemon, message).with_hint(
         "start distdbd, or point to it with --socket or --runtime-dir (systemd: /run/distdb)",
     )
 }
 
-fn runtime_dir(globals: &Globals) -> Result<PathBuf, CliError> {
+fn runtime_dir(globals: &GlobalFlags) -> Result<PathBuf, CliError> {
     let is_root = nix::unistd::geteuid().is_root();
     let of_session = std::env::var_os("XDG_RUNTIME_DIR");
     runtime_dir_of(globals.runtime_dir.clone(), is_root, of_session)
@@ -142,7 +142,7 @@ fn runtime_dir_of(
 ) -> Result<PathBuf, CliError> {
     discovery::runtime_dir(given, is_root, of_session).ok_or_else(|| {
         let message = "no runtime directory: neither DISTDB_RUNTIME_DIR nor XDG_RUNTIME_DIR is set";
-        CliError::new(OwnCode::Ambiguous, message)
+        CliError::new(LocalErrorCode::Ambiguous, message)
             .with_hint("set one, or use --runtime-dir (systemd: /run/distdb)")
     })
 }
@@ -152,8 +152,8 @@ mod tests {
     use super::*;
     use crate::term::exit::Exit;
 
-    fn globals(dir: &Path) -> Globals {
-        Globals { runtime_dir: Some(dir.into()), ..Globals::default() }
+    fn globals(dir: &Path) -> GlobalFlags {
+        GlobalFlags { runtime_dir: Some(dir.into()), ..GlobalFlags::default() }
     }
 
     fn add_socket(dir: &Path, node: &str) {
@@ -199,7 +199,7 @@ mod tests {
     #[test]
     fn a_name_that_could_leave_the_directory_is_refused() {
         for name in ["..", "a/b", "-a"] {
-            let globals = Globals { node: vec![name.to_owned()], ..globals(Path::new("/r")) };
+            let globals = GlobalFlags { node: vec![name.to_owned()], ..globals(Path::new("/r")) };
             assert_eq!(one(&globals).unwrap_err().exit(), Exit::USAGE, "{name}");
         }
     }
@@ -207,7 +207,7 @@ mod tests {
     #[test]
     fn two_names_are_too_many_for_most() {
         let node = vec!["a".to_owned(), "b".to_owned()];
-        let globals = Globals { node, ..globals(Path::new("/r")) };
+        let globals = GlobalFlags { node, ..globals(Path::new("/r")) };
         assert_eq!(one(&globals).unwrap_err().exit(), Exit::USAGE);
         assert_eq!(several(&globals).unwrap().len(), 2);
     }

@@ -16,7 +16,7 @@ use crate::term::exit::Exit;
 const PUT: &str = r#"{"ok":true,"header":{"node":"n"},"result":{"revision":7,"duplicate":true}}"#;
 
 /// What a fake daemon does with the next line that it gets.
-enum Act {
+enum FakeDaemonAction {
     /// Answers it.
     Answer(String),
     /// Closes the connection without a word.
@@ -27,7 +27,7 @@ enum Act {
 
 /// A daemon that follows a script: an act for each line, whichever connection brings it. Gives the
 /// lines back in the end.
-fn daemon(script: Vec<Act>) -> (tempfile::TempDir, PathBuf, JoinHandle<Vec<Call>>) {
+fn daemon(script: Vec<FakeDaemonAction>) -> (tempfile::TempDir, PathBuf, JoinHandle<Vec<Call>>) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("control.sock");
     let listener = UnixListener::bind(&path).unwrap();
@@ -36,7 +36,11 @@ fn daemon(script: Vec<Act>) -> (tempfile::TempDir, PathBuf, JoinHandle<Vec<Call>
     (dir, path, thread)
 }
 
-fn serve(listener: &UnixListener, socket: &std::path::Path, script: Vec<Act>) -> Vec<Call> {
+fn serve(
+    listener: &UnixListener,
+    socket: &std::path::Path,
+    script: Vec<FakeDaemonAction>,
+) -> Vec<Call> {
     let mut script = script.into_iter().peekable();
     let mut calls = Vec::new();
     while script.peek().is_some() {
@@ -46,9 +50,9 @@ fn serve(listener: &UnixListener, socket: &std::path::Path, script: Vec<Act>) ->
             let Some(Ok(line)) = lines.next() else { break };
             calls.push(Call::parse(line.as_bytes()).unwrap());
             match script.next().unwrap() {
-                Act::Answer(answer) => writeln!(&stream, "{answer}").unwrap(),
-                Act::Hang => break,
-                Act::Die => {
+                FakeDaemonAction::Answer(answer) => writeln!(&stream, "{answer}").unwrap(),
+                FakeDaemonAction::Hang => break,
+                FakeDaemonAction::Die => {
                     std::fs::remove_file(socket).unwrap();
                     return calls;
                 }
@@ -58,15 +62,15 @@ fn serve(listener: &UnixListener, socket: &std::path::Path, script: Vec<Act>) ->
     calls
 }
 
-fn failure(code: &str, applied: &str, retry_after_ms: u64) -> Act {
-    Act::Answer(format!(
+fn failure(code: &str, applied: &str, retry_after_ms: u64) -> FakeDaemonAction {
+    FakeDaemonAction::Answer(format!(
         r#"{{"ok":false,"header":{{"node":"n"}},"error":{{"code":"{code}","applied":"{applied}","message":"m","retry_after_ms":{retry_after_ms}}}}}"#
     ))
 }
 
 /// The answer to the question in which mode the keys are.
-fn status(mode: &str, ready: bool) -> Act {
-    Act::Answer(format!(
+fn status(mode: &str, ready: bool) -> FakeDaemonAction {
+    FakeDaemonAction::Answer(format!(
         r#"{{"ok":true,"header":{{"node":"n"}},"result":{{"node":"n","id":"00000000000000000000000000000001","cluster":null,"address":"a","incarnation":1,"role":"follower","leader":null,"term":1,"commit_index":1,"applied_index":1,"revision":1,"state_hash":"0","ready":{ready},"reason":"r","modes":[{{"prefix":"","mode":"{mode}"}}],"peers":[],"keys":0,"tombstones":0,"stored_bytes":0}}}}"#
     ))
 }
@@ -77,7 +81,7 @@ fn request() -> Request {
 }
 
 fn put(path: &std::path::Path, timeout_ms: u64) -> Result<reply::Written, CliError> {
-    Client::at(&Globals::default(), path, Duration::from_millis(timeout_ms)).ask(&request())
+    Client::at(&GlobalFlags::default(), path, Duration::from_millis(timeout_ms)).ask(&request())
 }
 
 /// The tags of the writes among what a daemon got.
@@ -89,7 +93,11 @@ fn tags(calls: Vec<Call>) -> Vec<RequestTag> {
 /// R12, R26: what may have been applied is asked again under the same tag, never as a new write.
 #[test]
 fn a_write_whose_answer_was_lost_is_asked_again_under_its_tag() {
-    let script = vec![Act::Hang, status("raft", true), Act::Answer(PUT.to_owned())];
+    let script = vec![
+        FakeDaemonAction::Hang,
+        status("raft", true),
+        FakeDaemonAction::Answer(PUT.to_owned()),
+    ];
     let (_dir, path, daemon) = daemon(script);
     assert_eq!(put(&path, 10_000).map(|put| put.duplicate), Ok(true));
     let tags = tags(daemon.join().unwrap());
@@ -102,11 +110,15 @@ fn a_write_whose_answer_was_lost_is_asked_again_under_its_tag() {
 #[test]
 fn a_count_whose_answer_was_lost_is_asked_again_under_its_tag() {
     let count = r#"{"ok":true,"header":{"node":"n"},"result":{"value":1,"revision":7}}"#;
-    let script = vec![Act::Hang, status("causal", false), Act::Answer(count.to_owned())];
+    let script = vec![
+        FakeDaemonAction::Hang,
+        status("causal", false),
+        FakeDaemonAction::Answer(count.to_owned()),
+    ];
     let (_dir, path, daemon) = daemon(script);
     let incr = Request::Incr(Incr::new(Key::try_from("k").unwrap()));
     let counted: reply::Count =
-        Client::at(&Globals::default(), &path, Duration::from_secs(10)).ask(&incr).unwrap();
+        Client::at(&GlobalFlags::default(), &path, Duration::from_secs(10)).ask(&incr).unwrap();
     assert_eq!(counted.value, 1);
     let tags = tags(daemon.join().unwrap());
     assert_eq!((tags.len(), &tags[0]), (2, &tags[1]));
@@ -119,7 +131,7 @@ fn a_leader_that_was_lost_is_no_reason_to_give_up() {
         status("raft", false),
         status("raft", true),
         failure("no_leader", "no", 1),
-        Act::Answer(PUT.to_owned()),
+        FakeDaemonAction::Answer(PUT.to_owned()),
     ];
     let (_dir, path, daemon) = daemon(script);
     assert!(put(&path, 10_000).is_ok());
@@ -131,16 +143,16 @@ fn a_leader_that_was_lost_is_no_reason_to_give_up() {
 /// Broadcast mode keeps no table of tags, so a repetition could undo what somebody wrote since.
 #[test]
 fn in_broadcast_mode_an_unknown_outcome_stays_unknown() {
-    let (_dir, path, daemon) = daemon(vec![Act::Hang, status("broadcast", true)]);
+    let (_dir, path, daemon) = daemon(vec![FakeDaemonAction::Hang, status("broadcast", true)]);
     let problem = put(&path, 10_000).unwrap_err();
     assert_eq!(problem.exit(), Exit::OUTCOME_UNKNOWN);
-    assert_eq!(problem.code, Code::Own(OwnCode::Disconnected));
+    assert_eq!(problem.code, CliErrorCode::Own(LocalErrorCode::Disconnected));
     assert_eq!(tags(daemon.join().unwrap()).len(), 1);
 }
 
 #[test]
 fn what_was_surely_not_applied_is_asked_again_when_the_node_says() {
-    let script = vec![failure("no_leader", "no", 300), Act::Answer(PUT.to_owned())];
+    let script = vec![failure("no_leader", "no", 300), FakeDaemonAction::Answer(PUT.to_owned())];
     let (_dir, path, daemon) = daemon(script);
     let began = Instant::now();
     assert!(put(&path, 10_000).is_ok());
@@ -154,7 +166,8 @@ fn at_the_deadline_the_exit_code_tells_whether_a_try_may_have_been_applied() {
     assert_eq!(put(&path, 5_000).unwrap_err().exit(), Exit::UNAVAILABLE);
     not_applied.join().unwrap();
 
-    let script = vec![Act::Hang, status("raft", true), failure("no_leader", "no", 60_000)];
+    let script =
+        vec![FakeDaemonAction::Hang, status("raft", true), failure("no_leader", "no", 60_000)];
     let (_dir, path, unknown) = daemon(script);
     let problem = put(&path, 5_000).unwrap_err();
     assert_eq!(problem.exit(), Exit::OUTCOME_UNKNOWN);
@@ -173,7 +186,7 @@ fn a_daemon_that_starts_is_waited_for() {
     });
     // That it began before does not show, and need not: a socket that is there is as good.
     let listener = UnixListener::bind(&path).unwrap();
-    serve(&listener, &path, vec![Act::Answer(PUT.to_owned())]);
+    serve(&listener, &path, vec![FakeDaemonAction::Answer(PUT.to_owned())]);
     assert!(asker.join().unwrap().is_ok());
 }
 
@@ -191,21 +204,25 @@ fn a_name_of_which_nothing_is_there_where_others_are_is_told_at_once() {
 
 #[test]
 fn a_daemon_that_restarts_gets_what_the_one_before_may_have_done() {
-    let (_dir, path, first) = daemon(vec![Act::Die]);
+    let (_dir, path, first) = daemon(vec![FakeDaemonAction::Die]);
     let asker = thread::spawn({
         let path = path.clone();
         move || put(&path, 60_000)
     });
     let before = first.join().unwrap();
     let listener = UnixListener::bind(&path).unwrap();
-    let after = serve(&listener, &path, vec![status("raft", true), Act::Answer(PUT.to_owned())]);
+    let after = serve(
+        &listener,
+        &path,
+        vec![status("raft", true), FakeDaemonAction::Answer(PUT.to_owned())],
+    );
     assert!(asker.join().unwrap().is_ok());
     assert_eq!(tags(before), tags(after));
 }
 
 #[test]
 fn a_daemon_that_died_and_stays_away_leaves_the_outcome_unknown() {
-    let (_dir, path, daemon) = daemon(vec![Act::Die]);
+    let (_dir, path, daemon) = daemon(vec![FakeDaemonAction::Die]);
     let problem = put(&path, 3_000).unwrap_err();
     assert_eq!(problem.exit(), Exit::OUTCOME_UNKNOWN);
     daemon.join().unwrap();
@@ -226,7 +243,7 @@ fn a_refusal_for_good_is_not_asked_again() {
 fn a_change_of_the_members_waits_for_a_leader_alone() {
     let request = || Request::MemberRemove(OfMember::new("n2".to_owned()));
     let ask = |path: &std::path::Path| -> Result<cluster::MemberChanged, CliError> {
-        Client::at(&Globals::default(), path, Duration::from_secs(60)).ask(&request())
+        Client::at(&GlobalFlags::default(), path, Duration::from_secs(60)).ask(&request())
     };
     let passing = ["no_leader", "not_ready", "busy"].map(|code| failure(code, "no", 1));
     let script = passing.into_iter().chain([failure("no_quorum", "no", 1)]).collect();
@@ -242,8 +259,9 @@ fn a_change_of_the_members_waits_for_a_leader_alone() {
 /// X4: drawn once for a client and all its connections, and counted up.
 #[test]
 fn each_write_has_a_tag_of_its_own() {
-    let (_dir, path, daemon) = daemon([PUT; 3].map(|it| Act::Answer(it.to_owned())).into());
-    let client = || Client::at(&Globals::default(), &path, Duration::from_secs(60));
+    let (_dir, path, daemon) =
+        daemon([PUT; 3].map(|it| FakeDaemonAction::Answer(it.to_owned())).into());
+    let client = || Client::at(&GlobalFlags::default(), &path, Duration::from_secs(60));
     let first = client();
     for mut client in [first.another(), first, client()] {
         client.ask::<reply::Written>(&request()).unwrap();

@@ -3,7 +3,7 @@
 
 /// A part of a page. Texts have marks within the line: see [`spans`].
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Block {
+pub(crate) enum MarkdownBlock {
     Heading(String),
     Subheading(String),
     Paragraph(String),
@@ -15,35 +15,40 @@ pub(crate) enum Block {
     Synopsis(Vec<String>),
 }
 
-impl Block {
+impl MarkdownBlock {
     pub(crate) fn heading(text: &str) -> Self {
         Self::Heading(text.to_owned())
     }
 }
 
 /// `include` may replace a paragraph that is only a link; it is given the link's target.
-pub(crate) fn parse(text: &str, include: &dyn Fn(&str) -> Option<Vec<Block>>) -> Vec<Block> {
+pub(crate) fn parse(
+    text: &str,
+    include: &dyn Fn(&str) -> Option<Vec<MarkdownBlock>>,
+) -> Vec<MarkdownBlock> {
     let (mut blocks, mut lines) = (Vec::new(), text.lines());
     while let Some(line) = lines.next() {
         let target = link(line).filter(|(_, _, rest)| rest.is_empty());
         if let Some(included) = target.and_then(|(_, target, _)| include(target)) {
             blocks.extend(included);
         } else if let Some(heading) = line.strip_prefix("## ") {
-            blocks.push(Block::heading(heading));
+            blocks.push(MarkdownBlock::heading(heading));
         } else if let Some(heading) = line.strip_prefix("### ") {
-            blocks.push(Block::Subheading(heading.to_owned()));
+            blocks.push(MarkdownBlock::Subheading(heading.to_owned()));
         } else if line.starts_with("```") {
             let code = lines.by_ref().take_while(|line| *line != "```");
-            blocks.push(Block::Code(code.map(str::to_owned).collect()));
+            blocks.push(MarkdownBlock::Code(code.map(str::to_owned).collect()));
         } else if line.starts_with('|') {
             let rows = lines.by_ref().skip(1).take_while(|line| !line.is_empty());
-            blocks.push(Block::List(rows.map(|it| row(line, it)).collect()));
+            blocks.push(MarkdownBlock::List(rows.map(|it| row(line, it)).collect()));
         } else if line.starts_with("- ") || line.starts_with("1. ") {
             let items = [line].into_iter().chain(lines.by_ref().take_while(|it| !it.is_empty()));
             let items = items.filter_map(|item| item.split_once(' '));
-            blocks.push(Block::List(items.map(|(mark, it)| (mark.into(), it.into())).collect()));
+            blocks.push(MarkdownBlock::List(
+                items.map(|(mark, it)| (mark.into(), it.into())).collect(),
+            ));
         } else if !line.is_empty() && !line.starts_with("<!--") {
-            blocks.push(Block::Paragraph(line.to_owned()));
+            blocks.push(MarkdownBlock::Paragraph(line.to_owned()));
         }
     }
     blocks
@@ -96,6 +101,9 @@ mod tests {
     #[test]
     fn a_wide_table_names_its_columns_in_each_row() {
         let blocks = parse("| | Reads | Writes |\n|---|---|---|\n| a | yes | no |\n", &|_| None);
-        assert_eq!(blocks, [Block::List(vec![("a".into(), "Reads: yes. Writes: no.".into())])]);
+        assert_eq!(
+            blocks,
+            [MarkdownBlock::List(vec![("a".into(), "Reads: yes. Writes: no.".into())])]
+        );
     }
 }

@@ -3,8 +3,8 @@
 use textwrap::core::display_width;
 use textwrap::{Options, WordSplitter};
 
-use crate::term::manual::Page;
-use crate::term::manual::markdown::{Block, spans};
+use crate::term::manual::ManualPage;
+use crate::term::manual::markdown::{MarkdownBlock, spans};
 
 /// Longer lines are hard to read.
 const WIDTH_MAX: usize = 100;
@@ -29,31 +29,41 @@ fn column(rows: &[(String, String)]) -> usize {
 
 /// Where text is shown.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Terminal {
+pub(crate) struct TerminalLayout {
     pub(crate) width: usize,
     /// Whether it may be bold.
     pub(crate) is_styled: bool,
 }
 
-impl Terminal {
-    pub(crate) fn page(self, page: &Page) -> String {
+impl TerminalLayout {
+    pub(crate) fn page(self, page: &ManualPage) -> String {
         let title = format!("`{}({})`: {}", page.name, page.section, page.summary);
         format!("{}\n{}", self.fill(&title, "", 2), self.blocks(&page.blocks))
     }
 
-    pub(crate) fn blocks(self, blocks: &[Block]) -> String {
+    pub(crate) fn blocks(self, blocks: &[MarkdownBlock]) -> String {
         let mut text = String::new();
         for block in blocks {
             let lines: String = match block {
-                Block::Heading(title) => self.fill(&format!("`{}`", title.to_uppercase()), "", 0),
-                Block::Subheading(title) => self.fill(&format!("`{title}`"), " ", 1),
-                Block::Paragraph(line) => self.fill(line, "  ", 2),
-                Block::List(rows) => rows.iter().map(|row| self.row(row, column(rows))).collect(),
-                Block::Code(lines) => lines.iter().map(|line| format!("    {line}\n")).collect(),
-                Block::Synopsis(lines) => lines.iter().map(|it| self.fill(it, "  ", 6)).collect(),
+                MarkdownBlock::Heading(title) => {
+                    self.fill(&format!("`{}`", title.to_uppercase()), "", 0)
+                }
+                MarkdownBlock::Subheading(title) => self.fill(&format!("`{title}`"), " ", 1),
+                MarkdownBlock::Paragraph(line) => self.fill(line, "  ", 2),
+                MarkdownBlock::List(rows) => {
+                    rows.iter().map(|row| self.row(row, column(rows))).collect()
+                }
+                MarkdownBlock::Code(lines) => {
+                    lines.iter().map(|line| format!("    {line}\n")).collect()
+                }
+                MarkdownBlock::Synopsis(lines) => {
+                    lines.iter().map(|it| self.fill(it, "  ", 6)).collect()
+                }
             };
             text += &lines;
-            if !lines.is_empty() && !matches!(block, Block::Heading(_) | Block::Subheading(_)) {
+            if !lines.is_empty()
+                && !matches!(block, MarkdownBlock::Heading(_) | MarkdownBlock::Subheading(_))
+            {
                 text.push('\n');
             }
         }
@@ -88,8 +98,8 @@ impl Terminal {
 }
 
 /// The page for `man`.
-pub(crate) fn roff(page: &Page) -> String {
-    let Page { name, section, summary, blocks } = page;
+pub(crate) fn roff(page: &ManualPage) -> String {
+    let ManualPage { name, section, summary, blocks } = page;
     let version = env!("CARGO_PKG_VERSION");
     let mut text = format!(".TH {} {section} \"\" \"distdb {version}\"\n", name.to_uppercase());
     // Neither hyphens nor stretched lines: flags and names must stay as one types them.
@@ -97,17 +107,17 @@ pub(crate) fn roff(page: &Page) -> String {
     text += &format!(".SH NAME\n{} \\- {}\n", escaped(name), escaped(summary));
     for block in blocks {
         text += &match block {
-            Block::Heading(title) => format!(".SH\n{}", line(&title.to_uppercase())),
-            Block::Subheading(title) => format!(".SS\n{}", line(title)),
-            Block::Paragraph(paragraph) => format!(".PP\n{}", line(paragraph)),
-            Block::Synopsis(lines) => format!(".PP\n{}", line(&lines.join("\n"))),
-            Block::List(rows) => {
+            MarkdownBlock::Heading(title) => format!(".SH\n{}", line(&title.to_uppercase())),
+            MarkdownBlock::Subheading(title) => format!(".SS\n{}", line(title)),
+            MarkdownBlock::Paragraph(paragraph) => format!(".PP\n{}", line(paragraph)),
+            MarkdownBlock::Synopsis(lines) => format!(".PP\n{}", line(&lines.join("\n"))),
+            MarkdownBlock::List(rows) => {
                 let row = |(label, text): &(String, String)| {
                     format!(".TP {}\n{}{}", column(rows), line(label), line(text))
                 };
                 rows.iter().map(row).collect()
             }
-            Block::Code(lines) => {
+            MarkdownBlock::Code(lines) => {
                 let lines: String =
                     lines.iter().map(|it| format!("\\&{}\n", escaped(it))).collect();
                 format!(".PP\n.RS 2\n.EX\n{lines}.EE\n.RE\n")

@@ -2,17 +2,17 @@
 
 use clap::{Arg, Command};
 
-use crate::term::manual::markdown::Block;
+use crate::term::manual::markdown::MarkdownBlock;
 
 /// A line for the command if it works by itself, and one for each of its subcommands.
-pub(crate) fn synopsis(command: &Command) -> Block {
+pub(crate) fn synopsis(command: &Command) -> MarkdownBlock {
     let line = |command: &Command| {
         let mut words = vec![format!("`{}`", command.get_bin_name().unwrap_or("distdbctl"))];
         words.extend(own(command).any(|arg| !arg.is_positional()).then(|| "[FLAGS]".to_owned()));
         words.extend(command.get_positionals().map(operand));
         words.join(" ")
     };
-    Block::Synopsis(if command.get_name() == "distdbctl" {
+    MarkdownBlock::Synopsis(if command.get_name() == "distdbctl" {
         vec!["`distdbctl` [--node NAME] [-o text|json|raw] COMMAND ...".to_owned()]
     } else {
         let itself = (!command.is_subcommand_required_set()).then_some(command);
@@ -39,14 +39,16 @@ pub(crate) fn summary(command: &Command) -> (String, String) {
 }
 
 /// The operands and flags of one command; if `is_whole`, each possible value is explained.
-pub(crate) fn arguments(command: &Command, is_whole: bool) -> Block {
+pub(crate) fn arguments(command: &Command, is_whole: bool) -> MarkdownBlock {
     let flags = own(command).filter(|arg| !arg.is_positional());
-    Block::List(command.get_positionals().chain(flags).map(|arg| row(arg, is_whole)).collect())
+    MarkdownBlock::List(
+        command.get_positionals().chain(flags).map(|arg| row(arg, is_whole)).collect(),
+    )
 }
 
 /// The flags that all commands take.
-pub(crate) fn common_flags(root: &Command) -> Block {
-    Block::List(root.get_arguments().map(|arg| row(arg, true)).collect())
+pub(crate) fn common_flags(root: &Command) -> MarkdownBlock {
+    MarkdownBlock::List(root.get_arguments().map(|arg| row(arg, true)).collect())
 }
 
 fn own(command: &Command) -> impl Iterator<Item = &Arg> {

@@ -10,9 +10,9 @@ use distdb_client::raw::{Counting, Replies};
 use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 
-use crate::term::client::connection::Connection;
-use crate::term::error::{CliError, OwnCode};
-use crate::term::flags::Globals;
+use crate::term::client::connection::NodeConnection;
+use crate::term::error::{CliError, LocalErrorCode};
+use crate::term::flags::GlobalFlags;
 use crate::tools::bench::stats::BenchStats;
 use crate::tools::bench::workload::BenchWorkload;
 
@@ -36,7 +36,7 @@ const RECONNECT: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(super) struct BenchEngine {
     epoll: Epoll,
-    globals: Globals,
+    globals: GlobalFlags,
     sockets: Vec<PathBuf>,
     clients: Vec<BenchClient>,
     /// The paused clients and when they resume, earliest first.
@@ -99,7 +99,7 @@ impl BenchEngine {
     pub(super) fn connect(
         sockets: Vec<PathBuf>,
         clients: usize,
-        globals: &Globals,
+        globals: &GlobalFlags,
     ) -> Result<Self, CliError> {
         let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(broken)?;
         let clients = (0..clients).map(|at| BenchClient::new(at % sockets.len())).collect();
@@ -115,7 +115,7 @@ impl BenchEngine {
     fn open(&mut self, at: usize, timeout: Duration) -> Result<(), CliError> {
         let client = &mut self.clients[at];
         let (path, deadline) = (&self.sockets[client.socket], Instant::now() + timeout);
-        let stream = Connection::open(&self.globals, path, deadline)?.into_stream();
+        let stream = NodeConnection::open(&self.globals, path, deadline)?.into_stream();
         let connection = client.connection.insert(Counting::new(stream));
         self.epoll.add(connection, EpollEvent::new(EpollFlags::EPOLLIN, at as u64)).map_err(broken)
     }
@@ -226,7 +226,7 @@ impl BenchEngine {
     fn on_lost(&mut self, at: usize, run: &mut BenchRun<'_>) {
         let path = self.sockets[self.clients[at].socket].display();
         let message = format!("{path} closed the connection");
-        self.leave(at, CliError::new(OwnCode::Disconnected, message), run);
+        self.leave(at, CliError::new(LocalErrorCode::Disconnected, message), run);
     }
 
     fn leave_silent(&mut self, now: Instant, run: &mut BenchRun<'_>) {
@@ -270,7 +270,7 @@ impl BenchEngine {
 }
 
 fn broken(errno: Errno) -> CliError {
-    CliError::new(OwnCode::Configuration, format!("a system call failed: {}", errno.desc()))
+    CliError::new(LocalErrorCode::Configuration, format!("a system call failed: {}", errno.desc()))
 }
 
 #[cfg(test)]

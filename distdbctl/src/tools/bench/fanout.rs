@@ -19,10 +19,10 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 use serde::Serialize;
 use serde::de::IgnoredAny;
 
-use crate::term::client::connection::Connection;
+use crate::term::client::connection::NodeConnection;
 use crate::term::client::decode;
-use crate::term::error::{CliError, OwnCode};
-use crate::term::flags::Globals;
+use crate::term::error::{CliError, LocalErrorCode};
+use crate::term::flags::GlobalFlags;
 use crate::tools::bench::flags::BenchArgs;
 
 /// The size of a read; usually enough for many changes.
@@ -85,7 +85,7 @@ pub(super) fn watched(bench: &BenchArgs) -> Key {
 pub(super) fn run(
     bench: &BenchArgs,
     sockets: &[PathBuf],
-    globals: &Globals,
+    globals: &GlobalFlags,
 ) -> Result<FanoutReport, CliError> {
     let mut fanout = FanoutBench::connect(bench, sockets, globals)?;
     let started = Instant::now();
@@ -112,7 +112,7 @@ impl<'a> FanoutBench<'a> {
     fn connect(
         bench: &'a BenchArgs,
         sockets: &[PathBuf],
-        globals: &Globals,
+        globals: &GlobalFlags,
     ) -> Result<Self, CliError> {
         let key = watched(bench);
         let bytes: Vec<u8> = (b'a'..=b'z').cycle().take(bench.value_size).collect();
@@ -133,13 +133,13 @@ impl<'a> FanoutBench<'a> {
             last_event: Instant::now(),
         };
         let deadline = Instant::now() + globals.timeout;
-        let writer = Connection::open(globals, &sockets[0], deadline)?;
+        let writer = NodeConnection::open(globals, &sockets[0], deadline)?;
         fanout.add(writer.into_stream())?;
         for at in 0..bench.connections {
             let count = share(bench.watchers, bench.connections, at);
             let socket = &sockets[usize::from(at) % sockets.len()];
             let stream =
-                watch(Connection::open(globals, socket, deadline)?, &key, count, deadline)?;
+                watch(NodeConnection::open(globals, socket, deadline)?, &key, count, deadline)?;
             fanout.add(stream)?;
         }
         Ok(fanout)
@@ -232,7 +232,7 @@ fn share(watchers: u32, connections: u16, at: u16) -> u32 {
 
 /// Begins watches on a connection.
 fn watch(
-    mut connection: Connection,
+    mut connection: NodeConnection,
     key: &Key,
     count: u32,
     deadline: Instant,
@@ -249,11 +249,14 @@ fn watch(
 }
 
 fn gone() -> CliError {
-    CliError::new(OwnCode::Disconnected, "a node closed the connection or stopped responding")
+    CliError::new(
+        LocalErrorCode::Disconnected,
+        "a node closed the connection or stopped responding",
+    )
 }
 
 fn broken(errno: Errno) -> CliError {
-    CliError::new(OwnCode::Configuration, format!("epoll: {}", errno.desc()))
+    CliError::new(LocalErrorCode::Configuration, format!("epoll: {}", errno.desc()))
 }
 
 impl fmt::Display for FanoutReport {
@@ -288,7 +291,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("control.sock");
         let listener = UnixListener::bind(&path).unwrap();
-        let mut fanout = FanoutBench::connect(&bench, &[path], &Globals::default()).unwrap();
+        let mut fanout = FanoutBench::connect(&bench, &[path], &GlobalFlags::default()).unwrap();
         let (mut node, _) = listener.accept().unwrap();
         node.set_nonblocking(true).unwrap();
         fanout.write().unwrap();

@@ -9,7 +9,7 @@ use common::sizes::VALUE_BYTES_MAX;
 use distdb_input::size;
 
 use crate::term::arguments::duration;
-use crate::term::flags::Freshness;
+use crate::term::flags::FreshnessFlags;
 
 #[derive(Debug, Clone, ClapArgs)]
 pub(crate) struct BenchArgs {
@@ -44,7 +44,7 @@ pub(crate) struct BenchArgs {
     #[arg(long)]
     pub(crate) keep: bool,
     #[command(flatten)]
-    pub(crate) freshness: Freshness,
+    pub(crate) freshness: FreshnessFlags,
 }
 
 /// What a client of the benchmark does.

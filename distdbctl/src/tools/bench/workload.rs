@@ -137,10 +137,10 @@ mod tests {
     use common::ops::acks::Acks;
 
     use super::*;
-    use crate::term::flags::Freshness;
+    use crate::term::flags::FreshnessFlags;
 
     fn bench(op: BenchOperation, keys: u32) -> BenchArgs {
-        let (acks, freshness) = (Acks::default(), Freshness::default());
+        let (acks, freshness) = (Acks::default(), FreshnessFlags::default());
         let (duration, key_prefix) = (Duration::from_secs(1), "bench/".to_owned());
         let (clients, value_size, watchers, connections) = (1, 5, 1, 1);
         BenchArgs {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args as ClapArgs, Subcommand, ValueEnum};
 
 use crate::term::arguments::duration;
-use crate::term::flags::Freshness;
+use crate::term::flags::FreshnessFlags;
 
 /// `check`.
 #[derive(Debug, Subcommand)]
@@ -17,7 +17,7 @@ pub(crate) enum CheckCommand {
         #[command(flatten)]
         load: CheckLoadArgs,
         #[command(flatten)]
-        freshness: Freshness,
+        freshness: FreshnessFlags,
     },
     /// Check that sessions see causes before effects, and that no acknowledged write is lost
     /// (causal mode)

@@ -13,10 +13,10 @@ use nix::sys::socket::{getsockopt, sockopt};
 use nix::unistd::Pid;
 use serde::de::DeserializeOwned;
 
-use crate::term::client::connection::Connection;
+use crate::term::client::connection::NodeConnection;
 use crate::term::client::{Client, decode, sockets};
-use crate::term::error::{CliError, Code, OwnCode};
-use crate::term::flags::Globals;
+use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 /// A node of the cluster under test.
@@ -25,13 +25,13 @@ pub(super) struct CheckedNode {
     pub(super) name: NodeName,
     pub(super) path: PathBuf,
     /// The flags with which it is reached.
-    pub(super) globals: Globals,
+    pub(super) globals: GlobalFlags,
     /// Whether it lets its links fail on request.
     pub(super) has_faults: bool,
 }
 
 /// The nodes that are named, or else all that answer in the runtime directory.
-pub(super) fn find(globals: &Globals, output: &Output) -> Result<Vec<CheckedNode>, CliError> {
+pub(super) fn find(globals: &GlobalFlags, output: &Output) -> Result<Vec<CheckedNode>, CliError> {
     let mut nodes = Vec::new();
     let mut clusters = Vec::new();
     let mut silent = None;
@@ -67,7 +67,7 @@ impl CheckedNode {
     /// The process that listens at the socket, as the kernel says; none unless it is a daemon.
     pub(super) fn pid(&self, timeout: Duration) -> Option<Pid> {
         let connection =
-            Connection::open(&self.globals, &self.path, Instant::now() + timeout).ok()?;
+            NodeConnection::open(&self.globals, &self.path, Instant::now() + timeout).ok()?;
         let credentials = getsockopt(connection.connection(), sockopt::PeerCredentials).ok()?;
         let pid = credentials.pid();
         // A socket that systemd has opened is another process's.
@@ -146,8 +146,8 @@ fn classify<R: DeserializeOwned>(
 fn is_surely_not_applied(error: &CliError) -> bool {
     match (error.applied, error.code) {
         (Some(applied), _) => applied == Applied::No,
-        (None, Code::Node(code)) => code == ErrorCode::ConditionFailed,
-        (None, Code::Own(code)) => code != OwnCode::Protocol,
+        (None, CliErrorCode::Node(code)) => code == ErrorCode::ConditionFailed,
+        (None, CliErrorCode::Own(code)) => code != LocalErrorCode::Protocol,
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use common::time::millis;
 use serde::Serialize;
 
-use crate::term::answer::{Answer, Text};
+use crate::term::answer::{Printable, TextOutput};
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
 use crate::tools::check::diagram::{self, DiagramOperation};
@@ -104,8 +104,8 @@ impl<'a> CheckReport<'a> {
     }
 }
 
-impl Answer for CheckReport<'_> {
-    fn text(&self) -> Result<Text, CliError> {
+impl Printable for CheckReport<'_> {
+    fn text(&self) -> Result<TextOutput, CliError> {
         let Self { check, keys, clients, operations, .. } = self;
         let mut text = format!("{} {check}", self.verdict.to_uppercase());
         if let Some(reason) = self.reason {
@@ -133,7 +133,7 @@ impl Answer for CheckReport<'_> {
                 text += &format!("\n{}", diagram::draw(operations));
             }
         }
-        Ok(Text::Plain(text))
+        Ok(TextOutput::Plain(text))
     }
 
     /// The exit code for the verdict.

@@ -22,7 +22,7 @@ use crate::process::signals::Signals;
 use crate::process::waiting;
 use crate::term::arguments;
 use crate::term::error::CliError;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::tools::check::faults::{self, InjectedFaults};
 use crate::tools::check::flags::{CheckLoadArgs, InjectedFaultKind};
 use crate::tools::check::nodes::{CheckedNode, NodeClients};
@@ -70,7 +70,7 @@ pub(super) struct CheckRun {
 impl CheckRun {
     /// Nothing is written yet.
     pub(super) fn new(
-        globals: &Globals,
+        globals: &GlobalFlags,
         load: &CheckLoadArgs,
         nodes: Vec<CheckedNode>,
     ) -> Result<Self, CliError> {

@@ -9,7 +9,7 @@ use crate::term::quoting::quoted;
 
 /// How the words of a line are told apart.
 #[derive(Debug)]
-pub(super) struct Syntax<'a> {
+pub(super) struct FlagSyntax<'a> {
     /// The words of the command as they were typed.
     pub(super) theirs: &'a str,
     /// The command whose flags may be among them.
@@ -20,7 +20,7 @@ pub(super) struct Syntax<'a> {
 
 /// Invariant: what no method has taken out is written again, so the parser still refuses it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Line {
+pub(crate) struct CommandLine {
     /// The words of the command, with a space between them.
     pub(super) command: String,
     pub(super) operands: Vec<OsString>,
@@ -30,7 +30,7 @@ pub(crate) struct Line {
     pub(super) lacks_dashes: bool,
     /// Shell syntax behind the words of a suggestion, such as a pipe.
     tail: String,
-    flags: Vec<Flag>,
+    flags: Vec<ParsedFlag>,
     /// Whether operands stood behind `--`.
     is_literal: bool,
     /// Whether the command has another name here.
@@ -41,7 +41,7 @@ pub(crate) struct Line {
 }
 
 #[derive(Debug, Clone)]
-struct Flag {
+struct ParsedFlag {
     /// With its dashes.
     name: String,
     value: Option<OsString>,
@@ -49,7 +49,7 @@ struct Flag {
     is_joined: bool,
 }
 
-impl Line {
+impl CommandLine {
     /// Another command, with the same flags of all commands.
     #[must_use]
     pub(crate) fn another(&self, command: &str) -> Self {
@@ -195,7 +195,7 @@ impl Line {
 
     pub(super) fn add(&mut self, name: &str, value: Option<&OsStr>) {
         let value = value.map(OsStr::to_owned);
-        self.flags.push(Flag { name: name.to_owned(), value, is_joined: false });
+        self.flags.push(ParsedFlag { name: name.to_owned(), value, is_joined: false });
     }
 
     pub(super) fn set_output(&mut self, format: &str) {
@@ -207,9 +207,9 @@ impl Line {
     pub(super) fn words(&self) -> Vec<OsString> {
         let (global, own): (Vec<_>, Vec<_>) =
             self.flags.iter().partition(|flag| scan::is_global(&flag.name));
-        let mut words: Vec<_> = global.into_iter().flat_map(Flag::words).collect();
+        let mut words: Vec<_> = global.into_iter().flat_map(ParsedFlag::words).collect();
         words.extend(self.command.split(' ').map(OsString::from));
-        let (own, operands) = (own.into_iter().flat_map(Flag::words), self.operands.iter());
+        let (own, operands) = (own.into_iter().flat_map(ParsedFlag::words), self.operands.iter());
         let needs_dashes = |it: &OsString| scan::is_flag(it) || (self.is_literal && is_dashed(it));
         if self.operands.iter().any(needs_dashes) {
             words.extend(own.chain(["--".into()]).chain(operands.cloned()));
@@ -223,7 +223,7 @@ impl Line {
 }
 
 /// As it is typed into a shell.
-impl fmt::Display for Line {
+impl fmt::Display for CommandLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("distdbctl")?;
         self.words().iter().try_for_each(|word| write!(f, " {}", quoted(word)))?;
@@ -231,7 +231,7 @@ impl fmt::Display for Line {
     }
 }
 
-impl Flag {
+impl ParsedFlag {
     fn words(&self) -> Vec<OsString> {
         let name = OsString::from(&self.name);
         match &self.value {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::cli::args::{CommandReader, Refusal, read_or_translate};
+use crate::cli::args::{ArgsError, CommandParser, read_or_translate};
 use crate::cli::command_table::Command;
 
 /// Commands of other tools, and what is run for them.
@@ -207,7 +207,10 @@ fn what_fits_neither_tool_is_refused() {
 #[test]
 fn each_habit_leads_to_one_of_our_commands() {
     for (theirs, ours, _) in HABITS {
-        assert_eq!(Line::own(&words(ours)[1..]).map(|line| line.command).as_deref(), Some(*ours));
+        assert_eq!(
+            CommandLine::own(&words(ours)[1..]).map(|line| line.command).as_deref(),
+            Some(*ours)
+        );
         assert!(
             crate::cli::help::pages::page(theirs.split(' ').next().unwrap()).is_some(),
             "{theirs}"
@@ -217,7 +220,7 @@ fn each_habit_leads_to_one_of_our_commands() {
 
 #[test]
 fn a_batch_takes_the_same_habits() {
-    let read = |line| CommandReader::new().read(words(line).split_off(1));
+    let read = |line| CommandParser::new().read(words(line).split_off(1));
     let Ok(Command::Delete(delete)) = read("del cfg/ --prefix") else { panic!("it deletes") };
     assert_eq!((delete.key, delete.prefix), (None, Some("cfg/".into())));
     assert!(read("rm -r dir").unwrap_err().message.ends_with("distdbctl delete --prefix dir/"));
@@ -244,7 +247,7 @@ fn words(line: &str) -> Vec<OsString> {
 
 fn refusal(line: &str) -> CliError {
     match read_or_translate(&mut words(line)).expect_err(line) {
-        Refusal::Habit(problem) => problem,
-        Refusal::Parser(error) => problem(&error),
+        ArgsError::Habit(problem) => problem,
+        ArgsError::Parser(error) => problem(&error),
     }
 }

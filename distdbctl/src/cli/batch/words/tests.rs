@@ -68,25 +68,25 @@ fn a_file_with_crlf_gives_the_same_words() {
 #[test]
 fn a_command_without_a_known_end_is_refused() {
     for (text, unclear) in [
-        ("put a it's\n", Unclear::Apostrophe),
-        ("put a O'Brien\n", Unclear::Apostrophe),
-        ("put a José's\n", Unclear::Apostrophe),
-        ("put a users'\n", Unclear::Apostrophe),
-        ("put a l'eau\n", Unclear::Apostrophe),
-        ("put a 5\"\n", Unclear::DoubleQuote),
-        ("put a \"C:\\tmp\\\"\n", Unclear::DoubleQuote),
-        ("put a <<END-OF\n", Unclear::HereDocument),
-        ("put a <<EOF\n", Unclear::HereDocument),
-        ("put a <<- 'END'\n", Unclear::HereDocument),
-        ("put a 1\rput b 2\r", Unclear::CarriageReturns),
-        ("# a\rput b 2\r", Unclear::CarriageReturns),
+        ("put a it's\n", ShellSyntaxError::Apostrophe),
+        ("put a O'Brien\n", ShellSyntaxError::Apostrophe),
+        ("put a José's\n", ShellSyntaxError::Apostrophe),
+        ("put a users'\n", ShellSyntaxError::Apostrophe),
+        ("put a l'eau\n", ShellSyntaxError::Apostrophe),
+        ("put a 5\"\n", ShellSyntaxError::DoubleQuote),
+        ("put a \"C:\\tmp\\\"\n", ShellSyntaxError::DoubleQuote),
+        ("put a <<END-OF\n", ShellSyntaxError::HereDocument),
+        ("put a <<EOF\n", ShellSyntaxError::HereDocument),
+        ("put a <<- 'END'\n", ShellSyntaxError::HereDocument),
+        ("put a 1\rput b 2\r", ShellSyntaxError::CarriageReturns),
+        ("# a\rput b 2\r", ShellSyntaxError::CarriageReturns),
     ] {
         assert_eq!(commands(text.as_bytes()), Err(unclear), "{text}");
     }
 }
 
-fn commands(text: &[u8]) -> Result<Vec<Vec<Vec<u8>>>, Unclear> {
-    let (mut commands, mut words) = (Vec::new(), Words::default());
+fn commands(text: &[u8]) -> Result<Vec<Vec<Vec<u8>>>, ShellSyntaxError> {
+    let (mut commands, mut words) = (Vec::new(), ShellWords::default());
     for line in text.split_inclusive(|byte| *byte == b'\n') {
         if words.read(line)? {
             commands.push(std::mem::take(&mut words).finish(line.ends_with(b"\r\n")));

@@ -14,15 +14,15 @@ use crate::term::error::CliError;
 
 /// A directory that only this process writes to.
 #[derive(Debug)]
-pub(super) struct Directory {
+pub(super) struct BackupDirectory {
     path: PathBuf,
     _lock: File,
-    written: Option<Written>,
+    written: Option<OpenBackupFile>,
 }
 
 /// The file that is being written.
 #[derive(Debug)]
-struct Written {
+struct OpenBackupFile {
     file: File,
     path: PathBuf,
     is_new: bool,
@@ -30,7 +30,7 @@ struct Written {
     unsynced: usize,
 }
 
-impl Directory {
+impl BackupDirectory {
     /// Creates and locks the directory, and removes what a crash has left.
     pub(super) fn take(path: &Path) -> Result<Self, CliError> {
         let failed = |error: io::Error| unwritable(path, &error);
@@ -51,7 +51,7 @@ impl Directory {
     }
 }
 
-impl Folder for Directory {
+impl Folder for BackupDirectory {
     fn names(&self) -> io::Result<Vec<String>> {
         names(&self.path)
     }
@@ -63,7 +63,7 @@ impl Folder for Directory {
     fn write(&mut self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let path = self.path.join(name);
         let open = self.written.take().filter(|it| (&it.path, it.length) == (&path, offset));
-        let mut written = open.map_or_else(|| Written::open(path, offset), Ok)?;
+        let mut written = open.map_or_else(|| OpenBackupFile::open(path, offset), Ok)?;
         written.file.write_all_at(bytes, offset)?;
         written.length += bytes.len() as u64;
         written.unsynced += bytes.len();
@@ -76,7 +76,9 @@ impl Folder for Directory {
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        let Some(Written { file, path, is_new, .. }) = self.written.take() else { return Ok(()) };
+        let Some(OpenBackupFile { file, path, is_new, .. }) = self.written.take() else {
+            return Ok(());
+        };
         file.sync_data()?;
         if is_new { sync_name(&path) } else { Ok(()) }
     }
@@ -96,7 +98,7 @@ impl Folder for Directory {
     }
 }
 
-impl Written {
+impl OpenBackupFile {
     fn open(path: PathBuf, length: u64) -> io::Result<Self> {
         let is_new = length == 0;
         let file = OpenOptions::new().create(is_new).write(true).mode(0o600).open(&path)?;

@@ -10,7 +10,7 @@ use common::ops::keys::Moment;
 
 use crate::cmd::cluster::backup::directory::names;
 use crate::cmd::cluster::backup::inspect::{open, unreadable};
-use crate::formats::export_lines::{Line, Trailer};
+use crate::formats::export_lines::{ExportLine, ExportTrailer};
 use crate::support::operands;
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
@@ -44,9 +44,9 @@ pub(super) fn export(
     let lines = rows.len() as u64;
     for (key, mode, ttl_ms, value) in rows {
         let is_element = state.modes.resolver_of(key.as_str()) == Some(Resolver::Set);
-        output.json(&Line::new(key.clone(), mode, is_element, ttl_ms, value))?;
+        output.json(&ExportLine::new(key.clone(), mode, is_element, ttl_ms, value))?;
     }
-    output.json(&Trailer { end: true, lines })?;
+    output.json(&ExportTrailer { end: true, lines })?;
     if conflicts > 0 {
         output.note(&format!(
             "keys with siblings, of which only the latest value is exported: {conflicts}"

@@ -7,13 +7,13 @@ use clap::{Args as ClapArgs, Subcommand};
 use common::backup::directory::Keep;
 use distdb_input::{duration, path};
 
-use crate::support::flags::Point;
-use crate::term::flags::Freshness;
+use crate::support::flags::RevisionOrTime;
+use crate::term::flags::FreshnessFlags;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Backup {
+pub(crate) struct BackupArgs {
     #[command(subcommand)]
-    pub(crate) look: Option<Look>,
+    pub(crate) look: Option<BackupCommand>,
     /// Where to write it; default, or '-': stdout
     #[arg(value_parser = path::backup())]
     pub(crate) file: Option<PathBuf>,
@@ -30,7 +30,7 @@ pub(crate) struct Backup {
     #[arg(long, value_name = "NAME", conflicts_with = "follow")]
     pub(crate) lock: Vec<OsString>,
     #[command(flatten)]
-    pub(crate) freshness: Freshness,
+    pub(crate) freshness: FreshnessFlags,
 }
 
 /// What people try behind `backup`, which takes it for the name of the file.
@@ -52,7 +52,7 @@ fn keep(text: &str) -> Result<Keep, String> {
 
 // What is done with a backup that exists. A doc comment would replace the help of `backup`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Look {
+pub(crate) enum BackupCommand {
     /// Describe a backup, or list the times that a directory can restore; exit 7 if it is damaged
     Show {
         /// A file, a directory of --follow, or '-' for stdin
@@ -68,8 +68,8 @@ pub(crate) enum Look {
         #[arg(value_parser = path::backup())]
         path: PathBuf,
         /// A time or a revision; default: the end of the backup
-        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = Point::read)]
-        at: Option<Point>,
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = RevisionOrTime::read)]
+        at: Option<RevisionOrTime>,
         /// Only keys with this prefix
         #[arg(long)]
         prefix: Option<OsString>,

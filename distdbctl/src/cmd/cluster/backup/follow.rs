@@ -11,14 +11,14 @@ use common::ops::failure::ErrorCode;
 use common::ops::request::Request;
 use common::time::{Time, millis};
 
-use crate::cmd::cluster::backup::directory::Directory;
+use crate::cmd::cluster::backup::directory::BackupDirectory;
 use crate::cmd::cluster::backup::inspect::unreadable;
 use crate::cmd::cluster::backup::{piece, report};
 use crate::term::atomic_file::unwritable;
 use crate::term::client::Client;
-use crate::term::error::{CliError, Code, OwnCode};
+use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 /// The pause between two sections: what is written within it is lost if all nodes are.
@@ -28,13 +28,13 @@ const PAUSE: Duration = Duration::from_millis(500);
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) fn follow(
-    globals: &Globals,
+    globals: &GlobalFlags,
     directory: &Path,
     asked: &Backup,
     keep: &Keep,
     output: &Output,
 ) -> Result<Exit, CliError> {
-    let folder = Directory::take(directory)?;
+    let folder = BackupDirectory::take(directory)?;
     let mut client = Client::lasting(globals)?;
     let failed = |error| unwritable(directory, &error);
     let unix_ms = millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
@@ -63,7 +63,7 @@ pub(super) fn follow(
                 // A node in broadcast mode forgets the last backup when it restarts.
                 reported = None;
             }
-            Err(problem) if problem.code == Code::Node(ErrorCode::UnknownOp) => {
+            Err(problem) if problem.code == CliErrorCode::Node(ErrorCode::UnknownOp) => {
                 let hint = "version 0.1 does not support --follow; use distdbctl backup FILE";
                 return Err(problem.with_hint(hint));
             }
@@ -75,11 +75,11 @@ pub(super) fn follow(
 
 fn ask(client: &mut Client, asked: &Backup, request: Request) -> Result<Answer, CliError> {
     match piece(client, request) {
-        Err(it) if it.code == Code::Node(ErrorCode::Compacted) => Ok(Answer::Compacted),
-        Err(it) if it.code == Code::Node(ErrorCode::Behind) && asked.is_linearizable() => {
+        Err(it) if it.code == CliErrorCode::Node(ErrorCode::Compacted) => Ok(Answer::Compacted),
+        Err(it) if it.code == CliErrorCode::Node(ErrorCode::Behind) && asked.is_linearizable() => {
             Ok(Answer::Behind)
         }
-        Err(it) if it.code == Code::Node(ErrorCode::Behind) => {
+        Err(it) if it.code == CliErrorCode::Node(ErrorCode::Behind) => {
             Err(it
                 .with_hint("if the node was rolled back to an older copy, run this without --read"))
         }
@@ -88,7 +88,7 @@ fn ask(client: &mut Client, asked: &Backup, request: Request) -> Result<Answer, 
 }
 
 fn is_temporary(problem: &CliError, client: &Client) -> bool {
-    let is_over = problem.code == Code::Node(ErrorCode::NotFound);
+    let is_over = problem.code == CliErrorCode::Node(ErrorCode::NotFound);
     is_over || client.may_pass(problem, Patience::Lasting)
 }
 
@@ -104,7 +104,7 @@ fn explain(error: FollowError<CliError>, directory: &Path) -> CliError {
                 directory.display(),
             );
             let hint = "if it is a new cluster, restore the backup, or use another directory";
-            CliError::new(OwnCode::Configuration, message).with_hint(hint)
+            CliError::new(LocalErrorCode::Configuration, message).with_hint(hint)
         }
     }
 }

@@ -48,11 +48,11 @@ use common::time::millis;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use crate::cmd::cluster::backup::format2::bulk::{BATCH_MAX, Bulk};
-use crate::cmd::cluster::backup::format2::changes::{Changes, Noted};
-use crate::cmd::cluster::backup::format2::locks::{Names, data_directory, lock_names};
+use crate::cmd::cluster::backup::format2::bulk::{BATCH_MAX, BulkReader};
+use crate::cmd::cluster::backup::format2::changes::{ChangeRecorder, RecordedChange};
+use crate::cmd::cluster::backup::format2::locks::{LockNames, data_directory, lock_names};
 use crate::term::client::{Client, decode};
-use crate::term::error::{CliError, Code, OwnCode};
+use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::interrupt;
 
 /// How often the copy is begun: a failover, a change of modes or a compaction spoils one.
@@ -70,7 +70,7 @@ const NAMED_MAX: usize = 10;
 
 /// A backup, and a sentence for each thing that it lacks.
 #[derive(Debug)]
-pub(super) struct Migrated {
+pub(super) struct MigratedBackup {
     pub(super) contents: Contents,
     pub(super) notes: Vec<String>,
 }
@@ -80,22 +80,23 @@ pub(super) fn migrate(
     client: &Client,
     asked: &Backup,
     locks: &[Key],
-) -> Result<Migrated, CliError> {
+) -> Result<MigratedBackup, CliError> {
     let read = asked.read.filter(|read| *read != Read::Linearizable).map(|_| Read::Stale);
-    let attempt = || Migration::begin(client, read)?.run(!asked.no_history, locks);
+    let attempt = || MigrationAttempt::begin(client, read)?.run(!asked.no_history, locks);
     let mut attempts = 1;
     loop {
         let problem = match attempt() {
             Ok(migrated) => return Ok(migrated),
             Err(problem) => problem,
         };
-        let is_spoiled = matches!(problem.code, Code::Node(ErrorCode::Compacted | ErrorCode::Busy));
+        let is_spoiled =
+            matches!(problem.code, CliErrorCode::Node(ErrorCode::Compacted | ErrorCode::Busy));
         if attempts == ATTEMPTS_MAX && is_spoiled {
             return Err(problem.with_hint(
                 "the data changes faster than it can be copied; stop the cluster's clients",
             ));
         }
-        if attempts == ATTEMPTS_MAX && problem.code == Code::Node(ErrorCode::NoLeader) {
+        if attempts == ATTEMPTS_MAX && problem.code == CliErrorCode::Node(ErrorCode::NoLeader) {
             let hint = "start the other nodes; if they are lost, --read stale copies this one";
             return Err(problem.with_hint(hint));
         }
@@ -103,14 +104,15 @@ pub(super) fn migrate(
         {
             return Err(problem);
         }
-        interrupt::pause(PAUSE).map_err(|_| CliError::new(OwnCode::Interrupted, "interrupted"))?;
+        interrupt::pause(PAUSE)
+            .map_err(|_| CliError::new(LocalErrorCode::Interrupted, "interrupted"))?;
         attempts += 1;
     }
 }
 
 /// One attempt.
-struct Migration {
-    daemon: Bulk,
+struct MigrationAttempt {
+    daemon: BulkReader,
     /// `Stale` if this node's copy will do; otherwise `None`.
     read: Option<Read>,
     /// Whether the leases can be listed.
@@ -125,9 +127,9 @@ struct Migration {
     notes: Vec<String>,
 }
 
-impl Migration {
+impl MigrationAttempt {
     fn begin(client: &Client, read: Option<Read>) -> Result<Self, CliError> {
-        let mut daemon = Bulk::open(client)?;
+        let mut daemon = BulkReader::open(client)?;
         // A node that has just started or joined must catch up before its status means anything.
         daemon.ask::<List>(Request::List(Range { limit: Some(1), read, ..Range::new() }))?;
         let status: Status = daemon.ask(Request::Status)?;
@@ -139,10 +141,10 @@ impl Migration {
         Ok(Self { daemon, read, has_leases: true, status, modes, keys, items, notes })
     }
 
-    fn run(mut self, has_history: bool, locks: &[Key]) -> Result<Migrated, CliError> {
+    fn run(mut self, has_history: bool, locks: &[Key]) -> Result<MigratedBackup, CliError> {
         let floor = self.status.raft.as_ref().map(|raft| raft.floor).filter(|_| has_history);
         let first = self.status.revision + 1;
-        let mut changes = Changes::begin(&self.daemon, &self.modes, floor.unwrap_or(first))?;
+        let mut changes = ChangeRecorder::begin(&self.daemon, &self.modes, floor.unwrap_or(first))?;
         self.note_members();
         let clocks = self.clocks()?;
         self.copy_keys(&mut changes)?;
@@ -222,7 +224,7 @@ impl Migration {
         Ok((status.causal.map(|causal| causal.clock), broadcast))
     }
 
-    fn copy_keys(&mut self, changes: &mut Changes) -> Result<(), CliError> {
+    fn copy_keys(&mut self, changes: &mut ChangeRecorder) -> Result<(), CliError> {
         let (read, mut start, mut cut, mut resolved) = (self.read, None, Vec::new(), Vec::new());
         loop {
             let page: List =
@@ -262,7 +264,7 @@ impl Migration {
         }
         let list = || Request::LeaseList(LeaseList::new());
         let ids = |all: &Leases| all.leases.iter().map(|it| it.lease).collect::<BTreeSet<_>>();
-        let (directory, mut names) = (data_directory(&self.daemon.client), Names::new());
+        let (directory, mut names) = (data_directory(&self.daemon.client), LockNames::new());
         if let Some(directory) = &directory
             && self.claims()? > 0
         {
@@ -309,11 +311,14 @@ impl Migration {
             return Ok(false);
         }
         // An answer that comes too late must not be taken for that of another request.
-        let mut daemon = Bulk::open(&self.daemon.client)?;
+        let mut daemon = BulkReader::open(&self.daemon.client)?;
         match daemon.ask::<IgnoredAny>(Request::LeaseList(LeaseList::new())) {
             Ok(_) => Ok(true),
             Err(it)
-                if matches!(it.code, Code::Node(LeaderLost | NoLeader | NoQuorum | Timeout)) =>
+                if matches!(
+                    it.code,
+                    CliErrorCode::Node(LeaderLost | NoLeader | NoQuorum | Timeout)
+                ) =>
             {
                 Ok(false)
             }
@@ -341,7 +346,7 @@ impl Migration {
     /// Keeps the first holder of each lock. Returns the number of claims to each that is held.
     fn copy_locks(
         &mut self,
-        names: Names,
+        names: LockNames,
         leases: &BTreeSet<LeaseId>,
         revision: u64,
     ) -> Result<BTreeMap<Key, u64>, CliError> {
@@ -381,7 +386,7 @@ impl Migration {
 
     /// A claim takes a revision that changes no key. If keys and current claims account for all
     /// revisions, no lock was ever released.
-    fn note_released_locks(&mut self, changes: &Changes, revision: u64) {
+    fn note_released_locks(&mut self, changes: &ChangeRecorder, revision: u64) {
         let claims = self.status.raft.as_ref().map_or(0, |raft| raft.claims);
         if self.has_mode(Mode::Raft) && revision > changes.count_revisions() + claims {
             self.note("not kept: the tokens of released locks, if any; --fence refuses them");
@@ -395,7 +400,7 @@ impl Migration {
     /// Brings the keys in raft mode from the revisions of their pages to `revision`.
     fn update_keys(
         &mut self,
-        changed: &BTreeMap<Key, Vec<Noted>>,
+        changed: &BTreeMap<Key, Vec<RecordedChange>>,
         revision: u64,
     ) -> Result<(), CliError> {
         let mut stale = Vec::new();
@@ -414,7 +419,7 @@ impl Migration {
     }
 
     /// Adds the versions of all changed keys. Returns the revision from which on they are complete.
-    fn copy_history(&mut self, changes: &Changes, revision: u64) -> Result<u64, CliError> {
+    fn copy_history(&mut self, changes: &ChangeRecorder, revision: u64) -> Result<u64, CliError> {
         let is_raft = |key: &&Key| self.modes.mode_of(key.as_str()) == Mode::Raft;
         let (keys, moved): (Vec<_>, Vec<_>) = changes.of_keys.keys().partition(is_raft);
         let (mut floor, mut all) = (changes.floor, Vec::new());
@@ -459,7 +464,7 @@ impl Migration {
     }
 
     /// No watch shows the history outside of all prefixes in raft mode, but the daemon counts it.
-    fn note_unwatched_history(&mut self, changes: &Changes) {
+    fn note_unwatched_history(&mut self, changes: &ChangeRecorder) {
         let all = self.status.raft.as_ref().map_or(0, |raft| raft.history_events);
         let unseen = all.saturating_sub(changes.count_until(self.status.revision));
         if self.modes.mode_of("") != Mode::Raft && unseen > 0 {
@@ -478,13 +483,14 @@ impl Migration {
     ) -> Result<Vec<Vec<(u64, Item)>>, CliError> {
         let firsts = keys.iter().map(|key| read_at(key, floor)).collect();
         let firsts = self.daemon.ask_all::<Get>(firsts)?;
-        let pages =
-            self.daemon.ask_all::<Past>(keys.iter().map(|key| history(key, floor)).collect())?;
+        let pages = self
+            .daemon
+            .ask_all::<HistoryPage>(keys.iter().map(|key| history(key, floor)).collect())?;
         let mut all = Vec::new();
         for ((key, first), page) in keys.iter().zip(firsts).zip(pages) {
-            let (first, Past { mut versions, mut next }) = (first?.0.item, page?.0);
+            let (first, HistoryPage { mut versions, mut next }) = (first?.0.item, page?.0);
             while let Some(from) = next.filter(|from| *from <= revision) {
-                let page: Past = self.daemon.ask(history(key, from))?;
+                let page: HistoryPage = self.daemon.ask(history(key, from))?;
                 versions.extend(page.versions);
                 next = page.next;
             }
@@ -510,7 +516,7 @@ impl Migration {
         Ok(all)
     }
 
-    fn finish(mut self, mut source: Source) -> Result<Migrated, CliError> {
+    fn finish(mut self, mut source: Source) -> Result<MigratedBackup, CliError> {
         let status: Status = self.daemon.ask(Request::Status)?;
         if (status.cluster, &status.modes) != (self.status.cluster, &self.status.modes) {
             return Err(Failure::new(ErrorCode::Busy, "the modes changed during the copy").into());
@@ -533,11 +539,11 @@ impl Migration {
         builder.extend(self.items.into_iter().chain(self.keys.into_values().map(Item::Value)));
         let contents = builder.finish().map_err(|error| {
             CliError::new(
-                OwnCode::Protocol,
+                LocalErrorCode::Protocol,
                 format!("the node's answers are inconsistent: {error}"),
             )
         })?;
-        Ok(Migrated { contents, notes: self.notes })
+        Ok(MigratedBackup { contents, notes: self.notes })
     }
 
     fn note(&mut self, note: impl Into<String>) {
@@ -592,14 +598,14 @@ fn causal_item(got: Get, cut: &mut Vec<Key>) -> Result<Option<Item>, CliError> {
 
 /// A page of `history`.
 #[derive(Deserialize)]
-struct Past {
-    versions: Vec<Version>,
+struct HistoryPage {
+    versions: Vec<HistoryEntry>,
     next: Option<u64>,
 }
 
 /// A change in `history`. Of its author, only the user id is known.
 #[derive(Deserialize)]
-struct Version {
+struct HistoryEntry {
     #[serde(flatten)]
     change: reply::Version,
     uid: Option<u32>,
@@ -609,13 +615,13 @@ struct Version {
 fn chain(
     key: &Key,
     first: Option<Entry>,
-    versions: Vec<Version>,
+    versions: Vec<HistoryEntry>,
 ) -> Result<Vec<(u64, Item)>, CliError> {
     let node = "unknown".parse().expect("a valid name");
     let mut create_revision = first.as_ref().map(|it| it.create_revision);
     let mut items: Vec<_> =
         first.iter().map(|it| (it.mod_revision, Item::Value(it.clone()))).collect();
-    for Version { change, uid } in versions {
+    for HistoryEntry { change, uid } in versions {
         let reply::Version { kind, revision, value, value_b64, version, unix_ms, .. } = change;
         let actor = uid.map(|uid| Actor::new(uid, &uid.to_string(), &node));
         let author = Author { actor, unix_ms: unix_ms.unwrap_or(0) };

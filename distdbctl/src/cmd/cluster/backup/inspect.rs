@@ -15,14 +15,14 @@ use serde::Serialize;
 
 use crate::cmd::cluster::backup::directory::names;
 use crate::cmd::cluster::backup::spans::{note_replaced, show_chains, show_spans};
-use crate::term::answer::{CommandOutput, Text};
-use crate::term::error::{CliError, OwnCode};
+use crate::term::answer::{CommandOutput, TextOutput};
+use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
 
 /// What a backup holds.
 #[derive(Debug, Serialize)]
-struct Summary {
+struct BackupSummary {
     cluster: ClusterId,
     node: NodeName,
     mode: Mode,
@@ -38,7 +38,7 @@ pub(super) fn show(path: &Path, as_spans: bool, output: &mut Output) -> Result<E
         let only = open(path).map_err(Into::into).and_then(|file| Reader::new(file).only());
         return summarize(only.map_err(|error| unreadable(path, &error))?.head, output);
     }
-    let Survey { names, scans, spans } = Survey::of(path)?;
+    let BackupDirectorySummary { names, scans, spans } = BackupDirectorySummary::of(path)?;
     let exit = match as_spans || output.is_for_people() {
         true => show_spans(&spans, output)?,
         false => show_chains(&scans, &spans, output)?,
@@ -55,7 +55,7 @@ pub(super) fn verify(path: &Path, output: &mut Output) -> Result<Exit, CliError>
         let contents = restored.map_err(|error| unreadable(path, &error))?.contents;
         return summarize(contents.head(None, true), output);
     }
-    let Survey { names, scans, .. } = Survey::of(path)?;
+    let BackupDirectorySummary { names, scans, .. } = BackupDirectorySummary::of(path)?;
     note_short(path, &scans, output);
     let (mut damages, mut newest) = (orphans(&names), None);
     for Scan { chain, damage, .. } in scans {
@@ -79,13 +79,13 @@ fn note_short(directory: &Path, scans: &[Scan], output: &Output) {
 }
 
 /// What a directory has.
-struct Survey {
+struct BackupDirectorySummary {
     names: Vec<String>,
     scans: Vec<Scan>,
     spans: Vec<Span>,
 }
 
-impl Survey {
+impl BackupDirectorySummary {
     fn of(path: &Path) -> Result<Self, CliError> {
         let names = names(path).map_err(|error| unreadable(path, &error.into()))?;
         let (scans, spans) = survey(&Chain::traces_among(&names), |file| open(&path.join(file)));
@@ -136,10 +136,10 @@ fn summarize(head: Head, output: &mut Output) -> Result<Exit, CliError> {
             format!("{leases} leases, {claims} claims to locks, {modes} modes, {rules} rules"),
         ),
     ];
-    let text = Text::Cells(lines.map(|(name, is)| vec![name.into(), is.into_bytes()]).into());
+    let text = TextOutput::Cells(lines.map(|(name, is)| vec![name.into(), is.into_bytes()]).into());
     output.answer(&CommandOutput::new(
         text,
-        Summary { cluster, node, mode, time, revision, hash, counts },
+        BackupSummary { cluster, node, mode, time, revision, hash, counts },
     ))
 }
 
@@ -152,6 +152,6 @@ pub(super) fn open(path: &Path) -> io::Result<Box<dyn Read>> {
 
 pub(super) fn unreadable(path: &Path, error: &BackupError) -> CliError {
     let is_missing = matches!(error, BackupError::Io(_) | BackupError::Missing(_));
-    let code = if is_missing { OwnCode::Input } else { OwnCode::Damaged };
+    let code = if is_missing { LocalErrorCode::Input } else { LocalErrorCode::Damaged };
     CliError::new(code, format!("{}: {error}", path.display()))
 }

@@ -6,38 +6,38 @@ use common::backup::timeline::{Cover, Scan, Span};
 use common::time::show_unix_ms;
 use serde::Serialize;
 
-use crate::term::answer::{CommandOutput, Text};
+use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
 use crate::term::output::Output;
 
 /// A span, or the moments of a chain.
 #[derive(Debug, Serialize)]
-struct Row {
+struct RestorableSpanRow {
     from: String,
     to: String,
     first_revision: u64,
     last_revision: u64,
     #[serde(flatten)]
-    last: Last,
+    last: SpanDetailColumn,
 }
 
 /// The last column.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Last {
+enum SpanDetailColumn {
     Hash(String),
     Restores(&'static str),
 }
 
 /// Prints a row for each span.
 pub(super) fn show_spans(spans: &[Span], output: &mut Output) -> Result<Exit, CliError> {
-    let row = |Span { cover, from, to }: &Span| Row {
+    let row = |Span { cover, from, to }: &Span| RestorableSpanRow {
         from: show_unix_ms(from.unix_ms),
         to: show_unix_ms(to.unix_ms),
         first_revision: from.revision,
         last_revision: to.revision,
-        last: Last::Restores(describe(*cover).0),
+        last: SpanDetailColumn::Restores(describe(*cover).0),
     };
     let header = &["from", "to", "first_revision", "last_revision", "restores"];
     let exit = print(header, spans.iter().map(row).collect(), output)?;
@@ -58,12 +58,12 @@ pub(super) fn show_chains(
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let row = |Scan { chain, ends, .. }: &Scan| {
-        ends.as_ref().map(|(_, last)| Row {
+        ends.as_ref().map(|(_, last)| RestorableSpanRow {
             from: show_unix_ms(chain.unix_ms),
             to: show_unix_ms(last.head.unix_ms),
             first_revision: chain.revision,
             last_revision: last.head.revision,
-            last: Last::Hash(format!("{:016x}", last.head.hash)),
+            last: SpanDetailColumn::Hash(format!("{:016x}", last.head.hash)),
         })
     };
     let header = &["from", "to", "first_revision", "last_revision", "hash"];
@@ -92,18 +92,21 @@ pub(super) fn note_replaced(directory: &Path, names: &[String], output: &Output)
 
 fn print(
     header: &'static [&'static str],
-    rows: Vec<Row>,
+    rows: Vec<RestorableSpanRow>,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
-    let cells = |it: &Row| {
+    let cells = |it: &RestorableSpanRow| {
         let [first, last] = [it.first_revision, it.last_revision].map(|it| it.to_string());
         let end = match &it.last {
-            Last::Hash(hash) => hash.clone(),
-            Last::Restores(name) => (*name).to_owned(),
+            SpanDetailColumn::Hash(hash) => hash.clone(),
+            SpanDetailColumn::Restores(name) => (*name).to_owned(),
         };
         vec![it.from.clone(), it.to.clone(), first, last, end]
     };
-    output.answer(&CommandOutput::each(Text::Table(header, rows.iter().map(cells).collect()), rows))
+    output.answer(&CommandOutput::each(
+        TextOutput::Table(header, rows.iter().map(cells).collect()),
+        rows,
+    ))
 }
 
 /// Its name in output, and its meaning.

@@ -7,8 +7,8 @@ use common::ops::agents::{AgentList, AgentPage, AgentRevoke, AgentRevoked};
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::request::Request;
 
-use crate::support::single_request::Ask;
-use crate::term::answer::{CommandOutput, Text};
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::Client;
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
@@ -29,19 +29,25 @@ pub(crate) fn list(client: &mut Client, output: &mut Output) -> Result<Exit, Cli
     let rows = agents.iter().map(|it| {
         vec![it.name.to_string(), it.role.to_string(), time(it.seen_ms), time(it.expires_ms)]
     });
-    let table = Text::Table(&["name", "role", "seen", "expires"], rows.collect());
+    let table = TextOutput::Table(&["name", "role", "seen", "expires"], rows.collect());
     output.answer(&CommandOutput::each(table, agents))
 }
 
-pub(crate) fn revoke(name: NodeName) -> Ask {
-    Ask::trying(Request::AgentRevoke(AgentRevoke::new(name.clone())), move |reply: AgentRevoked| {
-        if !reply.changed {
-            let failure = Failure::new(ErrorCode::NotFound, format!("no agent is named {name}"));
-            return Err(failure.with_hint("see distdbctl member agents").into());
-        }
-        let warning = reply.open_invitation.map(|id| {
-            format!("its token still admits agents; to end that: distdbctl member withdraw {id}")
-        });
-        Ok(CommandOutput::new(Text::NOTHING, reply).with_warning(warning))
-    })
+pub(crate) fn revoke(name: NodeName) -> PreparedRequest {
+    PreparedRequest::trying(
+        Request::AgentRevoke(AgentRevoke::new(name.clone())),
+        move |reply: AgentRevoked| {
+            if !reply.changed {
+                let failure =
+                    Failure::new(ErrorCode::NotFound, format!("no agent is named {name}"));
+                return Err(failure.with_hint("see distdbctl member agents").into());
+            }
+            let warning = reply.open_invitation.map(|id| {
+                format!(
+                    "its token still admits agents; to end that: distdbctl member withdraw {id}"
+                )
+            });
+            Ok(CommandOutput::new(TextOutput::NOTHING, reply).with_warning(warning))
+        },
+    )
 }

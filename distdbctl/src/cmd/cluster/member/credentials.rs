@@ -9,11 +9,11 @@ use common::ops::request::Request;
 use common::ops::status::{MemberStatus, Members, PeerState};
 use common::ops::trust::{Invited, RotateKey, Rotating, Withdraw, Withdrawn};
 
-use crate::support::changed_field::Changed;
-use crate::support::single_request::Ask;
-use crate::term::answer::{CommandOutput, Text, or_dash};
+use crate::support::changed_field::AnswerWithChanged;
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{CommandOutput, TextOutput, or_dash};
 use crate::term::client::Client;
-use crate::term::error::{CliError, OwnCode};
+use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::exit::Exit;
 use crate::term::interrupt;
 use crate::term::output::Output;
@@ -21,13 +21,15 @@ use crate::term::output::Output;
 /// How often to look whether the keys have changed: that takes two heartbeats.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
-pub(crate) fn invite(request: Request) -> Ask {
-    Ask::new(request, |reply: Invited| CommandOutput::new(Text::plain(&reply.token), reply))
+pub(crate) fn invite(request: Request) -> PreparedRequest {
+    PreparedRequest::new(request, |reply: Invited| {
+        CommandOutput::new(TextOutput::plain(&reply.token), reply)
+    })
 }
 
-pub(crate) fn invitations() -> Ask {
+pub(crate) fn invitations() -> PreparedRequest {
     const COLUMNS: &[&str] = &["id", "name", "uses_left", "expires", "role"];
-    Ask::new(Request::Invitations, |InvitationList { invitations, .. }| {
+    PreparedRequest::new(Request::Invitations, |InvitationList { invitations, .. }| {
         // Scripts that know no agents expect four columns.
         let width = COLUMNS.len() - usize::from(invitations.iter().all(|it| it.role.is_none()));
         let rows = invitations.iter().map(|ListedInvitation { open, role, .. }| {
@@ -41,16 +43,18 @@ pub(crate) fn invitations() -> Ask {
             ];
             row[..width].to_vec()
         });
-        CommandOutput::each(Text::Table(&COLUMNS[..width], rows.collect()), invitations)
+        CommandOutput::each(TextOutput::Table(&COLUMNS[..width], rows.collect()), invitations)
     })
 }
 
-pub(crate) fn withdraw(word: &str) -> Result<Ask, CliError> {
+pub(crate) fn withdraw(word: &str) -> Result<PreparedRequest, CliError> {
     let by_id = u64::from_str_radix(word, 16).map(InvitationId);
     let id = by_id.or_else(|_| word.parse().map(|token: Token| token.invitation));
     let wrong = "expected a whole token, or an id from distdbctl member invitations";
     let request = Request::MemberWithdraw(Withdraw::new(id.map_err(|_| CliError::usage(wrong))?));
-    Ok(Ask::new(request, |reply: Withdrawn| CommandOutput::new(Text::NOTHING, reply)))
+    Ok(PreparedRequest::new(request, |reply: Withdrawn| {
+        CommandOutput::new(TextOutput::NOTHING, reply)
+    }))
 }
 
 /// Waits until the new keys are in use or, if a member is down, until they are announced.
@@ -85,8 +89,11 @@ pub(crate) fn rotate_keys(
             break (members, down);
         }
         if deadline.remaining().is_zero() || interrupt::pause(LOOK_PAUSE).is_err() {
-            return Err(CliError::new(OwnCode::WaitedInVain, "not all keys have changed yet")
-                .with_hint("see distdbctl members -o json, and the members' logs"));
+            return Err(CliError::new(
+                LocalErrorCode::WaitedInVain,
+                "not all keys have changed yet",
+            )
+            .with_hint("see distdbctl members -o json, and the members' logs"));
         }
     };
     for name in &down {
@@ -100,8 +107,8 @@ pub(crate) fn rotate_keys(
     let line = |it: &MemberStatus| {
         vec![it.name.as_str().into(), it.next_key.as_ref().unwrap_or(&it.key).as_str().into()]
     };
-    let text = Text::Cells(changed.iter().map(line).collect());
+    let text = TextOutput::Cells(changed.iter().map(line).collect());
     let said =
         CommandOutput::each(text, changed).if_well(!all || down.is_empty() && absent.is_empty());
-    output.answer(&Changed { changed: true, answer: Box::new(said), stands_alone: false })
+    output.answer(&AnswerWithChanged { changed: true, answer: Box::new(said), stands_alone: false })
 }

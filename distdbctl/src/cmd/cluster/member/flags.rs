@@ -7,13 +7,13 @@ use common::access::ROLE;
 use common::identity::NodeName;
 use common::ops::placement::read_zone;
 
-use crate::support::changed_field::IfExists;
+use crate::support::changed_field::IfExistsFlag;
 use crate::term::arguments::duration;
 
 /// `member`.
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
-pub(crate) enum Member {
+pub(crate) enum MemberCommand {
     /// List the members, like distdbctl members; exit 7 if one is not up
     #[command(visible_alias = "ls")]
     List,
@@ -42,7 +42,7 @@ pub(crate) enum Member {
         /// The agent's name
         name: NodeName,
         #[command(flatten)]
-        if_exists: IfExists,
+        if_exists: IfExistsFlag,
     },
     /// List the open invitations
     Invitations,
@@ -51,7 +51,7 @@ pub(crate) enum Member {
         /// Its id, or its token
         invitation: String,
         #[command(flatten)]
-        if_exists: IfExists,
+        if_exists: IfExistsFlag,
     },
     /// Rotate the TLS keys of members, and print the new public keys
     RotateKey {
@@ -64,9 +64,9 @@ pub(crate) enum Member {
     },
     /// Remove a member, and print the new quorum
     #[command(visible_alias = "rm")]
-    Remove(Change),
+    Remove(MemberChangeArgs),
     /// Make a learner a voter, and print the new quorum
-    Promote(Change),
+    Promote(MemberChangeArgs),
     /// Set or print the number of voters; other members are observers
     Seats {
         /// The number of voters; 3 tolerate one failure, and 5 tolerate two
@@ -115,7 +115,7 @@ fn role(text: &str) -> Result<NodeName, &'static str> {
 }
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Change {
+pub(crate) struct MemberChangeArgs {
     /// The member's name or id
     #[arg(value_name = "NAME")]
     pub(crate) member: String,
@@ -123,5 +123,5 @@ pub(crate) struct Change {
     #[arg(long)]
     pub(crate) dry_run: bool,
     #[command(flatten)]
-    pub(crate) if_exists: IfExists,
+    pub(crate) if_exists: IfExistsFlag,
 }

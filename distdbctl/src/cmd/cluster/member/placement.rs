@@ -8,10 +8,10 @@ use common::ops::request::Request;
 use common::ops::status::{MemberStatus, Members};
 use common::time::millis;
 
-use crate::support::single_request::Ask;
-use crate::term::answer::{CommandOutput, Text};
+use crate::support::single_request::PreparedRequest;
+use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::Client;
-use crate::term::error::{CliError, OwnCode};
+use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::exit::Exit;
 use crate::term::interrupt;
 use crate::term::output::Output;
@@ -19,20 +19,23 @@ use crate::term::output::Output;
 /// The demotion follows with the leader's next heartbeat.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
-pub(crate) fn prune(down_for: Option<Duration>, dry_run: bool) -> Ask {
+pub(crate) fn prune(down_for: Option<Duration>, dry_run: bool) -> PreparedRequest {
     let mut prune = Prune::new();
     (prune.down_for_ms, prune.dry_run) = (down_for.map_or(0, millis), dry_run);
-    Ask::new(Request::MemberPrune(prune), |reply: Pruned| {
+    PreparedRequest::new(Request::MemberPrune(prune), |reply: Pruned| {
         let lines = reply.members.iter().map(|name| vec![name.as_str().into()]);
-        CommandOutput::new(Text::Cells(lines.collect()), reply)
+        CommandOutput::new(TextOutput::Cells(lines.collect()), reply)
     })
 }
 
-pub(crate) fn leader_zone(zone: Option<String>, clear: bool) -> Ask {
+pub(crate) fn leader_zone(zone: Option<String>, clear: bool) -> PreparedRequest {
     let mut request = LeaderZone::new();
     request.zone = zone.or(clear.then(String::new));
-    Ask::new(Request::LeaderZone(request), |reply: PreferredZone| {
-        CommandOutput::new(reply.zone.as_ref().map_or(Text::NOTHING, Text::plain), reply)
+    PreparedRequest::new(Request::LeaderZone(request), |reply: PreferredZone| {
+        CommandOutput::new(
+            reply.zone.as_ref().map_or(TextOutput::NOTHING, TextOutput::plain),
+            reply,
+        )
     })
 }
 
@@ -54,10 +57,10 @@ pub(crate) fn swap(
     {
         if deadline.remaining().is_zero() || interrupt::pause(LOOK_PAUSE).is_err() {
             let message = format!("{} was promoted, but {voter} still votes", reply.member);
-            let problem = CliError::new(OwnCode::WaitedInVain, message);
+            let problem = CliError::new(LocalErrorCode::WaitedInVain, message);
             return Err(problem.with_hint("see distdbctl explain"));
         }
     }
     let is_well = !dry_run || reply.safe;
-    output.answer(&CommandOutput::new(Text::plain(&reply.summary), reply).if_well(is_well))
+    output.answer(&CommandOutput::new(TextOutput::plain(&reply.summary), reply).if_well(is_well))
 }

@@ -13,14 +13,14 @@ use serde::de::IgnoredAny;
 
 use crate::cmd::config::apply::{SOURCE_BYTES_MAX, check_size, in_file};
 use crate::formats::dotenv;
-use crate::formats::entries::{Document, Entries, Entry, wrong};
-use crate::formats::tree::{self, Shape, Tree};
+use crate::formats::entries::{ImportEntries, ImportEntry, InputDocument, wrong};
+use crate::formats::tree::{self, SettingsTree, SettingsValue};
 use crate::support::pipeline;
 use crate::term::error::CliError;
 use crate::term::output::Output;
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-pub(super) enum Format {
+pub(super) enum SettingsFormat {
     #[value(alias = "yml")]
     Yaml,
     Toml,
@@ -29,7 +29,7 @@ pub(super) enum Format {
     Env,
 }
 
-impl Format {
+impl SettingsFormat {
     /// By the last ending that names one, as in `.env.production`.
     fn of(path: &Path) -> Option<Self> {
         path.file_name()?.to_string_lossy().rsplit('.').find_map(|it| Self::from_str(it, true).ok())
@@ -38,18 +38,18 @@ impl Format {
 
 pub(super) fn read(
     path: &Path,
-    format: Option<Format>,
+    format: Option<SettingsFormat>,
     prefix: &str,
     output: &Output,
 ) -> Result<BTreeMap<Key, Value>, CliError> {
     let input = pipeline::open(Some(path))?;
-    let format = format.or_else(|| Format::of(path)).ok_or_else(|| {
+    let format = format.or_else(|| SettingsFormat::of(path)).ok_or_else(|| {
         CliError::usage(format!("the name {} does not tell the format", path.display()))
             .with_hint("add --from yaml, toml, json or env")
     })?;
-    let (mut entries, mut values) = (Entries::new(prefix.to_owned(), false), BTreeMap::new());
+    let (mut entries, mut values) = (ImportEntries::new(prefix.to_owned(), false), BTreeMap::new());
     parse(input, format, &mut entries).map_err(|problem| in_file(path, problem))?;
-    while let Some(Entry { line, key, value, .. }) = entries.pop() {
+    while let Some(ImportEntry { line, key, value, .. }) = entries.pop() {
         if values.insert(key.clone(), value).is_some() {
             return Err(in_file(path, wrong(line, &format!("the key {key} is set twice"))));
         }
@@ -58,15 +58,21 @@ pub(super) fn read(
     Ok(values)
 }
 
-fn parse(input: impl Read, format: Format, entries: &mut Entries) -> Result<(), CliError> {
+fn parse(
+    input: impl Read,
+    format: SettingsFormat,
+    entries: &mut ImportEntries,
+) -> Result<(), CliError> {
     let mut text = Vec::new();
     let read = input.take(SOURCE_BYTES_MAX as u64 + 1).read_to_end(&mut text);
     check_size(read.map_err(|error| pipeline::unreadable(&error))?)?;
     let read = match format {
-        Format::Env => return dotenv::read(&Document { line: 1, text, is_json: false }, entries),
-        Format::Json => tree::json::read,
-        Format::Toml => tree::toml::read,
-        Format::Yaml => tree::yaml::read,
+        SettingsFormat::Env => {
+            return dotenv::read(&InputDocument { line: 1, text, is_json: false }, entries);
+        }
+        SettingsFormat::Json => tree::json::read,
+        SettingsFormat::Toml => tree::toml::read,
+        SettingsFormat::Yaml => tree::yaml::read,
     };
     let text = str::from_utf8(&text).map_err(|error| {
         let line = text[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
@@ -75,27 +81,32 @@ fn parse(input: impl Read, format: Format, entries: &mut Entries) -> Result<(), 
     let text = text.trim_start_matches(common::text::MARK).replace("\r\n", "\n");
     let tree = read(&text).map_err(|error| Failure::bad_request(error.to_string()))?;
     match &tree.shape {
-        Shape::Map(fields) => flatten(fields, "", entries),
-        Shape::Bare(text) if text.is_empty() => Ok(()),
-        Shape::Bare(_) | Shape::Text(_) | Shape::List(_) => {
+        SettingsValue::Map(fields) => flatten(fields, "", entries),
+        SettingsValue::Bare(text) if text.is_empty() => Ok(()),
+        SettingsValue::Bare(_) | SettingsValue::Text(_) | SettingsValue::List(_) => {
             Err(wrong(tree.line, "expected names with values, not a list or a single value"))
         }
     }
 }
 
-fn flatten(fields: &[(Tree, Tree)], above: &str, entries: &mut Entries) -> Result<(), CliError> {
+fn flatten(
+    fields: &[(SettingsTree, SettingsTree)],
+    above: &str,
+    entries: &mut ImportEntries,
+) -> Result<(), CliError> {
     for (name, value) in fields {
         let own = name.as_scalar().filter(|it| !it.is_empty());
         let key = format!("{above}{}", own.ok_or_else(|| wrong(name.line, "a name is empty"))?);
         // YAML takes it for a part of the name, so the key would move to another level.
-        if matches!(&name.shape, Shape::Bare(text) if text.starts_with(char::is_whitespace)) {
+        if matches!(&name.shape, SettingsValue::Bare(text) if text.starts_with(char::is_whitespace))
+        {
             let why = "it is indented with a no-break space or the like; use plain spaces";
             return Err(wrong(name.line, why));
         }
         match &value.shape {
-            Shape::Map(inner) => flatten(inner, &format!("{key}/"), entries)?,
-            Shape::List(_) => _ = entries.add(name.line, &key, json(value).into_bytes())?,
-            Shape::Text(text) | Shape::Bare(text) => {
+            SettingsValue::Map(inner) => flatten(inner, &format!("{key}/"), entries)?,
+            SettingsValue::List(_) => _ = entries.add(name.line, &key, json(value).into_bytes())?,
+            SettingsValue::Text(text) | SettingsValue::Bare(text) => {
                 _ = entries.add(name.line, &key, text.clone().into_bytes())?;
             }
         }
@@ -104,13 +115,18 @@ fn flatten(fields: &[(Tree, Tree)], above: &str, entries: &mut Entries) -> Resul
 }
 
 /// A scalar that JSON can't spell in the same way, such as `no` or `010`, becomes a string.
-fn json(tree: &Tree) -> String {
-    let string = |it: &Tree| serde_json::to_string(&it.as_scalar()).expect("any string is JSON");
+fn json(tree: &SettingsTree) -> String {
+    let string =
+        |it: &SettingsTree| serde_json::to_string(&it.as_scalar()).expect("any string is JSON");
     match &tree.shape {
-        Shape::Bare(text) if serde_json::from_str::<IgnoredAny>(text).is_ok() => text.clone(),
-        Shape::Bare(_) | Shape::Text(_) => string(tree),
-        Shape::List(items) => format!("[{}]", Vec::from_iter(items.iter().map(json)).join(",")),
-        Shape::Map(fields) => {
+        SettingsValue::Bare(text) if serde_json::from_str::<IgnoredAny>(text).is_ok() => {
+            text.clone()
+        }
+        SettingsValue::Bare(_) | SettingsValue::Text(_) => string(tree),
+        SettingsValue::List(items) => {
+            format!("[{}]", Vec::from_iter(items.iter().map(json)).join(","))
+        }
+        SettingsValue::Map(fields) => {
             let fields = fields.iter().map(|(name, it)| format!("{}:{}", string(name), json(it)));
             format!("{{{}}}", Vec::from_iter(fields).join(","))
         }

@@ -16,9 +16,9 @@ use common::ops::watching::{EventKind, WatchEvent};
 use distdb_client::raw::Clock;
 use serde::Serialize;
 
-use crate::cmd::config::history::{History, cells};
+use crate::cmd::config::history::{HistoryArgs, cells};
 use crate::support::{binary_keys, operands, prefix_update};
-use crate::term::answer::{CommandOutput, Text};
+use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::{Client, decode};
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
@@ -34,7 +34,7 @@ const PROGRESS: Duration = Duration::from_millis(100);
 const BATCH: usize = 64;
 
 #[derive(Serialize)]
-struct Row {
+struct HistoryRow {
     /// Only with `--prefix`.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<Key>,
@@ -44,7 +44,7 @@ struct Row {
 
 pub(crate) fn print(
     client: &mut Client,
-    asked: &History,
+    asked: &HistoryArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let limit = asked.limit.and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX);
@@ -69,7 +69,7 @@ pub(crate) fn print(
     for row in shown {
         let mut line = cells(&row.version)?;
         line.splice(4..4, row.key.as_ref().map(|key| key.as_str().into()));
-        output.answer(&CommandOutput::new(Text::Cells(vec![line]), row))?;
+        output.answer(&CommandOutput::new(TextOutput::Cells(vec![line]), row))?;
     }
     Ok(Exit::DONE)
 }
@@ -80,7 +80,11 @@ pub(super) fn cut_at(floor: u64) -> Option<String> {
 }
 
 /// The first kept revision, and at least the last `limit` rows.
-fn of_key(client: &mut Client, key: &Key, limit: usize) -> Result<(u64, Vec<Row>), CliError> {
+fn of_key(
+    client: &mut Client,
+    key: &Key,
+    limit: usize,
+) -> Result<(u64, Vec<HistoryRow>), CliError> {
     let (mut floor, mut versions) = versions(client, key, limit)?;
     if floor > 1 && versions.len() < limit {
         let oldest;
@@ -91,10 +95,14 @@ fn of_key(client: &mut Client, key: &Key, limit: usize) -> Result<(u64, Vec<Row>
             versions.push_front(last_put(item));
         }
     }
-    Ok((floor, versions.into_iter().map(|version| Row { key: None, version }).collect()))
+    Ok((floor, versions.into_iter().map(|version| HistoryRow { key: None, version }).collect()))
 }
 
-fn of_prefix(client: &mut Client, prefix: &str, limit: usize) -> Result<(u64, Vec<Row>), CliError> {
+fn of_prefix(
+    client: &mut Client,
+    prefix: &str,
+    limit: usize,
+) -> Result<(u64, Vec<HistoryRow>), CliError> {
     let modes = prefix_update::modes(client)?;
     if !modes.may_have(prefix, Mode::Raft) {
         return Err(prefix_update::needs_raft(prefix, modes.mode_of(prefix)));
@@ -102,15 +110,16 @@ fn of_prefix(client: &mut Client, prefix: &str, limit: usize) -> Result<(u64, Ve
     let (first, items) = at_oldest(1, |at| prefix_update::items_at(client, prefix, at, &modes))?;
     let last = prefix_update::latest(client, prefix)?;
     let older = items.into_iter().filter(|item| item.mod_revision < first);
-    let mut rows =
-        Vec::from_iter(older.map(|it| Row { key: Some(it.key.clone()), version: last_put(it) }));
+    let mut rows = Vec::from_iter(
+        older.map(|it| HistoryRow { key: Some(it.key.clone()), version: last_put(it) }),
+    );
     rows.sort_by_key(|row| row.version.revision);
     let (floor, events) = events(client.another(), prefix, (first, last), limit)?;
     let times = times(client, &events)?;
     rows.extend(events.into_iter().map(
         |WatchEvent { kind, key, value, value_b64, revision, by, .. }| {
             let unix_ms = times.get(&revision).copied();
-            Row {
+            HistoryRow {
                 key: Some(key),
                 version: Version { kind, revision, value, value_b64, version: None, by, unix_ms },
             }

@@ -5,37 +5,37 @@ use std::io::BufRead;
 
 use common::text::MARK;
 
-use crate::formats::entries::{Document, wrong};
-use crate::formats::json_nesting::Nesting;
-use crate::support::pipeline::{self, Input};
+use crate::formats::entries::{InputDocument, wrong};
+use crate::formats::json_nesting::JsonNesting;
+use crate::support::pipeline::{self, PipelineInput};
 use crate::term::error::CliError;
 
 /// A document is in memory as a whole, and so are its keys. Lines of JSON have no limit in all.
 const DOCUMENT_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// The documents of an input.
-pub(super) struct Documents {
-    input: Input,
+pub(super) struct DocumentSplitter {
+    input: PipelineInput,
     /// The line at which the input goes on.
     line: u64,
     /// `None` until the input has shown it.
     is_json: Option<bool>,
-    nesting: Nesting,
-    open: Option<Document>,
+    nesting: JsonNesting,
+    open: Option<InputDocument>,
 }
 
 /// What one read has brought.
-pub(super) enum Piece {
-    Document(Document),
+pub(super) enum SplitOutcome {
+    Document(InputDocument),
     Nothing,
     End,
 }
 
-impl Documents {
+impl DocumentSplitter {
     /// With `is_text`, the input is not JSON, whatever it begins with.
-    pub(super) fn new(input: Input, is_text: bool) -> Self {
+    pub(super) fn new(input: PipelineInput, is_text: bool) -> Self {
         let is_json = is_text.then_some(false);
-        Self { input, line: 1, is_json, nesting: Nesting::default(), open: None }
+        Self { input, line: 1, is_json, nesting: JsonNesting::default(), open: None }
     }
 
     pub(super) fn is_ready(&self) -> bool {
@@ -43,10 +43,10 @@ impl Documents {
     }
 
     /// Waits for the input once at most. A document that is cut off is left to its parser.
-    pub(super) fn next(&mut self) -> Result<Piece, CliError> {
+    pub(super) fn next(&mut self) -> Result<SplitOutcome, CliError> {
         let text = self.input.fill_buf().map_err(|error| pipeline::unreadable(&error))?;
         if text.is_empty() {
-            return Ok(self.open.take().map_or(Piece::End, Piece::Document));
+            return Ok(self.open.take().map_or(SplitOutcome::End, SplitOutcome::Document));
         }
         let (count, is_complete) = match &mut self.open {
             Some(document) => {
@@ -65,19 +65,19 @@ impl Documents {
                     if is_json && !matches!(text[0], b'{' | b'[') {
                         return Err(wrong(self.line, "expected a JSON object or array"));
                     }
-                    self.open = Some(Document { line: self.line, text: Vec::new(), is_json });
+                    self.open = Some(InputDocument { line: self.line, text: Vec::new(), is_json });
                 }
                 (count, false)
             }
         };
         self.line += memchr::memchr_iter(b'\n', &text[..count]).count() as u64;
         self.input.consume(count);
-        Ok(self.open.take_if(|_| is_complete).map_or(Piece::Nothing, Piece::Document))
+        Ok(self.open.take_if(|_| is_complete).map_or(SplitOutcome::Nothing, SplitOutcome::Document))
     }
 }
 
 /// The length up to the end of the document. No string has a newline, so one ends it, too.
-fn end(nesting: &mut Nesting, text: &[u8]) -> Option<usize> {
+fn end(nesting: &mut JsonNesting, text: &[u8]) -> Option<usize> {
     let last = text.iter().position(|byte| {
         nesting.take(*byte);
         !nesting.is_open() || (*byte == b'\n' && nesting.is_in_string())

@@ -12,10 +12,10 @@ use common::ops::scan::{Page, Scan};
 use common::ops::span::Span;
 
 use crate::term::client::Client;
-use crate::term::error::{CliError, Code};
+use crate::term::error::{CliError, CliErrorCode};
 
 /// The keys with a prefix. Only the pages that the import touches are read.
-pub(super) struct Existing {
+pub(super) struct ExistingKeys {
     prefix: String,
     /// The start of each page that was read, and that of the next one.
     pages: BTreeMap<Option<Key>, Option<Key>>,
@@ -24,7 +24,7 @@ pub(super) struct Existing {
     is_binary: bool,
 }
 
-impl Existing {
+impl ExistingKeys {
     pub(super) fn new(prefix: String) -> Self {
         Self { prefix, pages: BTreeMap::new(), keys: BTreeSet::new(), is_binary: false }
     }
@@ -46,7 +46,9 @@ impl Existing {
 
     fn read(&mut self, client: &mut Client, first: Option<Key>) -> Result<(), CliError> {
         let (items, next) = match self.page(client, first.as_ref()) {
-            Err(problem) if problem.code == Code::Node(ErrorCode::Denied) => Default::default(),
+            Err(problem) if problem.code == CliErrorCode::Node(ErrorCode::Denied) => {
+                Default::default()
+            }
             page => page?,
         };
         self.keys.extend(items.into_iter().map(|item| item.key));

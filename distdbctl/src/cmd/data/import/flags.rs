@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{Args as ClapArgs, ValueEnum};
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Import {
+pub(crate) struct ImportArgs {
     /// The input file; default, or '-': stdin
     pub(crate) file: Option<PathBuf>,
     /// What to do if a key exists
@@ -17,7 +17,7 @@ pub(crate) struct Import {
     pub(crate) partial: bool,
     /// The format of the input; default: detect it
     #[arg(long, value_enum, value_name = "FORMAT", ignore_case = true)]
-    pub(crate) from: Option<Origin>,
+    pub(crate) from: Option<ImportFormat>,
     /// Prepend this to each key, such as app/
     #[arg(long)]
     pub(crate) prefix: Option<OsString>,
@@ -25,7 +25,7 @@ pub(crate) struct Import {
 
 /// The formats that `import` reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Origin {
+pub(crate) enum ImportFormat {
     /// The output of etcdctl get -w json
     Etcd,
     /// The output of consul kv export

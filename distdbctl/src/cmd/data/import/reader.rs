@@ -7,19 +7,19 @@ use common::text::CONVERT_HINT;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::cmd::data::import::flags::Origin;
-use crate::cmd::data::import::record::{Dialect, Record};
+use crate::cmd::data::import::flags::ImportFormat;
+use crate::cmd::data::import::record::{ImportRecord, RecordDialect};
 use crate::formats::dotenv;
-use crate::formats::entries::{Document, Entries, Entry, wrong};
-use crate::formats::export_lines::Trailer;
-use crate::formats::import_warnings::{Remark, shown};
-use crate::formats::json_object::{self, Object};
+use crate::formats::entries::{ImportEntries, ImportEntry, InputDocument, wrong};
+use crate::formats::export_lines::ExportTrailer;
+use crate::formats::import_warnings::{ImportWarning, shown};
+use crate::formats::json_object::{self, OrderedJsonObject};
 use crate::term::error::CliError;
 
 /// What the documents so far have shown.
-pub(super) struct Reader {
-    from: Option<Origin>,
-    entries: Entries,
+pub(super) struct DocumentReader {
+    from: Option<ImportFormat>,
+    entries: ImportEntries,
     documents: u64,
     /// The line of a flat object, whose entries wait for the end of the input.
     flat_line: Option<u64>,
@@ -33,22 +33,22 @@ pub(super) struct Reader {
     has_more: bool,
 }
 
-impl Reader {
-    pub(super) fn new(from: Option<Origin>, entries: Entries) -> Self {
+impl DocumentReader {
+    pub(super) fn new(from: Option<ImportFormat>, entries: ImportEntries) -> Self {
         let (flat_line, is_encoded, has_had_text, has_more) = Default::default();
         let (documents, unfinished) = (0, 0);
         Self { from, entries, documents, flat_line, is_encoded, has_had_text, unfinished, has_more }
     }
 
     /// After an error, no entry may be taken.
-    pub(super) fn read(&mut self, document: &Document) -> Result<(), CliError> {
+    pub(super) fn read(&mut self, document: &InputDocument) -> Result<(), CliError> {
         self.documents += 1;
         if let Some(line) = self.flat_line {
             return Err(no_record(line));
         }
         match (self.from, document.is_json) {
             (_, true) => self.json(document),
-            (None | Some(Origin::Env), false) => dotenv::read(document, &mut self.entries),
+            (None | Some(ImportFormat::Env), false) => dotenv::read(document, &mut self.entries),
             (Some(from), false) => {
                 Err(wrong(document.line, "expected a JSON object or array").with_hint(source(from)))
             }
@@ -64,7 +64,7 @@ impl Reader {
         self.flat_line.is_none() && !self.entries.is_empty()
     }
 
-    pub(super) fn next_entry(&mut self) -> Option<Entry> {
+    pub(super) fn next_entry(&mut self) -> Option<ImportEntry> {
         if self.has_entries() { self.entries.pop() } else { None }
     }
 
@@ -87,43 +87,48 @@ impl Reader {
         (self.unfinished > 0).then_some("it is truncated, or lines are missing").or(more)
     }
 
-    fn json(&mut self, document: &Document) -> Result<(), CliError> {
+    fn json(&mut self, document: &InputDocument) -> Result<(), CliError> {
         let text = str::from_utf8(&document.text).map_err(|error| {
             let line = document.line + newlines(&document.text[..error.valid_up_to()]);
             wrong(line, "it is not UTF-8").with_hint(CONVERT_HINT)
         })?;
-        let mut lines = Lines { rest: text, line: document.line };
+        let mut lines = LineLocator { rest: text, line: document.line };
         if text.starts_with('{') {
             return self.object(text, parse(text, document.line)?, &mut lines);
         }
         for element in parse::<Vec<&RawValue>>(text, document.line)? {
             let (object, line) = lines.object(element)?;
-            if self.from == Some(Origin::Flat) {
+            if self.from == Some(ImportFormat::Flat) {
                 self.flat(&object, &mut lines)?;
             } else if is_of_etcd(&object) {
                 self.etcd(&object, &mut lines)?;
             } else if !self.is_trailer(&object, element.get()) {
-                self.record(&Record::new(object, line), true)?;
+                self.record(&ImportRecord::new(object, line), true)?;
             }
         }
         Ok(())
     }
 
-    fn object(&mut self, text: &str, object: Object, lines: &mut Lines) -> Result<(), CliError> {
+    fn object(
+        &mut self,
+        text: &str,
+        object: OrderedJsonObject,
+        lines: &mut LineLocator,
+    ) -> Result<(), CliError> {
         let (has_key, has_value) =
             (object.has_any(&["key", "key_b64"]), object.has_any(&["value", "value_b64"]));
         let (line, from) = (lines.line, self.from);
         match from {
-            Some(Origin::Flat) => self.flat(&object, lines),
-            _ if has_key && has_value => self.record(&Record::new(object, line), false),
-            None | Some(Origin::Etcd) if is_of_etcd(&object) => self.etcd(&object, lines),
+            Some(ImportFormat::Flat) => self.flat(&object, lines),
+            _ if has_key && has_value => self.record(&ImportRecord::new(object, line), false),
+            None | Some(ImportFormat::Etcd) if is_of_etcd(&object) => self.etcd(&object, lines),
             _ if self.is_trailer(&object, text) => Ok(()),
-            Some(Origin::Json) if !has_key => self.flat(&object, lines),
-            Some(Origin::Json) if self.documents == 1 && object.names().count() > 1 => {
+            Some(ImportFormat::Json) if !has_key => self.flat(&object, lines),
+            Some(ImportFormat::Json) if self.documents == 1 && object.names().count() > 1 => {
                 self.flat_line = Some(line);
                 self.flat(&object, lines)
             }
-            _ if has_key => self.record(&Record::new(object, line), false),
+            _ if has_key => self.record(&ImportRecord::new(object, line), false),
             None if self.documents == 1 && !has_value => {
                 self.flat_line = Some(line);
                 self.flat(&object, lines)
@@ -137,47 +142,49 @@ impl Reader {
     }
 
     /// Takes the object if it is the last line of an export.
-    fn is_trailer(&mut self, object: &Object, text: &str) -> bool {
-        let trailer = object.get("end").and_then(|_| serde_json::from_str::<Trailer>(text).ok());
+    fn is_trailer(&mut self, object: &OrderedJsonObject, text: &str) -> bool {
+        let trailer =
+            object.get("end").and_then(|_| serde_json::from_str::<ExportTrailer>(text).ok());
         if trailer.as_ref().is_some_and(|trailer| trailer.lines == self.unfinished) {
             self.unfinished = 0;
         }
         trailer.is_some()
     }
 
-    fn record(&mut self, record: &Record, is_in_array: bool) -> Result<(), CliError> {
+    fn record(&mut self, record: &ImportRecord, is_in_array: bool) -> Result<(), CliError> {
         let (dialect, guess) = match (self.from, record.shape()) {
-            (Some(Origin::Etcd), _) => (Dialect::Etcd, None),
-            (Some(Origin::Consul), _) => (Dialect::Consul, None),
-            (Some(_), _) | (None, Dialect::Plain) => (Dialect::Plain, None),
-            (None, Dialect::Consul) if is_in_array => {
+            (Some(ImportFormat::Etcd), _) => (RecordDialect::Etcd, None),
+            (Some(ImportFormat::Consul), _) => (RecordDialect::Consul, None),
+            (Some(_), _) | (None, RecordDialect::Plain) => (RecordDialect::Plain, None),
+            (None, RecordDialect::Consul) if is_in_array => {
                 // Until a value has decoded to text, they may all be plain.
-                let is_encoded = record.is_encoded(Dialect::Consul);
+                let is_encoded = record.is_encoded(RecordDialect::Consul);
                 if matches!(is_encoded, Ok(Some(true))) {
                     self.is_encoded = Some(true);
                 }
                 let is_guess = is_encoded.is_err() && self.is_encoded.is_none();
-                (Dialect::Consul, is_guess.then_some(Remark::Decoded("consul")))
+                (RecordDialect::Consul, is_guess.then_some(ImportWarning::Decoded("consul")))
             }
             (None, shape) => {
                 if self.is_encoded.is_none() {
                     self.is_encoded = record.is_encoded(shape)?;
                 }
-                let store = if shape == Dialect::Etcd { "etcd" } else { "consul" };
+                let store = if shape == RecordDialect::Etcd { "etcd" } else { "consul" };
                 match self.is_encoded {
-                    Some(false) => (Dialect::Plain, None),
-                    Some(true) => (shape, Some(Remark::Decoded(store))),
+                    Some(false) => (RecordDialect::Plain, None),
+                    Some(true) => (shape, Some(ImportWarning::Decoded(store))),
                     None => (shape, None),
                 }
             }
         };
         let key = record.read(dialect, &mut self.entries)?;
         self.unfinished += u64::from(record.is_exported());
-        let may_be_encoded = self.from.is_none() && dialect == Dialect::Plain && !self.has_had_text;
+        let may_be_encoded =
+            self.from.is_none() && dialect == RecordDialect::Plain && !self.has_had_text;
         if let Some(guess) = guess {
             self.entries.remarks.add(guess, &key);
         } else if may_be_encoded && record.looks_encoded() {
-            self.entries.remarks.add(Remark::Encoded, &key);
+            self.entries.remarks.add(ImportWarning::Encoded, &key);
         } else {
             self.has_had_text = true;
         }
@@ -185,7 +192,11 @@ impl Reader {
     }
 
     /// An answer to a range request. It leaves out what is empty, zero or false.
-    fn etcd(&mut self, answer: &Object, lines: &mut Lines) -> Result<(), CliError> {
+    fn etcd(
+        &mut self,
+        answer: &OrderedJsonObject,
+        lines: &mut LineLocator,
+    ) -> Result<(), CliError> {
         let kvs: Vec<&RawValue> = match answer.get("kvs") {
             Some(kvs) => parse(kvs.get(), lines.of(kvs))?,
             None => Vec::new(),
@@ -196,23 +207,32 @@ impl Reader {
         let mut empty = Some(Vec::new());
         for element in kvs {
             let (object, line) = lines.object(element)?;
-            let record = Record::new(object, line);
-            let key = record.read(Dialect::Etcd, &mut self.entries)?;
+            let record = ImportRecord::new(object, line);
+            let key = record.read(RecordDialect::Etcd, &mut self.entries)?;
             empty.take_if(|_| record.has_value());
             if let Some(empty) = &mut empty {
                 empty.push(key);
             }
         }
-        empty.iter().flatten().for_each(|key| self.entries.remarks.add(Remark::NoValue, key));
+        empty
+            .iter()
+            .flatten()
+            .for_each(|key| self.entries.remarks.add(ImportWarning::NoValue, key));
         Ok(())
     }
 
-    fn flat(&mut self, object: &Object, lines: &mut Lines) -> Result<(), CliError> {
+    fn flat(
+        &mut self,
+        object: &OrderedJsonObject,
+        lines: &mut LineLocator,
+    ) -> Result<(), CliError> {
         for (name, value) in object.fields() {
             let line = lines.of(value);
             let text = match json_object::text(value) {
                 Ok(text) => text,
-                Err(_) if json_object::is_nested(value) && self.from == Some(Origin::Flat) => {
+                Err(_)
+                    if json_object::is_nested(value) && self.from == Some(ImportFormat::Flat) =>
+                {
                     value.get().replace("\r\n", "\n")
                 }
                 Err(why) => {
@@ -233,12 +253,12 @@ impl Reader {
 }
 
 /// Finds the lines of the parts of a document, from its start to its end.
-struct Lines<'a> {
+struct LineLocator<'a> {
     rest: &'a str,
     line: u64,
 }
 
-impl Lines<'_> {
+impl LineLocator<'_> {
     fn of(&mut self, part: &RawValue) -> u64 {
         let offset = part.get().as_ptr().addr() - self.rest.as_ptr().addr();
         let (passed, rest) = self.rest.split_at(offset);
@@ -247,7 +267,7 @@ impl Lines<'_> {
         self.line
     }
 
-    fn object<'a>(&mut self, part: &'a RawValue) -> Result<(Object<'a>, u64), CliError> {
+    fn object<'a>(&mut self, part: &'a RawValue) -> Result<(OrderedJsonObject<'a>, u64), CliError> {
         let line = self.of(part);
         if !part.get().starts_with('{') {
             return Err(wrong(line, "expected an object with `key` and `value` in the array"));
@@ -282,8 +302,10 @@ fn parse<'a, T: Deserialize<'a>>(text: &'a str, line: u64) -> Result<T, CliError
     })
 }
 
-fn is_of_etcd(object: &Object) -> bool {
-    let header = object.get("header").and_then(|it| serde_json::from_str::<Object>(it.get()).ok());
+fn is_of_etcd(object: &OrderedJsonObject) -> bool {
+    let header = object
+        .get("header")
+        .and_then(|it| serde_json::from_str::<OrderedJsonObject>(it.get()).ok());
     let has_kvs = object.get("kvs").is_some_and(|kvs| kvs.get().starts_with('['));
     !object.has_any(&["key"]) && (has_kvs || header.is_some_and(|it| it.has_any(&["cluster_id"])))
 }
@@ -294,11 +316,11 @@ fn no_record(line: u64) -> CliError {
 }
 
 /// Where a format comes from.
-fn source(from: Origin) -> &'static str {
+fn source(from: ImportFormat) -> &'static str {
     match from {
-        Origin::Etcd => "--from etcd reads the output of etcdctl get --prefix PREFIX -w json",
-        Origin::Consul => "--from consul reads the output of consul kv export",
-        Origin::Env | Origin::Json | Origin::Flat => {
+        ImportFormat::Etcd => "--from etcd reads the output of etcdctl get --prefix PREFIX -w json",
+        ImportFormat::Consul => "--from consul reads the output of consul kv export",
+        ImportFormat::Env | ImportFormat::Json | ImportFormat::Flat => {
             "omit --from to detect the format automatically"
         }
     }

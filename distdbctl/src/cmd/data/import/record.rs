@@ -13,9 +13,9 @@ use common::key::Key;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use crate::formats::entries::{Entries, wrong};
-use crate::formats::import_warnings::{Remark, shown};
-use crate::formats::json_object::{self, Object, decoded};
+use crate::formats::entries::{ImportEntries, wrong};
+use crate::formats::import_warnings::{ImportWarning, shown};
+use crate::formats::json_object::{self, OrderedJsonObject, decoded};
 use crate::term::error::CliError;
 
 /// The fields that are read.
@@ -43,54 +43,54 @@ const CONSUL_FIELDS: [&str; 9] = [
 
 /// Who has written a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Dialect {
+pub(super) enum RecordDialect {
     Plain,
     Etcd,
     Consul,
 }
 
 /// An object, and the line where it begins.
-pub(super) struct Record<'a> {
-    object: Object<'a>,
+pub(super) struct ImportRecord<'a> {
+    object: OrderedJsonObject<'a>,
     line: u64,
 }
 
-impl<'a> Record<'a> {
-    pub(super) fn new(mut object: Object<'a>, line: u64) -> Self {
+impl<'a> ImportRecord<'a> {
+    pub(super) fn new(mut object: OrderedJsonObject<'a>, line: u64) -> Self {
         object.lower_names();
         Self { object, line }
     }
 
     /// The dialect that its fields suggest. The values may still speak against it.
-    pub(super) fn shape(&self) -> Dialect {
+    pub(super) fn shape(&self) -> RecordDialect {
         let has_only = |known: &[&str]| self.object.names().all(|name| known.contains(&name));
         if self.count("flags") > 0 && has_only(&CONSUL_FIELDS) {
-            Dialect::Consul
+            RecordDialect::Consul
         } else if self.object.get("mod_revision").is_some()
             && has_only(&ETCD_FIELDS)
             && !self.begins_with(["key", "value"])
         {
-            Dialect::Etcd
+            RecordDialect::Etcd
         } else {
-            Dialect::Plain
+            RecordDialect::Plain
         }
     }
 
     /// Whether a record of this shape is in base64; `None` if it makes no difference.
-    pub(super) fn is_encoded(&self, shape: Dialect) -> Result<Option<bool>, CliError> {
+    pub(super) fn is_encoded(&self, shape: RecordDialect) -> Result<Option<bool>, CliError> {
         let (key, value) = (self.object.get("key").and_then(decoded), self.object.get("value"));
         let Some(bytes) = value.map_or(Some(Vec::new()), decoded) else { return Ok(Some(false)) };
         let is_in_order = self.begins_with(["key", "create_revision"]);
         let (store, flag) = match (shape, key) {
-            (Dialect::Plain, _) | (Dialect::Etcd, None) => return Ok(Some(false)),
-            (Dialect::Consul, _) if bytes.is_empty() => return Ok(None),
-            (Dialect::Consul, _) if is_text(&bytes) => return Ok(Some(true)),
-            (Dialect::Consul, _) => ("Consul", "consul"),
-            (Dialect::Etcd, Some(key)) if !is_text(&key) => {
+            (RecordDialect::Plain, _) | (RecordDialect::Etcd, None) => return Ok(Some(false)),
+            (RecordDialect::Consul, _) if bytes.is_empty() => return Ok(None),
+            (RecordDialect::Consul, _) if is_text(&bytes) => return Ok(Some(true)),
+            (RecordDialect::Consul, _) => ("Consul", "consul"),
+            (RecordDialect::Etcd, Some(key)) if !is_text(&key) => {
                 return Ok(Some(is_in_order && value.is_some()));
             }
-            (Dialect::Etcd, Some(_)) if is_in_order => return Ok(Some(true)),
-            (Dialect::Etcd, Some(_)) => ("etcd", "etcd"),
+            (RecordDialect::Etcd, Some(_)) if is_in_order => return Ok(Some(true)),
+            (RecordDialect::Etcd, Some(_)) => ("etcd", "etcd"),
         };
         let why = format!("this may be an entry of {store} in base64, or plain text");
         let hint = format!("add --from {flag} to decode it, or --from json to store it as it is");
@@ -103,8 +103,12 @@ impl<'a> Record<'a> {
     }
 
     /// Adds its entry, and returns its key.
-    pub(super) fn read(&self, dialect: Dialect, entries: &mut Entries) -> Result<String, CliError> {
-        let encoded = self.object.get("key_b64").filter(|_| dialect == Dialect::Plain);
+    pub(super) fn read(
+        &self,
+        dialect: RecordDialect,
+        entries: &mut ImportEntries,
+    ) -> Result<String, CliError> {
+        let encoded = self.object.get("key_b64").filter(|_| dialect == RecordDialect::Plain);
         let Some(key) = self.object.get("key").or(encoded) else {
             return Err(wrong(self.line, "expected an object with `key` and `value`"));
         };
@@ -112,20 +116,20 @@ impl<'a> Record<'a> {
             return Err(wrong(self.line, &format!("the field `{name}` occurs twice")));
         }
         let key = match dialect {
-            Dialect::Plain => self.plain(key, entries)?,
-            Dialect::Consul => self.consul(self.key(key)?, entries)?,
-            Dialect::Etcd => self.etcd(entries)?,
+            RecordDialect::Plain => self.plain(key, entries)?,
+            RecordDialect::Consul => self.consul(self.key(key)?, entries)?,
+            RecordDialect::Etcd => self.etcd(entries)?,
         };
         let is_known = |name: &&str| match dialect {
-            Dialect::Plain => OWN_FIELDS.contains(name) || HISTORY_FIELDS.contains(name),
-            Dialect::Etcd => ETCD_FIELDS.contains(name),
-            Dialect::Consul => CONSUL_FIELDS.contains(name),
+            RecordDialect::Plain => OWN_FIELDS.contains(name) || HISTORY_FIELDS.contains(name),
+            RecordDialect::Etcd => ETCD_FIELDS.contains(name),
+            RecordDialect::Consul => CONSUL_FIELDS.contains(name),
         };
         for name in self.object.names().filter(|name| !is_known(name)) {
             entries.remarks.add_unknown(name, &key);
         }
         if self.is_set("lease") && self.object.get("ttl_ms").is_none() {
-            entries.remarks.add(Remark::Lease, &key);
+            entries.remarks.add(ImportWarning::Lease, &key);
         }
         Ok(key)
     }
@@ -144,7 +148,7 @@ impl<'a> Record<'a> {
         self.object.get("value").is_some()
     }
 
-    fn plain(&self, key: &RawValue, entries: &mut Entries) -> Result<String, CliError> {
+    fn plain(&self, key: &RawValue, entries: &mut ImportEntries) -> Result<String, CliError> {
         let binary = self.binary_key()?;
         let key = match &binary {
             Some(bytes) => bytes.escape_ascii().to_string(),
@@ -176,23 +180,23 @@ impl<'a> Record<'a> {
         Ok(key)
     }
 
-    fn consul(&self, key: String, entries: &mut Entries) -> Result<String, CliError> {
+    fn consul(&self, key: String, entries: &mut ImportEntries) -> Result<String, CliError> {
         let value = self.base64("value")?;
         if key.ends_with('/') && value.is_empty() {
-            entries.remarks.add(Remark::Folder, &key);
+            entries.remarks.add(ImportWarning::Folder, &key);
             return Ok(key);
         }
         if self.is_set("flags") {
-            entries.remarks.add(Remark::Flags, &key);
+            entries.remarks.add(ImportWarning::Flags, &key);
         }
         if self.is_set("namespace") || self.is_set("partition") {
-            entries.remarks.add(Remark::Namespace, &key);
+            entries.remarks.add(ImportWarning::Namespace, &key);
         }
         entries.add_foreign(self.line, key.as_bytes(), value)?;
         Ok(key)
     }
 
-    fn etcd(&self, entries: &mut Entries) -> Result<String, CliError> {
+    fn etcd(&self, entries: &mut ImportEntries) -> Result<String, CliError> {
         let key = self.base64("key")?;
         entries.add_foreign(self.line, &key, self.base64("value")?)?;
         Ok(String::from_utf8_lossy(&key).into_owned())

@@ -14,33 +14,33 @@ use common::ops::request::{Call, Request};
 use common::ops::status::Status;
 use common::value::Value;
 
-use crate::cmd::data::import::existing_keys::Existing;
+use crate::cmd::data::import::existing_keys::ExistingKeys;
 use crate::cmd::data::import::flags::OnConflict;
-use crate::formats::entries::Entry;
+use crate::formats::entries::ImportEntry;
 use crate::term::client::{Client, decode};
-use crate::term::error::{CliError, Code};
+use crate::term::error::{CliError, CliErrorCode};
 
 /// The cluster that takes the keys.
-pub(super) struct Target {
+pub(super) struct ImportTarget {
     client: Client,
     on_conflict: OnConflict,
     modes: ModeTable,
     /// The keys that are there in causal and broadcast mode, which have no conditions.
     there: BTreeSet<Key>,
-    existing: Existing,
+    existing: ExistingKeys,
     skipped: u64,
     pub(super) takes_binary: bool,
 }
 
 /// What a request is about.
-pub(super) struct Pending {
+pub(super) struct PendingImport {
     pub(super) line: u64,
     pub(super) key: Key,
     /// The mode in which it was exported, and the mode here, if they differ.
     pub(super) moved: Option<(Mode, Mode)>,
 }
 
-impl Target {
+impl ImportTarget {
     pub(super) fn new(
         mut client: Client,
         on_conflict: OnConflict,
@@ -59,7 +59,7 @@ impl Target {
                 Ok(())
             });
             listed.or_else(|it| {
-                if it.code == Code::Node(ErrorCode::Denied) { Ok(()) } else { Err(it) }
+                if it.code == CliErrorCode::Node(ErrorCode::Denied) { Ok(()) } else { Err(it) }
             })?;
         }
         Ok(Self {
@@ -67,7 +67,7 @@ impl Target {
             on_conflict,
             modes,
             there,
-            existing: Existing::new(prefix),
+            existing: ExistingKeys::new(prefix),
             skipped: 0,
             takes_binary,
         })
@@ -87,8 +87,11 @@ impl Target {
     }
 
     /// `None` if the entry is skipped.
-    pub(super) fn request(&mut self, entry: Entry) -> Result<Option<(Asked, Pending)>, CliError> {
-        let Entry { line, key, value, mode, element, ttl_ms } = entry;
+    pub(super) fn request(
+        &mut self,
+        entry: ImportEntry,
+    ) -> Result<Option<(Asked, PendingImport)>, CliError> {
+        let ImportEntry { line, key, value, mode, element, ttl_ms } = entry;
         let rule = self.modes.rule_of(key.as_str());
         let request = if element {
             Request::Add(Element::new(key.clone(), value))
@@ -115,6 +118,6 @@ impl Target {
                 .into());
         };
         let moved = mode.map(|from| (from, rule.mode())).filter(|(from, to)| from != to);
-        Ok(Some((Asked::Command(Box::new(Call::new(request))), Pending { line, key, moved })))
+        Ok(Some((Asked::Command(Box::new(Call::new(request))), PendingImport { line, key, moved })))
     }
 }

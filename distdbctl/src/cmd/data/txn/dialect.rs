@@ -5,23 +5,23 @@
 
 use common::ops::request::Request;
 
-use super::grammar::{Branch, Parser, Separators};
-use super::lexer::{Dialect, LINE_ENDS, Remark};
+use super::grammar::{OpSeparators, TxnBranch, TxnParser};
+use super::lexer::{LINE_ENDS, TxnDiagnostic, TxnDialect};
 
 /// How the prompts of `etcdctl txn -i` begin, which its documentation shows with the input.
 const PROMPTS: [&str; 3] = ["compares:", "success requests (", "failure requests ("];
 
 /// Reads a transaction in either form. Also returns warnings.
-pub(super) fn parse(text: &str) -> Result<(Request, Vec<Remark>), Remark> {
-    let mut parser = Parser::new(text);
+pub(super) fn parse(text: &str) -> Result<(Request, Vec<TxnDiagnostic>), TxnDiagnostic> {
+    let mut parser = TxnParser::new(text);
     let (first, after) = parser.words.look_ahead();
     let is_condition = after == Some('(') && !parser.words.is_at(&["if"]);
     if is_condition || PROMPTS.contains(&first) {
         return etcd(text, parser.words.next());
     }
     // A text such as `list # ; get a` is valid without comments, and keeps that meaning.
-    let mut plain = Parser::new(text);
-    plain.words.resume(text, 0, Dialect::Uncommented);
+    let mut plain = TxnParser::new(text);
+    plain.words.resume(text, 0, TxnDialect::Uncommented);
     if text.contains('#') && plain.txn().is_ok() && plain.separators().line_ends == 0 {
         if let Some((start, _)) = lines(text).find(|(_, it)| it.trim_start().starts_with('#')) {
             let what = "# is read as a part of a word here; for a comment, write a space after it";
@@ -35,10 +35,11 @@ pub(super) fn parse(text: &str) -> Result<(Request, Vec<Remark>), Remark> {
 }
 
 /// Reads etcdctl's form from the line that has the offset `first`.
-fn etcd(text: &str, first: usize) -> Result<(Request, Vec<Remark>), Remark> {
-    let (mut parser, mut section) = (Parser::new(text), 0);
+fn etcd(text: &str, first: usize) -> Result<(Request, Vec<TxnDiagnostic>), TxnDiagnostic> {
+    let (mut parser, mut section) = (TxnParser::new(text), 0);
     for (start, line) in lines(text).filter(|(start, line)| start + line.len() >= first) {
-        let dialect = if section == 0 { Dialect::EtcdCondition } else { Dialect::EtcdOperation };
+        let dialect =
+            if section == 0 { TxnDialect::EtcdCondition } else { TxnDialect::EtcdOperation };
         parser.words.resume(&text[..start + line.len()], start, dialect);
         section += usize::from(line.trim().is_empty());
         if !parser.words.is_at_end() && !PROMPTS.iter().any(|it| line.trim().starts_with(it)) {
@@ -48,7 +49,7 @@ fn etcd(text: &str, first: usize) -> Result<(Request, Vec<Remark>), Remark> {
     Ok(parser.finish())
 }
 
-fn etcd_line(parser: &mut Parser<'_>, section: usize) -> Result<(), Remark> {
+fn etcd_line(parser: &mut TxnParser<'_>, section: usize) -> Result<(), TxnDiagnostic> {
     let expected = match section {
         0 if parser.words.look_ahead().1 != Some('(') => {
             "a condition such as value(\"KEY\") = \"1\", or an empty line"
@@ -58,7 +59,7 @@ fn etcd_line(parser: &mut Parser<'_>, section: usize) -> Result<(), Remark> {
             "a new line (or 'if' at the start of the text)"
         }
         1 | 2 => {
-            parser.add_op(if section == 1 { Branch::Then } else { Branch::Else })?;
+            parser.add_op(if section == 1 { TxnBranch::Then } else { TxnBranch::Else })?;
             "a new line (etcdctl's options for sorting, limits and revisions don't work)"
         }
         _ => "nothing after the third empty line of etcdctl's syntax",
@@ -68,12 +69,12 @@ fn etcd_line(parser: &mut Parser<'_>, section: usize) -> Result<(), Remark> {
 
 /// Without conditions, etcdctl's form is an empty line and two groups of operations, of which only
 /// the first is done. In distdb's form both would be, so such a text is refused.
-fn check_unambiguous(text: &str, parser: &mut Parser<'_>) -> Result<(), Remark> {
+fn check_unambiguous(text: &str, parser: &mut TxnParser<'_>) -> Result<(), TxnDiagnostic> {
     let mut empty = lines(text).filter(|(_, line)| line.trim().is_empty()).map(|(start, _)| start);
     let (Some(0), Some(between), true) = (empty.next(), empty.next(), parser.is_plain()) else {
         return Ok(());
     };
-    let Separators { line_ends, has_semicolon } = parser.separators();
+    let OpSeparators { line_ends, has_semicolon } = parser.separators();
     let what = "in etcdctl's syntax, the else branch begins here; to run all operations, remove \
         the empty first line; to run only those above, write 'else' here";
     let is_all_else = text[..between].trim().is_empty();

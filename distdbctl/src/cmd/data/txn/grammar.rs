@@ -33,7 +33,7 @@ use common::ops::span::Span;
 use common::ops::transaction::{Assign, Comparison, Step, Transaction};
 use common::value::Value;
 
-use super::lexer::{Dialect, Remark, Word, Words};
+use super::lexer::{TxnDiagnostic, TxnDialect, TxnLexer, TxnWord};
 
 /// The words that begin a line without belonging to the operation before it.
 const KEYWORDS: [&str; 10] =
@@ -51,22 +51,22 @@ const RELATIONS: [(&str, Relation); 7] = [
 
 /// A transaction while it is read.
 #[derive(Debug)]
-pub(super) struct Parser<'a> {
-    pub(super) words: Words<'a>,
+pub(super) struct TxnParser<'a> {
+    pub(super) words: TxnLexer<'a>,
     /// Within a nested transaction, it is that one.
     transaction: Transaction,
     /// Whether the text names a range by its bounds.
     has_bounds: bool,
     /// The number of transactions around the current one.
     depth: usize,
-    separators: Separators,
+    separators: OpSeparators,
     /// Whether the verb of the current operation has upper-case letters.
     is_shouted: bool,
 }
 
 /// What stands between the operations of a text.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Separators {
+pub(super) struct OpSeparators {
     /// The most line ends that separate two operations without a `;`.
     pub(super) line_ends: usize,
     pub(super) has_semicolon: bool,
@@ -74,19 +74,19 @@ pub(super) struct Separators {
 
 /// Where an operation belongs.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Branch {
+pub(super) enum TxnBranch {
     Then,
     Else,
 }
 
-impl<'a> Parser<'a> {
+impl<'a> TxnParser<'a> {
     pub(super) fn new(text: &'a str) -> Self {
         let (transaction, has_bounds, depth, separators, is_shouted) = Default::default();
-        Self { words: Words::new(text), transaction, has_bounds, depth, separators, is_shouted }
+        Self { words: TxnLexer::new(text), transaction, has_bounds, depth, separators, is_shouted }
     }
 
     /// The transaction, and the warnings.
-    pub(super) fn finish(self) -> (Request, Vec<Remark>) {
+    pub(super) fn finish(self) -> (Request, Vec<TxnDiagnostic>) {
         (self.request().expect("it was checked after each part"), self.words.into_warnings())
     }
 
@@ -95,12 +95,12 @@ impl<'a> Parser<'a> {
         self.transaction.compares.is_empty() && self.transaction.otherwise.is_empty()
     }
 
-    pub(super) fn separators(&self) -> Separators {
+    pub(super) fn separators(&self) -> OpSeparators {
         self.separators
     }
 
     /// Reads the whole text.
-    pub(super) fn txn(&mut self) -> Result<(), Remark> {
+    pub(super) fn txn(&mut self) -> Result<(), TxnDiagnostic> {
         self.branches()?;
         if self.words.take("end") {
             self.words.take(";");
@@ -109,7 +109,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Reads the conditions and both branches.
-    fn branches(&mut self) -> Result<(), Remark> {
+    fn branches(&mut self) -> Result<(), TxnDiagnostic> {
         if self.words.take("if") {
             self.add_condition()?;
             while self.words.take("&&") {
@@ -118,14 +118,14 @@ impl<'a> Parser<'a> {
             self.words.take(";");
             self.require("then")?;
         }
-        self.ops(Branch::Then)?;
+        self.ops(TxnBranch::Then)?;
         if self.words.take("else") {
-            self.ops(Branch::Else)?;
+            self.ops(TxnBranch::Else)?;
         }
         Ok(())
     }
 
-    pub(super) fn add_condition(&mut self) -> Result<(), Remark> {
+    pub(super) fn add_condition(&mut self) -> Result<(), TxnDiagnostic> {
         self.words.skip_gap();
         let start = self.words.next();
         let comparison = self.condition()?;
@@ -133,18 +133,18 @@ impl<'a> Parser<'a> {
         self.check(start)
     }
 
-    pub(super) fn add_op(&mut self, branch: Branch) -> Result<(), Remark> {
+    pub(super) fn add_op(&mut self, branch: TxnBranch) -> Result<(), TxnDiagnostic> {
         let start = self.words.next();
         let step = self.general_op()?.map_or_else(|| self.op(), Ok)?;
         match branch {
-            Branch::Then => self.transaction.then.push(step),
-            Branch::Else => self.transaction.otherwise.push(step),
+            TxnBranch::Then => self.transaction.then.push(step),
+            TxnBranch::Else => self.transaction.otherwise.push(step),
         }
         self.check(start)
     }
 
     /// Blames the part at `start`, which was just added, if the transaction has become invalid.
-    fn check(&self, start: usize) -> Result<(), Remark> {
+    fn check(&self, start: usize) -> Result<(), TxnDiagnostic> {
         self.request().map(drop).map_err(|failure| self.words.remark(start, failure.message))
     }
 
@@ -153,7 +153,7 @@ impl<'a> Parser<'a> {
         txn::request(&self.transaction, self.has_bounds || self.depth > 0, None)
     }
 
-    fn condition(&mut self) -> Result<Comparison, Remark> {
+    fn condition(&mut self) -> Result<Comparison, TxnDiagnostic> {
         let (start, (name, after)) = (self.words.next(), self.words.look_ahead());
         for (keyword, relation) in [("exists", Relation::NotEqual), ("absent", Relation::Equal)] {
             if !matches!(after, Some('=' | '!' | '<' | '>')) && self.words.take(keyword) {
@@ -189,7 +189,7 @@ impl<'a> Parser<'a> {
     }
 
     /// A key, in parentheses or not, or a range in parentheses; and how it was typed.
-    fn operand(&mut self) -> Result<(Span, &'a str), Remark> {
+    fn operand(&mut self) -> Result<(Span, &'a str), TxnDiagnostic> {
         let has_parentheses = self.words.take("(");
         if has_parentheses && let Some(span) = self.range_operand()? {
             self.require(")")?;
@@ -202,7 +202,7 @@ impl<'a> Parser<'a> {
         Ok((self.key_of(&word)?.into(), word.typed))
     }
 
-    fn relation(&mut self) -> Result<(&'static str, Relation), Remark> {
+    fn relation(&mut self) -> Result<(&'static str, Relation), TxnDiagnostic> {
         let found = RELATIONS.into_iter().find(|(sign, _)| self.words.take(sign));
         found.ok_or_else(|| self.words.expected("'=', '!=', '<', '>', '<=' or '>='"))
     }
@@ -215,7 +215,7 @@ impl<'a> Parser<'a> {
         key: &str,
         (sign, relation): (&str, Relation),
         value: &Value,
-    ) -> Result<(), Remark> {
+    ) -> Result<(), TxnDiagnostic> {
         if !orders_digits(relation, value) {
             return Ok(());
         }
@@ -231,7 +231,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    fn ops(&mut self, branch: Branch) -> Result<(), Remark> {
+    fn ops(&mut self, branch: TxnBranch) -> Result<(), TxnDiagnostic> {
         loop {
             while self.words.take(";") {
                 self.separators.has_semicolon = true;
@@ -266,7 +266,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn op(&mut self) -> Result<Step, Remark> {
+    fn op(&mut self) -> Result<Step, TxnDiagnostic> {
         if self.words.take("put") {
             return self.put();
         }
@@ -275,7 +275,7 @@ impl<'a> Parser<'a> {
         }
         if self.words.take("get") {
             let has_flag =
-                self.words.dialect() == Dialect::EtcdOperation && self.words.take("--prefix");
+                self.words.dialect() == TxnDialect::EtcdOperation && self.words.take("--prefix");
             let word = self.argument("a key")?;
             if has_flag || self.words.take("--prefix") {
                 return self.prefix_of(&word).map(list);
@@ -303,15 +303,15 @@ impl<'a> Parser<'a> {
         Err(self.words.expected("put, get, delete, list, incr, touch or if"))
     }
 
-    fn put(&mut self) -> Result<Step, Remark> {
+    fn put(&mut self) -> Result<Step, TxnDiagnostic> {
         let mut put = Assign::new(self.key()?);
-        let is_etcd = self.words.dialect() == Dialect::EtcdOperation;
+        let is_etcd = self.words.dialect() == TxnDialect::EtcdOperation;
         put.keep_value = is_etcd && self.words.take("--ignore-value");
         put.value = (!put.keep_value).then(|| self.value()).transpose()?;
         self.put_flags(put).map(Step::Put)
     }
 
-    fn put_flags(&mut self, mut put: Assign) -> Result<Assign, Remark> {
+    fn put_flags(&mut self, mut put: Assign) -> Result<Assign, TxnDiagnostic> {
         put.previous = self.previous();
         put.keep_lease = self.words.take("--keep-lease") || self.words.take("--ignore-lease");
         if !put.keep_lease && self.words.take("--lease") {
@@ -323,7 +323,7 @@ impl<'a> Parser<'a> {
         Ok(put)
     }
 
-    fn delete(&mut self) -> Result<Step, Remark> {
+    fn delete(&mut self) -> Result<Step, TxnDiagnostic> {
         if self.words.take("--all") {
             return Ok(self.delete_range(Span::prefix("")));
         }
@@ -378,62 +378,62 @@ impl<'a> Parser<'a> {
     }
 
     /// A word that is required. If it was forgotten, the next line does not stand in for it.
-    fn argument(&mut self, what: &str) -> Result<Word<'a>, Remark> {
+    fn argument(&mut self, what: &str) -> Result<TxnWord<'a>, TxnDiagnostic> {
         let start = self.words.next_required();
         // After `put`, `GET` is a value.
         let word = self.words.bare(start);
         if (self.is_shouted || KEYWORDS.contains(&word)) && self.begins_next_part(start) {
             return Err(self.words.missing(what));
         }
-        let is_etcd = self.words.dialect() == Dialect::EtcdOperation;
+        let is_etcd = self.words.dialect() == TxnDialect::EtcdOperation;
         if is_etcd && !self.words.take("--") && self.words.bare(start).starts_with("--") {
             return Err(self.words.expected_at(start, &format!("{what} before any flag")));
         }
         self.words.word(what)
     }
 
-    fn require(&mut self, keyword: &str) -> Result<(), Remark> {
+    fn require(&mut self, keyword: &str) -> Result<(), TxnDiagnostic> {
         let is_there = self.words.take(keyword);
         if is_there { Ok(()) } else { Err(self.words.expected(&format!("'{keyword}'"))) }
     }
 
-    fn key(&mut self) -> Result<Key, Remark> {
+    fn key(&mut self) -> Result<Key, TxnDiagnostic> {
         let word = self.argument("a key")?;
         self.key_of(&word)
     }
 
-    fn key_of(&self, word: &Word<'_>) -> Result<Key, Remark> {
+    fn key_of(&self, word: &TxnWord<'_>) -> Result<Key, TxnDiagnostic> {
         Key::try_from(self.text_of(word)?).map_err(|error| self.words.remark(word.start, error))
     }
 
-    fn prefix_of(&self, word: &Word<'_>) -> Result<String, Remark> {
+    fn prefix_of(&self, word: &TxnWord<'_>) -> Result<String, TxnDiagnostic> {
         let prefix = self.text_of(word)?;
         check_prefix(prefix).map_err(|error| self.words.remark(word.start, error))?;
         Ok(prefix.to_owned())
     }
 
-    fn text_of<'w>(&self, word: &'w Word<'_>) -> Result<&'w str, Remark> {
+    fn text_of<'w>(&self, word: &'w TxnWord<'_>) -> Result<&'w str, TxnDiagnostic> {
         let text = std::str::from_utf8(&word.bytes);
         text.map_err(|_| {
             self.words.remark(word.start, "this word is not UTF-8; only values may be binary")
         })
     }
 
-    fn value(&mut self) -> Result<Value, Remark> {
-        let Word { start, bytes, .. } = self.argument("a value")?;
+    fn value(&mut self) -> Result<Value, TxnDiagnostic> {
+        let TxnWord { start, bytes, .. } = self.argument("a value")?;
         Value::try_from(bytes).map_err(|error| self.words.remark(start, error))
     }
 
-    fn number<T: FromStr>(&mut self, what: &str) -> Result<T, Remark> {
+    fn number<T: FromStr>(&mut self, what: &str) -> Result<T, TxnDiagnostic> {
         let word = self.argument(what)?;
         self.number_of(&word, what)
     }
 
-    fn number_of<T: FromStr>(&self, word: &Word<'_>, what: &str) -> Result<T, Remark> {
+    fn number_of<T: FromStr>(&self, word: &TxnWord<'_>, what: &str) -> Result<T, TxnDiagnostic> {
         self.text_of(word)?.parse().map_err(|_| self.words.expected_at(word.start, what))
     }
 
-    fn lease(&self, word: &Word<'_>) -> Result<Option<LeaseId>, Remark> {
+    fn lease(&self, word: &TxnWord<'_>) -> Result<Option<LeaseId>, TxnDiagnostic> {
         self.number_of(word, LEASE).map(LeaseId::or_none)
     }
 }

@@ -7,13 +7,13 @@ use super::{dollar_quote, escapes};
 
 /// An error or a warning, and the position in the text that it is about. Both numbers begin at 1.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Remark {
+pub(super) struct TxnDiagnostic {
     pub(super) line: usize,
     pub(super) column: usize,
     pub(super) what: String,
 }
 
-impl fmt::Display for Remark {
+impl fmt::Display for TxnDiagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "line {}, column {}: {}", self.line, self.column, self.what)
     }
@@ -21,7 +21,7 @@ impl fmt::Display for Remark {
 
 /// A key, a value or a number.
 #[derive(Debug)]
-pub(super) struct Word<'a> {
+pub(super) struct TxnWord<'a> {
     /// Its offset in the text.
     pub(super) start: usize,
     /// With its quotes.
@@ -31,7 +31,7 @@ pub(super) struct Word<'a> {
 
 /// How words are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Dialect {
+pub(super) enum TxnDialect {
     Own,
     /// The same, but `#` is an ordinary word.
     Uncommented,
@@ -43,14 +43,14 @@ pub(super) enum Dialect {
 
 /// What is left of a text.
 #[derive(Debug)]
-pub(super) struct Words<'a> {
+pub(super) struct TxnLexer<'a> {
     text: &'a str,
     /// The offset after the last word that was taken.
     at: usize,
-    dialect: Dialect,
+    dialect: TxnDialect,
     /// Whether a line outside quotes is known to end with CRLF.
     has_crlf: bool,
-    warnings: Vec<Remark>,
+    warnings: Vec<TxnDiagnostic>,
 }
 
 /// The signs, longer ones first.
@@ -64,27 +64,27 @@ const SHOWN_MAX: usize = 40;
 
 pub(super) const LINE_ENDS: [char; 2] = ['\n', '\r'];
 
-impl<'a> Words<'a> {
+impl<'a> TxnLexer<'a> {
     pub(super) fn new(text: &'a str) -> Self {
         Self {
             text,
             at: 0,
-            dialect: Dialect::Own,
+            dialect: TxnDialect::Own,
             has_crlf: text.ends_with("\r\n") || text.ends_with('\r'),
             warnings: Vec::new(),
         }
     }
 
     /// Goes on at the offset `start` of a longer text.
-    pub(super) fn resume(&mut self, text: &'a str, start: usize, dialect: Dialect) {
+    pub(super) fn resume(&mut self, text: &'a str, start: usize, dialect: TxnDialect) {
         (self.text, self.at, self.dialect) = (text, start, dialect);
     }
 
-    pub(super) fn dialect(&self) -> Dialect {
+    pub(super) fn dialect(&self) -> TxnDialect {
         self.dialect
     }
 
-    pub(super) fn into_warnings(self) -> Vec<Remark> {
+    pub(super) fn into_warnings(self) -> Vec<TxnDiagnostic> {
         self.warnings
     }
 
@@ -152,16 +152,18 @@ impl<'a> Words<'a> {
     }
 
     /// Takes a word that is no sign. `what` is what the grammar expects.
-    pub(super) fn word(&mut self, what: &str) -> Result<Word<'a>, Remark> {
+    pub(super) fn word(&mut self, what: &str) -> Result<TxnWord<'a>, TxnDiagnostic> {
         let start = self.next_required();
         let rest = &self.text[start..];
         let (length, bytes) = if rest.starts_with(['"', '\'']) || rest.starts_with("$'") {
             self.quoted(start)?
         } else {
             let bare = match self.dialect {
-                Dialect::EtcdOperation => rest.split(char::is_whitespace).next().unwrap_or(rest),
+                TxnDialect::EtcdOperation => rest.split(char::is_whitespace).next().unwrap_or(rest),
                 _ if SIGNS.contains(&self.bare(start)) => "",
-                Dialect::Own | Dialect::Uncommented | Dialect::EtcdCondition => self.bare(start),
+                TxnDialect::Own | TxnDialect::Uncommented | TxnDialect::EtcdCondition => {
+                    self.bare(start)
+                }
             };
             if bare.is_empty() {
                 return Err(self.expected_at(start, what));
@@ -174,15 +176,15 @@ impl<'a> Words<'a> {
             (bare.len(), bare.into())
         };
         self.at = start + length;
-        Ok(Word { start, typed: &rest[..length], bytes })
+        Ok(TxnWord { start, typed: &rest[..length], bytes })
     }
 
     /// The error if the next word is not what the grammar expects.
-    pub(super) fn expected(&self, what: &str) -> Remark {
+    pub(super) fn expected(&self, what: &str) -> TxnDiagnostic {
         self.expected_at(self.next(), what)
     }
 
-    pub(super) fn expected_at(&self, offset: usize, what: &str) -> Remark {
+    pub(super) fn expected_at(&self, offset: usize, what: &str) -> TxnDiagnostic {
         let (rest, bare) = (&self.text[offset..], self.bare(offset));
         let found = match rest.chars().next() {
             None => return self.missing(what),
@@ -196,17 +198,17 @@ impl<'a> Words<'a> {
     }
 
     /// The error if something is missing after the last word.
-    pub(super) fn missing(&self, what: &str) -> Remark {
-        let is_all = self.dialect == Dialect::Own && self.is_at_end();
+    pub(super) fn missing(&self, what: &str) -> TxnDiagnostic {
+        let is_all = self.dialect == TxnDialect::Own && self.is_at_end();
         let end = if is_all { "the end" } else { "the end of the line" };
         self.remark(self.at, format!("expected {what}, found {end}"))
     }
 
-    pub(super) fn remark(&self, offset: usize, what: impl ToString) -> Remark {
+    pub(super) fn remark(&self, offset: usize, what: impl ToString) -> TxnDiagnostic {
         let before = &self.text[..offset];
         let line = 1 + before.matches(LINE_ENDS).count() - before.matches("\r\n").count();
         let column = 1 + before.chars().rev().take_while(|c| !LINE_ENDS.contains(c)).count();
-        Remark { line, column, what: what.to_string() }
+        TxnDiagnostic { line, column, what: what.to_string() }
     }
 
     pub(super) fn warn(&mut self, offset: usize, what: String) {
@@ -230,7 +232,7 @@ impl<'a> Words<'a> {
             let is_comment = rest.strip_prefix('#').is_some_and(|after| {
                 self.begins_line(offset) || (may_end && after.starts_with([' ', '\t']))
             });
-            if !is_comment || self.dialect == Dialect::Uncommented {
+            if !is_comment || self.dialect == TxnDialect::Uncommented {
                 return offset;
             }
             rest = &rest[rest.find(LINE_ENDS).unwrap_or(rest.len())..];
@@ -238,7 +240,7 @@ impl<'a> Words<'a> {
     }
 
     /// The length and the bytes of the quoted word at `start`.
-    fn quoted(&mut self, start: usize) -> Result<(usize, Vec<u8>), Remark> {
+    fn quoted(&mut self, start: usize) -> Result<(usize, Vec<u8>), TxnDiagnostic> {
         self.go_to(start);
         let rest = &self.text[start..];
         let (opening, after) = rest.split_at(if rest.starts_with('$') { 2 } else { 1 });
@@ -258,7 +260,7 @@ impl<'a> Words<'a> {
         let lines = if self.has_crlf { body.replace("\r\n", "\n") } else { body.to_owned() };
         let bytes = match (opening, self.dialect) {
             ("'", _) => lines.into_bytes(),
-            ("\"", Dialect::Own | Dialect::Uncommented) => {
+            ("\"", TxnDialect::Own | TxnDialect::Uncommented) => {
                 let (text, warning) = escapes::double_quoted(&lines);
                 warning.into_iter().for_each(|what| self.warn(start, what));
                 text.into_bytes()

@@ -14,11 +14,11 @@
 use common::ops::span::Span;
 use common::ops::transaction::{Assign, DEPTH_MAX, Step};
 
-use super::{Dialect, Parser, Remark, Word};
+use super::{TxnDiagnostic, TxnDialect, TxnParser, TxnWord};
 
-impl Parser<'_> {
+impl TxnParser<'_> {
     /// Begins an operation, and reads it if it is `touch` or a nested transaction.
-    pub(super) fn general_op(&mut self) -> Result<Option<Step>, Remark> {
+    pub(super) fn general_op(&mut self) -> Result<Option<Step>, TxnDiagnostic> {
         let (verb, _) = self.words.look_ahead();
         self.is_shouted = verb.contains(char::is_uppercase);
         if self.words.take("touch") {
@@ -41,14 +41,14 @@ impl Parser<'_> {
         Ok(Some(Step::Transact(std::mem::replace(&mut self.transaction, outer))))
     }
 
-    pub(super) fn range_operand(&mut self) -> Result<Option<Span>, Remark> {
+    pub(super) fn range_operand(&mut self) -> Result<Option<Span>, TxnDiagnostic> {
         match self.flag("--prefix")? {
             Some(prefix) => Ok(Some(Span::prefix(&prefix))),
             None => self.bounds(),
         }
     }
 
-    pub(super) fn bounds(&mut self) -> Result<Option<Span>, Remark> {
+    pub(super) fn bounds(&mut self) -> Result<Option<Span>, TxnDiagnostic> {
         let (start, end) = (self.flag("--start")?, self.flag("--end")?);
         let is_range = start.is_some() || end.is_some();
         self.has_bounds |= is_range;
@@ -56,7 +56,7 @@ impl Parser<'_> {
     }
 
     /// The value of a flag. Without a value, the word is a key.
-    fn flag(&mut self, name: &str) -> Result<Option<String>, Remark> {
+    fn flag(&mut self, name: &str) -> Result<Option<String>, TxnDiagnostic> {
         let (_, after) = self.words.look_ahead();
         if matches!(after, None | Some(';' | ')')) || !self.words.take(name) {
             return Ok(None);
@@ -72,8 +72,11 @@ impl Parser<'_> {
     }
 
     /// In etcdctl's form, a second key or `--from-key` makes a key the start of a range.
-    pub(super) fn etcd_range(&mut self, first: &Word<'_>) -> Result<Option<Span>, Remark> {
-        if self.words.dialect() != Dialect::EtcdOperation || self.words.is_at_end() {
+    pub(super) fn etcd_range(
+        &mut self,
+        first: &TxnWord<'_>,
+    ) -> Result<Option<Span>, TxnDiagnostic> {
+        if self.words.dialect() != TxnDialect::EtcdOperation || self.words.is_at_end() {
             return Ok(None);
         }
         let end = if self.words.take("--from-key") {
@@ -89,7 +92,7 @@ impl Parser<'_> {
     }
 
     /// An empty variable must not mean all keys.
-    fn bound_of(&self, word: &Word<'_>) -> Result<String, Remark> {
+    fn bound_of(&self, word: &TxnWord<'_>) -> Result<String, TxnDiagnostic> {
         self.key_of(word).map(|key| key.to_string())
     }
 }

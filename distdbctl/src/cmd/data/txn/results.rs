@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::support::printing::truncation;
 use crate::support::ranges;
-use crate::term::answer::{Answer, CommandOutput, Text};
+use crate::term::answer::{CommandOutput, Printable, TextOutput};
 use crate::term::client::decode;
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
@@ -17,24 +17,24 @@ use crate::term::exit::Exit;
 /// JSON output has the form of the operation that was sent.
 #[derive(Serialize)]
 #[serde(untagged)]
-enum Json {
+enum TxnJsonOutput {
     Simple(TxnDone),
     General(Transacted),
 }
 
-pub(super) fn answer(request: &Request, line: &[u8]) -> Result<Box<dyn Answer>, CliError> {
+pub(super) fn answer(request: &Request, line: &[u8]) -> Result<Box<dyn Printable>, CliError> {
     let json = match matches!(request, Request::Txn(_)) {
-        true => Json::Simple(decode::result(line)?),
-        false => Json::General(decode::result(line)?),
+        true => TxnJsonOutput::Simple(decode::result(line)?),
+        false => TxnJsonOutput::General(decode::result(line)?),
     };
     let (done, mut lines) = (txn::result(request, line)?, Vec::new());
     let asked = txn::general(request).expect("only valid transactions are sent");
     add(asked.branch(done.succeeded), &done.results, &mut lines)?;
     let warning = truncation::in_results(&done.results);
     // Released scripts get a success for the first keys of a list in a `txn`.
-    let is_well = warning.is_none() || matches!(json, Json::Simple(_));
-    let said =
-        CommandOutput::new(Text::Cells(lines), json).or(done.succeeded, Exit::CONDITION_FAILED);
+    let is_well = warning.is_none() || matches!(json, TxnJsonOutput::Simple(_));
+    let said = CommandOutput::new(TextOutput::Cells(lines), json)
+        .or(done.succeeded, Exit::CONDITION_FAILED);
     Ok(Box::new(said.or(is_well, Exit::BAD_DATA).with_warning(warning)))
 }
 

@@ -5,7 +5,7 @@ use common::ops::keys::{Incr, Range, Selection};
 use common::ops::txn::Txn;
 use common::value::Value;
 
-use super::lexer::Remark;
+use super::lexer::TxnDiagnostic;
 use super::*;
 
 #[test]
@@ -272,7 +272,7 @@ fn a_range_that_equals_a_prefix_stays_general() {
 }
 
 /// A text that needs nothing of cluster version 2 is a simple transaction.
-fn parse(text: &str) -> Result<(Txn, Vec<Remark>), Remark> {
+fn parse(text: &str) -> Result<(Txn, Vec<TxnDiagnostic>), TxnDiagnostic> {
     let (Request::Txn(txn), warnings) = dialect::parse(text)? else { panic!("{text} is general") };
     Ok((txn, warnings))
 }

@@ -14,7 +14,7 @@ use common::ops::status::Hello;
 use serde::{Deserialize, Serialize};
 
 use crate::term::client::Client;
-use crate::term::error::{CliError, Code, OwnCode};
+use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::state_file::StateFile;
 
 /// How often an idle watch saves its position, so that compaction does not overtake it.
@@ -22,18 +22,18 @@ const QUIET: Duration = Duration::from_secs(10);
 
 /// The file and its content.
 #[derive(Debug)]
-pub(super) struct Cursor {
+pub(super) struct WatchCursor {
     state_file: StateFile,
     /// Kept open to hold the lock.
     file: File,
-    stored: Stored,
+    stored: StoredCursor,
     is_new: bool,
     written_at: Instant,
 }
 
 /// The content of the file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Stored {
+struct StoredCursor {
     /// Whose revisions these are.
     cluster: String,
     /// All up to it is handled.
@@ -43,7 +43,7 @@ struct Stored {
     last: Option<Key>,
 }
 
-impl Cursor {
+impl WatchCursor {
     /// Opens the file, or makes one, for the cluster that answers.
     pub(super) fn open(path: &Path, client: &mut Client) -> Result<Self, CliError> {
         let hello = client.ask::<Hello>(&Request::Hello)?;
@@ -65,18 +65,22 @@ impl Cursor {
             let problem = state_file.unwritable(&error);
             let is_missing = error.kind() == ErrorKind::NotFound;
             CliError {
-                code: if is_missing { Code::Own(OwnCode::Input) } else { problem.code },
+                code: if is_missing {
+                    CliErrorCode::Own(LocalErrorCode::Input)
+                } else {
+                    problem.code
+                },
                 ..problem
             }
         })?;
-        let stored: Option<Stored> = state_file.read(&file)?;
+        let stored: Option<StoredCursor> = state_file.read(&file)?;
         if let Some(stored) = stored.as_ref().filter(|stored| stored.cluster != cluster) {
             let theirs = &stored.cluster;
             return Err(state_file
                 .foreign(&format!("it belongs to cluster {theirs}, but this is {cluster}")));
         }
         let is_new = stored.is_none();
-        let new = || Stored { cluster: cluster.to_owned(), revision: 0, last: None };
+        let new = || StoredCursor { cluster: cluster.to_owned(), revision: 0, last: None };
         let stored = stored.unwrap_or_else(new);
         Ok(Self { state_file, file, stored, is_new, written_at: Instant::now() })
     }
@@ -122,14 +126,14 @@ mod tests {
     fn a_cursor_goes_on_where_it_was() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("cursor");
-        let mut cursor = Cursor::open_for(&path, "c").unwrap();
+        let mut cursor = WatchCursor::open_for(&path, "c").unwrap();
         assert_eq!(cursor.position(), None);
         cursor.advance(0, None).unwrap();
         assert_eq!(cursor.position(), Some(0));
         cursor.advance(7, None).unwrap();
         cursor.advance(3, None).unwrap();
         drop(cursor);
-        assert_eq!(Cursor::open_for(&path, "c").unwrap().position(), Some(7));
+        assert_eq!(WatchCursor::open_for(&path, "c").unwrap().position(), Some(7));
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 
@@ -137,21 +141,21 @@ mod tests {
     fn a_cursor_has_one_watch() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("cursor");
-        let mut first = Cursor::open_for(&path, "c").unwrap();
-        assert_eq!(Cursor::open_for(&path, "c").unwrap_err().exit(), Exit::BUSY);
+        let mut first = WatchCursor::open_for(&path, "c").unwrap();
+        assert_eq!(WatchCursor::open_for(&path, "c").unwrap_err().exit(), Exit::BUSY);
         first.advance(1, None).unwrap();
-        assert_eq!(Cursor::open_for(&path, "c").unwrap_err().exit(), Exit::BUSY);
+        assert_eq!(WatchCursor::open_for(&path, "c").unwrap_err().exit(), Exit::BUSY);
     }
 
     #[test]
     fn another_clusters_cursor_is_refused() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("cursor");
-        Cursor::open_for(&path, "c").unwrap().advance(1, None).unwrap();
-        let problem = Cursor::open_for(&path, "d").unwrap_err();
+        WatchCursor::open_for(&path, "c").unwrap().advance(1, None).unwrap();
+        let problem = WatchCursor::open_for(&path, "d").unwrap_err();
         assert_eq!(problem.exit(), Exit::BAD_DATA);
         assert!(problem.message.contains("cluster c"), "{problem}");
         fs::write(&path, "neither").unwrap();
-        assert_eq!(Cursor::open_for(&path, "c").unwrap_err().exit(), Exit::BAD_DATA);
+        assert_eq!(WatchCursor::open_for(&path, "c").unwrap_err().exit(), Exit::BAD_DATA);
     }
 }

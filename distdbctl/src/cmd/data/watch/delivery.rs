@@ -8,11 +8,11 @@ use common::ops::watching::WatchEvent;
 use nix::sys::signal::Signal;
 use serde::Serialize;
 
-use crate::cmd::data::watch::flags::{Deliver, OnError, Watch};
+use crate::cmd::data::watch::flags::{DeliveryUnit, OnCommandError, WatchArgs};
 use crate::process::child::CommandRunner;
 use crate::process::signals::{Signals, Termination};
 use crate::process::waiting;
-use crate::term::answer::{self, Answer, CommandOutput, Text};
+use crate::term::answer::{self, CommandOutput, Printable, TextOutput};
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
 use crate::term::output::Output;
@@ -25,7 +25,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// All changes of one revision, or of several that wait together.
 #[derive(Debug, Clone)]
-pub(super) struct Batch {
+pub(super) struct ChangeBatch {
     pub(super) events: Vec<WatchEvent>,
     /// The last of them.
     revision: u64,
@@ -33,7 +33,7 @@ pub(super) struct Batch {
     last: Option<Key>,
 }
 
-impl Batch {
+impl ChangeBatch {
     pub(super) fn new(events: Vec<WatchEvent>, revision: u64) -> Self {
         Self { events, revision, last: None }
     }
@@ -55,7 +55,7 @@ impl Batch {
 
 /// What came of a batch.
 #[derive(Debug)]
-pub(super) struct Taken {
+pub(super) struct DeliveryOutcome {
     /// All up to this revision is handled, and the next up to a key.
     pub(super) handled: Option<(u64, Option<Key>)>,
     /// How we end, if this was the last one.
@@ -63,16 +63,16 @@ pub(super) struct Taken {
 }
 
 /// Takes changes, and knows how many more are wanted.
-pub(super) struct Hand<'a> {
-    watch: &'a Watch,
+pub(super) struct ChangeConsumer<'a> {
+    watch: &'a WatchArgs,
     runner: Option<CommandRunner<'a>>,
     left: Option<u64>,
     /// What comes is taken as a whole, even if it is more than is wanted.
     pub(super) is_whole: bool,
 }
 
-impl<'a> Hand<'a> {
-    pub(super) fn new(watch: &'a Watch, output: &Output) -> Result<Self, CliError> {
+impl<'a> ChangeConsumer<'a> {
+    pub(super) fn new(watch: &'a WatchArgs, output: &Output) -> Result<Self, CliError> {
         let words = watch.command.as_slice();
         let is_run = !words.is_empty();
         let runner = is_run.then(|| CommandRunner::new(words, output.voice())).transpose()?;
@@ -91,9 +91,9 @@ impl<'a> Hand<'a> {
 
     pub(super) fn take(
         &mut self,
-        mut batch: Batch,
+        mut batch: ChangeBatch,
         output: &mut Output,
-    ) -> Result<Taken, CliError> {
+    ) -> Result<DeliveryOutcome, CliError> {
         if let Some(left) = self.left.filter(|_| !self.is_whole) {
             batch.truncate(usize::try_from(left).unwrap_or(usize::MAX));
         }
@@ -101,7 +101,9 @@ impl<'a> Hand<'a> {
         let mut handed = batch.clone();
         let ended = match &self.runner {
             None => print(&batch.events, output).map(|()| None)?,
-            Some(runner) => Handler { watch: self.watch, runner, output }.handle(batch)?,
+            Some(runner) => {
+                WatchCommandRunner { watch: self.watch, runner, output }.handle(batch)?
+            }
         };
         Ok(match ended {
             Some((end, handled)) => {
@@ -112,41 +114,41 @@ impl<'a> Hand<'a> {
                 // Of what is there at the beginning a part can't be noted.
                 let is_noted = is_all || handled > 0 && !self.is_whole;
                 let handled = is_noted.then_some((handed.revision, handed.last));
-                Taken { handled, end: Some(end) }
+                DeliveryOutcome { handled, end: Some(end) }
             }
             None => {
                 let is_over = self.is_done() && !self.is_whole;
                 let end = is_over.then_some(Termination::With(Exit::DONE));
-                Taken { handled: Some((handed.revision, handed.last)), end }
+                DeliveryOutcome { handled: Some((handed.revision, handed.last)), end }
             }
         })
     }
 }
 
 /// No more is to be handed out.
-struct Stop {
+struct StopDelivery {
     end: Termination,
     /// Whether the change was handled before stopping.
     is_handled: bool,
 }
 
 /// Runs a command for one batch.
-struct Handler<'a> {
-    watch: &'a Watch,
+struct WatchCommandRunner<'a> {
+    watch: &'a WatchArgs,
     runner: &'a CommandRunner<'a>,
     output: &'a Output,
 }
 
-impl Handler<'_> {
+impl WatchCommandRunner<'_> {
     /// If the watch must stop, returns how, and how many changes were handled.
-    fn handle(&self, batch: Batch) -> Result<Option<(Termination, usize)>, CliError> {
+    fn handle(&self, batch: ChangeBatch) -> Result<Option<(Termination, usize)>, CliError> {
         let revisions: Vec<u64> = batch.events.iter().map(|event| event.revision).collect();
         let all = revisions.len();
         let events = match self.watch.deliver {
-            Deliver::Each => batch.events,
-            Deliver::Latest => last_of_each_key(batch.events),
-            Deliver::Batch if batch.events.is_empty() => return Ok(None),
-            Deliver::Batch => {
+            DeliveryUnit::Each => batch.events,
+            DeliveryUnit::Latest => last_of_each_key(batch.events),
+            DeliveryUnit::Batch if batch.events.is_empty() => return Ok(None),
+            DeliveryUnit::Batch => {
                 let stop = self.run_for_all(&batch)?;
                 return Ok(stop.map(|stop| (stop.end, if stop.is_handled { all } else { 0 })));
             }
@@ -154,13 +156,13 @@ impl Handler<'_> {
         let mut events = events.into_iter().enumerate().peekable();
         while let Some((before, event)) = events.next() {
             let revision = event.revision;
-            let Some(Stop { end, is_handled }) = self.run_for(event)? else { continue };
+            let Some(StopDelivery { end, is_handled }) = self.run_for(event)? else { continue };
             // Of the latest of each key, those are handled that come before the next.
             let next =
                 if is_handled { events.peek().map(|it| it.1.revision) } else { Some(revision) };
             let handled = match (self.watch.deliver, next) {
                 (_, None) => all,
-                (Deliver::Each, Some(_)) => before + usize::from(is_handled),
+                (DeliveryUnit::Each, Some(_)) => before + usize::from(is_handled),
                 (_, Some(next)) => {
                     // Other modes count by themselves, so they need not be in order.
                     revisions.iter().position(|revision| *revision >= next).unwrap_or(all)
@@ -171,7 +173,7 @@ impl Handler<'_> {
         Ok(None)
     }
 
-    fn run_for(&self, event: WatchEvent) -> Result<Option<Stop>, CliError> {
+    fn run_for(&self, event: WatchEvent) -> Result<Option<StopDelivery>, CliError> {
         let variables = [
             ("DISTDB_EVENT", event.kind.as_str().to_owned()),
             ("DISTDB_KEY", event.key.as_str().to_owned()),
@@ -181,7 +183,7 @@ impl Handler<'_> {
         self.run(&variables, &value)
     }
 
-    fn run_for_all(&self, batch: &Batch) -> Result<Option<Stop>, CliError> {
+    fn run_for_all(&self, batch: &ChangeBatch) -> Result<Option<StopDelivery>, CliError> {
         let variables = [
             ("DISTDB_COUNT", batch.events.len().to_string()),
             ("DISTDB_REVISION", batch.revision.to_string()),
@@ -195,7 +197,11 @@ impl Handler<'_> {
     }
 
     /// Runs the command, and reruns it after failures if that was asked for.
-    fn run(&self, variables: &[(&str, String)], input: &[u8]) -> Result<Option<Stop>, CliError> {
+    fn run(
+        &self,
+        variables: &[(&str, String)],
+        input: &[u8],
+    ) -> Result<Option<StopDelivery>, CliError> {
         let mut pause = PAUSE_MIN;
         loop {
             let exit = self.runner.run(variables, input.to_vec())?;
@@ -203,24 +209,32 @@ impl Handler<'_> {
             let is_done = exit == Exit::DONE;
             if let Some(signal) = signal {
                 let end = if is_done { Termination::By(signal) } else { Termination::With(exit) };
-                return Ok(Some(Stop { end, is_handled: is_done }));
+                return Ok(Some(StopDelivery { end, is_handled: is_done }));
             }
             let code = exit.code();
             match self.watch.on_error {
-                OnError::Retry | OnError::Skip | OnError::Stop if is_done => return Ok(None),
-                OnError::Stop => {
-                    return Ok(Some(Stop { end: Termination::With(exit), is_handled: false }));
+                OnCommandError::Retry | OnCommandError::Skip | OnCommandError::Stop if is_done => {
+                    return Ok(None);
                 }
-                OnError::Skip => {
+                OnCommandError::Stop => {
+                    return Ok(Some(StopDelivery {
+                        end: Termination::With(exit),
+                        is_handled: false,
+                    }));
+                }
+                OnCommandError::Skip => {
                     self.output.note(&format!("the command exited with {code}; skipped"));
                     return Ok(None);
                 }
-                OnError::Retry => {
+                OnCommandError::Retry => {
                     let shown = humantime::format_duration(pause);
                     self.output
                         .note(&format!("the command exited with {code}; retrying in {shown}"));
                     if let Some(signal) = self.rest(pause) {
-                        return Ok(Some(Stop { end: Termination::By(signal), is_handled: false }));
+                        return Ok(Some(StopDelivery {
+                            end: Termination::By(signal),
+                            is_handled: false,
+                        }));
                     }
                     pause = PAUSE_MAX.min(pause * 2);
                 }
@@ -255,26 +269,27 @@ fn print(events: &[WatchEvent], output: &mut Output) -> Result<(), CliError> {
     output.flush()
 }
 
-impl Answer for WatchEvent {
-    fn text(&self) -> Result<Text, CliError> {
+impl Printable for WatchEvent {
+    fn text(&self) -> Result<TextOutput, CliError> {
         let value = answer::value(&self.value, &self.value_b64)?;
         let previous = answer::value(&self.previous, &self.previous_b64)?;
         let name = [self.kind.as_str().as_bytes(), self.key.as_bytes()].map(<[u8]>::to_vec);
         // The value before stands in the fourth cell, whatever the third is.
         let value = value.or(previous.as_ref().map(|_| Vec::new()));
-        Ok(Text::Cells(vec![name.into_iter().chain(value).chain(previous).collect()]))
+        Ok(TextOutput::Cells(vec![name.into_iter().chain(value).chain(previous).collect()]))
     }
 }
 
 /// A mark between changes.
 #[derive(Serialize)]
-struct Progress {
+struct ProgressLine {
     progress: u64,
 }
 
 pub(super) fn print_progress(progress: u64, output: &mut Output) -> Result<(), CliError> {
-    let text = Text::Cells(vec![vec![b"progress".to_vec(), progress.to_string().into_bytes()]]);
-    output.answer(&CommandOutput::new(text, Progress { progress }))?;
+    let text =
+        TextOutput::Cells(vec![vec![b"progress".to_vec(), progress.to_string().into_bytes()]]);
+    output.answer(&CommandOutput::new(text, ProgressLine { progress }))?;
     output.flush()
 }
 
@@ -307,7 +322,7 @@ mod tests {
     /// What is handled is a whole number of revisions.
     #[test]
     fn a_revision_that_is_cut_is_not_handled() {
-        let mut batch = Batch::new(vec![put("a", 4), put("b", 5), put("c", 5)], 5);
+        let mut batch = ChangeBatch::new(vec![put("a", 4), put("b", 5), put("c", 5)], 5);
         batch.append(vec![put("d", 8)], 9);
         batch.truncate(4);
         assert_eq!((batch.events.len(), batch.revision), (4, 9));

@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use clap::{Args as ClapArgs, ValueEnum};
 use common::ops::watching::EventKind;
 
-use crate::support::binary_keys::Binary;
-use crate::support::ranges::Bounds;
+use crate::support::binary_keys::BinaryFlag;
+use crate::support::ranges::RangeFlags;
 use crate::term::flags::words;
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Watch {
+pub(crate) struct WatchArgs {
     /// The key; default: all keys
     #[arg(conflicts_with_all = ["start", "end"])]
     pub(crate) key: Option<OsString>,
@@ -19,9 +19,9 @@ pub(crate) struct Watch {
     #[arg(long, requires = "key")]
     pub(crate) prefix: bool,
     #[command(flatten)]
-    pub(crate) bounds: Bounds,
+    pub(crate) bounds: RangeFlags,
     #[command(flatten)]
-    pub(crate) binary: Binary,
+    pub(crate) binary: BinaryFlag,
     /// Begin at this revision
     #[arg(long, value_name = "N", conflicts_with = "initial")]
     pub(crate) from: Option<u64>,
@@ -48,10 +48,10 @@ pub(crate) struct Watch {
     pub(crate) progress: bool,
     /// What to do if CMD fails
     #[arg(long, value_name = "WHAT", value_enum, default_value_t, requires = "command")]
-    pub(crate) on_error: OnError,
+    pub(crate) on_error: OnCommandError,
     /// When to run CMD
     #[arg(long, value_name = "WHAT", value_enum, default_value_t, requires = "command")]
-    pub(crate) deliver: Deliver,
+    pub(crate) deliver: DeliveryUnit,
     /// The command to run for changes
     #[arg(last = true, value_name = "CMD", conflicts_with = "binary")]
     pub(crate) command: Vec<OsString>,
@@ -71,7 +71,7 @@ words! {
 
 /// What becomes of a watch whose command fails.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum OnError {
+pub(crate) enum OnCommandError {
     /// Retry it, with increasing delays
     Retry,
     /// Continue with the next change
@@ -83,7 +83,7 @@ pub(crate) enum OnError {
 
 /// What a command is run for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Deliver {
+pub(crate) enum DeliveryUnit {
     /// For each change
     #[default]
     Each,

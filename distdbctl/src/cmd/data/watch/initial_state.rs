@@ -14,7 +14,7 @@ use crate::term::client::{Client, decode};
 use crate::term::error::CliError;
 
 /// A list of what is there.
-pub(super) struct Initial {
+pub(super) struct InitialKeys {
     /// What asks for the next page, if there is one.
     next: Option<Request>,
     /// As of when; known once the first page is there, and 0 where no key is in raft mode.
@@ -23,14 +23,14 @@ pub(super) struct Initial {
 
 /// What `get` and `list` find.
 #[derive(Deserialize)]
-struct Found {
+struct FoundItems {
     #[serde(default)]
     items: Vec<Item>,
     #[serde(flatten)]
     item: Option<Item>,
 }
 
-impl Initial {
+impl InitialKeys {
     pub(super) fn new(selection: &Selection, span: Option<Span>) -> Self {
         let next = match (span, selection.clone()) {
             (Some(span), _) => Request::Scan(Scan::new(span)),
@@ -52,7 +52,7 @@ impl Initial {
     ) -> Result<Option<Vec<WatchEvent>>, CliError> {
         let Some(mut request) = self.next.take() else { return Ok(None) };
         let line = client.ask_line(&request, None)?;
-        let ReplyLine { header, result, .. } = decode::reply::<Found>(&line)?;
+        let ReplyLine { header, result, .. } = decode::reply::<FoundItems>(&line)?;
         let is_first = self.revision.is_none();
         let of_raft = header.term.and(header.revision).unwrap_or(0);
         let revision = *self.revision.get_or_insert(of_raft);
@@ -67,7 +67,7 @@ impl Initial {
             return Ok(Some(Vec::new()));
         }
         self.next = decode::next_page(&mut request, &line)?.then_some(request);
-        let Found { items, item } = result.expect("it is good news");
+        let FoundItems { items, item } = result.expect("it is good news");
         Ok(Some(items.into_iter().chain(item).map(event).collect()))
     }
 }

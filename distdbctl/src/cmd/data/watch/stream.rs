@@ -11,15 +11,15 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::watching::{WatchBegun, WatchEvent};
 use distdb_client::raw::Clock;
 
-use crate::cmd::data::watch::{Wish, check_reached};
+use crate::cmd::data::watch::{WatchRequestSpec, check_reached};
 use crate::term::client::{Client, Deadline};
-use crate::term::error::{CliError, Code, OwnCode};
-use crate::term::outage::Outage;
+use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
+use crate::term::outage::OutageReporter;
 use crate::term::output::Output;
 
 /// An element of the stream.
 #[derive(Debug)]
-pub(super) enum Item {
+pub(super) enum WatchStreamItem {
     /// All changes of one revision, or part of a very large one. Complete up to `revision`.
     Events { events: Vec<WatchEvent>, revision: u64, bytes: usize },
     /// Everything up to this revision was delivered.
@@ -27,24 +27,24 @@ pub(super) enum Item {
 }
 
 /// A watch, over one connection after the other.
-pub(super) struct Stream {
+pub(super) struct ResumingWatch {
     client: Client,
     watches: Watches,
-    outage: Outage,
-    wish: Wish,
+    outage: OutageReporter,
+    wish: WatchRequestSpec,
 }
 
-impl Stream {
+impl ResumingWatch {
     /// Starts a watch, and returns the node's confirmation with it.
     pub(super) fn begin(
         mut client: Client,
-        wish: Wish,
+        wish: WatchRequestSpec,
         from: Option<u64>,
     ) -> Result<(Self, WatchBegun), CliError> {
         let request = wish.request(from);
         let begun: WatchBegun = client.ask(&request).map_err(|it| missed(it, from, &wish))?;
         let watches = Watches::begun(Clock::Monotonic.now(), request, &begun, client.policy());
-        Ok((Self { client, watches, outage: Outage::default(), wish }, begun))
+        Ok((Self { client, watches, outage: OutageReporter::default(), wish }, begun))
     }
 
     /// The last completely delivered revision of raft mode.
@@ -71,7 +71,7 @@ impl Stream {
     }
 
     /// The next item, without blocking.
-    pub(super) fn ready(&mut self, output: &Output) -> Result<Option<Item>, CliError> {
+    pub(super) fn ready(&mut self, output: &Output) -> Result<Option<WatchStreamItem>, CliError> {
         loop {
             let event = self.client.turn(&mut self.watches, Clock::Monotonic);
             match event.map_err(|problem| self.missed(problem))? {
@@ -79,10 +79,12 @@ impl Stream {
                 Some(Event::Changes(_, Changes { mut events, revision, bytes, .. })) => {
                     events.retain(|event| self.wish.has(event.kind));
                     if self.wish.only.is_none() || !events.is_empty() {
-                        return Ok(Some(Item::Events { events, revision, bytes }));
+                        return Ok(Some(WatchStreamItem::Events { events, revision, bytes }));
                     }
                 }
-                Some(Event::Progress(_, revision)) => return Ok(Some(Item::Progress(revision))),
+                Some(Event::Progress(_, revision)) => {
+                    return Ok(Some(WatchStreamItem::Progress(revision)));
+                }
                 Some(Event::Begun(_, begun)) => self.on_resumed(&begun, output),
                 Some(Event::Behind(_, seen)) => {
                     let deadline = Deadline::after(CONNECT_MAX);
@@ -126,7 +128,7 @@ impl Stream {
     fn missed(&self, problem: CliError) -> CliError {
         let is_futile = matches!(
             problem.code,
-            Code::Node(ErrorCode::BadRequest) | Code::Own(OwnCode::Protocol)
+            CliErrorCode::Node(ErrorCode::BadRequest) | CliErrorCode::Own(LocalErrorCode::Protocol)
         );
         if is_futile { problem } else { missed(problem, Some(self.resume()), &self.wish) }
     }
@@ -140,9 +142,9 @@ pub(super) fn as_it_is(state: &[Mode]) -> Option<String> {
 }
 
 /// Adds a hint on how to resume a watch that ended early.
-fn missed(problem: CliError, resume: Option<u64>, wish: &Wish) -> CliError {
+fn missed(problem: CliError, resume: Option<u64>, wish: &WatchRequestSpec) -> CliError {
     let Some(resume) = resume else { return problem };
-    let go_on = if problem.code == Code::Node(ErrorCode::Compacted) {
+    let go_on = if problem.code == CliErrorCode::Node(ErrorCode::Compacted) {
         let floor = problem.floor.map_or_else(String::new, |floor| format!(" to {floor}"));
         format!("changes from revision {resume}{floor} are no longer kept; {}", wish.anew)
     } else {

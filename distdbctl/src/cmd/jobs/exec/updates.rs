@@ -11,11 +11,11 @@ use common::ops::keys::Selection;
 use common::ops::request::Request;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
-use crate::support::change_watcher::Changes;
-use crate::support::key_snapshot::Snapshot;
+use crate::support::change_watcher::ChangeWatcher;
+use crate::support::key_snapshot::KeySnapshot;
 use crate::term::client::Client;
 use crate::term::error::CliError;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::{MessageStyle, Output};
 
 /// Changes within this time cause only one restart.
@@ -25,39 +25,39 @@ const SETTLE: Duration = Duration::from_millis(300);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// All keys with the prefix; those in raft mode at one revision.
-pub(super) fn read(mut client: Client, prefix: &str) -> Result<Snapshot, CliError> {
+pub(super) fn read(mut client: Client, prefix: &str) -> Result<KeySnapshot, CliError> {
     let hello = client.ask(&Request::Hello)?;
-    let mut snapshot = Snapshot::new(client, &hello);
+    let mut snapshot = KeySnapshot::new(client, &hello);
     snapshot.read(&Selection::Prefix(prefix.to_owned()))?;
     Ok(snapshot)
 }
 
-pub(super) struct Updates(Arc<Shared>);
+pub(super) struct KeyUpdates(Arc<LatestKeyValues>);
 
-struct Shared {
+struct LatestKeyValues {
     newest: Mutex<Option<BTreeMap<Key, Vec<u8>>>>,
     bell: EventFd,
 }
 
-impl Updates {
+impl KeyUpdates {
     /// `known` are the values that the caller has.
     pub(super) fn follow(
-        globals: &Globals,
+        globals: &GlobalFlags,
         prefix: String,
         mut known: BTreeMap<Key, Vec<u8>>,
         voice: MessageStyle,
     ) -> Result<Self, CliError> {
-        let mut changes = Changes::new(globals, vec![Selection::Prefix(prefix.clone())])?;
+        let mut changes = ChangeWatcher::new(globals, vec![Selection::Prefix(prefix.clone())])?;
         let bell = EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK);
         let bell = bell.map_err(|errno| CliError::broken(errno, "the watch"))?;
-        let shared = Arc::new(Shared { newest: Mutex::default(), bell });
+        let shared = Arc::new(LatestKeyValues { newest: Mutex::default(), bell });
         let updates = Self(Arc::clone(&shared));
         thread::spawn(move || {
             let mut was_readable = true;
             loop {
                 let values = changes.wait_silently().and_then(|()| {
                     thread::sleep(SETTLE);
-                    read(changes.client.another(), &prefix).map(Snapshot::into_values)
+                    read(changes.client.another(), &prefix).map(KeySnapshot::into_values)
                 });
                 let is_news = std::mem::replace(&mut was_readable, values.is_ok());
                 match values {

@@ -14,13 +14,13 @@ use common::ops::keys::{Moment, Range};
 use common::ops::reply::{Item, List};
 use common::ops::request::Request;
 
-use crate::cmd::jobs::queue::Queue;
+use crate::cmd::jobs::queue::QueueKeys;
 use crate::term::client::Client;
-use crate::term::error::{CliError, Code};
+use crate::term::error::{CliError, CliErrorCode};
 
 /// Each list has the oldest first.
 #[derive(Debug, Default)]
-pub(super) struct View {
+pub(super) struct QueueFront {
     /// The keys of free items: one more than there are tickets and sleepers, if there are so many.
     pub(super) free: Vec<Key>,
     pub(super) tickets: Vec<Key>,
@@ -28,8 +28,8 @@ pub(super) struct View {
     pub(super) sleepers: Vec<Key>,
 }
 
-impl View {
-    pub(super) fn read(client: &mut Client, queue: &Queue) -> Result<Self, CliError> {
+impl QueueFront {
+    pub(super) fn read(client: &mut Client, queue: &QueueKeys) -> Result<Self, CliError> {
         // From `ready/` to `taken/`.
         let (start, end) = (queue.range("ready/").prefix, queue.range("tries/").prefix);
         let range = Range { start: Some(start), end: Some(end), ..queue.range("") };
@@ -43,7 +43,9 @@ impl View {
         let range = Range { limit: Some(marks.len() as u64 + 1), ..queue.range("items/") };
         let (items, _) = match keys(client, Range { at, ..range.clone() }) {
             // Two revisions cost a lost claim at worst.
-            Err(problem) if problem.code == Code::Node(ErrorCode::Compacted) => keys(client, range),
+            Err(problem) if problem.code == CliErrorCode::Node(ErrorCode::Compacted) => {
+                keys(client, range)
+            }
             outcome => outcome,
         }?;
         let items = items.into_iter().map(|it| it.key);

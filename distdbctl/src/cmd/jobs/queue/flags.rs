@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use clap::{Args as ClapArgs, Subcommand};
 
-use crate::support::flags::Source;
+use crate::support::flags::ValueSourceArgs;
 use crate::support::job_flags::name;
 use crate::term::arguments::{duration_or_zero, ttl};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Queue {
+pub(crate) enum QueueCommand {
     /// Add an item at the end
-    Push(Push),
+    Push(QueuePushArgs),
     /// Run a command with the oldest free item on its stdin
-    Take(Take),
+    Take(QueueTakeArgs),
     /// Print id, state, tries and value of each item
     #[command(visible_alias = "ls")]
     List {
@@ -25,16 +25,16 @@ pub(crate) enum Queue {
 }
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Push {
+pub(crate) struct QueuePushArgs {
     /// The name of the queue
     #[arg(value_parser = name)]
     pub(crate) name: String,
     #[command(flatten)]
-    pub(crate) source: Source,
+    pub(crate) source: ValueSourceArgs,
 }
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Take {
+pub(crate) struct QueueTakeArgs {
     /// The name of the queue
     #[arg(value_parser = name)]
     pub(crate) name: String,

@@ -10,15 +10,15 @@ use common::ops::reply::{Delete, Written};
 use common::ops::request::Request;
 use common::ops::txn::TXN_OPS_MAX;
 
-use crate::cmd::jobs::queue::Queue;
-use crate::cmd::jobs::queue::assignment::View;
-use crate::cmd::jobs::queue::position::{Plan, Position};
+use crate::cmd::jobs::queue::QueueKeys;
+use crate::cmd::jobs::queue::assignment::QueueFront;
+use crate::cmd::jobs::queue::position::{IdleWorkerAction, IdleWorkerPosition};
 use crate::process::signals::Signals;
-use crate::support::change_watcher::{Changes, Woke};
+use crate::support::change_watcher::{ChangeWatcher, WakeCause};
 use crate::support::locking;
 use crate::term::client::{Client, Deadline};
-use crate::term::error::{CliError, Code};
-use crate::term::flags::Globals;
+use crate::term::error::{CliError, CliErrorCode};
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 /// A key that stays behind delays one item by a second or two; that is worth no longer wait.
@@ -27,21 +27,21 @@ const LEAVE_MAX: Duration = Duration::from_secs(1);
 /// What fits in a txn beside a ticket and the worker's own key.
 const OVERTAKEN_MAX: usize = TXN_OPS_MAX - 2;
 
-pub(super) struct Idle {
+pub(super) struct IdleWorker {
     key: Key,
     /// `Some` while the key may exist.
-    position: Option<Position>,
+    position: Option<IdleWorkerPosition>,
     /// The watch of the whole queue. It also waits out outages.
-    queue: Changes,
+    queue: ChangeWatcher,
     /// The watch that is used instead: of the worker ahead, and until when.
-    ahead: Option<(Key, Changes, Instant)>,
+    ahead: Option<(Key, ChangeWatcher, Instant)>,
 }
 
-impl Idle {
+impl IdleWorker {
     /// Fails if there is no daemon.
-    pub(super) fn new(globals: &Globals, queue: &Queue) -> Result<Self, CliError> {
+    pub(super) fn new(globals: &GlobalFlags, queue: &QueueKeys) -> Result<Self, CliError> {
         let key = queue.key("sleep/", &format!("{:016x}", rand::random::<u64>()));
-        let queue = Changes::new(globals, vec![Selection::Prefix(queue.prefix.clone())])?;
+        let queue = ChangeWatcher::new(globals, vec![Selection::Prefix(queue.prefix.clone())])?;
         Ok(Self { key, position: None, queue, ahead: None })
     }
 
@@ -50,16 +50,20 @@ impl Idle {
     }
 
     /// What to do without a ticket. A worker that is not in line takes any spare item.
-    pub(super) fn plan(&mut self, view: &View) -> Plan {
+    pub(super) fn plan(&mut self, view: &QueueFront) -> IdleWorkerAction {
         match &mut self.position {
             Some(position) => position.plan(view, Instant::now()),
-            None if view.spare().is_empty() => Plan::WatchQueue,
-            None => Plan::Take { overtaken: Vec::new() },
+            None if view.spare().is_empty() => IdleWorkerAction::WatchQueue,
+            None => IdleWorkerAction::Take { overtaken: Vec::new() },
         }
     }
 
     /// Joins the line, unless it is in it. Returns whether that has changed the line.
-    pub(super) fn join(&mut self, client: &mut Client, view: &View) -> Result<bool, CliError> {
+    pub(super) fn join(
+        &mut self,
+        client: &mut Client,
+        view: &QueueFront,
+    ) -> Result<bool, CliError> {
         if self.position.is_some() && view.sleepers.contains(&self.key) {
             return Ok(false);
         }
@@ -68,9 +72,9 @@ impl Idle {
             client.ask::<Written>(&Request::put(self.key.clone(), locking::whereabouts()));
         let commit = if outcome.is_ok() { began.elapsed() } else { Duration::ZERO };
         // Without space for its key, a worker counts as the last in line.
-        self.position.get_or_insert_with(|| Position::new(self.key.clone(), commit));
+        self.position.get_or_insert_with(|| IdleWorkerPosition::new(self.key.clone(), commit));
         match outcome {
-            Err(problem) if problem.code == Code::Node(ErrorCode::Quota) => Ok(false),
+            Err(problem) if problem.code == CliErrorCode::Node(ErrorCode::Quota) => Ok(false),
             outcome => outcome.map(|_| true),
         }
     }
@@ -103,7 +107,7 @@ impl Idle {
         let changes = match self.ahead.take() {
             Some((before, changes, _)) if before == key => changes,
             Some(_) | None => {
-                Changes::new(&self.queue.client.globals, vec![Selection::Key(key.clone())])?
+                ChangeWatcher::new(&self.queue.client.globals, vec![Selection::Key(key.clone())])?
             }
         };
         self.ahead = Some((key, changes, until));
@@ -112,7 +116,11 @@ impl Idle {
     }
 
     /// Waits until the queue is worth another look.
-    pub(super) fn wait(&mut self, signals: &Signals, output: &Output) -> Result<Woke, CliError> {
+    pub(super) fn wait(
+        &mut self,
+        signals: &Signals,
+        output: &Output,
+    ) -> Result<WakeCause, CliError> {
         match &mut self.ahead {
             Some((_, changes, until)) => changes.wait(Some(*until), signals, output),
             None => self.queue.wait(None, signals, output),

@@ -12,11 +12,11 @@ use common::ops::request::Request;
 use common::ops::txn::Txn;
 use common::time::millis;
 
-use crate::cmd::jobs::queue::flags::Take;
-use crate::cmd::jobs::queue::{DELAYED, Queue};
+use crate::cmd::jobs::queue::flags::QueueTakeArgs;
+use crate::cmd::jobs::queue::{DELAYED, QueueKeys};
 use crate::process::signals::Signals;
 use crate::support::locking::held_lease::HeldLease;
-use crate::support::locking::supervised_child::Charge;
+use crate::support::locking::supervised_child::SupervisedChild;
 use crate::support::{locking, operands};
 use crate::term::answer;
 use crate::term::client::Client;
@@ -27,9 +27,9 @@ use crate::term::output::Output;
 /// A delay stops growing here, so that an item with many tries is not put off for years.
 const DELAY_MAX: Duration = Duration::from_secs(3_600);
 
-pub(super) struct Job<'a> {
-    take: &'a Take,
-    queue: Queue,
+pub(super) struct ClaimedJob<'a> {
+    take: &'a QueueTakeArgs,
+    queue: QueueKeys,
     id: String,
     value: Vec<u8>,
     /// Which try this is.
@@ -38,18 +38,18 @@ pub(super) struct Job<'a> {
     revision: u64,
 }
 
-impl<'a> Job<'a> {
+impl<'a> ClaimedJob<'a> {
     /// Trades the lease's ticket for an item. If another worker was faster, the ticket stays.
     pub(super) fn claim(
         client: &mut Client,
-        take: &'a Take,
+        take: &'a QueueTakeArgs,
         item: &Key,
         held_lease: &HeldLease,
     ) -> Result<Option<Self>, CliError> {
         // Not in the txn, whose answer the cluster would have to remember.
         let read: Get = client.ask(&Request::get(item.clone(), None))?;
         let Some(item) = &read.item else { return Ok(None) };
-        let queue = Queue::named(&take.name);
+        let queue = QueueKeys::named(&take.name);
         let id = queue.id(&item.key).to_owned();
         let (taken, lease) = (queue.key("taken/", &id), Some(held_lease.id));
         let compares = vec![
@@ -98,7 +98,7 @@ impl<'a> Job<'a> {
     /// Moves the item to the queue of failed ones.
     pub(super) fn give_up(&self, held_lease: &HeldLease, output: &Output) -> Result<(), CliError> {
         let name = format!("{}.failed", self.take.name);
-        let failed = Queue::named(&name);
+        let failed = QueueKeys::named(&name);
         let key = failed.key("items/", &failed.next_id(&mut held_lease.another_client())?);
         let put = Request::put(key, operands::checked(self.value.clone())?);
         self.if_still_ours(held_lease, self.removal().into_iter().chain([put]).collect())?;
@@ -114,8 +114,13 @@ impl<'a> Job<'a> {
     ) -> Result<Exit, CliError> {
         let variables = [("DISTDB_ITEM", self.id.clone()), ("DISTDB_TRY", self.count.to_string())];
         let (deadlines, voice) = (held_lease.deadlines(), output.voice());
-        let charge =
-            Charge::begin(&self.take.command, &variables, Some(&self.value), deadlines, voice)?;
+        let charge = SupervisedChild::begin(
+            &self.take.command,
+            &variables,
+            Some(&self.value),
+            deadlines,
+            voice,
+        )?;
         charge.attend(held_lease, signals)?.exit(&self.key("items/"))
     }
 

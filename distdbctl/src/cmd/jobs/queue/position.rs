@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use common::key::Key;
 
-use crate::cmd::jobs::queue::assignment::View;
+use crate::cmd::jobs::queue::assignment::QueueFront;
 
 /// How long an item is left to the workers ahead, on a cluster that commits at once.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -22,7 +22,7 @@ const STAGGER_MAX: Duration = Duration::from_secs(1);
 
 /// What an idle worker does next.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Plan {
+pub(super) enum IdleWorkerAction {
     /// Draw a ticket, and remove these workers from the line.
     Take { overtaken: Vec<Key> },
     /// Wait for any change of the queue.
@@ -32,26 +32,26 @@ pub(super) enum Plan {
 }
 
 #[derive(Debug)]
-pub(super) struct Position {
+pub(super) struct IdleWorkerPosition {
     key: Key,
     patience: Duration,
     /// The first in line and the oldest spare item, and since when they are the same.
     front: Option<((Key, Option<Key>), Instant)>,
 }
 
-impl Position {
+impl IdleWorkerPosition {
     /// `commit` is how long a write takes. The first in line needs two before it has a ticket.
     pub(super) fn new(key: Key, commit: Duration) -> Self {
         Self { key, patience: PATIENCE + commit * 4, front: None }
     }
 
-    pub(super) fn plan(&mut self, view: &View, now: Instant) -> Plan {
+    pub(super) fn plan(&mut self, view: &QueueFront, now: Instant) -> IdleWorkerAction {
         let ahead = view.sleepers.split(|it| *it == self.key).next().unwrap_or_default();
         if view.spare().len() > ahead.len() {
-            return Plan::Take { overtaken: Vec::new() };
+            return IdleWorkerAction::Take { overtaken: Vec::new() };
         }
         let (Some(first), Some(last)) = (ahead.first(), ahead.last()) else {
-            return Plan::WatchQueue;
+            return IdleWorkerAction::WatchQueue;
         };
         let front = (first.clone(), view.spare().first().cloned());
         self.front.take_if(|(before, _)| *before != front);
@@ -59,12 +59,12 @@ impl Position {
         let stagger = STAGGER.saturating_mul(u32::try_from(ahead.len()).unwrap_or(u32::MAX));
         let until = *since + self.patience + stagger.min(STAGGER_MAX);
         if now < until {
-            Plan::WatchAhead(last.clone(), until)
+            IdleWorkerAction::WatchAhead(last.clone(), until)
         } else if view.spare().is_empty() {
             // On a quiet queue, a watch costs less than looking again and again.
-            Plan::WatchQueue
+            IdleWorkerAction::WatchQueue
         } else {
-            Plan::Take { overtaken: ahead.to_vec() }
+            IdleWorkerAction::Take { overtaken: ahead.to_vec() }
         }
     }
 }
@@ -78,7 +78,9 @@ mod tests {
     #[test]
     fn as_many_workers_wake_as_there_are_items_without_a_ticket() {
         let view = view(&["1", "2", "3"], &["ticket"], &["a", "b", "c"]);
-        let takes = |name| matches!(position(name).plan(&view, Instant::now()), Plan::Take { .. });
+        let takes = |name| {
+            matches!(position(name).plan(&view, Instant::now()), IdleWorkerAction::Take { .. })
+        };
         assert_eq!(["a", "b", "c"].map(takes), [true, true, false]);
     }
 
@@ -86,9 +88,11 @@ mod tests {
     fn workers_that_leave_an_item_untouched_are_overtaken() {
         let (view, now, mut position) =
             (view(&["1"], &[], &["a", "b", "c"]), Instant::now(), position("c"));
-        assert!(matches!(position.plan(&view, now), Plan::WatchAhead(it, _) if it == key("b")));
+        assert!(
+            matches!(position.plan(&view, now), IdleWorkerAction::WatchAhead(it, _) if it == key("b"))
+        );
         let overtaken = vec![key("a"), key("b")];
-        assert_eq!(position.plan(&view, now + LATER), Plan::Take { overtaken });
+        assert_eq!(position.plan(&view, now + LATER), IdleWorkerAction::Take { overtaken });
     }
 
     #[test]
@@ -96,18 +100,18 @@ mod tests {
         let (empty, now, mut position) =
             (view(&[], &[], &["a", "b"]), Instant::now(), position("b"));
         position.plan(&empty, now);
-        assert_eq!(position.plan(&empty, now + LATER), Plan::WatchQueue);
+        assert_eq!(position.plan(&empty, now + LATER), IdleWorkerAction::WatchQueue);
         let pushed = view(&["1"], &[], &["a", "b"]);
-        assert!(matches!(position.plan(&pushed, now + LATER), Plan::WatchAhead(..)));
+        assert!(matches!(position.plan(&pushed, now + LATER), IdleWorkerAction::WatchAhead(..)));
     }
 
-    fn position(name: &str) -> Position {
-        Position::new(key(name), Duration::ZERO)
+    fn position(name: &str) -> IdleWorkerPosition {
+        IdleWorkerPosition::new(key(name), Duration::ZERO)
     }
 
-    fn view(free: &[&str], tickets: &[&str], sleepers: &[&str]) -> View {
+    fn view(free: &[&str], tickets: &[&str], sleepers: &[&str]) -> QueueFront {
         let keys = |names: &[&str]| names.iter().copied().map(key).collect();
-        View { free: keys(free), tickets: keys(tickets), sleepers: keys(sleepers) }
+        QueueFront { free: keys(free), tickets: keys(tickets), sleepers: keys(sleepers) }
     }
 
     fn key(name: &str) -> Key {

@@ -8,59 +8,63 @@ use common::ops::reply::TxnDone;
 use common::ops::request::Request;
 use common::ops::txn::Txn;
 
-use crate::cmd::jobs::queue::Queue;
-use crate::cmd::jobs::queue::assignment::View;
-use crate::cmd::jobs::queue::flags::Take;
-use crate::cmd::jobs::queue::idle_worker::Idle;
-use crate::cmd::jobs::queue::job::Job;
-use crate::cmd::jobs::queue::position::Plan;
+use crate::cmd::jobs::queue::QueueKeys;
+use crate::cmd::jobs::queue::assignment::QueueFront;
+use crate::cmd::jobs::queue::flags::QueueTakeArgs;
+use crate::cmd::jobs::queue::idle_worker::IdleWorker;
+use crate::cmd::jobs::queue::job::ClaimedJob;
+use crate::cmd::jobs::queue::position::IdleWorkerAction;
 use crate::process::signals::{Signals, Termination};
 use crate::process::{child, waiting};
-use crate::support::change_watcher::Woke;
+use crate::support::change_watcher::WakeCause;
 use crate::support::locking;
 use crate::support::locking::held_lease::HeldLease;
 use crate::term::client::Client;
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 /// How long a loop without `--retry-after` keeps an item that has failed, so that a short trouble
 /// does not use up its tries.
 const PAUSE: Duration = Duration::from_secs(1);
 
-pub(super) fn take(globals: &Globals, take: &Take, output: &Output) -> Result<Exit, CliError> {
+pub(super) fn take(
+    globals: &GlobalFlags,
+    take: &QueueTakeArgs,
+    output: &Output,
+) -> Result<Exit, CliError> {
     child::close_inherited();
     child::check(&take.command[0])?;
-    let queue = Queue::named(&take.name);
-    let idle = Idle::new(globals, &queue)?;
+    let queue = QueueKeys::named(&take.name);
+    let idle = IdleWorker::new(globals, &queue)?;
     let (client, signals) = (idle.another_client(), Signals::catch()?);
-    let mut worker = Worker { client, queue, take, signals, output, idle, held_lease: None };
+    let mut worker = QueueWorker { client, queue, take, signals, output, idle, held_lease: None };
     let end = worker.serve();
     worker.release();
     worker.idle.leave(&mut worker.client);
     end.map(Termination::reach)
 }
 
-struct Worker<'a> {
+struct QueueWorker<'a> {
     client: Client,
-    queue: Queue,
-    take: &'a Take,
+    queue: QueueKeys,
+    take: &'a QueueTakeArgs,
     signals: &'static Signals,
     output: &'a Output,
-    idle: Idle,
+    idle: IdleWorker,
     /// The lease of its ticket or item.
     held_lease: Option<HeldLease>,
 }
 
 /// What came of one look at the queue.
-enum Step<'a> {
-    Claimed(Job<'a>),
+enum QueuePollOutcome<'a> {
+    Claimed(ClaimedJob<'a>),
     LookAgain,
     NoneFree,
 }
 
-impl<'a> Worker<'a> {
+impl<'a> QueueWorker<'a> {
     fn serve(&mut self) -> Result<Termination, CliError> {
         let (take, output, mut when_empty) = (self.take, self.output, None);
         loop {
@@ -85,20 +89,20 @@ impl<'a> Worker<'a> {
                 Err(problem) if take.nonblock => return Err(problem),
                 Err(problem) => self.idle.bear(problem, output)?,
             }
-            if let Woke::Interrupted(signal) = self.idle.wait(self.signals, output)? {
+            if let WakeCause::Interrupted(signal) = self.idle.wait(self.signals, output)? {
                 return Ok(Termination::By(signal));
             }
         }
     }
 
     /// An item that is ready to be worked on; none after a terminating signal.
-    fn claim(&mut self) -> Result<Option<Job<'a>>, CliError> {
+    fn claim(&mut self) -> Result<Option<ClaimedJob<'a>>, CliError> {
         let mut unmoved = None;
         while self.signals.ending().is_none() {
             match self.step(&mut unmoved) {
-                Ok(Step::Claimed(job)) => return Ok(Some(job)),
-                Ok(Step::LookAgain) => {}
-                Ok(Step::NoneFree) => return unmoved.map_or(Ok(None), Err),
+                Ok(QueuePollOutcome::Claimed(job)) => return Ok(Some(job)),
+                Ok(QueuePollOutcome::LookAgain) => {}
+                Ok(QueuePollOutcome::NoneFree) => return unmoved.map_or(Ok(None), Err),
                 Err(problem) if problem.is_lease_over() => self.abandon(),
                 Err(problem) => return Err(problem),
             }
@@ -107,31 +111,36 @@ impl<'a> Worker<'a> {
     }
 
     /// `unmoved` is why an item without tries left could not be moved. It must not block the next.
-    fn step(&mut self, unmoved: &mut Option<CliError>) -> Result<Step<'a>, CliError> {
-        let view = View::read(&mut self.client, &self.queue)?;
+    fn step(&mut self, unmoved: &mut Option<CliError>) -> Result<QueuePollOutcome<'a>, CliError> {
+        let view = QueueFront::read(&mut self.client, &self.queue)?;
         let ticket = self.held_lease.as_ref().map(|it| self.queue.ticket(it.id));
         let rank = view.tickets.iter().position(|it| Some(it) == ticket.as_ref());
         if let Some((item, held_lease)) =
             rank.and_then(|it| view.free.get(it)).zip(self.held_lease.as_mut())
         {
-            let Some(job) = Job::claim(&mut self.client, self.take, item, held_lease)? else {
-                return Ok(Step::LookAgain);
+            let Some(job) = ClaimedJob::claim(&mut self.client, self.take, item, held_lease)?
+            else {
+                return Ok(QueuePollOutcome::LookAgain);
             };
             if !job.is_exhausted() {
-                return held_lease.freshen().map(|()| Step::Claimed(job));
+                return held_lease.freshen().map(|()| QueuePollOutcome::Claimed(job));
             }
             if let Err(problem) = job.give_up(held_lease, self.output) {
                 *unmoved = Some(problem).filter(|it| !it.is_lease_over());
             }
-            return Ok(Step::LookAgain);
+            return Ok(QueuePollOutcome::LookAgain);
         }
         match self.idle.plan(&view) {
-            Plan::Take { overtaken } => self.draw_ticket(overtaken).map(|()| Step::LookAgain),
-            Plan::WatchQueue | Plan::WatchAhead(..) if self.take.nonblock || unmoved.is_some() => {
-                Ok(Step::NoneFree)
+            IdleWorkerAction::Take { overtaken } => {
+                self.draw_ticket(overtaken).map(|()| QueuePollOutcome::LookAgain)
             }
-            Plan::WatchQueue => self.become_idle(&view, None),
-            Plan::WatchAhead(key, until) => self.become_idle(&view, Some((key, until))),
+            IdleWorkerAction::WatchQueue | IdleWorkerAction::WatchAhead(..)
+                if self.take.nonblock || unmoved.is_some() =>
+            {
+                Ok(QueuePollOutcome::NoneFree)
+            }
+            IdleWorkerAction::WatchQueue => self.become_idle(&view, None),
+            IdleWorkerAction::WatchAhead(key, until) => self.become_idle(&view, Some((key, until))),
         }
     }
 
@@ -151,21 +160,21 @@ impl<'a> Worker<'a> {
 
     fn become_idle(
         &mut self,
-        view: &View,
+        view: &QueueFront,
         ahead: Option<(Key, Instant)>,
-    ) -> Result<Step<'a>, CliError> {
+    ) -> Result<QueuePollOutcome<'a>, CliError> {
         self.release();
         if self.idle.join(&mut self.client, view)? {
-            return Ok(Step::LookAgain);
+            return Ok(QueuePollOutcome::LookAgain);
         }
         match ahead {
             Some((key, until)) => self.idle.watch_ahead(key, until)?,
             None => self.idle.watch_queue(),
         }
-        Ok(Step::NoneFree)
+        Ok(QueuePollOutcome::NoneFree)
     }
 
-    fn work(&mut self, job: &Job<'_>) -> Result<Exit, CliError> {
+    fn work(&mut self, job: &ClaimedJob<'_>) -> Result<Exit, CliError> {
         let held_lease = self.held_lease.as_mut().expect("an item is claimed under a lease");
         let outcome = job.work(held_lease, self.signals, self.output);
         if outcome == Ok(Exit::DONE) {

@@ -8,23 +8,23 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use crate::cmd::jobs::register::entry::News;
+use crate::cmd::jobs::register::entry::ServiceEvent;
 use crate::process::signals::{ReceivedSignal, Signals};
 use crate::process::waiting;
-use crate::support::locking::supervised_child::{Charge, Ending};
+use crate::support::locking::supervised_child::{ChildOutcome, SupervisedChild};
 
-pub(super) struct Departure {
-    tell: Sender<News>,
+pub(super) struct ServiceDrain {
+    tell: Sender<ServiceEvent>,
     /// Ends when the entry is gone.
     has_left: PipeReader,
     /// How long to wait for that: a service must also stop while distdb is down.
     patience: Duration,
     drain: Duration,
-    stage: Stage,
+    stage: DrainStage,
 }
 
 #[derive(Clone, Copy)]
-enum Stage {
+enum DrainStage {
     Serving,
     /// Each with the signal that is held back, and the time at which the stage ends.
     Leaving(ReceivedSignal, Instant),
@@ -32,26 +32,26 @@ enum Stage {
     Stopping,
 }
 
-impl Departure {
+impl ServiceDrain {
     pub(super) fn new(
-        tell: Sender<News>,
+        tell: Sender<ServiceEvent>,
         has_left: PipeReader,
         patience: Duration,
         drain: Duration,
     ) -> Self {
-        Self { tell, has_left, patience, drain, stage: Stage::Serving }
+        Self { tell, has_left, patience, drain, stage: DrainStage::Serving }
     }
 
     /// Forwards signals to the service until it has ended.
-    pub(super) fn attend(mut self, mut charge: Charge, signals: &Signals) -> Ending {
+    pub(super) fn attend(mut self, mut charge: SupervisedChild, signals: &Signals) -> ChildOutcome {
         loop {
             if let Some(ending) = charge.turn(|| self.next(signals)) {
                 return ending;
             }
             let (has_left, until) = match self.stage {
-                Stage::Leaving(_, until) => (Some(self.has_left.as_fd()), Some(until)),
-                Stage::Draining(_, until) => (None, Some(until)),
-                Stage::Serving | Stage::Stopping => (None, None),
+                DrainStage::Leaving(_, until) => (Some(self.has_left.as_fd()), Some(until)),
+                DrainStage::Draining(_, until) => (None, Some(until)),
+                DrainStage::Serving | DrainStage::Stopping => (None, None),
             };
             let fds = [charge.as_fd(), signals.as_fd()].into_iter().chain(has_left);
             waiting::until_readable_by(fds, until);
@@ -66,33 +66,35 @@ impl Departure {
                 return Some(received);
             }
         }
-        if let Stage::Leaving(held, until) = self.stage
+        if let DrainStage::Leaving(held, until) = self.stage
             && (waiting::has_ended(self.has_left.as_fd()) || Instant::now() >= until)
         {
-            self.stage = Stage::Draining(held, Instant::now() + self.drain);
+            self.stage = DrainStage::Draining(held, Instant::now() + self.drain);
         }
-        let Stage::Draining(held, until) = self.stage else { return None };
+        let DrainStage::Draining(held, until) = self.stage else { return None };
         (Instant::now() >= until).then(|| {
-            self.stage = Stage::Stopping;
+            self.stage = DrainStage::Stopping;
             held
         })
     }
 
     /// Takes note of a signal that asks to stop.
     fn holds_back(&mut self, received: ReceivedSignal) -> bool {
-        let _ = self.tell.send(News::Leaving);
+        let _ = self.tell.send(ServiceEvent::Leaving);
         self.stage = match self.stage {
             // The service has got it, too.
-            _ if received.is_from_terminal => Stage::Stopping,
-            Stage::Serving => Stage::Leaving(received, Instant::now() + self.patience),
+            _ if received.is_from_terminal => DrainStage::Stopping,
+            DrainStage::Serving => DrainStage::Leaving(received, Instant::now() + self.patience),
             // A repetition is no call to hurry: timeout(1), for one, sends its signal twice.
-            Stage::Leaving(held, _) | Stage::Draining(held, _)
+            DrainStage::Leaving(held, _) | DrainStage::Draining(held, _)
                 if held.signal == received.signal =>
             {
                 self.stage
             }
-            Stage::Leaving(..) | Stage::Draining(..) | Stage::Stopping => Stage::Stopping,
+            DrainStage::Leaving(..) | DrainStage::Draining(..) | DrainStage::Stopping => {
+                DrainStage::Stopping
+            }
         };
-        !matches!(self.stage, Stage::Stopping)
+        !matches!(self.stage, DrainStage::Stopping)
     }
 }

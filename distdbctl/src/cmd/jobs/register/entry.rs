@@ -23,13 +23,13 @@ use common::time::millis;
 use common::value::Value;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::cmd::jobs::register::lease_marker::Presence;
-use crate::support::change_watcher::Changes;
+use crate::cmd::jobs::register::lease_marker::LocalLeaseMarker;
+use crate::support::change_watcher::ChangeWatcher;
 use crate::support::operands;
 use crate::term::answer;
 use crate::term::client::{Client, Deadline};
-use crate::term::error::{CliError, Code};
-use crate::term::flags::Globals;
+use crate::term::error::{CliError, CliErrorCode};
+use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
 /// The pause before the entry is tried again.
@@ -38,19 +38,20 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// A service that was started twice by mistake has failed by then, as its port is taken.
 const TRIAL: Duration = Duration::from_secs(2);
 
-const TAKEN: Code = Code::Node(ErrorCode::ConditionFailed);
+const TAKEN: CliErrorCode = CliErrorCode::Node(ErrorCode::ConditionFailed);
 
 const COLLISION: &str = "another process has registered it (machines that share a node, as with \
     --host, each need their own --instance NAME, or an agent; see distdbctl help agents)";
 
 /// The refusals of an unlogged lease by a cluster that is not finalized, and by an older daemon.
-const TOO_NEW: [Code; 2] = [Code::Node(ErrorCode::Version), Code::Node(ErrorCode::UnknownOp)];
+const TOO_NEW: [CliErrorCode; 2] =
+    [CliErrorCode::Node(ErrorCode::Version), CliErrorCode::Node(ErrorCode::UnknownOp)];
 
 /// After such a refusal, renewals are logged for so long. The cluster may be upgraded meanwhile.
 const UPGRADE_PAUSE: Duration = Duration::from_secs(60);
 
 /// What has become of the service, or of its key.
-pub(super) enum News {
+pub(super) enum ServiceEvent {
     Healthy(bool),
     KeyChanged,
     /// It is about to be stopped.
@@ -58,14 +59,14 @@ pub(super) enum News {
     Ended,
 }
 
-pub(super) struct Entry {
+pub(super) struct ServiceEntry {
     client: Client,
     cluster: Option<ClusterId>,
     key: Key,
     value: Value,
     ttl: Duration,
     lease: Option<LeaseId>,
-    presence: Option<Presence>,
+    presence: Option<LocalLeaseMarker>,
     was_put: bool,
     trial_ends_at: Instant,
     unlogged_from: Instant,
@@ -73,7 +74,7 @@ pub(super) struct Entry {
     displaced: Option<(LeaseId, Value)>,
 }
 
-impl Entry {
+impl ServiceEntry {
     pub(super) fn new(
         client: Client,
         cluster: Option<ClusterId>,
@@ -104,7 +105,7 @@ impl Entry {
         match outcome {
             Err(problem)
                 if !self.client.may_pass(&problem, Patience::Lasting)
-                    && ![Code::Node(ErrorCode::Quota), TAKEN].contains(&problem.code) =>
+                    && ![CliErrorCode::Node(ErrorCode::Quota), TAKEN].contains(&problem.code) =>
             {
                 let _ = self.remove();
                 Err(problem)
@@ -121,7 +122,7 @@ impl Entry {
     pub(super) fn follow(
         mut self,
         mut is_healthy: bool,
-        news: &Receiver<News>,
+        news: &Receiver<ServiceEvent>,
         leaving: PipeWriter,
         output: &Output,
     ) {
@@ -131,10 +132,10 @@ impl Entry {
             // A request may have taken long; only the last outcome of the check counts.
             for told in news.recv_timeout(pause).into_iter().chain(news.try_iter()) {
                 match told {
-                    News::Healthy(is) => is_healthy = is,
-                    News::KeyChanged => {}
-                    News::Leaving => is_leaving = true,
-                    News::Ended => break 'service,
+                    ServiceEvent::Healthy(is) => is_healthy = is,
+                    ServiceEvent::KeyChanged => {}
+                    ServiceEvent::Leaving => is_leaving = true,
+                    ServiceEvent::Ended => break 'service,
                 }
             }
             let began = Instant::now();
@@ -173,7 +174,7 @@ impl Entry {
             None => self.ask(&Request::LeaseGrant(LeaseGrant::new(millis(self.ttl))))?,
         };
         if self.lease.replace(lease) != Some(lease) {
-            self.presence = Presence::show(self.cluster, lease);
+            self.presence = LocalLeaseMarker::show(self.cluster, lease);
         }
         if keys_count == 0 {
             return self.put();
@@ -196,7 +197,7 @@ impl Entry {
             Put { conditions, lease: self.lease, ..Put::new(self.key.clone(), self.value.clone()) };
         self.ask::<IgnoredAny>(&Request::Put(put)).map_err(|problem| match problem.code {
             TAKEN => CliError { message: COLLISION.to_owned(), ..problem },
-            Code::Node(_) | Code::Own(_) => problem,
+            CliErrorCode::Node(_) | CliErrorCode::Own(_) => problem,
         })?;
         self.was_put = true;
         Ok(())
@@ -219,7 +220,8 @@ impl Entry {
 
     /// Swaps our entry for the one that it has replaced, so that the key is never missing.
     fn put_back(&mut self) {
-        let is_running = |(lease, _): &(LeaseId, Value)| Presence::is_shown(self.cluster, *lease);
+        let is_running =
+            |(lease, _): &(LeaseId, Value)| LocalLeaseMarker::is_shown(self.cluster, *lease);
         let Some((lease, value)) = self.displaced.take().filter(is_running) else { return };
         let (key, target) = (self.key.clone(), Target::Lease(self.lease));
         let then = vec![Request::Put(Put { lease: Some(lease), ..Put::new(key.clone(), value) })];
@@ -234,7 +236,7 @@ impl Entry {
 
     /// The lease of an entry, if its process is known to be running.
     fn owner_of(&self, entry: &Item) -> Option<LeaseId> {
-        entry.lease.filter(|lease| Presence::is_shown(self.cluster, *lease))
+        entry.lease.filter(|lease| LocalLeaseMarker::is_shown(self.cluster, *lease))
     }
 
     /// `None` if there is no lease, or it has ended.
@@ -271,11 +273,13 @@ impl Entry {
 }
 
 /// Starts a thread that tells of changes of the key, so that a missing entry is put again at once.
-pub(super) fn watch(globals: &Globals, key: Key, tell: Sender<News>) {
-    let globals = Globals { quiet: true, ..globals.clone() };
+pub(super) fn watch(globals: &GlobalFlags, key: Key, tell: Sender<ServiceEvent>) {
+    let globals = GlobalFlags { quiet: true, ..globals.clone() };
     thread::spawn(move || {
         // Without it, the next renewal of the lease notices.
-        let Ok(mut changes) = Changes::new(&globals, vec![Selection::Key(key)]) else { return };
-        while changes.wait_silently().is_ok() && tell.send(News::KeyChanged).is_ok() {}
+        let Ok(mut changes) = ChangeWatcher::new(&globals, vec![Selection::Key(key)]) else {
+            return;
+        };
+        while changes.wait_silently().is_ok() && tell.send(ServiceEvent::KeyChanged).is_ok() {}
     });
 }

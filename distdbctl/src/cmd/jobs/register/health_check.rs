@@ -6,7 +6,7 @@ use std::sync::mpsc::Sender;
 use std::time::Duration;
 use std::{io, thread};
 
-use crate::cmd::jobs::register::entry::News;
+use crate::cmd::jobs::register::entry::ServiceEvent;
 use crate::process::boottime::BootTime;
 use crate::process::child;
 use crate::process::helper::ChildSetup;
@@ -14,7 +14,7 @@ use crate::process::helper::guard::{GuardSettings, KillDeadlines};
 use crate::term::exit::Exit;
 use crate::term::output::{MessageStyle, Output};
 
-pub(super) struct Check {
+pub(super) struct ServiceHealthCheck {
     pub(super) line: String,
     pub(super) pause: Duration,
     pub(super) timeout: Duration,
@@ -23,16 +23,16 @@ pub(super) struct Check {
     pub(super) voice: MessageStyle,
 }
 
-impl Check {
+impl ServiceHealthCheck {
     /// Tells each change of the service's health.
-    pub(super) fn repeat(&self, tell: &Sender<News>) {
+    pub(super) fn repeat(&self, tell: &Sender<ServiceEvent>) {
         let (mut before, mut failures) = (None, 0_u32);
         loop {
             let outcome = self.run();
             failures = if outcome.is_ok() { 0 } else { failures.saturating_add(1) };
             let is_healthy = outcome.is_ok() || before == Some(true) && failures < self.failures;
             if before.replace(is_healthy) != Some(is_healthy) {
-                let _ = tell.send(News::Healthy(is_healthy));
+                let _ = tell.send(ServiceEvent::Healthy(is_healthy));
                 let said = outcome.map_or_else(|why| format!("fails: {why}"), |()| "passes".into());
                 Output::speaking(self.voice).note(&format!("the check {said}"));
             }

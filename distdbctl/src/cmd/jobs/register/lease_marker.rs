@@ -11,11 +11,11 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use common::identity::{ClusterId, LeaseId};
 
 /// Shows that this process keeps a lease, until it is dropped.
-pub(super) struct Presence {
+pub(super) struct LocalLeaseMarker {
     _socket: UnixDatagram,
 }
 
-impl Presence {
+impl LocalLeaseMarker {
     /// `None` if there can't be such a socket. Others then take us for dead, and replace us sooner.
     pub(super) fn show(cluster: Option<ClusterId>, lease: LeaseId) -> Option<Self> {
         let socket = address(cluster, lease).and_then(|it| UnixDatagram::bind_addr(&it));

@@ -8,10 +8,10 @@ use nix::unistd::{Group, Uid, User};
 
 use crate::support::job_flags::shell_line;
 use crate::term::arguments::duration;
-use crate::term::atomic_file::permissions::{Owner, Rights};
+use crate::term::atomic_file::permissions::{FileOwner, FilePermissions};
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct Render {
+pub(crate) struct RenderArgs {
     /// The file with the template
     pub(crate) template: PathBuf,
     /// The file to write; '-' for stdout
@@ -30,7 +30,7 @@ pub(crate) struct Render {
     pub(crate) mode: Option<u32>,
     /// The owner of the file, as for chown
     #[arg(long, value_name = "USER[:GROUP]", value_parser = owner)]
-    pub(crate) owner: Option<Owner>,
+    pub(crate) owner: Option<FileOwner>,
     /// Write the file and exit; exit 1 if a key is missing
     #[arg(long)]
     pub(crate) once: bool,
@@ -39,9 +39,9 @@ pub(crate) struct Render {
     pub(crate) settle: Duration,
 }
 
-impl Render {
-    pub(super) fn rights(&self) -> Rights {
-        Rights { mode: self.mode, owner: self.owner.unwrap_or_default() }
+impl RenderArgs {
+    pub(super) fn rights(&self) -> FilePermissions {
+        FilePermissions { mode: self.mode, owner: self.owner.unwrap_or_default() }
     }
 }
 
@@ -52,7 +52,7 @@ fn mode(text: &str) -> Result<u32, String> {
 }
 
 /// `USER`, `USER:GROUP`, `:GROUP`, or `USER:` for the user's login group; by name or by number.
-fn owner(text: &str) -> Result<Owner, String> {
+fn owner(text: &str) -> Result<FileOwner, String> {
     let (user, group) = text.split_once(':').map_or((text, None), |(user, it)| (user, Some(it)));
     let uid = (!user.is_empty()).then(|| {
         let named = User::from_name(user).ok().flatten().map(|it| it.uid.as_raw());
@@ -71,7 +71,7 @@ fn owner(text: &str) -> Result<Owner, String> {
             Some(named.or(number(group)).ok_or(format!("there is no group {group}"))?)
         }
     };
-    Ok(Owner { uid, gid })
+    Ok(FileOwner { uid, gid })
 }
 
 /// To chown(2), the greatest number means no change.

@@ -6,24 +6,24 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{self, Path, PathBuf};
 
-use crate::cmd::jobs::render::flags::Render;
+use crate::cmd::jobs::render::flags::RenderArgs;
 use crate::process::child::{self, CommandRunner};
-use crate::term::atomic_file::destination::Destination;
-use crate::term::atomic_file::permissions::{Owner, Rights};
-use crate::term::atomic_file::{Replacement, sync_name, unwritable};
+use crate::term::atomic_file::destination::DestinationKind;
+use crate::term::atomic_file::permissions::{FileOwner, FilePermissions};
+use crate::term::atomic_file::{AtomicFile, sync_name, unwritable};
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
 use crate::term::output::Output;
 
 /// FILE.
 #[derive(Debug)]
-pub(super) struct Target<'a> {
-    asked: &'a Render,
-    kind: Kind,
+pub(super) struct OutputFile<'a> {
+    asked: &'a RenderArgs,
+    kind: OutputFileKind,
     /// The last text that the check has accepted and that was written.
     written: Option<Vec<u8>>,
     /// The owner and the mode that the file had when it was last seen.
-    seen: Rights,
+    seen: FilePermissions,
     /// For a stream. That of a file is noted on the disk: see [`mark_of`].
     is_reload_due: bool,
     /// Whether the last attempt to write a deleted file again has failed.
@@ -31,7 +31,7 @@ pub(super) struct Target<'a> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum OutputFileKind {
     File,
     Stdout,
     /// Another open descriptor, such as `/dev/fd/3`.
@@ -40,29 +40,32 @@ enum Kind {
 
 /// What has come of a text.
 #[derive(Debug)]
-pub(super) enum Outcome {
+pub(super) enum FileUpdateOutcome {
     Done,
     /// The check has failed, and nothing was written.
     Rejected(Exit),
     ReloadFailed(Exit),
 }
 
-impl<'a> Target<'a> {
+impl<'a> OutputFile<'a> {
     /// Closes the inherited descriptors, unless FILE is one.
-    pub(super) fn new(asked: &'a Render) -> Result<Self, CliError> {
+    pub(super) fn new(asked: &'a RenderArgs) -> Result<Self, CliError> {
         let path = &asked.file;
-        let destination =
-            if path == Path::new("-") { Ok(Destination::Stdout) } else { Destination::of(path) };
-        let kind = match destination.map_err(|error| unwritable(path, &error))? {
-            Destination::File(_) => Kind::File,
-            Destination::Stdout => Kind::Stdout,
-            Destination::Stderr | Destination::Descriptor => Kind::Stream,
-            Destination::Special => return Err(unwritable(path, &"it is not a regular file")),
+        let destination = if path == Path::new("-") {
+            Ok(DestinationKind::Stdout)
+        } else {
+            DestinationKind::of(path)
         };
-        if kind != Kind::File && asked.rights() != Rights::default() {
+        let kind = match destination.map_err(|error| unwritable(path, &error))? {
+            DestinationKind::File(_) => OutputFileKind::File,
+            DestinationKind::Stdout => OutputFileKind::Stdout,
+            DestinationKind::Stderr | DestinationKind::Descriptor => OutputFileKind::Stream,
+            DestinationKind::Special => return Err(unwritable(path, &"it is not a regular file")),
+        };
+        if kind != OutputFileKind::File && asked.rights() != FilePermissions::default() {
             return Err(CliError::usage("--mode and --owner need a regular file as FILE"));
         }
-        if kind != Kind::Stream {
+        if kind != OutputFileKind::Stream {
             child::close_inherited();
         }
         Ok(Self {
@@ -78,8 +81,8 @@ impl<'a> Target<'a> {
     /// For messages.
     pub(super) fn name(&self) -> String {
         match self.kind {
-            Kind::Stdout => "the output".to_owned(),
-            Kind::File | Kind::Stream => self.asked.file.display().to_string(),
+            OutputFileKind::Stdout => "the output".to_owned(),
+            OutputFileKind::File | OutputFileKind::Stream => self.asked.file.display().to_string(),
         }
     }
 
@@ -90,22 +93,22 @@ impl<'a> Target<'a> {
         mode: u32,
         runner: &CommandRunner<'_>,
         output: &mut Output,
-    ) -> Result<Outcome, CliError> {
+    ) -> Result<FileUpdateOutcome, CliError> {
         let verdict = match self.kind {
-            Kind::File => self.replace(&text, mode, runner)?,
-            Kind::Stdout | Kind::Stream => self.print(&text, runner, output)?,
+            OutputFileKind::File => self.replace(&text, mode, runner)?,
+            OutputFileKind::Stdout | OutputFileKind::Stream => self.print(&text, runner, output)?,
         };
         if verdict == Exit::DONE {
             self.written = Some(text);
             self.is_missing();
         } else if runner.signals.ending().is_some() {
-            return Ok(Outcome::Rejected(verdict));
+            return Ok(FileUpdateOutcome::Rejected(verdict));
         }
         // After a rejection, that of an earlier text may still be due.
         Ok(match (verdict, self.reload_if_due(runner)?) {
-            (Exit::DONE, Exit::DONE) => Outcome::Done,
-            (Exit::DONE, reload) => Outcome::ReloadFailed(reload),
-            (verdict, _) => Outcome::Rejected(verdict),
+            (Exit::DONE, Exit::DONE) => FileUpdateOutcome::Done,
+            (Exit::DONE, reload) => FileUpdateOutcome::ReloadFailed(reload),
+            (verdict, _) => FileUpdateOutcome::Rejected(verdict),
         })
     }
 
@@ -125,19 +128,19 @@ impl<'a> Target<'a> {
     /// Whether FILE was deleted. If it is there, notes its owner and mode.
     fn is_missing(&mut self) -> bool {
         match (self.kind, self.asked.file.metadata()) {
-            (Kind::File, Ok(it)) => {
-                let owner = Owner { uid: Some(it.uid()), gid: Some(it.gid()) };
-                self.seen = Rights { mode: Some(it.mode() & 0o7777), owner };
+            (OutputFileKind::File, Ok(it)) => {
+                let owner = FileOwner { uid: Some(it.uid()), gid: Some(it.gid()) };
+                self.seen = FilePermissions { mode: Some(it.mode() & 0o7777), owner };
                 false
             }
-            (Kind::File, Err(error)) => error.kind() == ErrorKind::NotFound,
-            (Kind::Stdout | Kind::Stream, _) => false,
+            (OutputFileKind::File, Err(error)) => error.kind() == ErrorKind::NotFound,
+            (OutputFileKind::Stdout | OutputFileKind::Stream, _) => false,
         }
     }
 
     /// Returns the exit code of the reload, if there was one.
     pub(super) fn reload_if_due(&mut self, runner: &CommandRunner<'_>) -> Result<Exit, CliError> {
-        let mark = (self.kind == Kind::File).then(|| mark_of(&self.asked.file));
+        let mark = (self.kind == OutputFileKind::File).then(|| mark_of(&self.asked.file));
         let is_due = mark.as_deref().map_or(self.is_reload_due, Path::exists);
         let (Some(line), true) = (&self.asked.reload, is_due) else { return Ok(Exit::DONE) };
         let exit = run(line, &self.asked.file, runner)?;
@@ -180,26 +183,26 @@ impl<'a> Target<'a> {
         }
         if self.asked.check.is_some() {
             let name = format!("distdbctl-{:016x}", rand::random::<u64>());
-            let mut copy = Replacement::begin(&std::env::temp_dir().join(name))?;
+            let mut copy = AtomicFile::begin(&std::env::temp_dir().join(name))?;
             copy.write(text)?;
             let verdict = self.check(&mut copy, runner)?;
             if verdict != Exit::DONE {
                 return Ok(verdict);
             }
         }
-        if self.kind == Kind::Stdout {
+        if self.kind == OutputFileKind::Stdout {
             output.bytes(text).and_then(|()| output.flush())?;
         } else {
-            Replacement::begin(&self.asked.file)?.write(text)?;
+            AtomicFile::begin(&self.asked.file)?.write(text)?;
         }
         self.is_reload_due = true;
         Ok(Exit::DONE)
     }
 
     /// The new file, beside the old one.
-    fn prepare(&self, text: &[u8], mode: u32) -> Result<Replacement, CliError> {
+    fn prepare(&self, text: &[u8], mode: u32) -> Result<AtomicFile, CliError> {
         // Hidden, because the reader may take all files of the directory.
-        let mut file = Replacement::begin_as(".", &self.asked.file)?;
+        let mut file = AtomicFile::begin_as(".", &self.asked.file)?;
         // First, since a write may clear the setuid bit.
         file.write(text)?;
         let is_there = self.asked.file.exists();
@@ -207,23 +210,23 @@ impl<'a> Target<'a> {
         Ok(file)
     }
 
-    fn check(&self, new: &mut Replacement, runner: &CommandRunner<'_>) -> Result<Exit, CliError> {
+    fn check(&self, new: &mut AtomicFile, runner: &CommandRunner<'_>) -> Result<Exit, CliError> {
         let Some(line) = &self.asked.check else { return Ok(Exit::DONE) };
-        let Render { template, file, .. } = self.asked;
+        let RenderArgs { template, file, .. } = self.asked;
         let endings = ["j2", "jinja", "jinja2", "tmpl", "tpl", "template", "hbs", "in"];
         let has_ending =
             template.extension().is_some_and(|its| endings.iter().any(|it| its == *it));
         let name = match self.kind {
-            Kind::File => file.file_name(),
-            Kind::Stdout | Kind::Stream if has_ending => template.file_stem(),
-            Kind::Stdout | Kind::Stream => template.file_name(),
+            OutputFileKind::File => file.file_name(),
+            OutputFileKind::Stdout | OutputFileKind::Stream if has_ending => template.file_stem(),
+            OutputFileKind::Stdout | OutputFileKind::Stream => template.file_name(),
         };
         let path = new.end_name_in(name.unwrap_or_default())?;
         // What it prints are messages; our stdout may be the text.
         run(&format!("exec >&2; {line}"), path, runner)
     }
 
-    fn install(&self, file: Replacement) -> Result<(), CliError> {
+    fn install(&self, file: AtomicFile) -> Result<(), CliError> {
         let mark = &mark_of(&self.asked.file);
         if self.asked.reload.is_some() && !mark.exists() {
             let made = File::create_new(mark).and_then(|_| sync_name(mark));

@@ -16,15 +16,15 @@ use crate::term::error::CliError;
 const MISSING_MAX: usize = 5;
 
 #[derive(Debug)]
-pub(super) struct Template {
+pub(super) struct PlainTemplate {
     /// Runs of parts. One with a prefix is repeated for each key with it.
-    runs: Vec<(Option<String>, Vec<Part>)>,
+    runs: Vec<(Option<String>, Vec<TemplatePart>)>,
     /// Tags that look like another language, with the message. They count if they have no keys.
     doubts: Vec<(Selection, String)>,
 }
 
 #[derive(Debug)]
-enum Part {
+enum TemplatePart {
     Text(Vec<u8>),
     Value(Key),
     /// Of the key whose turn it is: what follows the prefix.
@@ -32,21 +32,21 @@ enum Part {
     OwnValue,
 }
 
-impl Template {
+impl PlainTemplate {
     /// The error names the line. Only the tags must be UTF-8.
     pub(super) fn parse(source: &[u8]) -> Result<Self, String> {
         let mut template = Self { runs: vec![(None, Vec::new())], doubts: Vec::new() };
         let mut rest = source;
         while let Some((text, after)) = split_once(rest, "{{") {
             if let Some(text) = text.strip_suffix(b"\\") {
-                template.push(Part::Text([text, b"{{"].concat()));
+                template.push(TemplatePart::Text([text, b"{{"].concat()));
                 rest = after;
                 continue;
             }
             // In `{{{#each`, the first brace is text.
             let inner = after.strip_prefix(b"{").map(<[u8]>::trim_ascii_start).unwrap_or_default();
             if inner.starts_with(b"#each ") || inner.starts_with(b"/each}}") {
-                template.push(Part::Text([text, b"{"].concat()));
+                template.push(TemplatePart::Text([text, b"{"].concat()));
                 rest = &rest[text.len() + 1..];
                 continue;
             }
@@ -63,12 +63,12 @@ impl Template {
             let (line_end, next_line) = split_once(after, "\n").unwrap_or((after, b""));
             let is_alone = is_block && lines().next().is_none_or(is_blank) && is_blank(line_end);
             let indent = text.iter().rev().take_while(|it| is_alone && b" \t".contains(it)).count();
-            template.push(Part::Text(text[..text.len() - indent].to_owned()));
+            template.push(TemplatePart::Text(text[..text.len() - indent].to_owned()));
             let doubt = template.add(tag.trim()).map_err(|why| wrong(&why))?;
             template.doubts.extend(doubt.map(|(selection, why)| (selection, wrong(&why))));
             rest = if is_alone { next_line } else { after };
         }
-        template.push(Part::Text(rest.to_owned()));
+        template.push(TemplatePart::Text(rest.to_owned()));
         if template.is_in_block() {
             Err("at the end: {{/each}} is missing".to_owned())
         } else {
@@ -80,8 +80,8 @@ impl Template {
     fn add(&mut self, tag: &str) -> Result<Option<(Selection, String)>, String> {
         match (tag, self.is_in_block()) {
             ("/each", true) => self.runs.push((None, Vec::new())),
-            ("key" | "@key", true) => self.push(Part::OwnName),
-            ("value" | "this" | ".", true) => self.push(Part::OwnValue),
+            ("key" | "@key", true) => self.push(TemplatePart::OwnName),
+            ("value" | "this" | ".", true) => self.push(TemplatePart::OwnValue),
             ("/each" | "@key" | ".", false) => {
                 return Err(format!("{{{{{tag}}}}} without {{{{#each PREFIX}}}}"));
             }
@@ -99,7 +99,7 @@ impl Template {
             }
             (_, is_in_block) => {
                 let key = Key::try_from(tag).map_err(|error| error.to_string())?;
-                self.push(Part::Value(key.clone()));
+                self.push(TemplatePart::Value(key.clone()));
                 return Ok(
                     template_syntax::in_key(tag, is_in_block).map(|why| (Selection::Key(key), why))
                 );
@@ -123,7 +123,7 @@ impl Template {
         self.runs.last().is_some_and(|(prefix, _)| prefix.is_some())
     }
 
-    fn push(&mut self, part: Part) {
+    fn push(&mut self, part: TemplatePart) {
         self.runs.last_mut().expect("there is always a run").1.push(part);
     }
 
@@ -132,7 +132,11 @@ impl Template {
         let prefixes =
             self.runs.iter().filter_map(|(prefix, _)| prefix.clone().map(Selection::Prefix));
         let keys = self.runs.iter().flat_map(|(_, parts)| parts).filter_map(|part| {
-            if let Part::Value(key) = part { Some(Selection::Key(key.clone())) } else { None }
+            if let TemplatePart::Value(key) = part {
+                Some(Selection::Key(key.clone()))
+            } else {
+                None
+            }
         });
         prefixes.chain(keys).collect::<BTreeSet<_>>().into_iter().collect()
     }
@@ -151,11 +155,13 @@ impl Template {
             for (own_name, own_value) in turns {
                 for part in parts {
                     match part {
-                        Part::Text(part) => text.extend(part),
-                        Part::OwnName => text.extend(own_name.as_bytes()),
-                        Part::OwnValue => text.extend(own_value),
-                        Part::Value(key) if values.contains_key(key) => text.extend(&values[key]),
-                        Part::Value(key) => drop(missing.insert(key.as_str())),
+                        TemplatePart::Text(part) => text.extend(part),
+                        TemplatePart::OwnName => text.extend(own_name.as_bytes()),
+                        TemplatePart::OwnValue => text.extend(own_value),
+                        TemplatePart::Value(key) if values.contains_key(key) => {
+                            text.extend(&values[key])
+                        }
+                        TemplatePart::Value(key) => drop(missing.insert(key.as_str())),
                     }
                 }
             }
@@ -186,7 +192,7 @@ mod tests {
         let values =
             [("port", "80"), ("web/a", "{{port}}"), ("web/b", "2"), ("webs", "3"), ("$x (y)", "4")];
         let values = values.map(|(key, value)| (Key::try_from(key).unwrap(), value.into())).into();
-        let mut template = Template::parse(source.as_bytes())?;
+        let mut template = PlainTemplate::parse(source.as_bytes())?;
         template.settle_doubts(&values)?;
         let text = template.fill(&values).map_err(|it| it.message)?;
         Ok(String::from_utf8(text).unwrap())

@@ -8,37 +8,38 @@ use common::identity::NodeName;
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::Selection;
 
-use crate::cmd::jobs::render::flags::Render;
-use crate::cmd::jobs::render::plain_template::Template;
+use crate::cmd::jobs::render::flags::RenderArgs;
+use crate::cmd::jobs::render::plain_template::PlainTemplate;
 use crate::formats::template_syntax;
-use crate::jinja::Jinja;
-use crate::jinja::render_error::Unfilled;
+use crate::jinja::JinjaTemplate;
+use crate::jinja::render_error::RenderError;
 use crate::support::change_watcher::SELECTIONS_MAX;
-use crate::support::key_snapshot::Snapshot;
-use crate::term::error::{CliError, OwnCode};
+use crate::support::key_snapshot::KeySnapshot;
+use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::output::Output;
 
 /// A template that was read and parsed.
 #[derive(Debug)]
-pub(super) struct Source {
+pub(super) struct TemplateFile {
     name: String,
-    language: Language,
+    language: TemplateLanguage,
     mode: u32,
     /// A pipe can be read only once.
     is_file: bool,
 }
 
 #[derive(Debug)]
-enum Language {
-    Plain(Template),
-    Jinja(Jinja),
+enum TemplateLanguage {
+    Plain(PlainTemplate),
+    Jinja(JinjaTemplate),
 }
 
-impl Source {
-    pub(super) fn load(asked: &Render, output: &Output) -> Result<Self, CliError> {
+impl TemplateFile {
+    pub(super) fn load(asked: &RenderArgs, output: &Output) -> Result<Self, CliError> {
         let name = asked.template.display().to_string();
-        let unreadable =
-            |error: io::Error| CliError::new(OwnCode::Input, format!("can't read {name}: {error}"));
+        let unreadable = |error: io::Error| {
+            CliError::new(LocalErrorCode::Input, format!("can't read {name}: {error}"))
+        };
         let file = File::open(&asked.template).map_err(unreadable)?;
         let own = file.metadata().map_err(unreadable)?;
         let text = common::text::read(&file, u64::MAX).map_err(unreadable)?;
@@ -47,18 +48,22 @@ impl Source {
             return Err(CliError::usage("FILE is the template itself"));
         }
         let language = if asked.jinja {
-            Language::Jinja(Jinja::parse(&name, text, output)?)
+            TemplateLanguage::Jinja(JinjaTemplate::parse(&name, text, output)?)
         } else {
-            Language::Plain(parse_plain(&name, &text, output)?)
+            TemplateLanguage::Plain(parse_plain(&name, &text, output)?)
         };
         Ok(Self { name, language, mode: own.mode() & 0o777, is_file: own.is_file() })
     }
 
     /// After a failure, it is as it was.
-    pub(super) fn load_again(&mut self, asked: &Render, output: &Output) -> Result<(), CliError> {
+    pub(super) fn load_again(
+        &mut self,
+        asked: &RenderArgs,
+        output: &Output,
+    ) -> Result<(), CliError> {
         if !self.is_file {
             let message = format!("can't read {} again: it is not a regular file", self.name);
-            return Err(CliError::new(OwnCode::Input, message));
+            return Err(CliError::new(LocalErrorCode::Input, message));
         }
         *self = Self::load(asked, output)?;
         Ok(())
@@ -72,27 +77,27 @@ impl Source {
     /// The keys that it is known to need before it is filled.
     pub(super) fn selections(&self) -> Vec<Selection> {
         match &self.language {
-            Language::Plain(template) => template.selections(),
-            Language::Jinja(_) => Vec::new(),
+            TemplateLanguage::Plain(template) => template.selections(),
+            TemplateLanguage::Jinja(_) => Vec::new(),
         }
     }
 
     /// The text, and the snapshot with what was read for it.
     pub(super) fn fill(
         &mut self,
-        mut snapshot: Snapshot,
+        mut snapshot: KeySnapshot,
         node: &NodeName,
-    ) -> (Result<Vec<u8>, Unfilled>, Snapshot) {
+    ) -> (Result<Vec<u8>, RenderError>, KeySnapshot) {
         match &mut self.language {
-            Language::Plain(template) => {
+            TemplateLanguage::Plain(template) => {
                 (fill_plain(&self.name, template, &mut snapshot), snapshot)
             }
-            Language::Jinja(jinja) => jinja.fill(snapshot, node),
+            TemplateLanguage::Jinja(jinja) => jinja.fill(snapshot, node),
         }
     }
 }
 
-fn parse_plain(name: &str, text: &[u8], output: &Output) -> Result<Template, CliError> {
+fn parse_plain(name: &str, text: &[u8], output: &Output) -> Result<PlainTemplate, CliError> {
     if let Some(line) = template_syntax::jinja_statement(text) {
         let what = "this Jinja statement is copied literally; add --jinja to evaluate it";
         output.note(&format!("warning: {name}, line {line}: {what}"));
@@ -101,7 +106,7 @@ fn parse_plain(name: &str, text: &[u8], output: &Output) -> Result<Template, Cli
         let what = r"\\{{ gives \{{, not a backslash and a value; for that, use --jinja";
         output.note(&format!("warning: {name}, line {line}: {what}"));
     }
-    let template = Template::parse(text).map_err(|why| refusal(name, &why))?;
+    let template = PlainTemplate::parse(text).map_err(|why| refusal(name, &why))?;
     if template.selections().len() > SELECTIONS_MAX {
         let message = format!("{name} names more than {SELECTIONS_MAX} keys and prefixes");
         return Err(Failure::new(ErrorCode::TooLarge, message).into());
@@ -111,19 +116,19 @@ fn parse_plain(name: &str, text: &[u8], output: &Output) -> Result<Template, Cli
 
 fn fill_plain(
     name: &str,
-    template: &mut Template,
-    snapshot: &mut Snapshot,
-) -> Result<Vec<u8>, Unfilled> {
+    template: &mut PlainTemplate,
+    snapshot: &mut KeySnapshot,
+) -> Result<Vec<u8>, RenderError> {
     // Prefixes come first, so that the keys below them need no request of their own.
     template
         .selections()
         .iter()
         .rev()
         .try_for_each(|it| snapshot.read(it))
-        .map_err(Unfilled::Read)?;
+        .map_err(RenderError::Read)?;
     let values = snapshot.values();
-    template.settle_doubts(values).map_err(|why| Unfilled::Template(refusal(name, &why)))?;
-    template.fill(values).map_err(Unfilled::Data)
+    template.settle_doubts(values).map_err(|why| RenderError::Template(refusal(name, &why)))?;
+    template.fill(values).map_err(RenderError::Data)
 }
 
 fn refusal(name: &str, why: &str) -> CliError {

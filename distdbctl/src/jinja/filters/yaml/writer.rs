@@ -15,7 +15,7 @@ pub(super) fn write(arguments: &[Value], step: usize, flow: Option<bool>) -> Res
     let [value, indent, width, sort_keys, style, explicit_start] =
         bind(arguments, "value indent width sort_keys default_flow_style explicit_start")?;
     let step = Some(indent.size_or(step)?).filter(|it| (2..10).contains(it)).unwrap_or(2);
-    let mut writer = Writer {
+    let mut writer = YamlWriter {
         text: String::new(),
         column: 0,
         is_in_margin: true,
@@ -31,7 +31,7 @@ pub(super) fn write(arguments: &[Value], step: usize, flow: Option<bool>) -> Res
     Ok((writer.text + "\n").into())
 }
 
-struct Writer {
+struct YamlWriter {
     text: String,
     column: usize,
     /// Whether the line has only blanks and the dashes of lists so far.
@@ -43,7 +43,7 @@ struct Writer {
     flow: Option<bool>,
 }
 
-impl Writer {
+impl YamlWriter {
     /// `outer` is the indentation of the list or map that has the value.
     fn value(
         &mut self,

@@ -30,23 +30,23 @@ const ID: &str = "distdbctl-probe";
 
 /// The handle of the thread, which ends when this is dropped.
 #[derive(Debug)]
-pub(super) struct Probe {
-    state: Arc<Mutex<State>>,
+pub(super) struct SshLivenessProbe {
+    state: Arc<Mutex<SshProbeState>>,
     _end: Sender<()>,
 }
 
 /// Locked while a line is written.
 #[derive(Debug, Default)]
-pub(super) struct State {
+pub(super) struct SshProbeState {
     /// Whether the node reads further lines: it does not before it has answered one without an id.
     pub(super) is_active: bool,
     pub(super) silent_ticks: u32,
     has_given_up: bool,
 }
 
-impl Probe {
+impl SshLivenessProbe {
     pub(super) fn start(stream: &UnixStream) -> io::Result<Self> {
-        let (stream, state) = (stream.try_clone()?, Arc::<Mutex<State>>::default());
+        let (stream, state) = (stream.try_clone()?, Arc::<Mutex<SshProbeState>>::default());
         let ((end, ended), shared) = (mpsc::channel(), Arc::clone(&state));
         // Commands read their signals from a descriptor, so no thread may accept them.
         let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
@@ -59,7 +59,7 @@ impl Probe {
         spawned.map(|_| Self { state, _end: end })
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, SshProbeState> {
         self.state.lock().expect("no holder panics")
     }
 
@@ -80,7 +80,7 @@ impl Probe {
     }
 }
 
-impl State {
+impl SshProbeState {
     fn tick(&mut self, mut stream: &UnixStream) {
         // The command may be too busy to read.
         let mut unread = [PollFd::new(stream.as_fd(), PollFlags::POLLIN)];
@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn a_silent_connection_is_probed_once_and_then_given_up() -> io::Result<()> {
         let (ours, mut theirs) = UnixStream::pair()?;
-        let mut state = State { is_active: true, ..State::default() };
+        let mut state = SshProbeState { is_active: true, ..SshProbeState::default() };
         (0..SILENT_TICKS_MAX).for_each(|_| state.tick(&ours));
         assert!(state.has_given_up);
         let mut sent = Vec::new();
@@ -123,7 +123,7 @@ mod tests {
     fn lines_that_the_command_has_not_read_are_no_silence() -> io::Result<()> {
         let (ours, mut theirs) = UnixStream::pair()?;
         theirs.write_all(b"{}\n")?;
-        let mut state = State { is_active: true, ..State::default() };
+        let mut state = SshProbeState { is_active: true, ..SshProbeState::default() };
         (0..SILENT_TICKS_MAX).for_each(|_| state.tick(&ours));
         assert!(!state.has_given_up);
         Ok(())

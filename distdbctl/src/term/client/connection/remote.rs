@@ -15,13 +15,13 @@ use common::ops::failure::{ErrorCode, Failure};
 use distdb_client::raw::{Channel, Connection, Lost};
 use serde::{Deserialize, Serialize};
 
-use crate::term::error::{CliError, OwnCode};
-use crate::term::flags::Globals;
-use crate::term::ssh_logins::Logins;
+use crate::term::error::{CliError, LocalErrorCode};
+use crate::term::flags::GlobalFlags;
+use crate::term::ssh_logins::SshLogins;
 
 /// The first line of the bridge.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Greeting {
+pub(crate) enum BridgeGreeting {
     Connected,
     /// The daemon may still come.
     Absent(String),
@@ -38,8 +38,8 @@ const UNANSWERED_MAX: Duration = Duration::from_secs(1);
 
 /// The process that carries a connection.
 #[derive(Debug)]
-pub(super) struct Ssh {
-    logins: Arc<Logins>,
+pub(super) struct SshProcess {
+    logins: Arc<SshLogins>,
     child: Option<Child>,
     /// When the first line was sent after which nothing has arrived.
     unanswered: Option<Instant>,
@@ -49,7 +49,7 @@ pub(super) struct Ssh {
     pub(super) is_suspect: bool,
 }
 
-impl Ssh {
+impl SshProcess {
     pub(super) fn on_sent(&mut self) {
         self.unanswered.get_or_insert_with(Instant::now);
     }
@@ -64,7 +64,7 @@ impl Ssh {
     }
 }
 
-impl Drop for Ssh {
+impl Drop for SshProcess {
     fn drop(&mut self) {
         let Some(mut child) = self.child.take() else { return };
         let is_late = self.unanswered.is_some_and(|since| since.elapsed() >= UNANSWERED_MAX);
@@ -82,14 +82,15 @@ impl Drop for Ssh {
 
 pub(super) fn open(
     host: &str,
-    globals: &Globals,
+    globals: &GlobalFlags,
     deadline: Instant,
-) -> Result<(Connection, Ssh), CliError> {
+) -> Result<(Connection, SshProcess), CliError> {
     let logins = Arc::clone(&globals.logins);
     let login = logins.lock().pending.take();
-    let (mut connection, mut ssh, begun) = login
-        .map_or_else(|| start(host, globals), Ok)
-        .map_err(|error| CliError::new(OwnCode::Ambiguous, format!("can't run ssh: {error}")))?;
+    let (mut connection, mut ssh, begun) =
+        login.map_or_else(|| start(host, globals), Ok).map_err(|error| {
+            CliError::new(LocalErrorCode::Ambiguous, format!("can't run ssh: {error}"))
+        })?;
     let hangs = logins.lock().hangs;
     let deadline = if hangs > 0 { deadline.min(begun + LOGIN_TIME_MAX) } else { deadline };
     // A login script may print something first.
@@ -105,20 +106,24 @@ pub(super) fn open(
     logins.lock().has_worked |= greeting.is_ok();
     if has_worked && matches!(greeting, Err(Lost::TimedOut)) && begun.elapsed() < LOGIN_TIME_MAX {
         logins.lock().pending = Some((connection, ssh, begun));
-        return Err(CliError::new(OwnCode::NoDaemon, format!("ssh has not reached {host} yet")));
+        return Err(CliError::new(
+            LocalErrorCode::NoDaemon,
+            format!("ssh has not reached {host} yet"),
+        ));
     }
     if greeting.is_err() {
         let _ = ssh.kill(); // It may have ended by itself.
     }
-    let ssh = Ssh { logins, child: Some(ssh), unanswered: None, hangs, is_suspect: false };
+    let ssh = SshProcess { logins, child: Some(ssh), unanswered: None, hangs, is_suspect: false };
     let there = |message| format!("on {host}: {message}");
     Err(match greeting {
-        Ok(Greeting::Connected) => return Ok((connection, ssh)),
-        Ok(Greeting::Absent(it)) => CliError::new(OwnCode::NoDaemon, there(it)),
-        Ok(Greeting::Failed(it)) => CliError::new(OwnCode::Ambiguous, there(it)),
-        Ok(Greeting::Denied(it)) => Failure::new(ErrorCode::Denied, there(it)).into(),
+        Ok(BridgeGreeting::Connected) => return Ok((connection, ssh)),
+        Ok(BridgeGreeting::Absent(it)) => CliError::new(LocalErrorCode::NoDaemon, there(it)),
+        Ok(BridgeGreeting::Failed(it)) => CliError::new(LocalErrorCode::Ambiguous, there(it)),
+        Ok(BridgeGreeting::Denied(it)) => Failure::new(ErrorCode::Denied, there(it)).into(),
         Err(lost) => {
-            let code = if has_worked { OwnCode::NoDaemon } else { OwnCode::Ambiguous };
+            let code =
+                if has_worked { LocalErrorCode::NoDaemon } else { LocalErrorCode::Ambiguous };
             let late = if lost == Lost::TimedOut { " within --timeout" } else { "" };
             CliError::new(code, format!("can't reach distdbctl on {host}{late}"))
                 .with_hint(format!("try: ssh {host} distdbctl version"))
@@ -126,7 +131,7 @@ pub(super) fn open(
     })
 }
 
-fn start(host: &str, globals: &Globals) -> io::Result<(Connection, Child, Instant)> {
+fn start(host: &str, globals: &GlobalFlags) -> io::Result<(Connection, Child, Instant)> {
     let mut words = vec!["distdbctl".to_owned(), "bridge".to_owned()];
     words.extend(globals.socket.iter().map(|it| format!("--socket={}", it.display())));
     words.extend(globals.node.iter().map(|it| format!("--node={it}")));

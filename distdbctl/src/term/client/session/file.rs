@@ -23,7 +23,7 @@ pub(crate) struct SessionFile(StateFile);
 
 /// The content of the file.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredSession {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cluster: Option<ClusterId>,
     context: String,
@@ -65,14 +65,15 @@ impl SessionFile {
         let mut all = self.read(&file)?;
         if all.merge(seen) {
             let (cluster, context, revision) = (all.cluster, all.context.to_string(), all.revision);
-            let replaced = self.0.replace(&file, &Stored { cluster, context, revision }, false);
+            let replaced =
+                self.0.replace(&file, &StoredSession { cluster, context, revision }, false);
             replaced.map_err(|error| self.0.unwritable(&error))?;
         }
         Ok(())
     }
 
     fn read(&self, file: &fs::File) -> Result<Seen, CliError> {
-        let Some(Stored { cluster, context, revision }) = self.0.read(file)? else {
+        let Some(StoredSession { cluster, context, revision }) = self.0.read(file)? else {
             return Ok(Seen::default());
         };
         let context: Result<Context, _> = context.parse();

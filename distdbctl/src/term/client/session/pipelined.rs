@@ -11,22 +11,22 @@ use crate::term::error::CliError;
 
 /// A session in memory, which may be ahead of its file.
 #[derive(Debug)]
-pub(crate) struct Running {
+pub(crate) struct PipelinedSession {
     file: SessionFile,
-    state: Mutex<State>,
+    state: Mutex<PipelinedSessionState>,
 }
 
 #[derive(Debug)]
-struct State {
+struct PipelinedSessionState {
     seen: Seen,
     /// Whether the file has all of it.
     is_saved: bool,
 }
 
-impl Running {
+impl PipelinedSession {
     /// Goes on from what the file has.
     pub(crate) fn begin((file, seen): (SessionFile, Seen)) -> Self {
-        let state = Mutex::new(State { seen, is_saved: true });
+        let state = Mutex::new(PipelinedSessionState { seen, is_saved: true });
         Self { file, state }
     }
 
@@ -55,7 +55,7 @@ impl Running {
         Ok(())
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, PipelinedSessionState> {
         self.state.lock().expect("no holder of a session panics")
     }
 }

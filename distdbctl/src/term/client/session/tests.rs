@@ -17,7 +17,7 @@ use common::ops::request::{Call, Request};
 use common::value::Value;
 use proptest::prelude::*;
 
-use crate::cli::args::{self, Args};
+use crate::cli::args::{self, CliArgs};
 use crate::term::client::Client;
 use crate::term::client::session::file::SessionFile;
 use crate::term::exit::Exit;
@@ -236,7 +236,7 @@ fn daemon(dir: &tempfile::TempDir, answers: Vec<&'static str>) -> JoinHandle<Vec
 fn client(dir: &tempfile::TempDir) -> Client {
     let path = |name: &str| dir.path().join(name).into_os_string().into_string().unwrap();
     let words = ["distdbctl", "--socket", &path("socket"), "--session", &path("session"), "live"];
-    let Args { globals, .. } = args::parse(&words.map(OsString::from)).unwrap();
+    let CliArgs { globals, .. } = args::parse(&words.map(OsString::from)).unwrap();
     Client::new(&globals).unwrap()
 }
 

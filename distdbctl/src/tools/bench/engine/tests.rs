@@ -4,7 +4,7 @@ use std::path::Path;
 use std::thread;
 
 use super::*;
-use crate::term::flags::Freshness;
+use crate::term::flags::FreshnessFlags;
 use crate::tools::bench::flags::{BenchArgs, BenchOperation};
 
 /// Answers so many lines, and is gone.
@@ -32,7 +32,7 @@ fn run(sockets: Vec<PathBuf>, duration: Duration) -> BenchStats {
     let mut engine = BenchEngine::connect(
         sockets,
         1,
-        &Globals { timeout: Duration::from_secs(5), ..Globals::default() },
+        &GlobalFlags { timeout: Duration::from_secs(5), ..GlobalFlags::default() },
     )
     .unwrap();
     let bench = BenchArgs {
@@ -44,7 +44,7 @@ fn run(sockets: Vec<PathBuf>, duration: Duration) -> BenchStats {
         key_prefix: "bench/".to_owned(),
         acks: common::ops::acks::Acks::default(),
         keep: false,
-        freshness: Freshness::default(),
+        freshness: FreshnessFlags::default(),
         watchers: 1,
         connections: 1,
     };

@@ -6,13 +6,13 @@ use std::sync::LazyLock;
 
 use clap::{Arg, Command, CommandFactory};
 
-use crate::cli::args::Args;
-use crate::cli::args::translation::command_line::{Flag, Line, Syntax};
+use crate::cli::args::CliArgs;
+use crate::cli::args::translation::command_line::{CommandLine, FlagSyntax, ParsedFlag};
 use crate::cli::args::translation::common_flags::is_of_connection;
 
 /// A batch may have many lines with habits, and the definition takes long to build.
 static ROOT: LazyLock<Command> = LazyLock::new(|| {
-    let mut root = Args::command();
+    let mut root = CliArgs::command();
     root.build();
     root
 });
@@ -36,11 +36,11 @@ const CONSUL_SWITCHES: &str = "-recurse -keys -detailed -base64 -cas -stale -she
 /// The short switches of etcdctl and rm(1).
 const SHORT_SWITCHES: &str = "rfpli";
 
-impl Line {
+impl CommandLine {
     /// The operands, of which the first ones name the command.
     pub(in crate::cli::args::translation) fn leading(words: &[OsString]) -> Vec<OsString> {
         let before_dashes = words.split(|word| word == "--").next().unwrap_or_default();
-        Scanner { command: &ROOT, is_prefix_switch: false }
+        FlagScanner { command: &ROOT, is_prefix_switch: false }
             .scan(before_dashes, &|_, _| false)
             .operands
     }
@@ -49,7 +49,7 @@ impl Line {
     pub(crate) fn own(words: &[OsString]) -> Option<Self> {
         let leading = Self::leading(words);
         let (command, names) = find(leading.iter().map_while(|word| word.to_str()));
-        let mut line = Scanner { command, is_prefix_switch: false }.scan(words, &|_, _| false);
+        let mut line = FlagScanner { command, is_prefix_switch: false }.scan(words, &|_, _| false);
         line.operands.drain(..names.len().min(line.operands.len()));
         (!names.is_empty()).then(|| Self { command: names.join(" "), ..line })
     }
@@ -57,14 +57,14 @@ impl Line {
     /// A line with a command that other tools have.
     pub(in crate::cli::args::translation) fn foreign(
         words: &[OsString],
-        syntax: &Syntax<'_>,
+        syntax: &FlagSyntax<'_>,
     ) -> Self {
         let (command, _) = find(syntax.ours.split(' '));
         let length = syntax.theirs.split(' ').count();
         let begins_program = |operands: usize, word: &OsStr| {
             operands.checked_sub(length).is_some_and(|it| (syntax.begins_program)(it, word))
         };
-        let mut line = Scanner { command, is_prefix_switch: true }.scan(words, &begins_program);
+        let mut line = FlagScanner { command, is_prefix_switch: true }.scan(words, &begins_program);
         line.operands.drain(..length.min(line.operands.len()));
         let is_renamed = find(syntax.theirs.split(' ')).1.len() < length;
         Self { command: syntax.ours.to_owned(), is_renamed, ..line }
@@ -77,7 +77,7 @@ impl Line {
         begins_program: fn(usize, &OsStr) -> bool,
     ) {
         let (command, _) = find(self.command.split(' '));
-        let rest = Scanner { command, is_prefix_switch: true }.scan(words, &begins_program);
+        let rest = FlagScanner { command, is_prefix_switch: true }.scan(words, &begins_program);
         self.flags.extend(rest.flags);
         self.operands.extend(rest.operands);
         (self.program, self.lacks_dashes) = (rest.program, rest.lacks_dashes);
@@ -133,15 +133,19 @@ fn is_among(list: &str, name: &str) -> bool {
     list.split(' ').any(|word| word == name)
 }
 
-struct Scanner {
+struct FlagScanner {
     command: &'static Command,
     /// In etcdctl, `--prefix` says how the key is meant, and takes no value.
     is_prefix_switch: bool,
 }
 
-impl Scanner {
-    fn scan(&self, words: &[OsString], begins_program: &dyn Fn(usize, &OsStr) -> bool) -> Line {
-        let (mut line, mut words) = (Line::default(), words.iter().cloned());
+impl FlagScanner {
+    fn scan(
+        &self,
+        words: &[OsString],
+        begins_program: &dyn Fn(usize, &OsStr) -> bool,
+    ) -> CommandLine {
+        let (mut line, mut words) = (CommandLine::default(), words.iter().cloned());
         while let Some(word) = words.next() {
             if word == "--" && self.command.get_arguments().any(Arg::is_last_set) {
                 line.program.extend(words.by_ref());
@@ -174,7 +178,7 @@ impl Scanner {
     }
 
     /// The flags in a word: a long one, or several short ones.
-    fn flags(&self, word: &OsStr) -> Vec<Flag> {
+    fn flags(&self, word: &OsStr) -> Vec<ParsedFlag> {
         let mut parts = word.as_bytes().splitn(2, |byte| *byte == b'=');
         let name = String::from_utf8_lossy(parts.next().unwrap_or_default()).into_owned();
         let value = parts.next().map(|value| OsStr::from_bytes(value).to_owned());
@@ -183,24 +187,24 @@ impl Scanner {
             || is_among(VALUED, &name)
             || is_among(CONSUL_SWITCHES, &name);
         let short = if is_whole { None } else { self.short_flags(word.as_bytes()) };
-        short.unwrap_or_else(|| vec![Flag { name, value, is_joined: true }])
+        short.unwrap_or_else(|| vec![ParsedFlag { name, value, is_joined: true }])
     }
 
     /// `None` if a letter is unknown.
-    fn short_flags(&self, word: &[u8]) -> Option<Vec<Flag>> {
+    fn short_flags(&self, word: &[u8]) -> Option<Vec<ParsedFlag>> {
         let mut flags = Vec::new();
         for (at, letter) in word.iter().map(|byte| char::from(*byte)).enumerate().skip(1) {
             let (name, rest) = (format!("-{letter}"), &word[at + 1..]);
             if self.takes_value(&name) {
                 let rest = rest.strip_prefix(b"=").unwrap_or(rest);
                 let value = (!rest.is_empty()).then(|| OsStr::from_bytes(rest).to_owned());
-                flags.push(Flag { name, value, is_joined: false });
+                flags.push(ParsedFlag { name, value, is_joined: false });
                 break;
             }
             if argument(self.command, &name).is_none() && !SHORT_SWITCHES.contains(letter) {
                 return None;
             }
-            flags.push(Flag { name, value: None, is_joined: false });
+            flags.push(ParsedFlag { name, value: None, is_joined: false });
         }
         Some(flags)
     }

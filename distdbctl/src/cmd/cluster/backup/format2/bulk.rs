@@ -12,16 +12,16 @@ use crate::term::interrupt;
 pub(crate) const BATCH_MAX: usize = 128;
 
 /// A result, with the revision in its header.
-pub(crate) type Answer<R> = Result<(R, u64), CliError>;
+pub(crate) type ReadAtRevision<R> = Result<(R, u64), CliError>;
 
 /// A connection of its own for many reads. It uses no session, and repeats nothing: after an error
 /// the caller begins again.
 #[derive(Debug)]
-pub(crate) struct Bulk {
+pub(crate) struct BulkReader {
     pub(crate) client: Client,
 }
 
-impl Bulk {
+impl BulkReader {
     /// Connects to the node of `client`, and catches Ctrl-C.
     pub(crate) fn open(client: &Client) -> Result<Self, CliError> {
         let mut client = client.another();
@@ -35,7 +35,7 @@ impl Bulk {
         self.ask_at(request).map(|(result, _)| result)
     }
 
-    pub(crate) fn ask_at<R: DeserializeOwned>(&mut self, request: Request) -> Answer<R> {
+    pub(crate) fn ask_at<R: DeserializeOwned>(&mut self, request: Request) -> ReadAtRevision<R> {
         self.ask_all(vec![request])?.pop().expect("each request has an answer")
     }
 
@@ -43,7 +43,7 @@ impl Bulk {
     pub(crate) fn ask_all<R: DeserializeOwned>(
         &mut self,
         requests: Vec<Request>,
-    ) -> Result<Vec<Answer<R>>, CliError> {
+    ) -> Result<Vec<ReadAtRevision<R>>, CliError> {
         let mut answers = Vec::with_capacity(requests.len());
         for batch in requests.chunks(BATCH_MAX) {
             answers.extend(self.client.ask_all(batch)?.into_iter().map(|line| {

@@ -99,7 +99,7 @@ fn history_keeps_values_and_authors() {
 
 #[test]
 fn a_compaction_during_the_copy_shortens_history_and_is_named() {
-    let Migrated { contents: Contents { state, .. }, notes } = migrated(3, true, &[]);
+    let MigratedBackup { contents: Contents { state, .. }, notes } = migrated(3, true, &[]);
     let revisions: Vec<_> = state.history.since(1).map(|it| it.revision).collect();
     assert_eq!((state.history.floor(), revisions, state.store.keys()), (3, vec![3, 4], 1));
     assert!(notes.iter().any(|note| note.contains("history before revision 3")), "{notes:?}");
@@ -107,7 +107,7 @@ fn a_compaction_during_the_copy_shortens_history_and_is_named() {
 
 #[test]
 fn a_named_lock_is_kept_and_all_that_is_not_kept_is_named() {
-    let Migrated { contents, notes } = migrated(1, true, &[key("l")]);
+    let MigratedBackup { contents, notes } = migrated(1, true, &[key("l")]);
     assert_eq!(contents.state.locks.is_held(&key("l"), 5), Some(true));
     assert_eq!(contents.causal.store.get(&key("set/s")).len(), 1);
     let expected = [
@@ -136,7 +136,7 @@ fn names_of_locks_are_found_in_the_log_and_in_a_snapshot() {
 }
 
 /// Migrates [`cluster`]. Its history is compacted up to `floor` once the watch has been served.
-fn migrated(floor: u64, has_history: bool, locks: &[Key]) -> Migrated {
+fn migrated(floor: u64, has_history: bool, locks: &[Key]) -> MigratedBackup {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("control.sock");
     let listener = UnixListener::bind(&path).unwrap();
@@ -147,7 +147,7 @@ fn migrated(floor: u64, has_history: bool, locks: &[Key]) -> Migrated {
     });
     let asked = Backup { no_history: !has_history, ..Backup::new() };
     migrate(
-        &Client::at(&crate::term::flags::Globals::default(), &path, Duration::from_secs(30)),
+        &Client::at(&crate::term::flags::GlobalFlags::default(), &path, Duration::from_secs(30)),
         &asked,
         locks,
     )

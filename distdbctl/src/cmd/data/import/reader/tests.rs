@@ -5,7 +5,7 @@ use std::io::Cursor;
 use common::text::Decoder;
 
 use super::*;
-use crate::cmd::data::import::documents::{Documents, Piece};
+use crate::cmd::data::import::documents::{DocumentSplitter, SplitOutcome};
 
 #[test]
 fn json_is_read_in_any_layout() {
@@ -16,7 +16,7 @@ fn json_is_read_in_any_layout() {
         r#"[{"Key":"a","Value":1,"ttl_ms":"5000.0"}] [{"Key":"b","Value":"}\""}]"#,
         r#"{"a":1,"b":"}\""}"#,
     ] {
-        for from in [None, Some(Origin::Json)] {
+        for from in [None, Some(ImportFormat::Json)] {
             assert_eq!(read(input, from), "a=1|b=}\"", "{input}");
         }
     }
@@ -53,7 +53,7 @@ fn the_entries_of_consul_are_decoded() {
         r#"{"key":"app/zero","flags":"0","value":"AA=="}"#,
     ];
     for input in [format!("[{}]", entries.join(",")), entries.join("\n")] {
-        for from in [None, Some(Origin::Consul)] {
+        for from in [None, Some(ImportFormat::Consul)] {
             let read = read(&input, from);
             assert!(read.starts_with("app/host=db1|app/none=|app/zero=\0|"), "{read}");
             assert!(["folders", "flags", "namespace"].iter().all(|it| read.contains(it)), "{read}");
@@ -72,14 +72,14 @@ fn the_answer_of_etcds_http_gateway_is_read() {
 fn what_is_ambiguous_is_refused_with_the_flag_that_decides() {
     let sorted = r#"{"create_revision":2,"key":"YQ==","mod_revision":2,"value":"MQ=="}"#;
     for (input, flag, from, then) in [
-        (r#"{"key":"a","flags":0,"value":"5432"}"#, "--from json", Origin::Json, "a=5432"),
-        (r#"{"key":"a","flags":0,"value":"AA=="}"#, "--from consul", Origin::Consul, "a=\0"),
-        (r#"[{"key":"a","flags":0,"value":"db1"}]"#, "--from json", Origin::Json, "a=db1"),
-        (sorted, "--from etcd", Origin::Etcd, "a=1"),
-        (r#"{"key":"k","host":"h"}"#, "--from flat", Origin::Flat, "key=k|host=h"),
-        (r#"{"name":"n","value":"v"}"#, "--from flat", Origin::Flat, "name=n|value=v"),
-        (r#"{"a":1} {"b":2}"#, "--from flat", Origin::Flat, "a=1|b=2"),
-        (r#"{"a":1,"b":{"c":1.0}}"#, "--from flat", Origin::Flat, r#"a=1|b={"c":1.0}"#),
+        (r#"{"key":"a","flags":0,"value":"5432"}"#, "--from json", ImportFormat::Json, "a=5432"),
+        (r#"{"key":"a","flags":0,"value":"AA=="}"#, "--from consul", ImportFormat::Consul, "a=\0"),
+        (r#"[{"key":"a","flags":0,"value":"db1"}]"#, "--from json", ImportFormat::Json, "a=db1"),
+        (sorted, "--from etcd", ImportFormat::Etcd, "a=1"),
+        (r#"{"key":"k","host":"h"}"#, "--from flat", ImportFormat::Flat, "key=k|host=h"),
+        (r#"{"name":"n","value":"v"}"#, "--from flat", ImportFormat::Flat, "name=n|value=v"),
+        (r#"{"a":1} {"b":2}"#, "--from flat", ImportFormat::Flat, "a=1|b=2"),
+        (r#"{"a":1,"b":{"c":1.0}}"#, "--from flat", ImportFormat::Flat, r#"a=1|b={"c":1.0}"#),
     ] {
         let refusal = read(input, None);
         assert!(refusal.starts_with("line 1: ") && refusal.contains(flag), "{refusal}");
@@ -169,15 +169,16 @@ fn what_is_lost_gets_a_warning() {
 }
 
 /// The entries, and then the warnings or the refusal, with bars between them.
-fn read(input: &str, from: Option<Origin>) -> String {
+fn read(input: &str, from: Option<ImportFormat>) -> String {
     let input = Decoder::new(Box::new(Cursor::new(input.to_owned())) as _);
-    let mut documents = Documents::new(input, from == Some(Origin::Env));
-    let (mut reader, mut parts) = (Reader::new(from, Entries::new(String::new(), false)), vec![]);
+    let mut documents = DocumentSplitter::new(input, from == Some(ImportFormat::Env));
+    let (mut reader, mut parts) =
+        (DocumentReader::new(from, ImportEntries::new(String::new(), false)), vec![]);
     loop {
         let is_over = documents.next().and_then(|piece| match piece {
-            Piece::Document(document) => reader.read(&document).map(|()| false),
-            Piece::Nothing => Ok(false),
-            Piece::End => {
+            SplitOutcome::Document(document) => reader.read(&document).map(|()| false),
+            SplitOutcome::Nothing => Ok(false),
+            SplitOutcome::End => {
                 reader.finish();
                 Ok(true)
             }
@@ -186,7 +187,7 @@ fn read(input: &str, from: Option<Origin>) -> String {
             parts.push(format!("{message}; {}", hint.unwrap_or_default()));
             return parts.join("|");
         }
-        while let Some(Entry { key, value, .. }) = reader.next_entry() {
+        while let Some(ImportEntry { key, value, .. }) = reader.next_entry() {
             parts.push(format!("{key}={}", String::from_utf8_lossy(value.as_bytes())));
         }
         if is_over == Ok(true) {

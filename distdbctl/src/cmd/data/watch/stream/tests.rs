@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::process::waiting;
 use crate::term::exit::Exit;
-use crate::term::flags::Globals;
+use crate::term::flags::GlobalFlags;
 
 /// A node that says these lines over one connection after the other, each time after the request,
 /// and then closes it; over the last it goes on. Which `from` it was asked for comes from the
@@ -54,15 +54,15 @@ fn end(code: &str, resume: u64) -> Value {
     json!({ "end": true, "resume": resume, "error": { "code": code, "message": code } })
 }
 
-fn begin(directory: &TempDir, from: Option<u64>) -> Result<Stream, CliError> {
+fn begin(directory: &TempDir, from: Option<u64>) -> Result<ResumingWatch, CliError> {
     let socket = vec![directory.path().join("s").into_os_string()];
     let timeout = Duration::from_secs(5);
-    begin_by(&Globals { socket, timeout, ..Globals::default() }, from)
+    begin_by(&GlobalFlags { socket, timeout, ..GlobalFlags::default() }, from)
 }
 
-fn begin_by(globals: &Globals, from: Option<u64>) -> Result<Stream, CliError> {
+fn begin_by(globals: &GlobalFlags, from: Option<u64>) -> Result<ResumingWatch, CliError> {
     let client = Client::lasting(globals).unwrap();
-    let wish = Wish {
+    let wish = WatchRequestSpec {
         span: None,
         selection: Selection::Prefix(String::new()),
         previous: false,
@@ -70,17 +70,17 @@ fn begin_by(globals: &Globals, from: Option<u64>) -> Result<Stream, CliError> {
         requires_quorum: false,
         anew: "begin anew".to_owned(),
     };
-    Stream::begin(client, wish, from).map(|(stream, _)| stream)
+    ResumingWatch::begin(client, wish, from).map(|(stream, _)| stream)
 }
 
 /// The revisions of the next changes.
-fn next(stream: &mut Stream, count: usize) -> Result<Vec<u64>, CliError> {
-    let output = Output::new(&Globals { quiet: true, ..Globals::default() });
+fn next(stream: &mut ResumingWatch, count: usize) -> Result<Vec<u64>, CliError> {
+    let output = Output::new(&GlobalFlags { quiet: true, ..GlobalFlags::default() });
     let mut revisions = Vec::new();
     while revisions.len() < count {
         match stream.ready(&output)? {
-            Some(Item::Events { revision, .. }) => revisions.push(revision),
-            Some(Item::Progress(_)) => {}
+            Some(WatchStreamItem::Events { revision, .. }) => revisions.push(revision),
+            Some(WatchStreamItem::Progress(_)) => {}
             None => waiting::until_readable_by(stream.as_fd(), stream.wake_at()),
         }
     }
@@ -145,7 +145,7 @@ fn a_watch_whose_node_stays_away_ends_after_the_timeout_that_was_given() {
     });
     let (socket, timeout) = (vec![path.into_os_string()], Duration::from_secs(3));
     let is_timeout_given = true;
-    let globals = Globals { socket, timeout, is_timeout_given, ..Globals::default() };
+    let globals = GlobalFlags { socket, timeout, is_timeout_given, ..GlobalFlags::default() };
     let mut stream = begin_by(&globals, Some(1)).unwrap();
     node.join().unwrap();
     let problem = next(&mut stream, 2).unwrap_err();
