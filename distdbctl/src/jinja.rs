@@ -52,7 +52,7 @@ pub(crate) struct JinjaTemplate {
     /// 1 if a header was removed from the text.
     lines_skipped: usize,
     /// Prefixes that look like a mistake, with the message. They count if they have no keys.
-    doubts: Vec<(String, String)>,
+    suspect_prefixes: Vec<(String, String)>,
 }
 
 /// What is wrong in a line of a template, whatever the keys hold.
@@ -87,8 +87,9 @@ impl JinjaTemplate {
         for warning in findings.warnings {
             output.note(&format!("warning: {}", locate(warning)));
         }
-        let doubts = findings.doubts.into_iter().map(|(it, why)| (it, locate(why))).collect();
-        Ok(Self { name: name.to_owned(), syntax, literals, lines_skipped, doubts })
+        let suspect_prefixes =
+            findings.suspect_prefixes.into_iter().map(|(it, why)| (it, locate(why))).collect();
+        Ok(Self { name: name.to_owned(), syntax, literals, lines_skipped, suspect_prefixes })
     }
 
     /// The text, and the snapshot with what was read for it.
@@ -103,14 +104,14 @@ impl JinjaTemplate {
         let snapshot = snapshot.into_inner().expect("no holder panics");
         let has_read = !snapshot.to_watch().is_empty();
         let filled = filled.map_err(|error| self.explain(&error, has_read));
-        (self.settle_doubts(&snapshot).and(filled), snapshot)
+        (self.check_suspect_prefixes(&snapshot).and(filled), snapshot)
     }
 
     /// A prefix that has had keys is meant as it is written, and is not doubted again.
-    fn settle_doubts(&mut self, snapshot: &KeySnapshot) -> Result<(), RenderError> {
-        self.doubts.retain(|(prefix, _)| snapshot.below(prefix).next().is_none());
+    fn check_suspect_prefixes(&mut self, snapshot: &KeySnapshot) -> Result<(), RenderError> {
+        self.suspect_prefixes.retain(|(prefix, _)| snapshot.below(prefix).next().is_none());
         let was_read = |prefix: &String| snapshot.covers(&Selection::Prefix(prefix.clone()));
-        match self.doubts.iter().find(|(prefix, _)| was_read(prefix)) {
+        match self.suspect_prefixes.iter().find(|(prefix, _)| was_read(prefix)) {
             Some((_, why)) => Err(RenderError::Template(Failure::bad_request(why.clone()).into())),
             None => Ok(()),
         }
@@ -144,9 +145,11 @@ impl JinjaTemplate {
         let located = |it: &CliError| CliError { message: locate(&it.message), ..it.clone() };
         let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
         match causes.find_map(|cause| cause.downcast_ref::<RenderError>()) {
-            Some(RenderError::Read(problem)) => return RenderError::Read(problem.clone()),
-            Some(RenderError::Data(problem)) => return RenderError::Data(located(problem)),
-            Some(RenderError::Template(problem)) => return RenderError::Template(located(problem)),
+            Some(RenderError::Read(cli_error)) => return RenderError::Read(cli_error.clone()),
+            Some(RenderError::Data(cli_error)) => return RenderError::Data(located(cli_error)),
+            Some(RenderError::Template(cli_error)) => {
+                return RenderError::Template(located(cli_error));
+            }
             None => {}
         }
         let (code, why) = match error.kind() {
@@ -158,15 +161,15 @@ impl JinjaTemplate {
             }
             _ => (ErrorCode::BadRequest, describe(error)),
         };
-        let problem = CliError::from(Failure::new(code, locate(&why)));
+        let cli_error = CliError::from(Failure::new(code, locate(&why)));
         match error.kind() {
             ErrorKind::UnknownFilter
             | ErrorKind::UnknownFunction
             | ErrorKind::UnknownTest
             | ErrorKind::TooManyArguments
-            | ErrorKind::MissingArgument => RenderError::Template(problem),
-            _ if has_read => RenderError::Data(problem),
-            _ => RenderError::Template(problem),
+            | ErrorKind::MissingArgument => RenderError::Template(cli_error),
+            _ if has_read => RenderError::Data(cli_error),
+            _ => RenderError::Template(cli_error),
         }
     }
 }

@@ -55,22 +55,22 @@ fn main() -> ExitCode {
     }
     let logins = args.globals.logins.clone();
     let mut output = Output::new(&args.globals);
-    let guesses = UsageWarnings::new(&args, &words, &output);
-    guesses.warn_before(&output);
-    args.doubts.iter().for_each(|doubt| output.note(&format!("warning: {doubt}")));
+    let usage_warnings = UsageWarnings::new(&args, &words, &output);
+    usage_warnings.warn_before(&output);
+    args.warnings.iter().for_each(|warning| output.note(&format!("warning: {warning}")));
     let variables = std::mem::take(&mut args.variables);
-    let outcome = dispatch::run(args, &mut output).map_err(|problem| problem.naming(&variables));
+    let outcome = dispatch::run(args, &mut output).map_err(|error| error.naming(&variables));
     logins.give_up();
     let outcome = outcome.and_then(|exit| output.flush().map(|()| exit));
     if let Ok(exit) = outcome {
-        guesses.warn_after(exit, &output);
+        usage_warnings.warn_after(exit, &output);
         logins.give_up();
     }
     let exit = match outcome {
         Ok(exit) => exit,
-        Err(problem) => {
-            let exit = output.fail(&problem);
-            if problem.code == CliErrorCode::Own(LocalErrorCode::Interrupted) {
+        Err(error) => {
+            let exit = output.fail(&error);
+            if error.code == CliErrorCode::Own(LocalErrorCode::Interrupted) {
                 interrupt::die();
             }
             exit

@@ -10,6 +10,6 @@ pub(crate) mod locking;
 pub(crate) mod operands;
 pub(crate) mod pipeline;
 pub(crate) mod prefix_update;
+pub(crate) mod prepared_request;
 pub(crate) mod printing;
 pub(crate) mod ranges;
-pub(crate) mod single_request;

@@ -32,7 +32,7 @@ pub(crate) struct CliArgs {
     pub(crate) command: Command,
     /// Warnings about what may be meant otherwise.
     #[arg(skip)]
-    pub(crate) doubts: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     #[arg(skip)]
     pub(crate) variables: Variables,
 }
@@ -43,7 +43,7 @@ pub(crate) enum ArgsError {
     /// What clap has to say: a mistake, or the version.
     Parser(clap::Error),
     /// It is that of another tool, and this says what to type instead.
-    Habit(CliError),
+    ForeignCommand(CliError),
 }
 
 impl ArgsError {
@@ -54,8 +54,8 @@ impl ArgsError {
                 let _ = error.print();
                 return Exit::DONE;
             }
-            Self::Parser(error) => output::tell(&problem(error), is_json, false),
-            Self::Habit(problem) => output::tell(problem, is_json, false),
+            Self::Parser(error) => output::print_error(&usage_error(error), is_json, false),
+            Self::ForeignCommand(error) => output::print_error(error, is_json, false),
         }
         Exit::USAGE
     }
@@ -73,7 +73,7 @@ pub(crate) fn read_or_translate(words: &mut Vec<OsString>) -> Result<CliArgs, Ar
     let Some(translation) = typed.and_then(translation::translate) else {
         return own.map_err(ArgsError::Parser);
     };
-    words.splice(1.., translation.map_err(ArgsError::Habit)?);
+    words.splice(1.., translation.map_err(ArgsError::ForeignCommand)?);
     parse(words).map_err(ArgsError::Parser)
 }
 
@@ -85,7 +85,7 @@ fn backup_to_export(words: &[OsString]) -> Option<CliArgs> {
         let mut words = words.to_vec();
         words[at] = FILE.into();
         let mut args = parse(&words).ok()?;
-        args.doubts.push(format!("this writes a backup to {FILE}; to read one, add its path"));
+        args.warnings.push(format!("this writes a backup to {FILE}; to read one, add its path"));
         let Command::Backup(backup) = &args.command else { return None };
         (backup.look.is_none() && backup.file == Some(FILE.into())).then_some(args)
     })
@@ -102,8 +102,13 @@ pub(crate) fn parse(words: &[OsString]) -> Result<CliArgs, clap::Error> {
     });
     let matches = match matches.map_err(|error| variables.blame(error)) {
         Err(error) if error.kind() == ErrorKind::DisplayHelp => {
-            let (globals, doubts) = Default::default();
-            return Ok(CliArgs { globals, command: Command::Help(help(words)), doubts, variables });
+            let (globals, warnings) = Default::default();
+            return Ok(CliArgs {
+                globals,
+                command: Command::Help(help(words)),
+                warnings,
+                variables,
+            });
         }
         other => other?,
     };
@@ -111,7 +116,7 @@ pub(crate) fn parse(words: &[OsString]) -> Result<CliArgs, clap::Error> {
     let is_default = matches.value_source("timeout") == Some(ValueSource::DefaultValue);
     args.globals.is_timeout_given = !is_default || variables.has("DISTDB_TIMEOUT");
     if !matches!(args.command, Command::Complete { .. }) {
-        args.doubts =
+        args.warnings =
             [variables.doubts(), value_warnings::of(&definition, &matches, &variables)].concat();
     }
     args.variables = variables;
@@ -155,12 +160,12 @@ pub(crate) struct CommandParser {
     /// Kept, because it takes much longer to be made than a line to be read.
     definition: clap::Command,
     /// The warnings so far, each once, and how many of them were taken.
-    doubts: Vec<String>,
-    doubts_taken: usize,
+    warnings: Vec<String>,
+    warnings_taken: usize,
 }
 
 /// A script that makes one mistake makes it in each line.
-const DOUBTS_MAX: usize = 10;
+const WARNINGS_MAX: usize = 10;
 
 impl CommandParser {
     pub(crate) fn new() -> Self {
@@ -168,14 +173,14 @@ impl CommandParser {
         let definition = definition.disable_help_subcommand(true).subcommand_required(true);
         Self {
             definition: Command::augment_subcommands(definition),
-            doubts: Vec::new(),
-            doubts_taken: 0,
+            warnings: Vec::new(),
+            warnings_taken: 0,
         }
     }
 
     /// The warnings that are new since the last call.
-    pub(crate) fn take_doubts(&mut self) -> &[String] {
-        &self.doubts[std::mem::replace(&mut self.doubts_taken, self.doubts.len())..]
+    pub(crate) fn take_warnings(&mut self) -> &[String] {
+        &self.warnings[std::mem::replace(&mut self.warnings_taken, self.warnings.len())..]
     }
 
     pub(crate) fn read(&mut self, words: Vec<OsString>) -> Result<Command, CliError> {
@@ -209,13 +214,13 @@ impl CommandParser {
             };
             matches = read_in_any_case(&mut self.definition, &translation.map_err(whole)?);
         }
-        let mut matches = matches.map_err(|error| problem(&error))?;
-        for doubt in value_warnings::of(&self.definition, &matches, &Variables::default()) {
-            if self.doubts.len() < DOUBTS_MAX && !self.doubts.contains(&doubt) {
-                self.doubts.push(doubt);
+        let mut matches = matches.map_err(|error| usage_error(&error))?;
+        for warning in value_warnings::of(&self.definition, &matches, &Variables::default()) {
+            if self.warnings.len() < WARNINGS_MAX && !self.warnings.contains(&warning) {
+                self.warnings.push(warning);
             }
         }
-        Command::from_arg_matches_mut(&mut matches).map_err(|error| problem(&error))
+        Command::from_arg_matches_mut(&mut matches).map_err(|error| usage_error(&error))
     }
 }
 
@@ -262,19 +267,19 @@ fn frequent(word: &OsString) -> Option<clap::Command> {
 }
 
 /// What is wrong with a command line that clap refused, as one line.
-pub(crate) fn problem(error: &clap::Error) -> CliError {
+pub(crate) fn usage_error(error: &clap::Error) -> CliError {
     let is_missing =
         [ErrorKind::MissingSubcommand, ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand];
     if is_missing.contains(&error.kind()) {
         return CliError::usage("a command is missing").with_hint("add -h to list them");
     }
     let text = error.render().to_string();
-    let told = text.lines().map(str::trim).take_while(|line| !line.starts_with("Usage:"));
-    let told: Vec<_> = told.filter(|line| !line.is_empty()).collect();
-    let (tips, told): (Vec<_>, Vec<_>) =
-        told.into_iter().partition(|line| line.starts_with("tip:"));
-    let told = told.join(" ");
-    let message = told.trim_start_matches("error: ").trim_end_matches('.');
+    let lines = text.lines().map(str::trim).take_while(|line| !line.starts_with("Usage:"));
+    let lines: Vec<_> = lines.filter(|line| !line.is_empty()).collect();
+    let (tips, lines): (Vec<_>, Vec<_>) =
+        lines.into_iter().partition(|line| line.starts_with("tip:"));
+    let joined = lines.join(" ");
+    let message = joined.trim_start_matches("error: ").trim_end_matches('.');
     let message = message.split(" For more information").next().unwrap_or(message);
     let tip = tips.first().map(|tip| tip.trim_start_matches("tip: "));
     CliError::usage(message).with_hint(tip.unwrap_or("see --help"))

@@ -22,21 +22,21 @@ pub(crate) fn batch(
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let (mut first_failure, mut warning, mut is_in_doubt) = (None, None, false);
-    let script = BatchScript::new(pipeline::open(batch.file.as_deref())?, output.voice());
+    let script = BatchScript::new(pipeline::open(batch.file.as_deref())?, output.style());
     let ended = pipeline::run(globals, script, output, |outcome, output| {
         let exit = match outcome {
-            LineOutcome::Answered(told, reply) => {
-                let exit = line::ReplyFormat::print(told, &reply, output)?;
+            LineOutcome::Answered(format, reply) => {
+                let exit = line::ReplyFormat::print(format, &reply, output)?;
                 if exit == Exit::OUTCOME_UNKNOWN
-                    && let Err(problem) = decode::result::<IgnoredAny>(&reply)
+                    && let Err(error) = decode::result::<IgnoredAny>(&reply)
                 {
-                    warning = warning.or(problem.warning());
+                    warning = warning.or(error.warning());
                 }
                 exit
             }
-            LineOutcome::Refused(RefusedLine { problem, is_json, is_last }) => {
-                let note = is_last.then(|| format!("{problem}; no later line was run"));
-                let exit = line::print_refusal(problem, is_json, output)?;
+            LineOutcome::Refused(RefusedLine { error, is_json, is_last }) => {
+                let note = is_last.then(|| format!("{error}; no later line was run"));
+                let exit = line::print_refusal(error, is_json, output)?;
                 if let Some(note) = note {
                     output.flush()?;
                     output.note(&note);

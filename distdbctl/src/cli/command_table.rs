@@ -51,7 +51,7 @@ use crate::cmd::jobs::once::OnceArgs;
 use crate::cmd::jobs::queue::flags::QueueCommand;
 use crate::cmd::jobs::register::RegisterArgs;
 use crate::cmd::jobs::render::RenderArgs;
-use crate::support::single_request::PreparedRequest;
+use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::error::CliError;
 use crate::tools::bench::flags::BenchArgs;
@@ -240,7 +240,7 @@ impl Command {
 
     /// What it asks, if one request is all that it takes.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others take more, or ask no node")]
-    pub(crate) fn into_ask(self) -> Result<PreparedRequest, CliError> {
+    pub(crate) fn into_request(self) -> Result<PreparedRequest, CliError> {
         match self {
             Self::Put(put) => put::put(put),
             Self::Get(get) => get::get(get),

@@ -78,7 +78,7 @@ pub(crate) fn complete(mut words: Vec<String>, output: &mut Output) -> Result<Ex
             sockets::all(&globals).map(|all| all.iter().map(|(name, _)| name.to_string()).collect())
         }
         Some("member" | "peer" | "peers") => {
-            ask(&globals, Request::Members, Deadline::after(TIME_MAX))
+            call(&globals, Request::Members, Deadline::after(TIME_MAX))
                 .map(|all: Members| all.members.iter().map(|it| it.name.to_string()).collect())
         }
         Some("key" | "prefix") => keys(&globals, typed),
@@ -105,7 +105,7 @@ fn keys(globals: &GlobalFlags, typed: &str) -> Result<BTreeSet<String>, CliError
     while words.len() < WORDS_MAX && !deadline.remaining().is_zero() {
         let (prefix, limit, read) = (typed.to_owned(), Some(WORDS_MAX as u64), Some(Read::Stale));
         let range = Range { prefix, start, limit, read, keys_only: true, ..Range::new() };
-        let page: List = ask(globals, Request::List(range), deadline)?;
+        let page: List = call(globals, Request::List(range), deadline)?;
         let folder =
             |key: &str| key[typed.len()..].find('/').map(|at| key[..=typed.len() + at].to_owned());
         words.extend(
@@ -123,10 +123,10 @@ fn keys(globals: &GlobalFlags, typed: &str) -> Result<BTreeSet<String>, CliError
     Ok(words)
 }
 
-fn ask<R: DeserializeOwned>(
+fn call<R: DeserializeOwned>(
     globals: &GlobalFlags,
     request: Request,
     deadline: Deadline,
 ) -> Result<R, CliError> {
-    decode::result(&Client::of_any(globals)?.ask_once(&Call::new(request), deadline)?)
+    decode::result(&Client::of_any(globals)?.call_once(&Call::new(request), deadline)?)
 }

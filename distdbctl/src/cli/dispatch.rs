@@ -56,7 +56,7 @@ pub(crate) fn run(args: CliArgs, output: &mut Output) -> Result<Exit, CliError> 
         Command::Conflicts(ConflictsCommand::Resolve(ResolveArgs {
             key, take: Some(dot), ..
         })) => conflicts::take(&mut client()?, (&key, dot), output),
-        Command::History(asked) => history::log::print(&mut client()?, &asked, output),
+        Command::History(history) => history::log::print(&mut client()?, &history, output),
         Command::Diff(diff) => diff::diff_any(globals, &diff, output),
         Command::Revert(revert) => revert::revert(globals, &revert, output),
         Command::Apply(apply) => apply::apply(globals, &apply, output),
@@ -73,7 +73,7 @@ pub(crate) fn run(args: CliArgs, output: &mut Output) -> Result<Exit, CliError> 
         Command::Watch(watch) => watch::watch(globals, &watch, output),
         Command::Lock(lock) => lock::lock(globals, &lock, output),
         Command::Elect(elect) => elect::elect(globals, &elect, output),
-        Command::Leader(leader) => leader::look(globals, &leader, output),
+        Command::Leader(leader) => leader::show(globals, &leader, output),
         Command::Once(once) => once::once(globals, &once, output),
         Command::Queue(queue) => queue::queue(globals, &queue, output),
         Command::Register(register) => register::register(globals, &register, output),
@@ -104,10 +104,10 @@ pub(crate) fn run(args: CliArgs, output: &mut Output) -> Result<Exit, CliError> 
         Command::Help(topic) => help::help(&topic, output),
         Command::Man { directory } => help::man(&directory),
         Command::Wait(wait) => {
-            let (ask, mut client) = (wait::wait(&wait)?, client()?);
-            wait::catch_up(&mut client, &ask.request)?;
-            wait::wait_across_members(globals, client, &ask, output)
+            let (prepared, mut client) = (wait::wait(&wait)?, client()?);
+            wait::catch_up(&mut client, &prepared.request)?;
+            wait::wait_across_members(globals, client, &prepared, output)
         }
-        command => command.into_ask()?.run(&mut client()?, output),
+        command => command.into_request()?.run(&mut client()?, output),
     }
 }

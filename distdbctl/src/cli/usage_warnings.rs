@@ -71,7 +71,7 @@ impl<'a> UsageWarnings<'a> {
             (args.globals.clone(), output.is_terminal() && !output.is_json());
         // Each look at a remote node is another login.
         let setting = rules::InvocationContext { is_watched, is_local: globals.host.is_none() };
-        let all = if globals.quiet { Vec::new() } else { setting.guesses(&args.command) };
+        let all = if globals.quiet { Vec::new() } else { setting.warnings(&args.command) };
         Self { all, globals, words: words.get(1..).unwrap_or_default() }
     }
 
@@ -86,9 +86,9 @@ impl<'a> UsageWarnings<'a> {
 
     fn warn(&self, moments: &[WarnWhen], output: &Output) {
         let mut probe = KeyProbe { globals: &self.globals, client: None, has_failed: false };
-        let mut due = self.all.iter().filter(|guess| moments.contains(&guess.moment));
+        let mut due = self.all.iter().filter(|warning| moments.contains(&warning.moment));
         let is_true =
-            |guess: &&UsageWarning| guess.facts.iter().all(|it| probe.check(it) == Some(true));
+            |warning: &&UsageWarning| warning.facts.iter().all(|it| probe.check(it) == Some(true));
         let Some(UsageWarning { message, meant, .. }) = due.find(is_true) else { return };
         match meant.as_ref().and_then(|meant| CommandLine::own(self.words).map(meant)) {
             Some(line) => output.note(&format!("{message}; did you mean: {line}")),
@@ -132,16 +132,16 @@ impl KeyProbe<'_> {
     }
 
     fn get(&mut self, key: &str) -> Option<Get> {
-        self.ask(Request::get(Key::try_from(key).ok()?, Some(Read::Stale)))
+        self.call(Request::get(Key::try_from(key).ok()?, Some(Read::Stale)))
     }
 
     fn has_keys(&mut self, prefix: &str) -> Option<bool> {
         let (prefix, limit, read) = (prefix.to_owned(), Some(1), Some(Read::Stale));
         let range = Range { prefix, limit, read, keys_only: true, ..Range::new() };
-        self.ask(Request::List(range)).map(|page: List| page.more || !page.items.is_empty())
+        self.call(Request::List(range)).map(|page: List| page.more || !page.items.is_empty())
     }
 
-    fn ask<R: DeserializeOwned>(&mut self, request: Request) -> Option<R> {
+    fn call<R: DeserializeOwned>(&mut self, request: Request) -> Option<R> {
         let GlobalFlags { timeout, host, .. } = self.globals;
         let timeout = if host.is_some() { *timeout } else { PROBE_TIME_MAX.min(*timeout) };
         if std::mem::replace(&mut self.has_failed, true) {
@@ -149,7 +149,7 @@ impl KeyProbe<'_> {
         }
         let client = self.client.take().or_else(|| Client::of_any(self.globals).ok())?;
         let answer =
-            self.client.insert(client).ask_once(&Call::new(request), Deadline::after(timeout));
+            self.client.insert(client).call_once(&Call::new(request), Deadline::after(timeout));
         self.has_failed = answer.is_err();
         decode::result(&answer.ok()?).ok()
     }

@@ -107,7 +107,7 @@ impl ImportEntries {
             self.remarks.add(ImportWarning::Unfit, &String::from_utf8_lossy(key));
             return Ok(());
         }
-        added.map_err(|problem| problem.with_hint("--partial leaves out such keys"))
+        added.map_err(|error| error.with_hint("--partial leaves out such keys"))
     }
 
     /// Of several values for a key among the last `count` entries, keeps the last, as shells and

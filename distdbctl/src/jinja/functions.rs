@@ -76,7 +76,7 @@ impl TemplateKeyReader {
                     Failure::new(ErrorCode::TooLarge, message).into(),
                 )));
             }
-            snapshot.read(selection).map_err(|problem| raise(RenderError::Read(problem)))?;
+            snapshot.read(selection).map_err(|error| raise(RenderError::Read(error)))?;
         }
         Ok(look(&snapshot))
     }

@@ -17,8 +17,8 @@ pub(crate) enum RenderError {
 }
 
 impl RenderError {
-    pub(crate) fn into_problem(self) -> CliError {
-        let (Self::Read(problem) | Self::Data(problem) | Self::Template(problem)) = self;
-        problem
+    pub(crate) fn into_cli_error(self) -> CliError {
+        let (Self::Read(error) | Self::Data(error) | Self::Template(error)) = self;
+        error
     }
 }

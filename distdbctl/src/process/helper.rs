@@ -38,18 +38,18 @@ pub(crate) struct ChildSetup {
     /// The signals to unblock for it.
     unblocked: Vec<i32>,
     /// How to say that there is no such command.
-    voice: MessageStyle,
+    style: MessageStyle,
 }
 
 impl ChildSetup {
     /// For a command that may use the terminal, if there is one.
-    pub(crate) fn new(voice: MessageStyle) -> Self {
-        Self { shares_group: terminal::exists(), ..Self::apart(voice) }
+    pub(crate) fn new(style: MessageStyle) -> Self {
+        Self { shares_group: terminal::exists(), ..Self::apart(style) }
     }
 
     /// For a command that the terminal does not concern.
-    pub(crate) fn apart(voice: MessageStyle) -> Self {
-        Self { shares_group: false, unblocked: signals::blocked_by_us(), voice }
+    pub(crate) fn apart(style: MessageStyle) -> Self {
+        Self { shares_group: false, unblocked: signals::blocked_by_us(), style }
     }
 
     /// A command that runs this program as the helper `name`.
@@ -114,7 +114,7 @@ impl LaunchSpec {
             Ok(()) => Command::new(program).args(arguments).exec(),
             Err(error) => error,
         };
-        Output::speaking(self.setup.voice).fail(&not_run(program, &error))
+        Output::with_style(self.setup.style).fail(&not_run(program, &error))
     }
 
     fn prepare(&self) -> io::Result<()> {

@@ -33,9 +33,9 @@ impl BinaryFlag {
                 Key::from_bytes(&unescaped(text)?).map_err(|it| arguments::key_failure(&it))?
             );
         }
-        arguments::key(text).map_err(|problem| match Key::from_bytes(text.as_bytes()) {
-            Ok(_) => problem.with_hint("if it is meant to be a binary key, add --binary"),
-            Err(_) => problem,
+        arguments::key(text).map_err(|error| match Key::from_bytes(text.as_bytes()) {
+            Ok(_) => error.with_hint("if it is meant to be a binary key, add --binary"),
+            Err(_) => error,
         })
     }
 
@@ -89,7 +89,7 @@ pub(crate) fn has_any(
     at: Option<Moment>,
 ) -> Result<bool, CliError> {
     use ErrorCode::{BadRequest, ModeMismatch, UnknownOp};
-    match client.ask::<Page>(&counting(Span::prefix(prefix), at)) {
+    match client.call::<Page>(&counting(Span::prefix(prefix), at)) {
         Err(CliError {
             code: CliErrorCode::Node(BadRequest | ModeMismatch | UnknownOp), ..
         }) => Ok(false),
@@ -121,7 +121,7 @@ pub(crate) fn note_omitted(
     output: &Output,
 ) {
     let counts = moments.iter().filter(|_| span.is_text_only()).filter_map(|at| {
-        let line = client.ask_once(&Call::new(counting(span.clone(), *at)), client.deadline());
+        let line = client.call_once(&Call::new(counting(span.clone(), *at)), client.deadline());
         decode::result::<Page>(&line.ok()?).ok()?.omitted
     });
     if let Some(count) = counts.max() {

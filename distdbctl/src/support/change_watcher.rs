@@ -82,7 +82,7 @@ impl ChangeWatcher {
                     return Ok(WakeCause::Due);
                 }
                 Ok(false) => {}
-                Err(problem) => self.bear(problem, output)?,
+                Err(error) => self.tolerate(error, output)?,
             }
             let wake_at = self.watches.wake_at().map(|at| Clock::Monotonic.instant(at));
             let fds = self.client.as_fd().into_iter().chain([signals.as_fd()]);
@@ -96,7 +96,7 @@ impl ChangeWatcher {
             match self.turn() {
                 Ok(true) => return Ok(()),
                 Ok(false) => {}
-                Err(problem) => self.rest_after(&problem)?,
+                Err(error) => self.rest_after(&error)?,
             }
             let wake_at = self.watches.wake_at().map(|at| Clock::Monotonic.instant(at));
             waiting::until_readable_by(self.client.as_fd(), wake_at);
@@ -104,18 +104,18 @@ impl ChangeWatcher {
     }
 
     /// Begins anew after a pause if the problem may pass, be it ours or that of a read.
-    pub(crate) fn bear(&mut self, problem: CliError, output: &Output) -> Result<(), CliError> {
-        self.rest_after(&problem)?;
-        self.outage.bear(problem, "to resume", &self.client.globals, output)
+    pub(crate) fn tolerate(&mut self, error: CliError, output: &Output) -> Result<(), CliError> {
+        self.rest_after(&error)?;
+        self.outage.tolerate(error, "to resume", &self.client.globals, output)
     }
 
-    fn rest_after(&mut self, problem: &CliError) -> Result<(), CliError> {
+    fn rest_after(&mut self, error: &CliError) -> Result<(), CliError> {
         let is_passing =
-            matches!(problem.code, CliErrorCode::Node(ErrorCode::Quota | ErrorCode::Compacted));
-        if !is_passing && !self.client.may_pass(problem, Patience::Lasting) {
-            return Err(problem.clone());
+            matches!(error.code, CliErrorCode::Node(ErrorCode::Quota | ErrorCode::Compacted));
+        if !is_passing && !self.client.may_pass(error, Patience::Lasting) {
+            return Err(error.clone());
         }
-        self.rest(self.client.pause_after(problem));
+        self.rest(self.client.pause_after(error));
         Ok(())
     }
 
@@ -145,10 +145,10 @@ impl ChangeWatcher {
                     return Err(Failure::new(ErrorCode::NoQuorum, message).into());
                 }
                 // A change of modes ends a watch, too. If the reason lasts, the next one is refused.
-                Err(problem) if self.has_begun => {
-                    return Err(Failure::new(ErrorCode::ShuttingDown, problem.message).into());
+                Err(error) if self.has_begun => {
+                    return Err(Failure::new(ErrorCode::ShuttingDown, error.message).into());
                 }
-                Err(problem) => return Err(problem),
+                Err(error) => return Err(error),
             }
         }
         let has_just_begun = self.watches.is_running() && !self.has_begun;

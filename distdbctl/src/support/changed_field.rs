@@ -36,16 +36,16 @@ struct SkippedAnswer {
 }
 
 /// Turns a problem into an answer if it is only that the object does not exist, or already votes.
-pub(crate) fn excuse(request: &Request, problem: CliError) -> Result<Box<dyn Printable>, CliError> {
+pub(crate) fn excuse(request: &Request, error: CliError) -> Result<Box<dyn Printable>, CliError> {
     let is_absent =
-        matches!(problem.code, CliErrorCode::Node(ErrorCode::NotFound | ErrorCode::LeaseLost));
+        matches!(error.code, CliErrorCode::Node(ErrorCode::NotFound | ErrorCode::LeaseLost));
     // That refusal has no code of its own.
-    let is_voter = problem.message.ends_with(" is already a voter");
-    if !(is_absent || is_voter) || problem.may_be_applied() {
-        return Err(problem);
+    let is_voter = error.message.ends_with(" is already a voter");
+    if !(is_absent || is_voter) || error.may_be_applied() {
+        return Err(error);
     }
     let exists = matches!(request, Request::MemberPromote(_)).then_some(is_voter);
-    let warning = (exists == Some(false)).then(|| format!("not promoted: {}", problem.message));
+    let warning = (exists == Some(false)).then(|| format!("not promoted: {}", error.message));
     Ok(Box::new(
         CommandOutput::new(TextOutput::NOTHING, SkippedAnswer { changed: false, exists })
             .with_warning(warning),
@@ -97,7 +97,7 @@ fn current_status(client: &mut Client) -> Option<Status> {
 }
 
 fn read<R: DeserializeOwned>(client: &mut Client, request: &Request) -> Option<R> {
-    client.ask_until(request, Deadline::after(client.timeout() / 2)).ok()?.result
+    client.call_until(request, Deadline::after(client.timeout() / 2)).ok()?.result
 }
 
 /// An answer with the field `changed` in each of its objects.

@@ -121,7 +121,7 @@ impl AsOfFlags {
 #[derive(Debug, Clone)]
 pub(crate) struct RevisionOrTime {
     pub(crate) moment: Moment,
-    doubts: Vec<String>,
+    warnings: Vec<String>,
 }
 
 impl RevisionOrTime {
@@ -129,18 +129,18 @@ impl RevisionOrTime {
         let clock = Clock::system();
         match text.trim().parse().ok().filter(|_| clock.bare_milliseconds(text).is_none()) {
             Some(revision) => {
-                let doubts = Vec::from_iter(clock.revision_doubt(revision));
-                Ok(Self { moment: Moment::Revision(revision), doubts })
+                let warnings = Vec::from_iter(clock.revision_doubt(revision));
+                Ok(Self { moment: Moment::Revision(revision), warnings })
             }
             None => clock
                 .read(text)
-                .map(|it| Self { moment: Moment::UnixMs(it.unix_ms), doubts: it.doubts }),
+                .map(|it| Self { moment: Moment::UnixMs(it.unix_ms), warnings: it.doubts }),
         }
     }
 
     /// The moment, after the warnings about how it was written.
     pub(crate) fn warned(&self, output: &Output) -> Moment {
-        self.doubts.iter().for_each(|doubt| output.note(&format!("warning: {doubt}")));
+        self.warnings.iter().for_each(|warning| output.note(&format!("warning: {warning}")));
         self.moment
     }
 }
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_is_told_in_three_ways() {
+    fn a_time_has_three_forms() {
         assert_eq!(unix_ms("@1.5"), Ok(1_500));
         assert_eq!(unix_ms("@1795629846.097"), Ok(1_795_629_846_097));
         assert_eq!(unix_ms("1970-01-01T00:01:00Z"), Ok(60_000));

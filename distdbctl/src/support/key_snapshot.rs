@@ -111,13 +111,13 @@ impl KeySnapshot {
         else {
             return Ok(());
         };
-        match self.client.ask::<IgnoredAny>(&Request::get(key, Some(Read::Stale))) {
-            Err(problem) if problem.code == CliErrorCode::Node(ErrorCode::Denied) => {
+        match self.client.call::<IgnoredAny>(&Request::get(key, Some(Read::Stale))) {
+            Err(error) if error.code == CliErrorCode::Node(ErrorCode::Denied) => {
                 let message = format!(
                     "this user lacks the right read for the whole prefix {prefix:?}, so the result \
                      would be incomplete"
                 );
-                Err(CliError { message, ..problem })
+                Err(CliError { message, ..error })
             }
             outcome => outcome.map(drop),
         }
@@ -125,16 +125,16 @@ impl KeySnapshot {
 
     fn items(&mut self, selection: &Selection) -> Result<Vec<Item>, CliError> {
         // Only the answer tells the mode, and only raft mode has old revisions.
-        let (revisions, items) = self.ask(selection, None)?;
+        let (revisions, items) = self.call(selection, None)?;
         self.revision = self.revision.or(revisions.first().copied());
         if revisions.iter().all(|it| Some(*it) == self.revision) {
             return Ok(items);
         }
-        Ok(self.ask(selection, self.revision.map(Moment::Revision))?.1)
+        Ok(self.call(selection, self.revision.map(Moment::Revision))?.1)
     }
 
     /// The revisions at which keys in raft mode were read, and all items.
-    fn ask(
+    fn call(
         &mut self,
         selection: &Selection,
         at: Option<Moment>,

@@ -34,7 +34,7 @@ use crate::term::flags::GlobalFlags;
 use crate::term::output::{MessageStyle, Output};
 
 /// HOST:PID, the default value of a lock, which shows others who holds it.
-pub(crate) fn whereabouts() -> Value {
+pub(crate) fn host_and_pid() -> Value {
     let host = nix::unistd::gethostname().unwrap_or_default();
     let text = format!("{}:{}", host.display(), std::process::id());
     Value::try_from(text.into_bytes()).expect("a host's name is short")
@@ -68,13 +68,13 @@ impl HeldLock {
     pub(crate) fn run(
         &mut self,
         command: &[OsString],
-        voice: MessageStyle,
+        style: MessageStyle,
     ) -> Result<ChildOutcome, CliError> {
         let Self { held_lease, token, signals } = self;
         let variables =
             [("DISTDB_TOKEN", token.to_string()), ("DISTDB_LEASE", held_lease.id.to_string())];
-        SupervisedChild::begin(command, &variables, None, held_lease.deadlines(), voice)?
-            .attend(held_lease, signals)
+        SupervisedChild::begin(command, &variables, None, held_lease.deadlines(), style)?
+            .supervise(held_lease, signals)
     }
 
     /// Lets others have it.
@@ -82,35 +82,35 @@ impl HeldLock {
         if is_lost {
             self.held_lease.abandon();
         } else {
-            give_back(self.held_lease, Some((name, self.token)), output);
+            release_lease(self.held_lease, Some((name, self.token)), output);
         }
     }
 }
 
 pub(crate) fn hold(
     globals: &GlobalFlags,
-    wanted: LockSpec,
+    spec: LockSpec,
     claim: &flags::LockClaimFlags,
     command: &[OsString],
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     child::close_inherited();
-    let mut held = match get(globals, &wanted, claim, output)? {
+    let mut held = match get(globals, &spec, claim, output)? {
         Ok(held) => held,
         Err(exit) => return Ok(exit),
     };
     if command.is_empty() {
-        return stay(held, &wanted.name, output)?.exit(&wanted.name);
+        return hold_until_stdin_ends(held, &spec.name, output)?.exit(&spec.name);
     }
-    let ending = held.run(command, output.voice());
-    held.release(&wanted.name, matches!(ending, Ok(ChildOutcome::Lost(_))), output);
-    ending?.exit(&wanted.name)
+    let ending = held.run(command, output.style());
+    held.release(&spec.name, matches!(ending, Ok(ChildOutcome::Lost(_))), output);
+    ending?.exit(&spec.name)
 }
 
 /// Acquires the lock, or returns the exit code for not getting it.
 pub(crate) fn get(
     globals: &GlobalFlags,
-    wanted: &LockSpec,
+    spec: &LockSpec,
     claim: &flags::LockClaimFlags,
     output: &mut Output,
 ) -> Result<Result<HeldLock, Exit>, CliError> {
@@ -119,14 +119,14 @@ pub(crate) fn get(
     let no_wait = claim.nonblock || claim.wait.is_some_and(|wait| wait.is_zero());
     let client = Client::lasting(globals)?;
     let mut held_lease = if give_up_at.is_some() && !no_wait {
-        HeldLease::begin_patiently(client, claim.ttl, give_up_at, None)?
+        HeldLease::begin_with_retries(client, claim.ttl, give_up_at, None)?
     } else {
         HeldLease::begin(client, claim.ttl)?
     };
     // From here on a signal has to wait until the claim is given back.
     let signals = Signals::catch()?;
     loop {
-        let lock = wanted.claim(held_lease.id, no_wait);
+        let lock = spec.claim(held_lease.id, no_wait);
         let outcome =
             PendingLockClaim::new(lock, no_wait, give_up_at, &mut held_lease, signals).wait(output);
         match outcome {
@@ -136,32 +136,32 @@ pub(crate) fn get(
             Ok(LockClaimOutcome::Lapsed) => {
                 output.note("the lease ended while waiting; rejoining the queue");
                 let client = held_lease.another_client();
-                held_lease = match HeldLease::begin_patiently(
+                held_lease = match HeldLease::begin_with_retries(
                     client,
                     claim.ttl,
                     give_up_at,
                     Some(signals),
                 ) {
                     Ok(held_lease) => held_lease,
-                    Err(problem) => {
-                        return signals.ending().map(signals::die_of).map(Err).ok_or(problem);
+                    Err(error) => {
+                        return signals.ending().map(signals::die_of).map(Err).ok_or(error);
                     }
                 };
             }
             Ok(LockClaimOutcome::Interrupted(signal)) => {
-                give_back(held_lease, None, output);
+                release_lease(held_lease, None, output);
                 return Ok(Err(signals::die_of(signal)));
             }
-            Err(problem) => {
+            Err(error) => {
                 let (client, lease) = (held_lease.another_client(), held_lease.id);
-                give_back(held_lease, None, output);
-                if problem.code != CliErrorCode::Node(ErrorCode::Busy) {
-                    return Err(problem);
+                release_lease(held_lease, None, output);
+                if error.code != CliErrorCode::Node(ErrorCode::Busy) {
+                    return Err(error);
                 }
-                let hint = holder::describe(client, &wanted.name, lease).unwrap_or_else(|| {
-                    format!("distdbctl leader {} shows who holds it", wanted.name)
+                let hint = holder::describe(client, &spec.name, lease).unwrap_or_else(|| {
+                    format!("distdbctl leader {} shows who holds it", spec.name)
                 });
-                output.fail(&problem.with_hint(hint));
+                output.fail(&error.with_hint(hint));
                 return Ok(Err(Exit::of_code(Some(claim.conflict_exit_code.into()))));
             }
         }
@@ -169,9 +169,13 @@ pub(crate) fn get(
 }
 
 /// Holds it until stdin ends.
-fn stay(mut held: HeldLock, name: &Key, output: &mut Output) -> Result<ChildOutcome, CliError> {
+fn hold_until_stdin_ends(
+    mut held: HeldLock,
+    name: &Key,
+    output: &mut Output,
+) -> Result<ChildOutcome, CliError> {
     let HeldLock { held_lease, token, signals } = &mut held;
-    let outcome = tell(*token, held_lease, output).and_then(|()| wait(held_lease, signals));
+    let outcome = print_token(*token, held_lease, output).and_then(|()| wait(held_lease, signals));
     held.release(name, matches!(outcome, Ok(LockHoldEnd::Lost(_))), output);
     Ok(match outcome? {
         LockHoldEnd::Over => ChildOutcome::Ended(Exit::DONE),
@@ -181,7 +185,7 @@ fn stay(mut held: HeldLock, name: &Key, output: &mut Output) -> Result<ChildOutc
 }
 
 /// The token alone, or as JSON with its lease, for a script that goes on once it is there.
-fn tell(token: u64, held_lease: &HeldLease, output: &mut Output) -> Result<(), CliError> {
+fn print_token(token: u64, held_lease: &HeldLease, output: &mut Output) -> Result<(), CliError> {
     let claimed = Claimed { token, lease: held_lease.id };
     output.answer(&CommandOutput::new(TextOutput::plain(token), claimed))?;
     output.flush()
@@ -198,8 +202,8 @@ fn wait(held_lease: &mut HeldLease, signals: &Signals) -> Result<LockHoldEnd, Cl
     let alarm = BootTimer::new()?;
     let stdin = io::stdin();
     loop {
-        if let Err(problem) = held_lease.turn() {
-            return Ok(LockHoldEnd::Lost(problem.message));
+        if let Err(error) = held_lease.turn() {
+            return Ok(LockHoldEnd::Lost(error.message));
         }
         let kill_at = held_lease.deadlines().kill_at;
         if BootTime::now() >= kill_at {
@@ -218,11 +222,11 @@ fn wait(held_lease: &mut HeldLease, signals: &Signals) -> Result<LockHoldEnd, Cl
 }
 
 /// Releases the lock. If that fails, it is released when its lease expires.
-pub(crate) fn give_back(held_lease: HeldLease, claim: Option<(&Key, u64)>, output: &Output) {
-    let Err(problem) = held_lease.end(claim) else { return };
-    if !problem.is_lease_over() {
+pub(crate) fn release_lease(held_lease: HeldLease, claim: Option<(&Key, u64)>, output: &Output) {
+    let Err(error) = held_lease.end(claim) else { return };
+    if !error.is_lease_over() {
         output.note(&format!(
-            "could not release the lock ({problem}); it is released when its lease expires"
+            "could not release the lock ({error}); it is released when its lease expires"
         ));
     }
 }

@@ -13,19 +13,21 @@ use crate::term::arguments;
 use crate::term::error::{CliError, LocalErrorCode};
 
 pub(crate) fn value_of(text: &OsStr) -> Result<Value, CliError> {
-    checked(text.as_encoded_bytes().to_vec())
+    checked_value(text.as_encoded_bytes().to_vec())
 }
 
 /// The value that the command line has, or stdin.
 pub(crate) fn value(source: &ValueSourceArgs) -> Result<Value, CliError> {
     match &source.value {
-        Some(value) if source.is_literal || value != "-" => checked(value.as_bytes().to_vec()),
+        Some(value) if source.is_literal || value != "-" => {
+            checked_value(value.as_bytes().to_vec())
+        }
         None if stdin().is_terminal() => {
             Err(CliError::usage("VALUE is missing, and stdin is a terminal").with_hint(
                 "pass VALUE, redirect a file with < FILE, or use '-' to read from the terminal",
             ))
         }
-        None | Some(_) => checked(read_value()?),
+        None | Some(_) => checked_value(read_value()?),
     }
 }
 
@@ -41,7 +43,7 @@ fn read_value() -> Result<Vec<u8>, CliError> {
     }
 }
 
-pub(crate) fn checked(bytes: Vec<u8>) -> Result<Value, CliError> {
+pub(crate) fn checked_value(bytes: Vec<u8>) -> Result<Value, CliError> {
     let is_cut = bytes.len() > RAFT_VALUE_BYTES_MAX;
     Value::try_from(bytes).map_err(|error| {
         let message = if is_cut {

@@ -89,12 +89,12 @@ pub(crate) fn run<S: RequestSource>(
     thread::spawn(move || sender.run(source));
     let answers = ReplyReceiver { client, answered, session: session.clone() };
     let outcome = take_all(&pending, answers, output, &mut take);
-    let outcome = outcome.map_err(|problem| match problem.code {
-        CliErrorCode::Own(LocalErrorCode::ClosedPipe) if !problem.may_be_applied() => {
+    let outcome = outcome.map_err(|error| match error.code {
+        CliErrorCode::Own(LocalErrorCode::ClosedPipe) if !error.may_be_applied() => {
             let next = pending.recv_timeout(NEXT_LINE_MAX);
-            abandoned(problem, next.is_ok_and(|next| next.may_change()), &pending)
+            abandoned(error, next.is_ok_and(|next| next.may_change()), &pending)
         }
-        CliErrorCode::Own(_) | CliErrorCode::Node(_) => problem,
+        CliErrorCode::Own(_) | CliErrorCode::Node(_) => error,
     });
     let saved = session.map_or(Ok(()), |session| session.save());
     outcome.and(saved)
@@ -109,10 +109,10 @@ fn take_all<T>(
     while let Some(next) = answers.next(pending, output)? {
         let outcome = match next {
             InFlightLine::Refused(refused) => LineOutcome::Refused(refused),
-            InFlightLine::Unreadable(problem) => return Err(problem),
+            InFlightLine::Unreadable(error) => return Err(error),
             InFlightLine::Sent { id, known, may_change } => {
                 let reply = answers.client.answer(id, || show(answers.session.as_deref(), output));
-                let reply = reply.map_err(|problem| abandoned(problem, may_change, pending))?;
+                let reply = reply.map_err(|error| abandoned(error, may_change, pending))?;
                 if let Some(session) = &answers.session {
                     session.note(&reply)?;
                 }
@@ -127,7 +127,7 @@ fn take_all<T>(
 
 /// Adds the lines without a result to the error of a failed connection or closed stdout.
 fn abandoned<T>(
-    problem: CliError,
+    error: CliError,
     may_change: bool,
     pending: &Receiver<InFlightLine<T>>,
 ) -> CliError {
@@ -137,11 +137,11 @@ fn abandoned<T>(
         is_unknown |= next.may_change();
     }
     // A node that stops in order has answered all that it has carried out.
-    is_unknown &= problem.code != CliErrorCode::Node(ErrorCode::ShuttingDown);
+    is_unknown &= error.code != CliErrorCode::Node(ErrorCode::ShuttingDown);
     let (applied, unknown) =
         if is_unknown { (Applied::Unknown, ", including a write") } else { (Applied::No, "") };
-    let message = format!("{problem}; at least {lines} lines have no result{unknown}");
-    CliError { message, ..problem }.applied(applied)
+    let message = format!("{error}; at least {lines} lines have no result{unknown}");
+    CliError { message, ..error }.applied(applied)
 }
 
 /// The receiving half.

@@ -40,7 +40,7 @@ pub(crate) struct KeySetting {
 
 impl KeySetting {
     pub(crate) fn of(item: &Item) -> Result<Self, CliError> {
-        Ok(Self { value: operands::checked(answer::of(item)?)?, lease: item.lease })
+        Ok(Self { value: operands::checked_value(answer::of(item)?)?, lease: item.lease })
     }
 }
 
@@ -114,33 +114,33 @@ impl PrefixState {
         }
         let request = self.request(&changes, wanted).map_err(|it| it.applied(Applied::No))?;
         if is_dry_run {
-            if let Some(raft) = client.ask::<Status>(&Request::Status)?.raft {
+            if let Some(raft) = client.call::<Status>(&Request::Status)?.raft {
                 let checked = request.check_version(raft.cluster_version);
                 checked.map_err(|it| self.explain(it.into()).applied(Applied::No))?;
             }
             return output.answer(&differences::listed(changes)?);
         }
-        let done: Transacted = client.ask(&request).map_err(|it| self.explain(it))?;
+        let done: Transacted = client.call(&request).map_err(|it| self.explain(it))?;
         if !done.succeeded {
             let message = format!(
                 "another client has changed {:?} meanwhile; nothing was applied",
                 self.prefix
             );
-            let problem = CliError::from(Failure::new(ErrorCode::ConditionFailed, message));
-            return Err(problem.with_hint("check its history, and try again").applied(Applied::No));
+            let error = CliError::from(Failure::new(ErrorCode::ConditionFailed, message));
+            return Err(error.with_hint("check its history, and try again").applied(Applied::No));
         }
         let printed = output.answer(&differences::listed(changes)?).and_then(|_| output.flush());
-        printed.map_err(|problem| problem.applied(Applied::Yes))?;
+        printed.map_err(|error| error.applied(Applied::Yes))?;
         output.note(&format!("written as revision {}", done.revision));
         Ok(Exit::DONE)
     }
 
     /// Says why the command needs a newer cluster.
-    fn explain(&self, problem: CliError) -> CliError {
+    fn explain(&self, error: CliError) -> CliError {
         let is_old =
-            matches!(problem.code, CliErrorCode::Node(ErrorCode::Version | ErrorCode::UnknownOp));
+            matches!(error.code, CliErrorCode::Node(ErrorCode::Version | ErrorCode::UnknownOp));
         if !is_old || self.settings.len() <= NAMED_MAX {
-            return problem;
+            return error;
         }
         let message = format!(
             "{:?} has {} keys, and guarding more than {NAMED_MAX} against concurrent changes needs \
@@ -148,7 +148,7 @@ impl PrefixState {
             self.prefix,
             self.settings.len()
         );
-        CliError { message, ..problem }.with_hint(
+        CliError { message, ..error }.with_hint(
             "upgrade all nodes and run distdbctl upgrade finalize, or use longer prefixes",
         )
     }
@@ -212,7 +212,7 @@ impl PrefixState {
 pub(crate) fn latest(client: &mut Client, prefix: &str) -> Result<u64, CliError> {
     let mut scan = Scan::new(Span::prefix(prefix));
     scan.count_only = true;
-    client.ask::<Page>(&Request::Scan(scan))?.revision.ok_or_else(decode::contradictory)
+    client.call::<Page>(&Request::Scan(scan))?.revision.ok_or_else(decode::contradictory)
 }
 
 /// Only those in raft mode.
@@ -263,5 +263,5 @@ pub(crate) fn needs_raft(name: &str, mode: Mode) -> CliError {
 
 /// The mode table of a node that serves.
 pub(crate) fn modes(client: &mut Client) -> Result<ModeTable, CliError> {
-    modes_of(&client.ask(&Request::Status)?).ok_or_else(decode::contradictory)
+    modes_of(&client.call(&Request::Status)?).ok_or_else(decode::contradictory)
 }

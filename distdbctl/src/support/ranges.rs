@@ -13,9 +13,9 @@ use common::ops::span::Span;
 use common::ops::transaction::{Assign, Comparison, Step, StepDone, Transacted, Transaction};
 
 use crate::support::binary_keys::BinaryFlag;
+use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::items::{self, cells};
 use crate::support::printing::truncation;
-use crate::support::single_request::PreparedRequest;
 use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::client::{Client, decode};
 use crate::term::error::CliError;
@@ -96,9 +96,9 @@ fn kept(done: Transacted) -> Result<CommandOutput<Written>, CliError> {
     let Some(page) = previous else { return Ok(items::written(written)) };
     if let Some(revision) = page.revision.filter(|_| page.cut) {
         let message = "the value was stored, but the previous one is too long for the answer";
-        let problem = CliError::from(Failure::new(ErrorCode::TooLarge, message));
+        let error = CliError::from(Failure::new(ErrorCode::TooLarge, message));
         let hint = format!("read it with distdbctl get --rev {revision}");
-        return Err(problem.applied(Applied::Yes).with_hint(hint));
+        return Err(error.applied(Applied::Yes).with_hint(hint));
     }
     let item = page.items.into_iter().next();
     let (previous, previous_b64) = item.map_or((None, None), |it| (it.value, it.value_b64));
@@ -116,11 +116,11 @@ pub(crate) fn delete(span: Span, previous: bool) -> PreparedRequest {
 /// Outside a batch, all previous keys are fetched, page by page.
 pub(crate) fn delete_and_list(
     client: &mut Client,
-    ask: &PreparedRequest,
+    prepared: &PreparedRequest,
     span: &Span,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
-    let mut done: RangeDeleted = decode::result(&ask.ask(client)?)?;
+    let mut done: RangeDeleted = decode::result(&prepared.send(client)?)?;
     let rest = done.previous.as_ref().and_then(|page| Scan::new(span.clone()).rest(page));
     if let Some((all, rest)) = done.previous.as_mut().zip(rest) {
         let fetched = client.pages(Request::Scan(rest), |_, page| {
@@ -128,7 +128,7 @@ pub(crate) fn delete_and_list(
             Ok(())
         });
         // The keys are gone, so what has come is printed.
-        fetched.err().iter().for_each(|problem| output.note(&problem.to_string()));
+        fetched.err().iter().for_each(|error| output.note(&error.to_string()));
     }
     output.answer(&deleted(done)?)
 }
@@ -147,8 +147,8 @@ fn deleted(done: RangeDeleted) -> Result<CommandOutput<RangeDeleted>, CliError> 
         )
     });
     let has_deleted = done.deleted > 0;
-    let said = CommandOutput::new(text, done).or(has_deleted, Exit::NO);
-    Ok(said.or(warning.is_none(), Exit::BAD_DATA).with_warning(warning.or(note)))
+    let printed = CommandOutput::new(text, done).or(has_deleted, Exit::NO);
+    Ok(printed.or(warning.is_none(), Exit::BAD_DATA).with_warning(warning.or(note)))
 }
 
 /// The key and the value of each item.

@@ -130,14 +130,14 @@ impl<R: Serialize> CommandOutput<R> {
         Self { warning, ..self }
     }
 
-    /// The same, which is good news only if `is_well`.
-    pub(crate) fn if_well(self, is_well: bool) -> Self {
-        self.or(is_well, Exit::FOUND_SOMETHING)
+    /// The same, which is good news only if `is_ok`.
+    pub(crate) fn fail_unless(self, is_ok: bool) -> Self {
+        self.or(is_ok, Exit::FOUND_SOMETHING)
     }
 
-    /// The same, with that exit code unless `is_well`.
-    pub(crate) fn or(self, is_well: bool, exit: Exit) -> Self {
-        Self { exit: if is_well { self.exit } else { exit }, ..self }
+    /// The same, with that exit code unless `is_ok`.
+    pub(crate) fn or(self, is_ok: bool, exit: Exit) -> Self {
+        Self { exit: if is_ok { self.exit } else { exit }, ..self }
     }
 }
 

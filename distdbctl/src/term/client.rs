@@ -1,7 +1,7 @@
 //! Sends requests to nodes, through the blocking driver of `distdb-client`.
 //!
 //! A command has one client. It talks to the named node; with several, it moves to the next when
-//! one fails. Simple requests use [`Client::ask`], which retries if that is safe. Long-running
+//! one fails. Simple requests use [`Client::call`], which retries if that is safe. Long-running
 //! commands drive a state machine of `common::client` with [`Client::turn`], or send and receive
 //! themselves.
 
@@ -135,18 +135,18 @@ impl Client {
     }
 
     /// Whether the problem is worth a retry, later or at another node, given `patience`.
-    pub(crate) fn may_pass(&self, problem: &CliError, patience: Patience) -> bool {
-        self.policy().may_pass(&problem.clone().into(), patience)
+    pub(crate) fn may_pass(&self, error: &CliError, patience: Patience) -> bool {
+        self.policy().may_pass(&error.clone().into(), patience)
     }
 
     /// How long a long-running command pauses after a transient problem.
-    pub(crate) fn pause_after(&self, problem: &CliError) -> Duration {
-        self.policy().pause_after(Clock::Monotonic.now(), &problem.clone().into())
+    pub(crate) fn pause_after(&self, error: &CliError) -> Duration {
+        self.policy().pause_after(Clock::Monotonic.now(), &error.clone().into())
     }
 
     /// Sends a request, and retries until the timeout if that is safe and may help.
-    pub(crate) fn ask<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, CliError> {
-        result(&self.ask_line(request, None)?)
+    pub(crate) fn call<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, CliError> {
+        result(&self.call_raw(request, None)?)
     }
 
     /// Asks for page after page.
@@ -156,7 +156,7 @@ impl Client {
         mut take: impl FnMut(&Header, R) -> Result<(), CliError>,
     ) -> Result<(), CliError> {
         loop {
-            let line = self.ask_line(&request, None)?;
+            let line = self.call_raw(&request, None)?;
             let reply = reply(&line)?;
             take(&reply.header, reply.result.expect("a success has a result"))?;
             if !decode::next_page(&mut request, &line)? {
@@ -166,7 +166,7 @@ impl Client {
     }
 
     /// The raw reply to a request. With `once`, it is executed at most once, across all clients.
-    pub(crate) fn ask_line(
+    pub(crate) fn call_raw(
         &mut self,
         request: &Request,
         once: Option<&OnceId>,
@@ -181,7 +181,7 @@ impl Client {
             let seen = outcome.as_ref().map_or_else(Seen::by, |(_, line)| Seen::of(line));
             let seen = seen.map_err(CliError::from);
             let noted = seen.and_then(|seen| file.add(&seen.with_cluster_of(&before)));
-            noted.map_err(|problem| unnoted(problem, request))?;
+            noted.map_err(|error| unnoted(error, request))?;
         }
         Ok(outcome?.1)
     }
@@ -198,7 +198,7 @@ impl Client {
     }
 
     /// Asks without a session, until `deadline`.
-    pub(crate) fn ask_until<R: DeserializeOwned>(
+    pub(crate) fn call_until<R: DeserializeOwned>(
         &mut self,
         request: &Request,
         deadline: Deadline,
@@ -207,20 +207,20 @@ impl Client {
     }
 
     /// Asks without retrying.
-    pub(crate) fn ask_once(
+    pub(crate) fn call_once(
         &mut self,
         call: &Call,
         deadline: Deadline,
     ) -> Result<Vec<u8>, CliError> {
         let call = Call { timeout: Some(deadline.remaining()), ..call.clone() };
-        Ok(self.link.ask_once(&call, deadline)?)
+        Ok(self.link.call_once(&call, deadline)?)
     }
 
     /// The same for requests that are in flight together. The replies are in their order.
-    pub(crate) fn ask_all(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>, CliError> {
+    pub(crate) fn call_all(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>, CliError> {
         let timeout = Some(self.timeout());
         let calls = requests.iter().map(|it| Call { timeout, ..Call::new(it.clone()) });
-        Ok(self.link.ask_all(calls.collect())?)
+        Ok(self.link.call_all(calls.collect())?)
     }
 
     /// The reply to a pipelined request. `before_waiting` is called unless it has come.
@@ -302,34 +302,32 @@ impl Client {
 /// A missing socket is not an error yet: it may still appear.
 fn or_later(found: Result<Vec<PathBuf>, CliError>) -> Result<Vec<PathBuf>, CliError> {
     match found {
-        Err(problem) if problem.code == CliErrorCode::Own(LocalErrorCode::NoDaemon) => {
-            Ok(Vec::new())
-        }
+        Err(error) if error.code == CliErrorCode::Own(LocalErrorCode::NoDaemon) => Ok(Vec::new()),
         found => found,
     }
 }
 
 /// Sends a request to all nodes before reading any reply, so that several silent ones cost one
 /// timeout.
-pub(crate) fn ask_each<R: DeserializeOwned>(
+pub(crate) fn call_each<R: DeserializeOwned>(
     globals: &GlobalFlags,
     sockets: &[PathBuf],
     request: &Request,
     timeout: Duration,
 ) -> Vec<Result<R, CliError>> {
     let deadline = Deadline::after(timeout);
-    let ask = |path: &PathBuf| {
+    let call = |path: &PathBuf| {
         let mut client = Client::at(globals, path, timeout);
         let call = Call { timeout: Some(deadline.remaining()), ..Call::new(request.clone()) };
         client.send(&call, deadline).map(|()| client)
     };
-    let asked: Vec<_> = sockets.iter().map(ask).collect();
-    asked.into_iter().map(|client| result(&client?.receive(deadline)?)).collect()
+    let in_flight: Vec<_> = sockets.iter().map(call).collect();
+    in_flight.into_iter().map(|client| result(&client?.receive(deadline)?)).collect()
 }
 
 /// The request was answered, but the session file could not be updated.
-fn unnoted(problem: CliError, request: &Request) -> CliError {
-    let message = format!("the node answered, but {problem}");
+fn unnoted(error: CliError, request: &Request) -> CliError {
+    let message = format!("the node answered, but {error}");
     let applied = request.may_change().then_some(Applied::Yes);
-    CliError { message, applied, ..problem }
+    CliError { message, applied, ..error }
 }

@@ -224,7 +224,7 @@ impl From<Error> for CliError {
 
 /// What the library has no kind for becomes one that is never retried.
 impl From<CliError> for Error {
-    fn from(problem: CliError) -> Self {
+    fn from(error: CliError) -> Self {
         let CliError {
             code,
             applied,
@@ -235,7 +235,7 @@ impl From<CliError> for Error {
             message,
             retry_after_ms,
             hint,
-        } = problem;
+        } = error;
         let (kind, code) = match code {
             CliErrorCode::Node(code) => (ErrorKind::Node(code), code),
             CliErrorCode::Own(code) => {

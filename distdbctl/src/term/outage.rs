@@ -16,18 +16,18 @@ pub(crate) struct OutageReporter {
 impl OutageReporter {
     /// Reports a transient problem when it begins, and again after `--timeout`. If the user gave
     /// `--timeout`, it fails then instead. `then` completes "waiting ...".
-    pub(crate) fn bear(
+    pub(crate) fn tolerate(
         &mut self,
-        problem: CliError,
+        error: CliError,
         then: &str,
         globals: &GlobalFlags,
         output: &Output,
     ) -> Result<(), CliError> {
         let Some((since, is_long)) = &mut self.lost else {
             self.lost = Some((Instant::now(), false));
-            let is_gone = problem.code == CliErrorCode::Own(LocalErrorCode::Disconnected)
+            let is_gone = error.code == CliErrorCode::Own(LocalErrorCode::Disconnected)
                 && globals.host.is_none();
-            let why = if is_gone { "the node closed the connection" } else { &problem.message };
+            let why = if is_gone { "the node closed the connection" } else { &error.message };
             output.note(&format!("{why}; waiting {then}"));
             return Ok(());
         };
@@ -35,12 +35,12 @@ impl OutageReporter {
             return Ok(());
         }
         if globals.is_timeout_given {
-            return Err(problem);
+            return Err(error);
         }
         if !std::mem::replace(is_long, true) {
             let timeout = humantime::format_duration(globals.timeout);
             output.note(&format!(
-                "{problem}; still waiting after {timeout} (use --timeout to set a limit)"
+                "{error}; still waiting after {timeout} (use --timeout to set a limit)"
             ));
         }
         Ok(())

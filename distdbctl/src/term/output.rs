@@ -39,12 +39,12 @@ pub(crate) struct MessageStyle {
 
 impl Output {
     /// That of a process that another of ours has started.
-    pub(crate) fn speaking(voice: MessageStyle) -> Self {
-        let MessageStyle { format, is_quiet } = voice;
+    pub(crate) fn with_style(style: MessageStyle) -> Self {
+        let MessageStyle { format, is_quiet } = style;
         Self::new(&GlobalFlags { output: format, quiet: is_quiet, ..GlobalFlags::default() })
     }
 
-    pub(crate) fn voice(&self) -> MessageStyle {
+    pub(crate) fn style(&self) -> MessageStyle {
         MessageStyle { format: self.format, is_quiet: self.is_quiet }
     }
 
@@ -194,17 +194,17 @@ impl Output {
     /// A message that does not change how the command ends.
     pub(crate) fn note(&self, message: &str) {
         if !self.is_quiet {
-            say(message);
+            print_message(message);
         }
     }
 
     /// Why the command failed.
-    pub(crate) fn fail(&mut self, problem: &CliError) -> Exit {
+    pub(crate) fn fail(&mut self, error: &CliError) -> Exit {
         // What was found before the failure is still data; if it can't be printed, one reason
         // is enough.
         let _ = self.flush();
-        tell(&problem.with_warning(), self.is_json(), self.is_quiet);
-        problem.exit()
+        print_error(&error.with_warning(), self.is_json(), self.is_quiet);
+        error.exit()
     }
 }
 
@@ -248,20 +248,20 @@ pub(crate) fn complain(help: &[MarkdownBlock]) {
 }
 
 /// Prints a problem on stderr.
-pub(crate) fn tell(problem: &CliError, is_json: bool, is_quiet: bool) {
+pub(crate) fn print_error(error: &CliError, is_json: bool, is_quiet: bool) {
     let is_expected =
-        problem.code == CliErrorCode::Own(LocalErrorCode::ClosedPipe) && !problem.may_be_applied();
+        error.code == CliErrorCode::Own(LocalErrorCode::ClosedPipe) && !error.may_be_applied();
     if is_quiet || is_expected {
         return;
     }
     if is_json {
-        let object = serde_json::to_string(problem).expect("strings and numbers serialize");
+        let object = serde_json::to_string(error).expect("strings and numbers serialize");
         write_line(&object);
         return;
     }
-    let acks = problem.acks.as_deref().map(acknowledged);
-    let parts = [Some(problem.message.clone()), acks, problem.hint.clone().map(String::from)];
-    say(&parts.into_iter().flatten().collect::<Vec<_>>().join("; "));
+    let acks = error.acks.as_deref().map(acknowledged);
+    let parts = [Some(error.message.clone()), acks, error.hint.clone().map(String::from)];
+    print_message(&parts.into_iter().flatten().collect::<Vec<_>>().join("; "));
 }
 
 /// Who has a write that not all have who should.
@@ -273,7 +273,7 @@ fn acknowledged(nodes: &[NodeName]) -> String {
     format!("acknowledged by {}", nodes.join(", "))
 }
 
-fn say(message: &str) {
+fn print_message(message: &str) {
     let message = for_stderr(message);
     // Control characters of a key or a path must not break the line.
     let line: String = message.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
@@ -294,7 +294,8 @@ fn write_styled_line(line: &str) {
 
 /// From now on, a blocked stderr does not stop the command.
 pub(crate) fn never_block() {
-    let report = |lines| say(&format!("dropped {lines} messages, because stderr was blocked"));
+    let report =
+        |lines| print_message(&format!("dropped {lines} messages, because stderr was blocked"));
     distdb_process::stderr::never_block(report);
 }
 

@@ -56,9 +56,9 @@ impl StateFile {
         options.mode(0o600).custom_flags(nix::libc::O_NONBLOCK).open(&self.path)
     }
 
-    /// Opens or creates the file, and locks it until it is closed. Waits up to `patience`.
-    pub(crate) fn lock(&self, patience: Duration) -> io::Result<File> {
-        let until = Instant::now() + patience;
+    /// Opens or creates the file, and locks it until it is closed. Waits up to `timeout`.
+    pub(crate) fn lock(&self, timeout: Duration) -> io::Result<File> {
+        let until = Instant::now() + timeout;
         loop {
             let file = self.open(true)?;
             match file.try_lock() {

@@ -48,7 +48,7 @@ pub(crate) fn bench(
         if !bench.keep {
             let mut client = Client::at(globals, &sockets[0], globals.timeout);
             let selection = Selection::Key(fanout::watched(bench));
-            let _: reply::Delete = client.ask(&Request::delete(selection))?;
+            let _: reply::Delete = client.call(&Request::delete(selection))?;
         }
         return print(&report, output).map(|()| Exit::DONE);
     }

@@ -216,7 +216,7 @@ impl ReportFetcher {
     fn fetch(&mut self) -> Result<ClusterSample, CliError> {
         let inspect = |member| Request::Inspect(Inspect { member, keys: true, activity: true });
         let mut known = std::mem::take(&mut self.others);
-        let own = self.client.ask::<InspectReply>(&inspect(None))?.report;
+        let own = self.client.call::<InspectReply>(&inspect(None))?.report;
         let deadline = self.client.deadline();
         for peer in own.status.peers.iter().filter(|peer| peer.state != PeerState::Down) {
             let mut client = known.remove(&peer.name).unwrap_or_else(|| self.client.another());

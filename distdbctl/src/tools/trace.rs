@@ -56,7 +56,7 @@ pub(crate) fn trace(
     if trace.files.is_empty() && all_answered {
         let sockets = sockets::named_or_all(globals)?;
         let lists =
-            client::ask_each::<Members>(globals, &sockets, &Request::Members, globals.timeout);
+            client::call_each::<Members>(globals, &sockets, &Request::Members, globals.timeout);
         lists.into_iter().flatten().for_each(|list| names.add(&list));
     }
     if !output.is_verbose() {
@@ -96,7 +96,7 @@ fn of_nodes(
 ) -> Result<(Vec<TraceEvent>, bool), CliError> {
     let sockets = sockets::named_or_all(globals)?;
     let request = Request::Trace(Recent { last: Some(trace.last), limit: None });
-    let answers = client::ask_each::<trace::Trace>(globals, &sockets, &request, globals.timeout);
+    let answers = client::call_each::<trace::Trace>(globals, &sockets, &request, globals.timeout);
     let (mut events, mut failed) = (Vec::new(), None);
     for (path, answer) in sockets.iter().zip(answers) {
         match answer {

@@ -62,8 +62,8 @@ fn a_session_is_a_flag_of_all_commands() {
 }
 
 #[test]
-fn a_mistake_is_told_in_one_line() {
-    for (line, told) in [
+fn a_usage_error_is_one_line() {
+    for (line, expected) in [
         ("--quiet", "command"),
         ("fault", "command"),
         ("get", "<KEY>"),
@@ -107,14 +107,14 @@ fn a_mistake_is_told_in_one_line() {
         ("get k --read stale --stale", "--stale"),
     ] {
         let error = parse(&words(line)).expect_err(line);
-        let problem = problem(&error);
-        assert!(problem.message.contains(told), "{line}: {problem}");
-        assert!(!problem.message.contains('\n'), "{line}: {problem}");
+        let error = usage_error(&error);
+        assert!(error.message.contains(expected), "{line}: {error}");
+        assert!(!error.message.contains('\n'), "{line}: {error}");
     }
 }
 
 #[test]
-fn a_read_may_be_told_how_fresh_it_is_to_be() {
+fn a_read_takes_freshness_flags() {
     let how = |line: &str| {
         let Command::Get(get) = read(line).command else { panic!("{line} is a get") };
         get.freshness.read()
@@ -183,7 +183,7 @@ fn units_and_enumerations_ignore_case() {
 }
 
 #[test]
-fn what_may_be_meant_otherwise_is_doubted_once() {
+fn an_ambiguous_value_gets_one_warning() {
     for (line, spelling) in [
         ("put k v --ttl 5M", "5m for minutes"),
         ("--timeout 5M lease renew 1", "5months"),
@@ -194,10 +194,10 @@ fn what_may_be_meant_otherwise_is_doubted_once() {
         ("render a b --settle 300", "300ms"),
         ("list --at 2999-01-01T00:00Z", "future"),
     ] {
-        let doubts = read(line).doubts;
-        assert!(doubts.len() == 1 && doubts[0].contains(spelling), "{line}: {doubts:?}");
+        let warnings = read(line).warnings;
+        assert!(warnings.len() == 1 && warnings[0].contains(spelling), "{line}: {warnings:?}");
     }
-    assert_eq!(read("put 5M 5M --ttl 300").doubts, [""; 0]);
+    assert_eq!(read("put 5M 5M --ttl 300").warnings, [""; 0]);
     assert!(parse(&words("backup --follow d --keep 30:1")).is_err());
 }
 

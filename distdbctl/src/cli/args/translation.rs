@@ -1,7 +1,7 @@
 //! Command lines of other tools: etcdctl (API versions 2 and 3), `consul kv` and `consul lock`.
 //!
 //! Only a line that distdbctl's own parser rejects comes here, so no valid line changes its
-//! meaning. A [`CommandLine`] is translated by the row of its command in [`HABITS`]. The translation is
+//! meaning. A [`CommandLine`] is translated by the row of its command in [`RULES`]. The translation is
 //!
 //! - run, if it is unambiguous and has the same effect;
 //! - shown in the error message, if it differs, or if the line may mean something else.
@@ -17,7 +17,7 @@ mod watch_lock;
 use std::ffi::{OsStr, OsString};
 
 use crate::cli::args::translation::command_line::{CommandLine, FlagSyntax};
-use crate::cli::args::{parse, problem};
+use crate::cli::args::{parse, usage_error};
 use crate::term::error::CliError;
 
 /// The page of the manual that has the table for people.
@@ -41,7 +41,7 @@ fn lacking(message: impl Into<String>, hint: impl Into<String>) -> TranslationRe
 /// The words of a command elsewhere, those of the closest command here, and what else must change.
 type TranslationRule = (&'static str, &'static str, fn(&mut CommandLine) -> TranslationResult);
 
-const HABITS: &[TranslationRule] = &[
+const RULES: &[TranslationRule] = &[
     ("get", "get", keys::get),
     ("kv get", "get", keys::get),
     ("list", "list", keys::list),
@@ -118,7 +118,7 @@ fn one_operand(line: &mut CommandLine) -> TranslationResult {
 
 /// Whether it is the first word of a command in the table.
 pub(crate) fn is_known(word: &str) -> bool {
-    HABITS.iter().any(|(theirs, ..)| theirs.split(' ').next() == Some(word))
+    RULES.iter().any(|(theirs, ..)| theirs.split(' ').next() == Some(word))
 }
 
 /// Whether clap would find `-h` within one of Consul's flags, and print the help.
@@ -135,7 +135,7 @@ pub(crate) fn translate(words: &[OsString]) -> Option<Result<Vec<OsString>, CliE
     let is_typed = |(theirs, ..): &&TranslationRule| {
         (0..).zip(theirs.split(' ')).all(|(at, word)| leading.get(at).is_some_and(|it| it == word))
     };
-    let (mut line, change) = match HABITS.iter().filter(is_typed).max_by_key(|it| it.0.len()) {
+    let (mut line, change) = match RULES.iter().filter(is_typed).max_by_key(|it| it.0.len()) {
         Some(&(theirs, ours, change)) => {
             let syntax = FlagSyntax { theirs, ours, begins_program: watch_lock::begins(theirs) };
             (CommandLine::foreign(words, &syntax), change)
@@ -150,7 +150,7 @@ pub(crate) fn translate(words: &[OsString]) -> Option<Result<Vec<OsString>, CliE
         Ok(()) if line.is_foreign() => Some(conclude(&line)),
         Err(TranslationError::Unknown) if line.is_renamed() => Some(Err(misused(&line))),
         Ok(()) | Err(TranslationError::Unknown) => None,
-        Err(TranslationError::Lacking(problem)) => Some(Err(problem)),
+        Err(TranslationError::Lacking(error)) => Some(Err(error)),
     }
 }
 
@@ -175,7 +175,7 @@ fn conclude(line: &CommandLine) -> Result<Vec<OsString>, CliError> {
 /// Whether our own definition accepts it.
 fn check(line: &CommandLine) -> Result<(), CliError> {
     let whole: Vec<_> = ["distdbctl".into()].into_iter().chain(line.words()).collect();
-    parse(&whole).map(drop).map_err(|error| problem(&error))
+    parse(&whole).map(drop).map_err(|error| usage_error(&error))
 }
 
 /// A command of another tool, with operands that fit neither tool.

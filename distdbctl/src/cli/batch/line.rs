@@ -13,8 +13,8 @@ use serde_json::{Map, Value};
 
 use crate::cli::args::CommandParser;
 use crate::cmd::data::call;
+use crate::support::prepared_request::{PreparedRequest, ReplyDecoder};
 use crate::support::printing::truncation;
-use crate::support::single_request::{PreparedRequest, ReplyDecoder};
 use crate::term::answer::Printable;
 use crate::term::client::decode;
 use crate::term::error::CliError;
@@ -53,7 +53,8 @@ pub(super) fn command(
     words: Vec<Vec<u8>>,
 ) -> Result<(Asked, ReplyFormat), CliError> {
     let words = words.into_iter().map(OsString::from_vec).collect();
-    let PreparedRequest { request, once, view, warnings, .. } = reader.read(words)?.into_ask()?;
+    let PreparedRequest { request, once, view, warnings, .. } =
+        reader.read(words)?.into_request()?;
     let list = request.lists().then(|| Box::new(request.clone()));
     let call = Call { once, ..Call::new(request) };
     Ok((Asked::Command(Box::new(call)), ReplyFormat::Command(view, warnings, list)))
@@ -80,9 +81,9 @@ impl ReplyFormat {
                 warnings.iter().for_each(|warning| output.note(warning));
                 match (outcome, output.format() == OutputFormat::Json) {
                     (Ok(answer), false) => return print_text(&*answer, output),
-                    (Err(problem), false) => return print_refusal(problem, false, output),
+                    (Err(error), false) => return print_refusal(error, false, output),
                     (Ok(answer), true) => (answer.exit(), None),
-                    (Err(problem), true) => (problem.exit(), None),
+                    (Err(error), true) => (error.exit(), None),
                 }
             }
             Self::Line(id, list) => {
@@ -103,7 +104,7 @@ fn verdict(reply: &[u8]) -> Exit {
     match decode::result(reply) {
         Ok(TxnVerdict { succeeded: Some(false) }) => Exit::CONDITION_FAILED,
         Ok(TxnVerdict { succeeded: Some(true) | None }) => Exit::DONE,
-        Err(problem) => problem.exit(),
+        Err(error) => error.exit(),
     }
 }
 
@@ -128,15 +129,15 @@ struct RejectedLine {
 
 /// Prints the result of a line that was not sent, or failed.
 pub(super) fn print_refusal(
-    problem: CliError,
+    error: CliError,
     is_json: bool,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
-    let exit = problem.exit();
+    let exit = error.exit();
     if is_json || output.format() == OutputFormat::Json {
-        output.json(&RejectedLine { ok: false, error: problem })?;
+        output.json(&RejectedLine { ok: false, error })?;
     } else {
-        output.cells(&["error", &problem.code.to_string(), &problem.message])?;
+        output.cells(&["error", &error.code.to_string(), &error.message])?;
     }
     Ok(exit)
 }
@@ -159,17 +160,17 @@ mod tests {
 
     #[test]
     fn a_line_takes_what_the_command_alone_takes() {
-        let asked = |line: &str| read(line).expect(line).request;
-        assert!(asked("put k v --if-absent").takes_consensus());
+        let request_of = |line: &str| read(line).expect(line).request;
+        assert!(request_of("put k v --if-absent").takes_consensus());
         for line in [
             "put k v --acks majority",
             "put --acks majority k -- --acks",
             "incr k -5 --acks majority",
         ] {
-            assert_eq!(asked(line).acks(), Acks::Majority, "{line}");
+            assert_eq!(request_of(line).acks(), Acks::Majority, "{line}");
         }
         assert!(read("incr k --once a").expect("an incr").once.is_some());
-        assert_eq!(asked("put k -").value().expect("a value").as_bytes(), b"-");
+        assert_eq!(request_of("put k -").value().expect("a value").as_bytes(), b"-");
         for (line, op) in [
             ("get k --rev 7", "get"),
             ("get k --siblings", "get"),
@@ -185,7 +186,7 @@ mod tests {
             ("mode set p/ causal --resolver set", "mode_set"),
             ("status", "status"),
         ] {
-            assert_eq!(asked(line).name(), op, "{line}");
+            assert_eq!(request_of(line).name(), op, "{line}");
         }
     }
 

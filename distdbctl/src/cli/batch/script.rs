@@ -25,7 +25,7 @@ const COMMAND_BYTES_MAX: usize = 16 * VALUE_BYTES_MAX;
 pub(super) struct BatchScript {
     input: PipelineInput,
     reader: CommandParser,
-    voice: MessageStyle,
+    style: MessageStyle,
     /// The number of lines that were read.
     lines: u64,
     /// Whether the last command ended with CRLF.
@@ -72,8 +72,8 @@ impl RequestSource for BatchScript {
 }
 
 impl BatchScript {
-    pub(super) fn new(input: PipelineInput, voice: MessageStyle) -> Self {
-        Self { input, reader: CommandParser::new(), voice, lines: 0, is_crlf: false, open: None }
+    pub(super) fn new(input: PipelineInput, style: MessageStyle) -> Self {
+        Self { input, reader: CommandParser::new(), style, lines: 0, is_crlf: false, open: None }
     }
 
     fn take(&mut self, line: &[u8], id: u64) -> NextInput<ReplyFormat> {
@@ -91,7 +91,7 @@ impl BatchScript {
                 self.open = Some(open);
                 return NextInput::Nothing;
             }
-            Err(problem) => return open.last(problem),
+            Err(error) => return open.last(error),
         }
         if line.ends_with(b"\n") {
             self.is_crlf = line.ends_with(b"\r\n");
@@ -123,25 +123,25 @@ impl BatchScript {
                 }
             }
         };
-        for doubt in self.reader.take_doubts() {
+        for warning in self.reader.take_warnings() {
             let line = open.first_line;
-            Output::speaking(self.voice).note(&format!("warning: line {line}: {doubt}"));
+            Output::with_style(self.style).note(&format!("warning: line {line}: {warning}"));
         }
         match parsed {
             // Quotes and JSON make a request at most six times as long.
-            Ok((asked, _)) if open.bytes > LINE_BYTES_MAX / 8 && is_too_long(&asked) => {
+            Ok((outgoing, _)) if open.bytes > LINE_BYTES_MAX / 8 && is_too_long(&outgoing) => {
                 let why = "the request is longer than the limit of 4,194,304 bytes";
-                let problem = at_line(open.first_line, why);
-                NextInput::Refused(RefusedLine { problem, is_json, is_last: false })
+                let error = at_line(open.first_line, why);
+                NextInput::Refused(RefusedLine { error, is_json, is_last: false })
             }
-            Ok((asked, told)) => NextInput::Ask(asked, told),
-            Err(problem) if is_in_doubt => {
+            Ok((outgoing, format)) => NextInput::Request(outgoing, format),
+            Err(error) if is_in_doubt => {
                 let line = open.first_line;
-                let message = format!("line {line}: {problem}; a quote may need a backslash");
-                let problem = CliError { message, ..problem };
-                NextInput::Refused(RefusedLine { problem, is_json, is_last: true })
+                let message = format!("line {line}: {error}; a quote may need a backslash");
+                let error = CliError { message, ..error };
+                NextInput::Refused(RefusedLine { error, is_json, is_last: true })
             }
-            Err(problem) => NextInput::Refused(RefusedLine { problem, is_json, is_last: false }),
+            Err(error) => NextInput::Refused(RefusedLine { error, is_json, is_last: false }),
         }
     }
 }
@@ -187,15 +187,15 @@ impl PartialCommand {
         self.last(at_line(self.first_line, &why))
     }
 
-    fn last(&self, problem: CliError) -> NextInput<ReplyFormat> {
+    fn last(&self, error: CliError) -> NextInput<ReplyFormat> {
         let is_json = matches!(self.form, CommandSyntax::Request(..));
-        NextInput::Refused(RefusedLine { problem, is_json, is_last: true })
+        NextInput::Refused(RefusedLine { error, is_json, is_last: true })
     }
 }
 
 /// Whether the node would end the connection for it. The id and the timeout are added later.
-fn is_too_long(asked: &Asked) -> bool {
-    match asked {
+fn is_too_long(outgoing: &Asked) -> bool {
+    match outgoing {
         Asked::Command(call) => call.to_line().len() + 64 > LINE_BYTES_MAX,
         Asked::Line { line, .. } => line.len() > LINE_BYTES_MAX,
     }

@@ -41,7 +41,7 @@ type PrefixRewrite = fn(CommandLine, &str, &str) -> CommandLine;
 impl InvocationContext {
     /// The likeliest comes first.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others refuse a wrong guess")]
-    pub(super) fn guesses(self, command: &Command) -> Vec<UsageWarning> {
+    pub(super) fn warnings(self, command: &Command) -> Vec<UsageWarning> {
         let list: PrefixRewrite = |line, _, prefix| line.another("list").with_operand(prefix);
         match command {
             Command::Get(GetArgs { when, .. }) | Command::List(ListArgs { when, .. })
@@ -92,11 +92,11 @@ impl InvocationContext {
                 self.prefix(prefix.as_deref(), WarnWhen::Miss)
             }
             Command::List(list) => {
-                let mut guesses = self.prefix(list.prefix.as_deref(), WarnWhen::End);
+                let mut warnings = self.prefix(list.prefix.as_deref(), WarnWhen::End);
                 let name = list.prefix.as_deref().and_then(OsStr::to_str);
-                guesses
+                warnings
                     .extend(name.filter(|name| has_contents(name) && !list.count).map(output_file));
-                guesses
+                warnings
             }
             Command::Diff(DiffArgs { prefix, .. })
             | Command::Conflicts(ConflictsCommand::List { prefix }) => {
@@ -126,14 +126,14 @@ impl InvocationContext {
     }
 
     fn get(self, key: &OsStr, list: PrefixRewrite) -> Vec<UsageWarning> {
-        let mut guesses = self.key(key, WarnWhen::Miss, list);
+        let mut warnings = self.key(key, WarnWhen::Miss, list);
         if self.is_watched {
-            guesses.push(UsageWarning::new(
+            warnings.push(UsageWarning::new(
                 WarnWhen::Miss,
                 format!("there is no key {}", quoted(key)),
             ));
         }
-        guesses
+        warnings
     }
 
     /// An argument that is one key.
@@ -144,23 +144,23 @@ impl InvocationContext {
             return Vec::new();
         };
         let missing = |detail: &str| {
-            let guess =
+            let warning =
                 UsageWarning::new(moment, format!("there is no key {}{detail}", quoted(word)));
             if moment == WarnWhen::Miss {
-                guess
+                warning
             } else {
-                guess.given(KeyCondition::Missing(key.into()))
+                warning.given(KeyCondition::Missing(key.into()))
             }
         };
-        let meaning = |guess: UsageWarning, prefix: &str| {
+        let meaning = |warning: UsageWarning, prefix: &str| {
             let (key, prefix) = (key.to_owned(), prefix.to_owned());
-            guess.meaning(move |line| for_prefix(line, &key, &prefix))
+            warning.meaning(move |line| for_prefix(line, &key, &prefix))
         };
         if key.contains('*') {
-            let guess = missing(", and * is not a wildcard");
+            let warning = missing(", and * is not a wildcard");
             return vec![match stem(key) {
-                Some(stem) => meaning(guess, stem),
-                None => guess,
+                Some(stem) => meaning(warning, stem),
+                None => warning,
             }];
         }
         let folder = if is_odd { key.to_owned() } else { format!("{key}/") };
@@ -170,55 +170,55 @@ impl InvocationContext {
             missing(", but there are keys below it")
                 .given(KeyCondition::SomeKeyBegins(folder.clone()))
         };
-        let mut guesses = vec![meaning(below, &folder)];
+        let mut warnings = vec![meaning(below, &folder)];
         if self.looks_closer() {
             let (key, other) = (key.to_owned(), other_root(key));
-            let guess = missing("").given(KeyCondition::Exists(other.clone()));
-            guesses.push(guess.meaning(move |line| line.replacing(&key, &other)));
+            let warning = missing("").given(KeyCondition::Exists(other.clone()));
+            warnings.push(warning.meaning(move |line| line.replacing(&key, &other)));
         }
-        guesses
+        warnings
     }
 
     /// An argument that is a prefix.
     fn prefix(self, word: Option<&OsStr>, moment: WarnWhen) -> Vec<UsageWarning> {
         let Some(word) = word.filter(|word| !word.is_empty()) else { return Vec::new() };
-        let mut guesses = pattern(word, moment);
+        let mut warnings = pattern(word, moment);
         if let Some(prefix) = word.to_str().filter(|_| self.looks_closer()) {
             let (prefix, other) = (prefix.to_owned(), other_root(prefix));
-            let guess = no_key_begins(&prefix, moment, "")
+            let warning = no_key_begins(&prefix, moment, "")
                 .given(KeyCondition::SomeKeyBegins(other.clone()));
             // No warning suggests deleting everything.
             if !other.is_empty() || moment != WarnWhen::Miss {
-                guesses.push(guess.meaning(move |line| line.replacing(&prefix, &other)));
+                warnings.push(warning.meaning(move |line| line.replacing(&prefix, &other)));
             }
         }
-        guesses
+        warnings
     }
 
     /// Nobody wants an empty export of a prefix that does not even end with a slash.
     fn export(self, word: Option<&OsStr>) -> Vec<UsageWarning> {
-        let mut guesses = self.prefix(word, WarnWhen::End);
-        let Some(prefix) = word.and_then(OsStr::to_str) else { return guesses };
+        let mut warnings = self.prefix(word, WarnWhen::End);
+        let Some(prefix) = word.and_then(OsStr::to_str) else { return warnings };
         if prefix.is_empty() || prefix.ends_with('/') {
-            return guesses;
+            return warnings;
         }
         if prefix == "-" || Path::new(prefix).extension().is_some() || Path::new(prefix).is_file() {
-            guesses.push(output_file(prefix));
+            warnings.push(output_file(prefix));
         } else if self.is_local {
             let detail = ", so the export is empty; export takes a prefix, and writes to stdout";
-            guesses.push(no_key_begins(prefix, WarnWhen::End, detail));
+            warnings.push(no_key_begins(prefix, WarnWhen::End, detail));
         }
-        guesses
+        warnings
     }
 }
 
 /// `wait` has no form for a prefix.
 fn awaited(key: &str) -> Vec<UsageWarning> {
     let message = format!("waiting for exactly the key {}", quoted(key.as_ref()));
-    let guess =
+    let warning =
         UsageWarning::new(WarnWhen::Start, format!("{message}; wait has no prefixes or wildcards"));
     let is_odd = key.contains('*') || key.ends_with('/');
-    is_odd.then(|| guess.given(KeyCondition::Missing(key.into()))).into_iter().collect()
+    is_odd.then(|| warning.given(KeyCondition::Missing(key.into()))).into_iter().collect()
 }
 
 fn no_key_begins(prefix: &str, moment: WarnWhen, detail: &str) -> UsageWarning {
@@ -230,12 +230,12 @@ fn no_key_begins(prefix: &str, moment: WarnWhen, detail: &str) -> UsageWarning {
 fn output_file(prefix: &str) -> UsageWarning {
     let file = OsString::from(prefix);
     let detail = ", so the output is empty: the argument is a prefix, not a file";
-    let guess = no_key_begins(prefix, WarnWhen::End, detail);
+    let warning = no_key_begins(prefix, WarnWhen::End, detail);
     // No suggestion overwrites a file.
     if Path::new(prefix).exists() {
-        return guess;
+        return warning;
     }
-    guess.meaning(move |line| {
+    warning.meaning(move |line| {
         let all = line.without_last_operand();
         if file == "-" { all } else { all.with_redirection('>', &file) }
     })
@@ -244,10 +244,10 @@ fn output_file(prefix: &str) -> UsageWarning {
 /// A prefix that looks like a pattern.
 fn pattern(word: &OsStr, moment: WarnWhen) -> Vec<UsageWarning> {
     let Some(prefix) = word.to_str().filter(|it| it.contains('*')) else { return Vec::new() };
-    let guess = no_key_begins(prefix, moment, ": * is not a wildcard in a prefix");
-    let Some(stem) = stem(prefix).map(str::to_owned) else { return vec![guess] };
+    let warning = no_key_begins(prefix, moment, ": * is not a wildcard in a prefix");
+    let Some(stem) = stem(prefix).map(str::to_owned) else { return vec![warning] };
     let prefix = prefix.to_owned();
-    vec![guess.meaning(move |line| line.replacing(&prefix, &stem))]
+    vec![warning.meaning(move |line| line.replacing(&prefix, &stem))]
 }
 
 /// The prefix that selects the same keys as a pattern, if there is one and it is not empty.
@@ -270,7 +270,7 @@ fn without_value(put: &PutArgs) -> Option<UsageWarning> {
     if pair.is_none() && !(has_contents(word) && Path::new(word).is_file()) {
         return None;
     }
-    let guess = if stdin().is_terminal() {
+    let warning = if stdin().is_terminal() {
         UsageWarning::new(WarnWhen::Start, format!("{} is taken as the key", quoted(&put.key)))
     } else {
         let message = format!("the key {} now has an empty value, from stdin", quoted(&put.key));
@@ -278,7 +278,7 @@ fn without_value(put: &PutArgs) -> Option<UsageWarning> {
     };
     let (pair, file) =
         (pair.map(|(key, value)| (key.to_owned(), value.to_owned())), put.key.clone());
-    Some(guess.meaning(move |line| match &pair {
+    Some(warning.meaning(move |line| match &pair {
         Some((key, value)) => line.without_last_operand().with_operand(key).with_operand(value),
         None => line.with_redirection('<', &file),
     }))
@@ -307,9 +307,9 @@ fn transaction(text: &OsStr) -> Option<UsageWarning> {
     let is_one_word = !text.as_encoded_bytes().iter().any(u8::is_ascii_whitespace);
     let file =
         (is_one_word && text != "-" && Path::new(text).is_file()).then(|| text.to_owned())?;
-    let guess =
+    let warning =
         UsageWarning::new(WarnWhen::Start, format!("{} is taken as the transaction", quoted(text)));
-    Some(guess.meaning(move |line| line.without_last_operand().with_flag("--file", Some(&file))))
+    Some(warning.meaning(move |line| line.without_last_operand().with_flag("--file", Some(&file))))
 }
 
 fn verb(backup: &BackupArgs) -> Option<UsageWarning> {

@@ -6,7 +6,7 @@ use common::ops::access::{AccessRules, Allow, Disallow, Inquiry, Verdict};
 use common::ops::request::Request;
 
 use crate::support::changed_field::IfExistsFlag;
-use crate::support::single_request::PreparedRequest;
+use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::error::CliError;
 use crate::term::exit::Exit;

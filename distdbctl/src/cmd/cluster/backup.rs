@@ -39,7 +39,7 @@ pub(crate) fn run(
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let (read, no_history) = (args.freshness.read(), args.no_history);
-    let asked = backup::Backup { read, no_history, ..backup::Backup::new() };
+    let spec = backup::Backup { read, no_history, ..backup::Backup::new() };
     let target = args.file.as_deref().or(args.follow.as_deref());
     if let Some(warning) = target.and_then(distdb_input::path::warning) {
         output.note(&warning);
@@ -54,19 +54,19 @@ pub(crate) fn run(
             let prefix = operands::prefix(prefix.as_deref())?;
             export::export(path, at.as_ref().map(|at| at.warned(output)), &prefix, output)
         }
-        (None, Some(directory)) => follow::follow(globals, directory, &asked, &args.keep, output),
+        (None, Some(directory)) => follow::follow(globals, directory, &spec, &args.keep, output),
         (None, None) => {
             let file = args.file.as_deref().filter(|file| *file != Path::new("-"));
             let locks =
                 args.lock.iter().map(|name| arguments::key(name)).collect::<Result<Vec<_>, _>>()?;
-            once(&mut Client::new(globals)?, &asked, &locks, file, output).map(|()| Exit::DONE)
+            once(&mut Client::new(globals)?, &spec, &locks, file, output).map(|()| Exit::DONE)
         }
     }
 }
 
 fn once(
     client: &mut Client,
-    asked: &backup::Backup,
+    spec: &backup::Backup,
     locks: &[Key],
     path: Option<&Path>,
     output: &mut Output,
@@ -84,7 +84,7 @@ fn once(
         bar.set_draw_target(ProgressDrawTarget::hidden());
     }
     bar.set_style(ProgressStyle::with_template("{bytes}, {bytes_per_sec}").expect("well-formed"));
-    let fetched = fetch(client, asked, |bytes| {
+    let fetched = fetch(client, spec, |bytes| {
         bar.inc(bytes.len() as u64);
         match &mut file {
             Some(file) => file.write(bytes),
@@ -94,12 +94,12 @@ fn once(
     bar.finish_and_clear();
     let revision = match fetched {
         Err(refusal) if refusal.code == CliErrorCode::Node(ErrorCode::UnknownOp) => {
-            return store(format2::migrate(client, asked, locks)?, file, output);
+            return store(format2::migrate(client, spec, locks)?, file, output);
         }
         fetched => fetched?,
     };
     file.map_or_else(|| output.flush(), AtomicFile::finish)?;
-    report(client, asked);
+    report(client, spec);
     if output.is_verbose() {
         output.note(&format!("{} bytes, as of revision {revision}", bar.position()));
     }
@@ -154,10 +154,10 @@ fn replacement(path: &Path) -> Result<AtomicFile, CliError> {
 /// Asks for a section, and passes its bytes on. Returns its revision.
 fn fetch(
     client: &mut Client,
-    asked: &backup::Backup,
+    spec: &backup::Backup,
     mut take: impl FnMut(&[u8]) -> Result<(), CliError>,
 ) -> Result<u64, CliError> {
-    let mut last = piece(client, Request::Backup(asked.clone()))?;
+    let mut last = piece(client, Request::Backup(spec.clone()))?;
     loop {
         take(last.data_b64.as_bytes())?;
         if !last.more {
@@ -170,15 +170,15 @@ fn fetch(
 /// Only the beginning of a backup can be asked for again: the rest belongs to a connection.
 fn piece(client: &mut Client, request: Request) -> Result<BackupPiece, CliError> {
     if matches!(request, Request::Backup(_)) {
-        return client.ask(&request);
+        return client.call(&request);
     }
-    decode::result(&client.ask_once(&Call::new(request), client.deadline())?)
+    decode::result(&client.call_once(&Call::new(request), client.deadline())?)
 }
 
 /// Tells the cluster that a backup is stored, and returns the leader's time. The backup is good even
 /// if that fails, and `health` then shows the age of an older one. A stale backup may be of any
 /// age, so it does not count.
-fn report(client: &mut Client, asked: &backup::Backup) -> Option<u64> {
-    let done = asked.is_linearizable().then(|| client.ask::<BackedUp>(&Request::BackupDone))?;
+fn report(client: &mut Client, spec: &backup::Backup) -> Option<u64> {
+    let done = spec.is_linearizable().then(|| client.call::<BackedUp>(&Request::BackupDone))?;
     done.ok().map(|done| done.unix_ms)
 }

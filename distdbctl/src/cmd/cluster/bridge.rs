@@ -24,7 +24,7 @@ pub(crate) fn bridge(globals: &GlobalFlags, output: &mut Output) -> Result<Exit,
     let mut stream =
         match sockets::one(&globals).and_then(|it| NodeConnection::open(&globals, &it, deadline)) {
             Ok(connection) => connection.into_stream(),
-            Err(problem) => return output.json(&greeting(&problem)).map(|()| problem.exit()),
+            Err(error) => return output.json(&greeting(&error)).map(|()| error.exit()),
         };
     let requests = stream.set_nonblocking(false).and_then(|()| stream.try_clone());
     let mut requests =
@@ -43,12 +43,12 @@ pub(crate) fn bridge(globals: &GlobalFlags, output: &mut Output) -> Result<Exit,
     }
 }
 
-fn greeting(problem: &CliError) -> BridgeGreeting {
-    let hint = problem.hint.as_ref().map_or(String::new(), |hint| format!("; {hint}"));
-    let message = format!("{problem}{hint}");
-    match problem.code {
+fn greeting(error: &CliError) -> BridgeGreeting {
+    let hint = error.hint.as_ref().map_or(String::new(), |hint| format!("; {hint}"));
+    let message = format!("{error}{hint}");
+    match error.code {
         CliErrorCode::Own(LocalErrorCode::NoDaemon) => BridgeGreeting::Absent(message),
-        CliErrorCode::Node(_) if problem.exit() == Exit::NOT_PERMITTED => {
+        CliErrorCode::Node(_) if error.exit() == Exit::NOT_PERMITTED => {
             BridgeGreeting::Denied(message)
         }
         CliErrorCode::Own(_) | CliErrorCode::Node(_) => BridgeGreeting::Failed(message),

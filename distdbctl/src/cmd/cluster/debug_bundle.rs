@@ -11,7 +11,7 @@ use common::ops::status::Members;
 use serde_json::{Map, json};
 
 use crate::term::atomic_file::{AtomicFile, unwritable};
-use crate::term::client::{Client, ask_each, sockets};
+use crate::term::client::{Client, call_each, sockets};
 use crate::term::error::CliError;
 use crate::term::exit::Exit;
 use crate::term::flags::GlobalFlags;
@@ -44,23 +44,23 @@ pub(crate) fn bundle(
     }
     let file = (path != Path::new("-")).then(|| AtomicFile::begin(path)).transpose()?;
     let (socket, members) = first_answer(globals)?;
-    let ask = |member| {
+    let call = |member| {
         let inspect = Request::Inspect(Inspect { member: Some(member), keys, activity: false });
-        Client::at(globals, &socket, STEP_TIME_MAX).ask::<Report>(&inspect)
+        Client::at(globals, &socket, STEP_TIME_MAX).call::<Report>(&inspect)
     };
     let names = members.members.iter().map(|member| member.name.to_string());
     let reports: Vec<_> = std::thread::scope(|scope| {
-        let asked: Vec<_> = names.clone().map(|name| scope.spawn(|| ask(name))).collect();
-        asked.into_iter().map(|thread| thread.join().expect("it does not panic")).collect()
+        let requests: Vec<_> = names.clone().map(|name| scope.spawn(|| call(name))).collect();
+        requests.into_iter().map(|thread| thread.join().expect("it does not panic")).collect()
     });
     if reports.iter().all(Result::is_err) {
         reports.first().cloned().transpose()?;
     }
     let mut nodes = Map::new();
     for (name, report) in names.zip(reports) {
-        let failed = |problem: CliError| {
-            output.note(&problem.message);
-            json!({ "error": problem })
+        let failed = |error: CliError| {
+            output.note(&error.message);
+            json!({ "error": error })
         };
         nodes.insert(name, report.map_or_else(failed, |it| it.report));
     }
@@ -78,7 +78,7 @@ pub(crate) fn bundle(
 fn first_answer(globals: &GlobalFlags) -> Result<(PathBuf, Members), CliError> {
     let sockets = sockets::named_or_all(globals)?;
     let answers =
-        ask_each(globals, &sockets, &Request::Members, globals.timeout.min(STEP_TIME_MAX));
+        call_each(globals, &sockets, &Request::Members, globals.timeout.min(STEP_TIME_MAX));
     let answers = sockets.into_iter().zip(answers).map(|(socket, it)| it.map(|it| (socket, it)));
     answers.reduce(Result::or).expect("there is a socket")
 }

@@ -7,7 +7,7 @@ use common::ops::admin::{self, Purpose};
 use common::ops::cluster;
 use common::ops::request::Request;
 
-use crate::support::single_request::PreparedRequest;
+use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments;
 use crate::term::error::CliError;
@@ -35,11 +35,11 @@ words! {
 pub(crate) fn explain(explain: &ExplainArgs) -> Result<PreparedRequest, CliError> {
     let key = explain.key.as_deref().map(arguments::key).transpose()?;
     let purpose = explain.purpose.map(Into::into);
-    let see = |reply: cluster::Explain| {
-        let is_well = reply.ok;
-        CommandOutput::new(TextOutput::Prose(screen(&reply)), reply).if_well(is_well)
+    let to_output = |reply: cluster::Explain| {
+        let is_ok = reply.ok;
+        CommandOutput::new(TextOutput::Prose(screen(&reply)), reply).fail_unless(is_ok)
     };
-    Ok(PreparedRequest::new(Request::Explain(admin::Explain { key, purpose }), see))
+    Ok(PreparedRequest::new(Request::Explain(admin::Explain { key, purpose }), to_output))
 }
 
 /// The verdict, what it follows from, and what to do, on one screen.

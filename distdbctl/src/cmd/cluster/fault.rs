@@ -7,7 +7,7 @@ use common::ops::fault::{self, Direction, FaultKind, Faults};
 use common::ops::request::Request;
 use distdb_input::{duration, size};
 
-use crate::support::single_request::PreparedRequest;
+use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput, or_dash};
 use crate::term::arguments::duration_or_zero;
 use crate::term::error::CliError;

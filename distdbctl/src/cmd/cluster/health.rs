@@ -6,7 +6,7 @@ use clap::Args as ClapArgs;
 use common::ops::request::Request;
 use common::ops::status::{self, Check};
 
-use crate::support::single_request::PreparedRequest;
+use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments::duration;
 
@@ -23,15 +23,15 @@ pub(crate) fn health(backup_within: Option<Duration>) -> PreparedRequest {
         if backup_within.is_some_and(|within| age.is_none_or(|age| age > within)) {
             (health.ok, health.reason) = (false, format!("no recent backup; {}", health.reason));
         }
-        let is_well = health.ok;
-        CommandOutput::new(TextOutput::plain(&health.reason), health).if_well(is_well)
+        let is_ok = health.ok;
+        CommandOutput::new(TextOutput::plain(&health.reason), health).fail_unless(is_ok)
     })
 }
 
 /// `live` and `ready`.
 pub(crate) fn check(request: Request) -> PreparedRequest {
     PreparedRequest::new(request, |check: Check| {
-        let is_well = check.ok;
-        CommandOutput::new(TextOutput::plain(&check.reason), check).if_well(is_well)
+        let is_ok = check.ok;
+        CommandOutput::new(TextOutput::plain(&check.reason), check).fail_unless(is_ok)
     })
 }

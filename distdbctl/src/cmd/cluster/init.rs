@@ -4,7 +4,7 @@ use clap::Args as ClapArgs;
 use common::ops::forming::{self, Initialized};
 use common::ops::request::Request;
 
-use crate::support::single_request::PreparedRequest;
+use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 
 #[derive(Debug, ClapArgs)]

@@ -14,7 +14,7 @@ use common::time::millis;
 
 use crate::cmd::cluster::member::flags::{MemberChangeArgs, MemberCommand};
 use crate::cmd::cluster::status;
-use crate::support::single_request::PreparedRequest;
+use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::error::CliError;
 
@@ -22,8 +22,8 @@ pub(crate) fn member(member: MemberCommand) -> Result<PreparedRequest, CliError>
     let change = |request: fn(OfMember) -> Request, change: MemberChangeArgs| {
         let MemberChangeArgs { member, dry_run, if_exists } = change;
         PreparedRequest::new(request(OfMember { member, dry_run }), move |reply: MemberChanged| {
-            let is_well = !dry_run || reply.safe;
-            CommandOutput::new(TextOutput::plain(&reply.summary), reply).if_well(is_well)
+            let is_ok = !dry_run || reply.safe;
+            CommandOutput::new(TextOutput::plain(&reply.summary), reply).fail_unless(is_ok)
         })
         .if_exists(if_exists)
     };
@@ -40,8 +40,12 @@ pub(crate) fn member(member: MemberCommand) -> Result<PreparedRequest, CliError>
         MemberCommand::Agents => return Err(CliError::usage("agents is not allowed in a batch")),
         MemberCommand::Revoke { name, if_exists } => agents::revoke(name).if_exists(if_exists),
         MemberCommand::Seats { seats } => {
-            let see = |reply: Settings| CommandOutput::new(TextOutput::plain(reply.seats), reply);
-            PreparedRequest::new(Request::MemberSeats(Seats { seats: seats.map(Into::into) }), see)
+            let to_output =
+                |reply: Settings| CommandOutput::new(TextOutput::plain(reply.seats), reply);
+            PreparedRequest::new(
+                Request::MemberSeats(Seats { seats: seats.map(Into::into) }),
+                to_output,
+            )
         }
         MemberCommand::Invitations => credentials::invitations(),
         MemberCommand::Withdraw { invitation, if_exists } => {
@@ -59,9 +63,9 @@ pub(crate) fn member(member: MemberCommand) -> Result<PreparedRequest, CliError>
         }
         MemberCommand::LeaderZone { zone, clear } => placement::leader_zone(zone, clear),
         MemberCommand::Transfer { member } => {
-            let see =
+            let to_output =
                 |reply: Transferred| CommandOutput::new(TextOutput::plain(&reply.leader), reply);
-            PreparedRequest::new(Request::TransferLeader(TransferLeader { member }), see)
+            PreparedRequest::new(Request::TransferLeader(TransferLeader { member }), to_output)
         }
     })
 }

@@ -8,7 +8,7 @@ use common::ops::admin::ModeSet;
 use common::ops::cluster::Modes;
 use common::ops::request::Request;
 
-use crate::support::single_request::PreparedRequest;
+use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments;
 use crate::term::error::CliError;

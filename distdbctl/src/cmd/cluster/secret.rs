@@ -15,7 +15,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use serde::Serialize;
 
 use crate::support::changed_field::IfExistsFlag;
-use crate::support::single_request::PreparedRequest;
+use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::exit::Exit;
@@ -76,7 +76,7 @@ pub(crate) fn manage(action: &SecretCommand) -> Result<PreparedRequest, CliError
     }
     let (added, is_list) =
         (request.added().map(|it| it.id()), matches!(action, SecretCommand::List));
-    let ask = PreparedRequest::new(Request::Secrets(request), move |reply: SecretList| {
+    let prepared = PreparedRequest::new(Request::Secrets(request), move |reply: SecretList| {
         let shown = reply.secrets.iter().filter(|id| is_list || Some(**id) == added);
         let text = TextOutput::Cells(shown.map(|id| vec![id.to_string().into()]).collect());
         let warning = "no secret is left, so new machines need a token";
@@ -84,9 +84,9 @@ pub(crate) fn manage(action: &SecretCommand) -> Result<PreparedRequest, CliError
         CommandOutput::new(text, reply).with_warning(warning)
     });
     Ok(if let SecretCommand::Remove { if_exists, .. } = action {
-        ask.if_exists(*if_exists)
+        prepared.if_exists(*if_exists)
     } else {
-        ask
+        prepared
     })
 }
 

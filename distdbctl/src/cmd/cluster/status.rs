@@ -14,7 +14,7 @@ use common::ops::status::{
 };
 use common::ops::urls::{ListedMember, MemberList};
 
-use crate::support::single_request::PreparedRequest;
+use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput, or_dash};
 use crate::term::client::{self, Client, decode, sockets};
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
@@ -75,67 +75,66 @@ const NODE_COLUMNS: [&str; 9] = [
 ];
 
 pub(crate) fn status() -> PreparedRequest {
-    PreparedRequest::new(Request::Status, |status: Status| told(vec![status]))
+    PreparedRequest::new(Request::Status, |status: Status| to_output(vec![status]))
 }
 
 /// Scripts get the row of one node. A terminal gets the whole cluster, as that node sees it.
 pub(crate) fn status_of_one(globals: &GlobalFlags, output: &mut Output) -> Result<Exit, CliError> {
-    let is_ambiguous =
-        |problem: CliError| problem.code == CliErrorCode::Own(LocalErrorCode::Ambiguous);
+    let is_ambiguous = |error: CliError| error.code == CliErrorCode::Own(LocalErrorCode::Ambiguous);
     if output.is_for_people() && sockets::one(globals).is_err_and(is_ambiguous) {
         return status_of_all(globals, output);
     }
     let mut client = Client::new(globals)?;
-    let found: Status = decode::result(&status().ask(&mut client)?)?;
+    let found: Status = decode::result(&status().call(&mut client)?)?;
     // An agent without a member can't list the members.
     if !output.is_for_people() || found.role == AGENT && found.peers.is_empty() {
         return show(vec![found], &[], output);
     }
-    let MemberList { members, .. } = client.ask(&Request::Members)?;
+    let MemberList { members, .. } = client.call(&Request::Members)?;
     let members: Vec<_> = members.into_iter().map(|it| it.member).collect();
     output.answer(&CommandOutput::new(
         TextOutput::Prose(verdict(std::slice::from_ref(&found), &[])),
         (),
     ))?;
     let overview = CommandOutput::new(TextOutput::Plain(overview::text(&found, &members)), ());
-    let exit = output.answer(&overview.if_well(is_whole(&found)))?;
-    if output.is_verbose() { output.answer(&told(vec![found])) } else { Ok(exit) }
+    let exit = output.answer(&overview.fail_unless(is_whole(&found)))?;
+    if output.is_verbose() { output.answer(&to_output(vec![found])) } else { Ok(exit) }
 }
 
 /// Of all nodes that have a socket.
 pub(crate) fn status_of_all(globals: &GlobalFlags, output: &mut Output) -> Result<Exit, CliError> {
     let (names, sockets): (Vec<_>, Vec<_>) = sockets::all(globals)?.into_iter().unzip();
-    let answers = client::ask_each::<Status>(globals, &sockets, &Request::Status, globals.timeout);
-    let (mut found, mut troubles) = (Vec::new(), Vec::new());
+    let answers = client::call_each::<Status>(globals, &sockets, &Request::Status, globals.timeout);
+    let (mut found, mut issues) = (Vec::new(), Vec::new());
     for (name, answer) in names.iter().zip(answers) {
         match answer {
             Ok(status) => found.push(status),
-            Err(problem) => troubles.push(format!("{name}: {problem}")),
+            Err(error) => issues.push(format!("{name}: {error}")),
         }
     }
-    troubles.extend(difference(&found));
-    show(found, &troubles, output)
+    issues.extend(difference(&found));
+    show(found, &issues, output)
 }
 
-/// Scripts get all columns, people a verdict first. `troubles` are those that no status shows.
-fn show(found: Vec<Status>, troubles: &[String], output: &mut Output) -> Result<Exit, CliError> {
-    let is_well = troubles.is_empty() && found.iter().all(is_whole);
+/// Scripts get all columns, people a verdict first. `issues` are those that no status shows.
+fn show(found: Vec<Status>, issues: &[String], output: &mut Output) -> Result<Exit, CliError> {
+    let is_ok = issues.is_empty() && found.iter().all(is_whole);
     if output.is_for_people() {
-        output.answer(&CommandOutput::new(TextOutput::Prose(verdict(&found, troubles)), ()))?;
+        output.answer(&CommandOutput::new(TextOutput::Prose(verdict(&found, issues)), ()))?;
     } else {
-        troubles.iter().for_each(|trouble| output.note(trouble));
+        issues.iter().for_each(|issue| output.note(issue));
     }
     let table = if output.is_for_people() && !output.is_verbose() {
         CommandOutput::each(table(&BRIEF_COLUMNS, &found), found)
     } else {
-        told(found)
+        to_output(found)
     };
-    output.answer(&table.if_well(is_well))
+    output.answer(&table.fail_unless(is_ok))
 }
 
 /// The answer to "is it all right?"
 fn verdict(found: &[Status], others: &[String]) -> String {
-    let all: BTreeSet<_> = found.iter().flat_map(troubles).chain(others.iter().cloned()).collect();
+    let all: BTreeSet<_> = found.iter().flat_map(issues).chain(others.iter().cloned()).collect();
     if let (true, Some(status)) = (all.is_empty(), found.first()) {
         return format!("OK: {}{}", status.reason, upgrade(status).unwrap_or_default());
     }
@@ -144,7 +143,7 @@ fn verdict(found: &[Status], others: &[String]) -> String {
 }
 
 /// What is wrong, as one node sees it.
-fn troubles(status: &Status) -> Vec<String> {
+fn issues(status: &Status) -> Vec<String> {
     let full = |name| format!("the disk of {name} is full");
     let is = |name, progress: MemberProgress| format!("{name} is {}", progress.in_words());
     let peers = status.peers.iter().map(|peer| match peer.state {
@@ -190,7 +189,7 @@ fn clock(status: &Status) -> Option<&str> {
 }
 
 fn is_whole(status: &Status) -> bool {
-    troubles(status).is_empty()
+    issues(status).is_empty()
 }
 
 /// What is left to do of an upgrade.
@@ -205,10 +204,10 @@ fn upgrade(status: &Status) -> Option<String> {
 }
 
 /// What one node or several know.
-fn told(found: Vec<Status>) -> CommandOutput<Status> {
+fn to_output(found: Vec<Status>) -> CommandOutput<Status> {
     let text = table(&STATUS_COLUMNS, &found);
-    let is_well = found.iter().all(is_whole);
-    CommandOutput::each(text, found).if_well(is_well)
+    let is_ok = found.iter().all(is_whole);
+    CommandOutput::each(text, found).fail_unless(is_ok)
 }
 
 /// Clusters without zones keep the released columns.
@@ -301,9 +300,9 @@ pub(crate) fn members() -> PreparedRequest {
         let columns = if has_urls { WITH_URLS } else { WITHOUT_URLS };
         let columns = &columns
             [..5 + [has_urls, has_one_way, has_zones].map(usize::from).iter().sum::<usize>()];
-        let is_well = members.iter().all(|it| it.member.state == PeerState::Up);
+        let is_ok = members.iter().all(|it| it.member.state == PeerState::Up);
         CommandOutput::each(TextOutput::Table(columns, members.iter().map(row).collect()), members)
-            .if_well(is_well)
+            .fail_unless(is_ok)
     })
 }
 
@@ -331,10 +330,10 @@ pub(crate) fn nodes() -> PreparedRequest {
             unacked: None,
             disk_full: false,
         };
-        let is_well = is_whole(&status);
+        let is_ok = is_whole(&status);
         let nodes: Vec<_> = [own].into_iter().chain(status.peers).collect();
         let text = TextOutput::Table(&NODE_COLUMNS, nodes.iter().map(node_row).collect());
-        CommandOutput::each(text, nodes).if_well(is_well)
+        CommandOutput::each(text, nodes).fail_unless(is_ok)
     })
 }
 

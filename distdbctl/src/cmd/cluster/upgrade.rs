@@ -4,7 +4,7 @@ use clap::Subcommand;
 use common::ops::cluster::Settings;
 use common::ops::request::Request;
 
-use crate::support::single_request::PreparedRequest;
+use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 
 /// `upgrade`.

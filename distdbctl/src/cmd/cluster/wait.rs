@@ -9,7 +9,7 @@ use common::ops::reply::{Get, Waited};
 use common::ops::request::Request;
 use common::ops::status::Hello;
 
-use crate::support::single_request::PreparedRequest;
+use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::{Client, Deadline};
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
@@ -28,17 +28,17 @@ pub(crate) struct WaitArgs {
 pub(crate) fn wait(wait: &WaitArgs) -> Result<PreparedRequest, CliError> {
     let condition: Result<Condition, _> = wait.words.join(" ").parse();
     let condition = condition.map_err(|error| CliError::usage(error.to_string()))?;
-    let see = |reply: Waited| CommandOutput::new(TextOutput::plain(&reply.became), reply);
-    Ok(PreparedRequest::new(Request::Wait(condition), see).explaining(in_vain))
+    let to_output = |reply: Waited| CommandOutput::new(TextOutput::plain(&reply.became), reply);
+    Ok(PreparedRequest::new(Request::Wait(condition), to_output).explaining(timeout_as_answer))
 }
 
 /// For `wait`, a timeout is the answer; it does not mean that the node is unavailable.
-fn in_vain(problem: CliError) -> CliError {
-    match problem.code {
+fn timeout_as_answer(error: CliError) -> CliError {
+    match error.code {
         CliErrorCode::Node(ErrorCode::Timeout) => {
-            CliError { code: CliErrorCode::Own(LocalErrorCode::WaitedInVain), ..problem }
+            CliError { code: CliErrorCode::Own(LocalErrorCode::WaitedInVain), ..error }
         }
-        CliErrorCode::Node(_) | CliErrorCode::Own(_) => problem,
+        CliErrorCode::Node(_) | CliErrorCode::Own(_) => error,
     }
 }
 
@@ -48,7 +48,7 @@ pub(crate) fn catch_up(client: &mut Client, request: &Request) -> Result<(), Cli
     if let Request::Wait(Condition::Key(key)) = request
         && client.has_session()
     {
-        let _: Get = client.ask(&Request::get(key.clone(), None))?;
+        let _: Get = client.call(&Request::get(key.clone(), None))?;
     }
     Ok(())
 }
@@ -57,36 +57,35 @@ pub(crate) fn catch_up(client: &mut Client, request: &Request) -> Result<(), Cli
 pub(crate) fn wait_across_members(
     globals: &GlobalFlags,
     mut client: Client,
-    ask: &PreparedRequest,
+    prepared: &PreparedRequest,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let deadline = client.deadline();
     loop {
-        let problem = match ask.ask(&mut client) {
-            Ok(line) => return output.answer(&*(ask.view)(&line)?),
-            Err(problem) => problem,
+        let error = match prepared.send(&mut client) {
+            Ok(line) => return output.answer(&*(prepared.view)(&line)?),
+            Err(error) => error,
         };
-        if !has_moved(&mut client, problem.clone(), deadline) {
-            return Err(problem);
+        if !has_moved(&mut client, error.clone(), deadline) {
+            return Err(error);
         }
         client = Client::new(&GlobalFlags { timeout: deadline.remaining(), ..globals.clone() })?;
     }
 }
 
 /// Whether the node is an agent that answers again after this problem.
-fn has_moved(client: &mut Client, mut problem: CliError, deadline: Deadline) -> bool {
+fn has_moved(client: &mut Client, mut error: CliError, deadline: Deadline) -> bool {
     /// They take longer than an agent stays with a member that stops.
     const TRIES_MAX: usize = 50;
     for _ in 0..TRIES_MAX {
-        let pause = client.pause_after(&problem);
-        let may_pass =
-            client.may_pass(&problem, Patience::Failover) && pause < deadline.remaining();
+        let pause = client.pause_after(&error);
+        let may_pass = client.may_pass(&error, Patience::Failover) && pause < deadline.remaining();
         if !may_pass || interrupt::pause(pause).is_err() {
             break;
         }
-        match client.ask::<Hello>(&Request::Hello) {
+        match client.call::<Hello>(&Request::Hello) {
             Ok(hello) => return hello.features.iter().any(|it| it == AGENT),
-            Err(next) => problem = next,
+            Err(next) => error = next,
         }
     }
     false

@@ -42,26 +42,26 @@ pub(crate) struct ApplyArgs {
 
 pub(crate) fn apply(
     globals: &GlobalFlags,
-    asked: &ApplyArgs,
+    args: &ApplyArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
-    let (path, prefix) = (&asked.path, arguments::prefix(&asked.prefix)?);
+    let (path, prefix) = (&args.path, arguments::prefix(&args.prefix)?);
     // With `app`, it would write `appport`, and prune `apple/`.
     if prefix.ends_with(|it: char| it.is_alphanumeric() || it == '*') {
         let hint = format!("write --prefix {}/", prefix.trim_end_matches(['*', '/']));
         return Err(CliError::usage("the prefix must end in a separator").with_hint(hint));
     }
-    if asked.prune && prefix.is_empty() {
+    if args.prune && prefix.is_empty() {
         return Err(CliError::usage("with an empty prefix, --prune would delete all other keys"));
     }
-    let values = match (path.is_dir(), asked.from) {
+    let values = match (path.is_dir(), args.from) {
         (true, None) => directory::read(path, &prefix)?,
         (true, Some(_)) => return Err(CliError::usage("--from needs a file, not a directory")),
         (false, format) => file::read(path, format, &prefix, output)?,
     };
     if values.is_empty() {
         let message = format!("{} is empty: it has no keys", path.display());
-        if asked.prune {
+        if args.prune {
             let hint = "nothing was pruned; to delete all keys, use distdbctl delete --prefix";
             return Err(Failure::bad_request(message).with_hint(hint).into());
         }
@@ -69,10 +69,10 @@ pub(crate) fn apply(
     }
     let client = &mut Client::new(globals)?;
     let now = PrefixState::read(client, &prefix, None)?;
-    if asked.prune && now.omits_any(client)? {
+    if args.prune && now.omits_any(client)? {
         output.note("binary keys stay as they are; list --binary shows them");
     }
-    let mut wanted = if asked.prune { BTreeMap::new() } else { now.settings.clone() };
+    let mut wanted = if args.prune { BTreeMap::new() } else { now.settings.clone() };
     for (key, value) in values {
         let lease = now.settings.get(&key).and_then(|it| it.lease);
         if lease.is_some() {
@@ -80,7 +80,7 @@ pub(crate) fn apply(
         }
         wanted.insert(key, KeySetting { value, lease });
     }
-    now.change_to(&wanted, asked.dry_run, client, output)
+    now.change_to(&wanted, args.dry_run, client, output)
 }
 
 fn check_size(bytes: usize) -> Result<(), CliError> {
@@ -91,6 +91,6 @@ fn check_size(bytes: usize) -> Result<(), CliError> {
     Ok(())
 }
 
-fn in_file(path: &Path, problem: CliError) -> CliError {
-    CliError { message: format!("{}: {}", path.display(), problem.message), ..problem }
+fn in_file(path: &Path, error: CliError) -> CliError {
+    CliError { message: format!("{}: {}", path.display(), error.message), ..error }
 }

@@ -9,7 +9,7 @@ use common::ops::reply::Compacted;
 use common::ops::request::Request;
 use common::time::millis;
 
-use crate::support::single_request::PreparedRequest;
+use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments::duration;
 use crate::term::error::CliError;
@@ -33,6 +33,6 @@ pub(crate) fn compact(compact: &CompactArgs) -> Result<PreparedRequest, CliError
             return Err(failure.into());
         }
     };
-    let see = |reply: Compacted| CommandOutput::new(TextOutput::plain(reply.floor), reply);
-    Ok(PreparedRequest::new(Request::Compact(keep), see))
+    let to_output = |reply: Compacted| CommandOutput::new(TextOutput::plain(reply.floor), reply);
+    Ok(PreparedRequest::new(Request::Compact(keep), to_output))
 }

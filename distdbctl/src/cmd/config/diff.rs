@@ -10,8 +10,8 @@ use common::ops::span::Span;
 
 use crate::support::flags::RevisionOrTime;
 use crate::support::prefix_update::{self, PrefixState};
+use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::differences;
-use crate::support::single_request::PreparedRequest;
 use crate::support::{binary_keys, operands};
 use crate::term::client::Client;
 use crate::term::error::CliError;

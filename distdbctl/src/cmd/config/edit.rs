@@ -38,11 +38,11 @@ pub(crate) struct EditArgs {
 
 pub(crate) fn edit(
     globals: &GlobalFlags,
-    asked: &EditArgs,
+    args: &EditArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
-    let (key, mut client) = (arguments::key(&asked.key)?, Client::new(globals)?);
-    let item = client.ask::<reply::Get>(&Request::get(key.clone(), None))?.item;
+    let (key, mut client) = (arguments::key(&args.key)?, Client::new(globals)?);
+    let item = client.call::<reply::Get>(&Request::get(key.clone(), None))?.item;
     let mode = prefix_update::modes(&mut client)?.mode_of(key.as_str());
     if mode != Mode::Raft {
         return Err(prefix_update::needs_raft(key.as_str(), mode));
@@ -52,7 +52,7 @@ pub(crate) fn edit(
     let old = item.as_ref().map(answer::of).transpose()?.unwrap_or_default();
     let (mut folder, path) =
         draft(&key, &old).map_err(|it| unwritable(&std::env::temp_dir(), &it))?;
-    let exit = CommandRunner::new(&editor(&path), output.voice())?.run_interactively()?;
+    let exit = CommandRunner::new(&editor(&path), output.style())?.run_interactively()?;
     let new = fs::read(&path).map(|new| without_added_newline(new, &old));
     if new.as_ref().is_ok_and(|new| *new == old) {
         output.note("the text is unchanged; nothing was stored");
@@ -67,11 +67,11 @@ pub(crate) fn edit(
         output.note(&format!("the editor failed, so nothing was stored; {kept}"));
         return Ok(exit);
     }
-    let written = store(&mut client, &key, item.as_ref(), new).map_err(|problem| {
-        let is_overtaken = problem.code == CliErrorCode::Node(ErrorCode::ConditionFailed);
+    let written = store(&mut client, &key, item.as_ref(), new).map_err(|error| {
+        let is_overtaken = error.code == CliErrorCode::Node(ErrorCode::ConditionFailed);
         let why =
-            if is_overtaken { format!("{key} has changed meanwhile") } else { problem.to_string() };
-        CliError { message: format!("{why}; {kept}"), ..problem }
+            if is_overtaken { format!("{key} has changed meanwhile") } else { error.to_string() };
+        CliError { message: format!("{why}; {kept}"), ..error }
     })?;
     folder.disable_cleanup(false);
     output.answer(&items::written(written))
@@ -117,9 +117,9 @@ fn store(
     let if_revision = Some(old.map_or(0, |item| item.mod_revision));
     let conditions = Conditions { if_revision, ..Conditions::default() };
     let lease = old.and_then(|item| item.lease);
-    client.ask(&Request::Put(Put {
+    client.call(&Request::Put(Put {
         conditions,
         lease,
-        ..Put::new(key.clone(), operands::checked(new)?)
+        ..Put::new(key.clone(), operands::checked_value(new)?)
     }))
 }

@@ -12,7 +12,7 @@ use common::ops::reply::{self, Version};
 use common::ops::request::Request;
 
 use crate::support::binary_keys::BinaryFlag;
-use crate::support::single_request::PreparedRequest;
+use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{self, CommandOutput, TextOutput, or_dash};
 use crate::term::error::CliError;
 

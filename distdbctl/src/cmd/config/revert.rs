@@ -41,22 +41,22 @@ pub(crate) struct RevertArgs {
 
 pub(crate) fn revert(
     globals: &GlobalFlags,
-    asked: &RevertArgs,
+    args: &RevertArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     // clap fills the operands from the left.
     let ((Some(name), Some(point), None) | (None, Some(name), Some(point))) =
-        (&asked.prefix, &asked.key, &asked.revision)
+        (&args.prefix, &args.key, &args.revision)
     else {
         return Err(CliError::usage("expected KEY REVISION, or --prefix PREFIX REVISION"));
     };
     let wrong = |why| CliError::usage(format!("{point:?} is no revision or time: {why}"));
     let at = RevisionOrTime::read(&point.to_string_lossy()).map_err(wrong)?.warned(output);
     let client = &mut Client::new(globals)?;
-    if asked.prefix.is_some() {
-        all(client, &arguments::prefix(name)?, at, asked.dry_run, output)
+    if args.prefix.is_some() {
+        all(client, &arguments::prefix(name)?, at, args.dry_run, output)
     } else {
-        one(client, &arguments::key(name)?, at, asked, output)
+        one(client, &arguments::key(name)?, at, args, output)
     }
 }
 
@@ -69,8 +69,8 @@ fn all(
 ) -> Result<Exit, CliError> {
     // It is what a script passes if its variable is not set.
     if prefix.is_empty() {
-        let problem = CliError::usage("an empty --prefix would revert every key");
-        return Err(problem.with_hint("name a prefix, such as app/"));
+        let error = CliError::usage("an empty --prefix would revert every key");
+        return Err(error.with_hint("name a prefix, such as app/"));
     }
     let (mut then, mut now) =
         (PrefixState::read(client, prefix, Some(at))?, PrefixState::read(client, prefix, None)?);
@@ -110,11 +110,11 @@ fn one(
     client: &mut Client,
     key: &Key,
     at: Moment,
-    asked: &RevertArgs,
+    args: &RevertArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let then = old_item(client, key, at)?.as_ref().map(KeySetting::of).transpose()?;
-    let item = client.ask::<reply::Get>(&Request::get(key.clone(), None))?.item;
+    let item = client.call::<reply::Get>(&Request::get(key.clone(), None))?.item;
     let now = item.as_ref().map(KeySetting::of).transpose()?;
     let wanted = then.as_ref().map(|then| restored(client, then, now.as_ref())).transpose()?;
     let warning = match (then.as_ref().zip(wanted.as_ref()), &now) {
@@ -125,11 +125,11 @@ fn one(
             Some(format!("nothing to change: {key} does not exist, and did not exist then"))
         }
     };
-    if asked.dry_run {
+    if args.dry_run {
         let change = prefix_update::difference(key, now.as_ref(), wanted.as_ref());
         return output.answer(&differences::listed(Vec::from_iter(change))?.with_warning(warning));
     }
-    let once = asked.once.once.as_ref();
+    let once = args.once.once.as_ref();
     // Done once it is the same whenever it is tried: it must not name what is seen this time.
     let if_revision = once.is_none().then(|| item.map_or(0, |item| item.mod_revision));
     let conditions = Conditions { if_revision, ..Conditions::default() };
@@ -139,7 +139,7 @@ fn one(
         }
         None => Request::Delete(Delete { conditions, ..Delete::new(Selection::Key(key.clone())) }),
     };
-    let written: reply::Written = decode::result(&client.ask_line(&request, once)?)?;
+    let written: reply::Written = decode::result(&client.call_raw(&request, once)?)?;
     let warning = warning.filter(|_| !written.duplicate);
     output.answer(&items::written(written).with_warning(warning))
 }
@@ -147,9 +147,9 @@ fn one(
 /// The oldest value that `history` shows may have been written at a compacted revision.
 fn old_item(client: &mut Client, key: &Key, at: Moment) -> Result<Option<Item>, CliError> {
     match (log::item_at(client, key, at), at) {
-        (Err(problem), Moment::Revision(revision)) if problem.floor.is_some() => {
+        (Err(error), Moment::Revision(revision)) if error.floor.is_some() => {
             let (_, oldest) = log::at_oldest(revision, |at| log::item_at(client, key, at))?;
-            oldest.filter(|item| item.mod_revision == revision).map(Some).ok_or(problem)
+            oldest.filter(|item| item.mod_revision == revision).map(Some).ok_or(error)
         }
         (outcome, _) => outcome,
     }
@@ -165,7 +165,7 @@ fn restored(
         (None, _) => None,
         (Some(_), Some(current)) => Some(current),
         (Some(old), None) => {
-            match client.ask::<reply::Lease>(&Request::LeaseShow(LeaseShow::new(old))) {
+            match client.call::<reply::Lease>(&Request::LeaseShow(LeaseShow::new(old))) {
                 Err(it)
                     if it.is_lease_over() || it.code == CliErrorCode::Node(ErrorCode::Denied) =>
                 {
@@ -197,7 +197,7 @@ fn refuse_prefix(client: &mut Client, key: &Key, at: Moment) -> Result<(), CliEr
     let prefix = format!("{}/", key.as_str().trim_end_matches(['/', '*']));
     let has_keys = |at| {
         let range = Range { prefix: prefix.clone(), at, limit: Some(1), ..Range::new() };
-        client.ask(&Request::List(range)).is_ok_and(|page: reply::List| page.count > 0)
+        client.call(&Request::List(range)).is_ok_and(|page: reply::List| page.count > 0)
     };
     if ![Some(at), None].into_iter().any(has_keys) {
         return Ok(());

@@ -12,8 +12,8 @@ use common::value::Value;
 
 use crate::support::flags::WriteFlags;
 use crate::support::operands;
+use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::items;
-use crate::support::single_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments;
 use crate::term::client::Client;
@@ -50,35 +50,35 @@ pub(crate) fn remove(remove: &SetElementsArgs) -> Result<Vec<PreparedRequest>, C
 
 fn each(
     elements: &SetElementsArgs,
-    ask: impl Fn(Element) -> PreparedRequest,
+    prepare: impl Fn(Element) -> PreparedRequest,
 ) -> Result<Vec<PreparedRequest>, CliError> {
     let (key, writing) = (arguments::key(&elements.key)?, &elements.writing);
-    let asks = elements.elements.iter().map(|element| {
-        let value = operands::checked(element.as_bytes().to_vec())?;
+    let requests = elements.elements.iter().map(|element| {
+        let value = operands::checked_value(element.as_bytes().to_vec())?;
         let (acks, context) = (writing.acks(), writing.context.clone());
         let element = Element { acks, context, ..Element::new(key.clone(), value) };
-        Ok(ask(element).once(writing.once.clone()))
+        Ok(prepare(element).once(writing.once.clone()))
     });
-    asks.collect()
+    requests.collect()
 }
 
 /// Fails unless there is just one request.
-pub(crate) fn only(mut asks: Vec<PreparedRequest>) -> Result<PreparedRequest, CliError> {
-    let one = asks.pop().filter(|_| asks.is_empty());
+pub(crate) fn only(mut requests: Vec<PreparedRequest>) -> Result<PreparedRequest, CliError> {
+    let one = requests.pop().filter(|_| requests.is_empty());
     one.ok_or_else(|| CliError::usage("only one element per line is allowed in a batch"))
 }
 
 /// Sends the requests in turn. Exits 0 if any of them does.
 pub(crate) fn all(
     client: &mut Client,
-    asks: Vec<PreparedRequest>,
+    requests: Vec<PreparedRequest>,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let mut exit = Exit::NO;
-    for (done, ask) in asks.into_iter().enumerate() {
-        let element = OsStr::from_bytes(ask.request.value().map_or(b"", Value::as_bytes));
-        let line = ask.ask(client).map_err(|problem| half_done(problem, done, element))?;
-        if output.answer(&*(ask.view)(&line)?)? == Exit::DONE {
+    for (done, prepared) in requests.into_iter().enumerate() {
+        let element = OsStr::from_bytes(prepared.request.value().map_or(b"", Value::as_bytes));
+        let line = prepared.send(client).map_err(|error| half_done(error, done, element))?;
+        if output.answer(&*(prepared.view)(&line)?)? == Exit::DONE {
             exit = Exit::DONE;
         }
     }
@@ -86,13 +86,13 @@ pub(crate) fn all(
 }
 
 /// Adds to a failure that the earlier elements were applied.
-fn half_done(problem: CliError, done: usize, element: &OsStr) -> CliError {
+fn half_done(error: CliError, done: usize, element: &OsStr) -> CliError {
     if done == 0 {
-        return problem;
+        return error;
     }
-    let message = format!("{problem}; stopped at {element:?} after {done} elements succeeded");
-    let applied = if problem.may_be_applied() { problem.applied } else { Some(Applied::Yes) };
-    CliError { message, applied, ..problem }
+    let message = format!("{error}; stopped at {element:?} after {done} elements succeeded");
+    let applied = if error.may_be_applied() { error.applied } else { Some(Applied::Yes) };
+    CliError { message, applied, ..error }
 }
 
 #[cfg(test)]
@@ -103,9 +103,9 @@ mod tests {
 
     #[test]
     fn what_was_half_done_is_never_called_surely_not_applied() {
-        let problem = || CliError::from(Failure::new(ErrorCode::NotReady, "it syncs"));
-        assert_eq!(half_done(problem(), 0, OsStr::new("a")).exit(), Exit::UNAVAILABLE);
-        let half = half_done(problem(), 2, OsStr::new("c"));
+        let error = || CliError::from(Failure::new(ErrorCode::NotReady, "it syncs"));
+        assert_eq!(half_done(error(), 0, OsStr::new("a")).exit(), Exit::UNAVAILABLE);
+        let half = half_done(error(), 2, OsStr::new("c"));
         assert_eq!(half.exit(), Exit::OUTCOME_UNKNOWN);
         assert!(half.message.contains("at \"c\" after 2 elements"), "{half}");
     }

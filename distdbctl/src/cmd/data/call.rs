@@ -54,11 +54,11 @@ pub(crate) fn call(
             serde_json::from_slice(&reply).map_err(|error| decode::unreadable(&error))?;
         if let Some(failure) = outline.error {
             // The reply is on stdout already; only the warning is added.
-            let problem = CliError::from(failure);
-            if let Some(warning) = problem.warning() {
-                output.note(&format!("{problem}; {warning}"));
+            let error = CliError::from(failure);
+            if let Some(warning) = error.warning() {
+                output.note(&format!("{error}; {warning}"));
             }
-            return Ok(problem.exit());
+            return Ok(error.exit());
         }
         if call.op != "watch" || outline.ok == Some(false) || outline.end == Some(true) {
             return Ok(Exit::DONE);

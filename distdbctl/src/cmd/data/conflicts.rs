@@ -12,8 +12,8 @@ use common::ops::{keys, reply};
 
 use crate::support::flags::ValueSourceArgs;
 use crate::support::operands;
+use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::{items, siblings};
-use crate::support::single_request::PreparedRequest;
 use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::arguments;
 use crate::term::client::Client;
@@ -74,8 +74,8 @@ pub(crate) fn list(prefix: Option<&OsStr>) -> Result<PreparedRequest, CliError> 
             vec![item.key.as_str().into(), item.siblings.to_string().into_bytes()]
         };
         let text = TextOutput::Cells(items.iter().map(cells).collect());
-        let is_well = items.is_empty();
-        CommandOutput::each(text, items).or(is_well, Exit::CONFLICT)
+        let is_ok = items.is_empty();
+        CommandOutput::each(text, items).or(is_ok, Exit::CONFLICT)
     }))
 }
 
@@ -97,7 +97,7 @@ pub(crate) fn take(
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let key = arguments::key(key)?;
-    let reply: reply::Get = client.ask(&Request::get(key.clone(), None))?;
+    let reply: reply::Get = client.call(&Request::get(key.clone(), None))?;
     let context = reply.context.as_deref().map(str::parse).transpose().map_err(|error| {
         CliError::new(LocalErrorCode::Protocol, format!("can't parse the node's reply: {error}"))
     })?;
@@ -106,7 +106,7 @@ pub(crate) fn take(
         let message = format!("no sibling of {key} was written by {dot}");
         Failure::new(ErrorCode::NotFound, message).with_hint("distdbctl conflicts show lists them")
     })?;
-    let value = operands::checked(answer::value(&value, &value_b64)?.unwrap_or_default())?;
+    let value = operands::checked_value(answer::value(&value, &value_b64)?.unwrap_or_default())?;
     let resolve = keys::Resolve { context, ..keys::Resolve::new(key, value) };
-    output.answer(&items::written(client.ask(&Request::Resolve(resolve))?))
+    output.answer(&items::written(client.call(&Request::Resolve(resolve))?))
 }

@@ -14,8 +14,8 @@ use common::ops::span::Span;
 use crate::support::binary_keys::{self, BinaryFlag};
 use crate::support::flags::{ConditionFlags, WriteFlags, check_acks, conditions};
 use crate::support::operands::prefix;
+use crate::support::prepared_request::PreparedRequest;
 use crate::support::ranges::{self, RangeFlags};
-use crate::support::single_request::PreparedRequest;
 use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::client::Client;
 use crate::term::error::{CliError, CliErrorCode};
@@ -65,16 +65,16 @@ pub(crate) fn delete(delete: DeleteArgs) -> Result<PreparedRequest, CliError> {
         Some(key) => Selection::Key(binary.key(key)?),
         None => Selection::Prefix(prefix(named)?),
     };
-    let asked = keys::Delete {
+    let operation = keys::Delete {
         acks: delete.writing.acks(),
         context: delete.writing.context,
         conditions: conditions(&delete.guard),
         previous: delete.guard.previous,
         ..keys::Delete::new(selection)
     };
-    check_acks(asked.takes_consensus(), asked.acks)?;
-    let (previous, once) = (asked.previous, delete.writing.once);
-    Ok(PreparedRequest::trying(Request::Delete(asked), move |reply| deleted(reply, previous))
+    check_acks(operation.takes_consensus(), operation.acks)?;
+    let (previous, once) = (operation.previous, delete.writing.once);
+    Ok(PreparedRequest::trying(Request::Delete(operation), move |reply| deleted(reply, previous))
         .once(once))
 }
 
@@ -98,19 +98,19 @@ pub(crate) fn delete_any(
     delete: DeleteArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
-    let ask = self::delete(delete)?;
-    if let Some(span) = ask.request.span() {
-        return ranges::delete_and_list(client, &ask, span, output);
+    let prepared = self::delete(delete)?;
+    if let Some(span) = prepared.request.span() {
+        return ranges::delete_and_list(client, &prepared, span, output);
     }
-    match ask.ask(client) {
-        Err(problem)
-            if problem.code == CliErrorCode::Node(ErrorCode::ModeMismatch)
-                && ask.once.is_none() =>
+    match prepared.send(client) {
+        Err(error)
+            if error.code == CliErrorCode::Node(ErrorCode::ModeMismatch)
+                && prepared.once.is_none() =>
         {
-            let reply = delete_of_modes(client, &ask.request, problem)?;
+            let reply = delete_of_modes(client, &prepared.request, error)?;
             output.answer(&deleted(reply, false)?)
         }
-        line => output.answer(&*(ask.view)(&line?)?),
+        line => output.answer(&*(prepared.view)(&line?)?),
     }
 }
 
@@ -123,7 +123,7 @@ fn delete_of_modes(
 ) -> Result<reply::Delete, CliError> {
     let Request::Delete(delete) = request else { return Err(refusal) };
     let Selection::Prefix(prefix) = &delete.selection else { return Err(refusal) };
-    let modes: Modes = client.ask(&Request::Modes)?;
+    let modes: Modes = client.call(&Request::Modes)?;
     let is_within = |of: &str| of.starts_with(prefix) && of != prefix;
     if delete.takes_consensus() || !modes.modes.iter().any(|row| is_within(&row.prefix)) {
         return Err(refusal);
@@ -134,7 +134,7 @@ fn delete_of_modes(
     client.pages(Request::List(range), |_, page: reply::List| {
         for item in page.items {
             let one = keys::Delete { selection: Selection::Key(item.key), ..delete.clone() };
-            let one: reply::Delete = other.ask(&Request::Delete(one))?;
+            let one: reply::Delete = other.call(&Request::Delete(one))?;
             all.deleted += one.deleted;
             all.written.revision = one.written.revision;
         }
@@ -142,7 +142,7 @@ fn delete_of_modes(
     })?;
     if binary_keys::has_any(client, prefix, None)? {
         let rest = Request::DeleteRange(DeleteRange::new(Span::prefix(prefix)));
-        let RangeDeleted { deleted, revision, .. } = client.ask(&rest)?;
+        let RangeDeleted { deleted, revision, .. } = client.call(&rest)?;
         (all.deleted, all.written.revision) = (all.deleted + deleted, revision);
     }
     Ok(all)

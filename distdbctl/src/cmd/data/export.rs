@@ -154,8 +154,8 @@ fn lost_siblings(client: &mut Client, prefix: String) -> Option<String> {
         first = first.take().or(page.items.into_iter().next());
         Ok(())
     });
-    if let Err(problem) = listed {
-        return Some(format!("siblings are not exported, and can't be counted: {problem}"));
+    if let Err(error) = listed {
+        return Some(format!("siblings are not exported, and can't be counted: {error}"));
     }
     Some(format!(
         "keys with siblings, of which only the latest value is exported: {count} (first: {}); see \
@@ -193,7 +193,7 @@ impl KeyMetadataLookup {
             let Some(lease) = item.lease.filter(|lease| !ttls.contains_key(lease)) else {
                 continue;
             };
-            let now: Get = client.ask(&Request::get(item.key.clone(), *read))?;
+            let now: Get = client.call(&Request::get(item.key.clone(), *read))?;
             if now.item.and_then(|now| now.lease) != Some(lease) {
                 ttls.insert(lease, TTL_MS_MIN);
             }
@@ -209,7 +209,7 @@ impl KeyMetadataLookup {
         let rule = self.modes.insert(table).rule_of(item.key.as_str());
         let (mode, element) = (rule.mode(), rule.resolver() == Some(Resolver::Set));
         let values = if element {
-            let set: Get = self.client.ask(&Request::get(item.key.clone(), self.read))?;
+            let set: Get = self.client.call(&Request::get(item.key.clone(), self.read))?;
             set.siblings.into_iter().map(|it| (it.value, it.value_b64)).collect()
         } else {
             vec![(item.value, item.value_b64)]

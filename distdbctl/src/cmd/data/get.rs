@@ -9,8 +9,8 @@ use common::ops::{keys, reply};
 
 use crate::support::binary_keys::BinaryFlag;
 use crate::support::flags::AsOfFlags;
+use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::siblings;
-use crate::support::single_request::PreparedRequest;
 use crate::term::answer::{self, Printable, TextOutput};
 use crate::term::error::CliError;
 use crate::term::exit::Exit;

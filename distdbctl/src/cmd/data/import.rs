@@ -82,9 +82,9 @@ pub(crate) fn import(
     let mut done = ImportSummary::default();
     let outcome = pipeline::run(globals, source, output, |outcome, _| match outcome {
         LineOutcome::Answered(pending, reply) => done.take(&pending, &reply, on_conflict),
-        LineOutcome::Refused(RefusedLine { problem, .. }) => {
-            let message = format!("{problem}; keys stored before: {}", done.stored);
-            Err(CliError { message, ..problem })
+        LineOutcome::Refused(RefusedLine { error, .. }) => {
+            let message = format!("{error}; keys stored before: {}", done.stored);
+            Err(CliError { message, ..error })
         }
     });
     bar.finish_and_clear();
@@ -125,8 +125,7 @@ impl RequestSource for KeyImporter {
 
     fn next(&mut self, _: u64) -> NextInput<PendingImport> {
         // Nothing behind a bad entry is stored.
-        let last =
-            |problem| NextInput::Refused(RefusedLine { problem, is_json: false, is_last: true });
+        let last = |error| NextInput::Refused(RefusedLine { error, is_json: false, is_last: true });
         self.advance().unwrap_or_else(last)
     }
 }
@@ -137,8 +136,9 @@ impl KeyImporter {
         let entry = shared().0.next_entry();
         if let Some(entry) = entry {
             let request = shared().1.request(entry)?;
-            return Ok(request
-                .map_or(NextInput::Nothing, |(asked, pending)| NextInput::Ask(asked, pending)));
+            return Ok(request.map_or(NextInput::Nothing, |(outgoing, pending)| {
+                NextInput::Request(outgoing, pending)
+            }));
         }
         if self.is_over {
             return Ok(NextInput::End);
@@ -165,26 +165,26 @@ impl ImportSummary {
         reply: &[u8],
         on_conflict: OnConflict,
     ) -> Result<(), CliError> {
-        let Err(problem) = decode::result::<reply::Written>(reply) else {
+        let Err(error) = decode::result::<reply::Written>(reply) else {
             self.stored += 1;
             if let Some((from, to)) = *moved {
                 self.remarks.add(ImportWarning::Moved { from, to }, key.as_str());
             }
             return Ok(());
         };
-        let is_there = problem.code == CliErrorCode::Node(ErrorCode::ConditionFailed);
+        let is_there = error.code == CliErrorCode::Node(ErrorCode::ConditionFailed);
         if is_there && on_conflict == OnConflict::Skip {
             self.skipped += 1;
             return Ok(());
         }
-        let message = format!("line {number}, key {key}: {problem}");
-        let problem = CliError { message, ..problem };
-        if is_about_the_key(&problem) {
+        let message = format!("line {number}, key {key}: {error}");
+        let error = CliError { message, ..error };
+        if is_about_the_key(&error) {
             self.refused += 1;
-            self.refusal.get_or_insert(problem);
+            self.refusal.get_or_insert(error);
             return Ok(());
         }
-        Err(problem.with_hint(format!(
+        Err(error.with_hint(format!(
             "{} earlier keys were stored, and up to {WINDOW} later ones may have been; import \
              again with --on-conflict skip or overwrite",
             self.stored
@@ -193,9 +193,9 @@ impl ImportSummary {
 }
 
 /// Whether the failure concerns only this line, so that the import can continue.
-fn is_about_the_key(problem: &CliError) -> bool {
+fn is_about_the_key(error: &CliError) -> bool {
     let lasting = [ErrorCode::ModeMismatch, ErrorCode::BadRequest, ErrorCode::TooLarge];
-    lasting.map(CliErrorCode::Node).contains(&problem.code)
+    lasting.map(CliErrorCode::Node).contains(&error.code)
 }
 
 fn progress(bytes: Option<u64>, output: &Output) -> ProgressBar {

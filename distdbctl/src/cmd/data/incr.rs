@@ -7,7 +7,7 @@ use common::ops::request::Request;
 use common::ops::{keys, reply};
 
 use crate::support::flags::WriteFlags;
-use crate::support::single_request::PreparedRequest;
+use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments;
 use crate::term::error::CliError;
@@ -30,8 +30,8 @@ pub(crate) fn incr(incr: IncrArgs) -> Result<PreparedRequest, CliError> {
         context: incr.writing.context,
         ..keys::Incr::new(arguments::key(&incr.key)?)
     });
-    let ask = PreparedRequest::new(request, |reply: reply::Count| {
+    let prepared = PreparedRequest::new(request, |reply: reply::Count| {
         CommandOutput::new(TextOutput::plain(reply.value), reply)
     });
-    Ok(ask.once(incr.writing.once))
+    Ok(prepared.once(incr.writing.once))
 }

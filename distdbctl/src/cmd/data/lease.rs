@@ -14,7 +14,7 @@ use common::time::millis;
 use crate::support::binary_keys::BinaryFlag;
 use crate::support::changed_field::IfExistsFlag;
 use crate::support::flags::OnceFlag;
-use crate::support::single_request::PreparedRequest;
+use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments::duration;
 use crate::term::client::Client;
@@ -71,18 +71,18 @@ pub(crate) enum LeaseCommand {
 
 pub(crate) fn grant(ttl: Duration, lease: Option<LeaseId>) -> PreparedRequest {
     let request = LeaseGrant { lease, ..LeaseGrant::new(millis(ttl)) };
-    let see = |reply: reply::Lease| CommandOutput::new(TextOutput::plain(reply.lease), reply);
-    PreparedRequest::new(Request::LeaseGrant(request), see)
+    let to_output = |reply: reply::Lease| CommandOutput::new(TextOutput::plain(reply.lease), reply);
+    PreparedRequest::new(Request::LeaseGrant(request), to_output)
 }
 
 pub(crate) fn renew(lease: LeaseId) -> PreparedRequest {
-    let see = |reply: reply::Lease| CommandOutput::new(TextOutput::NOTHING, reply);
-    PreparedRequest::new(Request::LeaseKeepAlive(NamedLease { lease }), see)
+    let to_output = |reply: reply::Lease| CommandOutput::new(TextOutput::NOTHING, reply);
+    PreparedRequest::new(Request::LeaseKeepAlive(NamedLease { lease }), to_output)
 }
 
 pub(crate) fn revoke(lease: LeaseId) -> PreparedRequest {
-    let see = |reply: Revoked| CommandOutput::new(TextOutput::plain(reply.deleted), reply);
-    PreparedRequest::new(Request::LeaseRevoke(NamedLease { lease }), see)
+    let to_output = |reply: Revoked| CommandOutput::new(TextOutput::plain(reply.deleted), reply);
+    PreparedRequest::new(Request::LeaseRevoke(NamedLease { lease }), to_output)
 }
 
 pub(crate) fn show(lease: LeaseId, binary: BinaryFlag) -> PreparedRequest {
@@ -149,9 +149,9 @@ fn row(lease: &reply::Lease) -> Vec<String> {
 
 /// Renews it again and again, each time when a third of its time is over.
 pub(crate) fn keep(client: &mut Client, id: LeaseId) -> Result<Exit, CliError> {
-    let renew = |client: &mut Client| client.ask::<reply::Lease>(&renew(id).request);
+    let renew = |client: &mut Client| client.call::<reply::Lease>(&renew(id).request);
     let cluster =
-        |client: &mut Client| client.ask::<Hello>(&Request::Hello).map(|hello| hello.cluster);
+        |client: &mut Client| client.call::<Hello>(&Request::Hello).map(|hello| hello.cluster);
     let mut ttl = Duration::from_millis(renew(client)?.ttl_ms);
     let mut kept = Instant::now();
     let mut pause = ttl / 3;
@@ -160,7 +160,7 @@ pub(crate) fn keep(client: &mut Client, id: LeaseId) -> Result<Exit, CliError> {
         if interrupt::pause(pause).is_err() {
             return Ok(Exit::DONE); // Ctrl-C: it was asked to.
         }
-        let asked = Instant::now();
+        let sent_at = Instant::now();
         // One that was founded anew may have a lease of the same name.
         let kept_on = cluster(client).and_then(|its| match its.is_none() || its == ours {
             true => renew(client),
@@ -172,19 +172,19 @@ pub(crate) fn keep(client: &mut Client, id: LeaseId) -> Result<Exit, CliError> {
         });
         match kept_on {
             Ok(reply) => {
-                (kept, ttl) = (asked, Duration::from_millis(reply.ttl_ms));
+                (kept, ttl) = (sent_at, Duration::from_millis(reply.ttl_ms));
                 pause = ttl / 3;
             }
-            Err(problem) if problem.code == CliErrorCode::Node(ErrorCode::LeaseLost) => {
-                return Err(problem);
+            Err(error) if error.code == CliErrorCode::Node(ErrorCode::LeaseLost) => {
+                return Err(error);
             }
             // The node may be about to come back, or the lease to be kept by it all the same.
-            Err(problem) if kept.elapsed() >= ttl => {
-                let message = format!("the lease could not be kept alive in time: {problem}");
+            Err(error) if kept.elapsed() >= ttl => {
+                let message = format!("the lease could not be kept alive in time: {error}");
                 return Err(CliError {
                     code: CliErrorCode::Node(ErrorCode::LeaseLost),
                     message,
-                    ..problem
+                    ..error
                 });
             }
             Err(_) => pause = RETRY_PAUSE.min(ttl / 3),

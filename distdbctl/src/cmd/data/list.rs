@@ -13,9 +13,9 @@ use serde::Serialize;
 use crate::support::binary_keys::{self, BinaryFlag};
 use crate::support::flags::AsOfFlags;
 use crate::support::operands::prefix;
+use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::items::listed;
 use crate::support::ranges::SortBy;
-use crate::support::single_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments;
 use crate::term::client::Client;
@@ -119,8 +119,8 @@ pub(crate) fn list_any(
     list: &ListArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
-    let (ask, client) = (self::list(list)?, &mut Client::new(globals)?);
-    let exit = ask.run(client, output)?;
+    let (prepared, client) = (self::list(list)?, &mut Client::new(globals)?);
+    let exit = prepared.run(client, output)?;
     output.flush()?;
     binary_keys::note_omitted(client, &list.span()?, &[list.when.moment()], output);
     Ok(exit)

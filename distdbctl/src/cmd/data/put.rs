@@ -14,10 +14,10 @@ use crate::support::binary_keys::BinaryFlag;
 use crate::support::flags::{
     ConditionFlags, PutConditionFlags, ValueSourceArgs, WriteFlags, check_acks, conditions,
 };
-use crate::support::operands::{checked, value};
+use crate::support::operands::{checked_value, value};
+use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::items::written;
 use crate::support::ranges;
-use crate::support::single_request::PreparedRequest;
 use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::error::CliError;
 
@@ -49,14 +49,14 @@ impl PutArgs {
 /// The value is read last, after all arguments have been checked.
 pub(crate) fn put(put: PutArgs) -> Result<PreparedRequest, CliError> {
     let (guard, previous) = (put.put_guard, put.guard.previous);
-    let if_value = guard.if_value.map(|value| checked(value.as_bytes().to_vec()));
+    let if_value = guard.if_value.map(|value| checked_value(value.as_bytes().to_vec()));
     let conditions = Conditions {
         if_absent: guard.if_absent,
         if_exists: guard.if_exists,
         if_value: if_value.transpose()?,
         ..conditions(&put.guard)
     };
-    let asked = keys::Put {
+    let operation = keys::Put {
         acks: put.writing.acks(),
         context: put.writing.context,
         conditions,
@@ -66,15 +66,18 @@ pub(crate) fn put(put: PutArgs) -> Result<PreparedRequest, CliError> {
         ..keys::Put::new(put.binary.key(&put.key)?, Value::default())
     };
     let keeps = guard.keep_value || guard.keep_lease;
-    check_acks(asked.takes_consensus() || keeps, asked.acks)?;
-    let asked =
-        if guard.keep_value { asked } else { keys::Put { value: value(&put.source)?, ..asked } };
+    check_acks(operation.takes_consensus() || keeps, operation.acks)?;
+    let operation = if guard.keep_value {
+        operation
+    } else {
+        keys::Put { value: value(&put.source)?, ..operation }
+    };
     if keeps {
-        let ask = ranges::put_keeping(asked, guard.keep_value, guard.keep_lease);
-        return Ok(ask.once(put.writing.once));
+        let prepared = ranges::put_keeping(operation, guard.keep_value, guard.keep_lease);
+        return Ok(prepared.once(put.writing.once));
     }
-    let request = Request::Put(asked);
-    let ask = if previous {
+    let request = Request::Put(operation);
+    let prepared = if previous {
         PreparedRequest::trying(request, |reply: reply::Written| {
             let value = answer::value(&reply.previous, &reply.previous_b64)?;
             Ok(CommandOutput::new(TextOutput::Previous(reply.revision.to_string(), value), reply))
@@ -82,5 +85,5 @@ pub(crate) fn put(put: PutArgs) -> Result<PreparedRequest, CliError> {
     } else {
         PreparedRequest::new(request, written)
     };
-    Ok(ask.once(put.writing.once))
+    Ok(prepared.once(put.writing.once))
 }

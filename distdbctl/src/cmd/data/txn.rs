@@ -21,7 +21,7 @@ use common::{client, text};
 
 use crate::formats::dollar_quote;
 use crate::support::flags::OnceFlag;
-use crate::support::single_request::PreparedRequest;
+use crate::support::prepared_request::PreparedRequest;
 use crate::term::arguments;
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 
@@ -57,11 +57,11 @@ pub(crate) fn txn(txn: TxnArgs) -> Result<PreparedRequest, CliError> {
         Some(token) => fenced(&request, token)?,
         None => request,
     };
-    let (asked, blamed) = (request.clone(), request.clone());
-    let ask =
-        PreparedRequest::viewing(request, Box::new(move |line| results::answer(&asked, line)));
-    let ask = ask.explaining(move |problem| blame_version(&blamed, problem));
-    Ok(PreparedRequest { warnings, ..ask.once(txn.once) })
+    let (sent, blamed) = (request.clone(), request.clone());
+    let prepared =
+        PreparedRequest::viewing(request, Box::new(move |line| results::answer(&sent, line)));
+    let prepared = prepared.explaining(move |error| blame_version(&blamed, error));
+    Ok(PreparedRequest { warnings, ..prepared.once(txn.once) })
 }
 
 fn fenced(request: &Request, token: u64) -> Result<Request, CliError> {
@@ -77,16 +77,16 @@ fn fenced(request: &Request, token: u64) -> Result<Request, CliError> {
 }
 
 /// A daemon that knows only version 1 takes a later condition for a malformed one.
-fn blame_version(request: &Request, problem: CliError) -> CliError {
-    if problem.code == CliErrorCode::Node(ErrorCode::UnknownOp) {
-        return problem.with_hint("upgrade all members, then run distdbctl upgrade finalize");
+fn blame_version(request: &Request, error: CliError) -> CliError {
+    if error.code == CliErrorCode::Node(ErrorCode::UnknownOp) {
+        return error.with_hint("upgrade all members, then run distdbctl upgrade finalize");
     }
     let is_unread = matches!(request, Request::Txn(_))
-        && problem.code == CliErrorCode::Node(ErrorCode::BadRequest)
-        && problem.message.starts_with("field `if[");
+        && error.code == CliErrorCode::Node(ErrorCode::BadRequest)
+        && error.message.starts_with("field `if[");
     match request.check_version(1) {
-        Err(failure) if is_unread => CliError { applied: problem.applied, ..failure.into() },
-        Ok(()) | Err(_) => problem,
+        Err(failure) if is_unread => CliError { applied: error.applied, ..failure.into() },
+        Ok(()) | Err(_) => error,
     }
 }
 

@@ -51,36 +51,36 @@ pub(crate) fn watch(
         Some(path) => Some(WatchCursor::open(path, &mut client)?),
         None => None,
     };
-    let mut hand = ChangeConsumer::new(watch, output)?;
+    let mut consumer = ChangeConsumer::new(watch, output)?;
     let mut from = match cursor.as_ref().and_then(WatchCursor::position) {
         Some(handled) => Some(handled + 1),
         None => watch.from,
     };
     let range = span.clone().unwrap_or_else(|| selection.clone().into());
-    let wish = WatchRequestSpec::new(selection, span, watch);
+    let spec = WatchRequestSpec::new(selection, span, watch);
     if let Some(handled) = cursor.as_ref().and_then(WatchCursor::position) {
         let deadline = client.deadline();
-        check_reached(&mut client, &wish, handled, deadline)?;
+        check_reached(&mut client, &spec, handled, deadline)?;
     }
     let is_initial = watch.initial && from.is_none();
     if is_initial {
         // A cursor has no place amid what is there: that is handed out as a whole.
-        hand.is_whole = cursor.is_some();
-        match take_initial(&mut client, &wish, &mut hand, output)? {
+        consumer.is_whole = cursor.is_some();
+        match take_initial(&mut client, &spec, &mut consumer, output)? {
             InitialDeliveryOutcome::At(revision) => from = Some(revision + 1),
             InitialDeliveryOutcome::Over(end) => return Ok(end.reach()),
         }
-        hand.is_whole = false;
+        consumer.is_whole = false;
     }
     // With --host, another connection would be another login.
     let other = globals.host.is_none().then(|| client.another());
-    let (mut stream, begun) = ResumingWatch::begin(client, wish, from)
+    let (mut stream, begun) = ResumingWatch::begin(client, spec, from)
         .map_err(|it| if is_initial { after_initial(it) } else { it })?;
     if let Some(cursor) = &mut cursor {
         let last = cursor.last().cloned();
         stream.pass_over(last.clone());
         // Whatever comes next must be told after a restart, even if nothing was before.
-        cursor.advance(stream.told(), last)?;
+        cursor.advance(stream.delivered_revision(), last)?;
     }
     if let Some(mut other) = other.filter(|_| begun.mode.is_none()) {
         binary_keys::note_omitted(&mut other, &range, &[None], output);
@@ -90,16 +90,16 @@ pub(crate) fn watch(
     } else if output.is_verbose() {
         output.note(&format!("watching from revision {}", begun.from));
     }
-    RunningWatch { watch, stream, hand, cursor }.follow(output).map(Termination::reach)
+    RunningWatch { watch, stream, consumer, cursor }.follow(output).map(Termination::reach)
 }
 
 /// Corrects the hint of a watch that can't begin after the initial keys. Only version 0.1 refuses
 /// it without a compaction revision, in the modes that have no history.
-fn after_initial(problem: CliError) -> CliError {
-    if problem.code != CliErrorCode::Node(ErrorCode::Compacted) || problem.floor.is_some() {
-        return problem;
+fn after_initial(error: CliError) -> CliError {
+    if error.code != CliErrorCode::Node(ErrorCode::Compacted) || error.floor.is_some() {
+        return error;
     }
-    problem.with_hint(
+    error.with_hint(
         "version 0.1 supports --initial only in raft mode; omit it, and list the keys once the \
          watch has started",
     )
@@ -109,16 +109,16 @@ fn after_initial(problem: CliError) -> CliError {
 /// copy, and its next revisions don't continue ours.
 fn check_reached(
     client: &mut Client,
-    wish: &WatchRequestSpec,
+    spec: &WatchRequestSpec,
     handled: u64,
     deadline: Deadline,
 ) -> Result<(), CliError> {
-    match client.ask_until::<IgnoredAny>(&has_reached(&wish.selection, handled), deadline) {
-        Err(problem) if problem.code == CliErrorCode::Node(ErrorCode::BadRequest) => {
+    match client.call_until::<IgnoredAny>(&has_reached(&spec.selection, handled), deadline) {
+        Err(error) if error.code == CliErrorCode::Node(ErrorCode::BadRequest) => {
             // A node that does not know this read can't tell.
-            let hello = client.ask_until(&Request::Hello, deadline).ok().and_then(|it| it.result);
+            let hello = client.call_until(&Request::Hello, deadline).ok().and_then(|it| it.result);
             let is_known = hello.is_none_or(|hello| !session::lacks_seen(&hello));
-            if is_known { Err(problem.with_hint(wish.anew.clone())) } else { Ok(()) }
+            if is_known { Err(error.with_hint(spec.anew.clone())) } else { Ok(()) }
         }
         Ok(_) | Err(_) => Ok(()), // A node that is behind, or cut off, is waited for by the watch.
     }
@@ -194,16 +194,17 @@ enum InitialDeliveryOutcome {
 /// keys come with the watch.
 fn take_initial(
     client: &mut Client,
-    wish: &WatchRequestSpec,
-    hand: &mut ChangeConsumer<'_>,
+    spec: &WatchRequestSpec,
+    consumer: &mut ChangeConsumer<'_>,
     output: &mut Output,
 ) -> Result<InitialDeliveryOutcome, CliError> {
-    let mut initial = InitialKeys::new(&wish.selection, wish.span.clone());
+    let mut initial = InitialKeys::new(&spec.selection, spec.span.clone());
     while let Some(mut events) = initial.page(client)? {
-        if !wish.has(EventKind::Put) {
+        if !spec.has(EventKind::Put) {
             events.clear();
         }
-        if let Some(end) = hand.take(ChangeBatch::new(events, initial.revision()), output)?.end {
+        if let Some(end) = consumer.take(ChangeBatch::new(events, initial.revision()), output)?.end
+        {
             return Ok(InitialDeliveryOutcome::Over(end));
         }
     }
@@ -214,7 +215,7 @@ fn take_initial(
 struct RunningWatch<'a> {
     watch: &'a WatchArgs,
     stream: ResumingWatch,
-    hand: ChangeConsumer<'a>,
+    consumer: ChangeConsumer<'a>,
     cursor: Option<WatchCursor>,
 }
 
@@ -226,11 +227,11 @@ const BYTES_MAX: usize = 64 * 1024 * 1024;
 
 impl RunningWatch<'_> {
     fn follow(mut self, output: &mut Output) -> Result<Termination, CliError> {
-        while !self.hand.is_done() {
+        while !self.consumer.is_done() {
             match self.stream.ready(output)? {
                 Some(WatchStreamItem::Events { events, revision, bytes }) => {
                     let batch = self.gather(ChangeBatch::new(events, revision), bytes, output)?;
-                    if let Some(end) = self.hand_out(batch, output)? {
+                    if let Some(end) = self.deliver(batch, output)? {
                         return Ok(end);
                     }
                 }
@@ -259,19 +260,21 @@ impl RunningWatch<'_> {
                     bytes += more;
                     batch.append(events, revision);
                 }
-                Some(WatchStreamItem::Progress(_)) => batch.append(Vec::new(), self.stream.told()),
+                Some(WatchStreamItem::Progress(_)) => {
+                    batch.append(Vec::new(), self.stream.delivered_revision())
+                }
                 None => break,
             }
         }
         Ok(batch)
     }
 
-    fn hand_out(
+    fn deliver(
         &mut self,
         batch: ChangeBatch,
         output: &mut Output,
     ) -> Result<Option<Termination>, CliError> {
-        let taken = self.hand.take(batch, output)?;
+        let taken = self.consumer.take(batch, output)?;
         if let (Some(cursor), Some((revision, last))) = (&mut self.cursor, taken.handled) {
             cursor.advance(revision, last)?;
         }
@@ -282,13 +285,15 @@ impl RunningWatch<'_> {
         if self.watch.progress {
             delivery::print_progress(revision, output)?;
         }
-        let told = self.stream.told();
-        self.cursor.as_mut().map_or(Ok(()), |cursor| cursor.advance_now_and_then(told))
+        let delivered_revision = self.stream.delivered_revision();
+        self.cursor
+            .as_mut()
+            .map_or(Ok(()), |cursor| cursor.advance_now_and_then(delivered_revision))
     }
 
     /// Waits for input. Returns a terminating signal if one came.
     fn wait(&mut self) -> Result<Option<Signal>, CliError> {
-        let Some(signals) = self.hand.signals() else {
+        let Some(signals) = self.consumer.signals() else {
             waiting::for_reader(self.stream.as_fd().as_slice(), self.stream.wake_at())?;
             return Ok(None);
         };

@@ -45,25 +45,25 @@ pub(crate) struct ExecArgs {
 
 pub(crate) fn exec(
     globals: &GlobalFlags,
-    asked: &ExecArgs,
+    args: &ExecArgs,
     output: &Output,
 ) -> Result<Exit, CliError> {
-    let (prefix, program) = (arguments::prefix(&asked.prefix)?, &asked.command[0]);
-    if asked.restart {
+    let (prefix, program) = (arguments::prefix(&args.prefix)?, &args.command[0]);
+    if args.restart {
         child::close_inherited();
     }
     let mut snapshot = updates::read(Client::new(globals)?, &prefix)?;
     snapshot.note_omitted(output);
     let values = snapshot.into_values();
-    let variables = asked.naming.variables(&prefix, &values, output)?;
-    if !asked.restart {
+    let variables = args.naming.variables(&prefix, &values, output)?;
+    if !args.restart {
         globals.logins.give_up();
-        let error = Command::new(program).args(&asked.command[1..]).envs(variables).exec();
+        let error = Command::new(program).args(&args.command[1..]).envs(variables).exec();
         return Err(not_run(program, &error));
     }
     let signals = Signals::catch()?;
-    let updates = KeyUpdates::follow(globals, prefix.clone(), values, output.voice())?;
-    let mut service = RestartingCommand { asked, prefix, variables, updates, signals, output };
+    let updates = KeyUpdates::follow(globals, prefix.clone(), values, output.style())?;
+    let mut service = RestartingCommand { args, prefix, variables, updates, signals, output };
     loop {
         if let Some(exit) = service.run().map_err(|error| not_run(program, &error))? {
             return Ok(exit);
@@ -73,7 +73,7 @@ pub(crate) fn exec(
 
 /// A command that is restarted.
 struct RestartingCommand<'a> {
-    asked: &'a ExecArgs,
+    args: &'a ExecArgs,
     prefix: String,
     variables: BTreeMap<String, OsString>,
     updates: KeyUpdates,
@@ -84,9 +84,9 @@ struct RestartingCommand<'a> {
 impl RestartingCommand<'_> {
     /// Runs it once. Returns `None` if it was stopped for a restart.
     fn run(&mut self) -> io::Result<Option<Exit>> {
-        let setup = ChildSetup::new(self.output.voice());
+        let setup = ChildSetup::new(self.output.style());
         let mut launched =
-            LaunchSpec::spawn(setup, Signal::SIGTERM, &self.asked.command, |command| {
+            LaunchSpec::spawn(setup, Signal::SIGTERM, &self.args.command, |command| {
                 command.envs(&self.variables);
             })?;
         let (mut stop, mut is_ending) = (None::<GracefulStop>, false);
@@ -105,7 +105,7 @@ impl RestartingCommand<'_> {
             let status = launched.process.try_wait()?;
             if self.has_changed() && stop.is_none() && status.is_none() && !is_ending {
                 self.output.note("the variables have changed; restarting the command");
-                stop = Some(GracefulStop::begin(launched.pid, self.asked.kill_after));
+                stop = Some(GracefulStop::begin(launched.pid, self.args.kill_after));
             }
             if let (true, Some(status)) =
                 (stop.as_mut().is_none_or(GracefulStop::is_complete), status)
@@ -123,10 +123,10 @@ impl RestartingCommand<'_> {
     /// Takes the new variables, if they differ. A mistake in the keys does not stop the command.
     fn has_changed(&mut self) -> bool {
         let Some(values) = self.updates.take() else { return false };
-        let why = match self.asked.naming.variables(&self.prefix, &values, self.output) {
+        let why = match self.args.naming.variables(&self.prefix, &values, self.output) {
             Ok(new) if new.is_empty() => "no variables are left".to_owned(),
             Ok(new) => return std::mem::replace(&mut self.variables, new) != self.variables,
-            Err(problem) => problem.message,
+            Err(error) => error.message,
         };
         self.output.note(&format!("{why}; the command keeps its old variables"));
         false
@@ -143,10 +143,10 @@ struct GracefulStop {
 }
 
 impl GracefulStop {
-    fn begin(command: Pid, patience: Duration) -> Self {
+    fn begin(command: Pid, grace_period: Duration) -> Self {
         let left = descendants::of(command).into_iter().chain([command]).collect();
         ForwardedSignal::to_group(Signal::SIGTERM).send(command);
-        Self { left, kill_at: Instant::now() + patience }
+        Self { left, kill_at: Instant::now() + grace_period }
     }
 
     fn is_complete(&mut self) -> bool {

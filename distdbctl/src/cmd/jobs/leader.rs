@@ -12,7 +12,7 @@ use common::ops::reply::Holder;
 use common::ops::request::{Call, Request};
 
 use crate::process::waiting;
-use crate::support::single_request::PreparedRequest;
+use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::arguments;
 use crate::term::client::{Client, decode};
@@ -33,17 +33,17 @@ pub(crate) struct LeaderArgs {
 const POLL: Duration = Duration::from_secs(10);
 
 pub(crate) fn leader(leader: &LeaderArgs) -> Result<PreparedRequest, CliError> {
-    Ok(PreparedRequest::trying(request(&arguments::key(&leader.name)?, None), told))
+    Ok(PreparedRequest::trying(request(&arguments::key(&leader.name)?, None), to_output))
 }
 
 /// Outside a batch, any of the named nodes may answer.
-pub(crate) fn look(
+pub(crate) fn show(
     globals: &GlobalFlags,
     leader: &LeaderArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
-    let ask = self::leader(leader)?;
-    ask.run(&mut Client::lasting(globals)?, output)
+    let prepared = self::leader(leader)?;
+    prepared.run(&mut Client::lasting(globals)?, output)
 }
 
 fn request(name: &Key, after: Option<u64>) -> Request {
@@ -51,14 +51,14 @@ fn request(name: &Key, after: Option<u64>) -> Request {
 }
 
 /// The value of a holder, if there is one.
-fn told(holder: Holder) -> Result<CommandOutput<Holder>, CliError> {
+fn to_output(holder: Holder) -> Result<CommandOutput<Holder>, CliError> {
     let (value, is_found) = (answer::value(&holder.value, &holder.value_b64)?, holder.found);
     let lines = if is_found { vec![vec![value.unwrap_or_default()]] } else { Vec::new() };
     Ok(CommandOutput::new(TextOutput::Cells(lines), holder).or(is_found, Exit::NO))
 }
 
 fn print(holder: Holder, output: &mut Output) -> Result<(), CliError> {
-    output.answer(&told(holder)?)?;
+    output.answer(&to_output(holder)?)?;
     output.flush()
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn observe(
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     let (mut client, mut outage) = (Client::lasting(globals)?, OutageReporter::default());
-    let first: Holder = client.ask(&request(name, None))?;
+    let first: Holder = client.call(&request(name, None))?;
     // With no token, the next request is answered at once; zero was never anybody's.
     let mut token = first.token.unwrap_or(0);
     print(first, output)?;
@@ -83,16 +83,16 @@ pub(crate) fn observe(
                     print(holder, output)?;
                 }
             }
-            Err(problem) if client.may_pass(&problem, Patience::Lasting) => {
-                let is_quiet = problem.code == CliErrorCode::Node(ErrorCode::Timeout);
+            Err(error) if client.may_pass(&error, Patience::Lasting) => {
+                let is_quiet = error.code == CliErrorCode::Node(ErrorCode::Timeout);
                 client.leave();
-                let pause = if is_quiet { Duration::ZERO } else { client.pause_after(&problem) };
+                let pause = if is_quiet { Duration::ZERO } else { client.pause_after(&error) };
                 if !is_quiet {
-                    outage.bear(problem, "to resume", globals, output)?;
+                    outage.tolerate(error, "to resume", globals, output)?;
                 }
                 waiting::for_reader(&[], Some(Instant::now() + pause))?;
             }
-            Err(problem) => return Err(problem),
+            Err(error) => return Err(error),
         }
     }
 }

@@ -6,7 +6,7 @@ use clap::Args as ClapArgs;
 use common::ops::locks::Sharing;
 
 use crate::support::locking::flags::LockClaimFlags;
-use crate::support::locking::{LockSpec, hold, whereabouts};
+use crate::support::locking::{LockSpec, hold, host_and_pid};
 use crate::support::operands::value_of;
 use crate::term::arguments;
 use crate::term::error::CliError;
@@ -63,10 +63,10 @@ pub(crate) fn lock(
     };
     let value = match &lock.value {
         Some(value) => value_of(value)?,
-        None => whereabouts(),
+        None => host_and_pid(),
     };
-    let wanted = LockSpec { name: arguments::key(&lock.name)?, sharing, value, is_election: false };
-    hold(globals, wanted, &lock.claim, &command, output)
+    let spec = LockSpec { name: arguments::key(&lock.name)?, sharing, value, is_election: false };
+    hold(globals, spec, &lock.claim, &command, output)
 }
 
 /// The words that flock(1) runs for `-c`.

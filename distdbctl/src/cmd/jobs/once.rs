@@ -59,15 +59,15 @@ pub(crate) fn once(
     child::close_inherited();
     let (name, called) =
         (arguments::key(OsStr::new(&format!("once/{}", once.name)))?, SystemTime::now());
-    let (sharing, value) = (Sharing::Exclusive, locking::whereabouts());
-    let wanted = LockSpec { name: name.clone(), sharing, value, is_election: false };
-    let mut held = match locking::get(globals, &wanted, &once.claim, output)? {
+    let (sharing, value) = (Sharing::Exclusive, locking::host_and_pid());
+    let spec = LockSpec { name: name.clone(), sharing, value, is_election: false };
+    let mut held = match locking::get(globals, &spec, &once.claim, output)? {
         Ok(held) => held,
         Err(exit) => return Ok(exit),
     };
     let ending = match once.per.filter(|_| !once.force) {
         Some(per) => run_if_due(&mut held, &name, once, (per, called), output),
-        None => held.run(&once.command, output.voice()),
+        None => held.run(&once.command, output.style()),
     };
     held.release(&name, matches!(ending, Ok(ChildOutcome::Lost(_))), output);
     ending?.exit(&name)
@@ -92,7 +92,7 @@ fn run_if_due(
         return Ok(ChildOutcome::Ended(Exit::of_code(Some(once.claim.conflict_exit_code.into()))));
     };
     let period = format!("{} ", format_rfc3339_millis(period));
-    let period = [period.as_bytes(), locking::whereabouts().as_bytes()].concat();
+    let period = [period.as_bytes(), locking::host_and_pid().as_bytes()].concat();
     // Without the permission or the space to store its result, the job would run at every call.
     write(held, name, done.into_bytes())?;
     write(held, &tried_key, period.clone())?;
@@ -100,16 +100,16 @@ fn run_if_due(
     if let Some(signal) = held.signals.ending() {
         return Ok(ChildOutcome::Ended(Exit::of_signal(signal as i32)));
     }
-    let ending = held.run(&once.command, output.voice())?;
+    let ending = held.run(&once.command, output.style())?;
     if ending == ChildOutcome::Ended(Exit::DONE) {
-        write(held, name, period).map_err(|problem| locking::unrecorded(&problem))?;
+        write(held, name, period).map_err(|error| locking::unrecorded(&error))?;
     }
     Ok(ending)
 }
 
 /// Empty if the key is missing.
 fn read(client: &mut Client, key: &Key) -> Result<String, CliError> {
-    let read: Get = client.ask(&Request::get(key.clone(), None))?;
+    let read: Get = client.call(&Request::get(key.clone(), None))?;
     let value = read.item.as_ref().map(answer::of).transpose()?.unwrap_or_default();
     Ok(String::from_utf8_lossy(&value).into_owned())
 }
@@ -121,6 +121,6 @@ fn start_in(value: &str) -> Option<SystemTime> {
 /// Fails if somebody has got the lock after us.
 fn write(held: &HeldLock, key: &Key, value: Vec<u8>) -> Result<(), CliError> {
     let conditions = Conditions { fence: Some(held.token), ..Conditions::default() };
-    let put = Put { conditions, ..Put::new(key.clone(), operands::checked(value)?) };
+    let put = Put { conditions, ..Put::new(key.clone(), operands::checked_value(value)?) };
     held.held_lease.conclude::<Written>(&Request::Put(put)).map(drop)
 }

@@ -50,7 +50,7 @@ pub(crate) fn queue(
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     match queue {
-        flags::QueueCommand::Push(asked) => push(&mut Client::new(globals)?, asked, output),
+        flags::QueueCommand::Push(args) => push(&mut Client::new(globals)?, args, output),
         flags::QueueCommand::Take(take) => worker::take(globals, take, output),
         flags::QueueCommand::List { name } => {
             list(&mut Client::new(globals)?, &QueueKeys::named(name), output)
@@ -91,7 +91,7 @@ impl QueueKeys {
 
     /// An id that sorts after all earlier ones.
     fn next_id(&self, client: &mut Client) -> Result<String, CliError> {
-        let count: Count = client.ask(&Request::Incr(Incr::new(self.key("last", ""))))?;
+        let count: Count = client.call(&Request::Incr(Incr::new(self.key("last", ""))))?;
         Ok(format!("{:012}", count.value))
     }
 
@@ -123,9 +123,9 @@ struct PushOutput {
 fn push(client: &mut Client, push: &QueuePushArgs, output: &mut Output) -> Result<Exit, CliError> {
     let (queue, value) = (QueueKeys::named(&push.name), operands::value(&push.source)?);
     // An id that is lost costs nothing.
-    let id = queue.next_id(client).map_err(|problem| problem.applied(Applied::No))?;
+    let id = queue.next_id(client).map_err(|error| error.applied(Applied::No))?;
     // Taking an item needs space, too: a queue that filled the quota could never be emptied.
-    let raft = client.ask::<Status>(&Request::Status)?.raft;
+    let raft = client.call::<Status>(&Request::Status)?.raft;
     let used = raft.and_then(|it| Some((it.quota_used_bytes, it.quota_bytes?)));
     if used.is_some_and(|(used, quota)| used + value.as_bytes().len() as u64 > quota / 10 * 9) {
         let failure = Failure::new(
@@ -136,7 +136,7 @@ fn push(client: &mut Client, push: &QueuePushArgs, output: &mut Output) -> Resul
     }
     let conditions = Conditions { if_absent: true, ..Conditions::default() };
     let put = Put { conditions, ..Put::new(queue.key("items/", &id), value) };
-    client.ask::<Written>(&Request::Put(put))?;
+    client.call::<Written>(&Request::Put(put))?;
     output.answer(&CommandOutput::new(TextOutput::Extra(id.clone()), PushOutput { id }))
 }
 

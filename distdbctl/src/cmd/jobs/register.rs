@@ -74,40 +74,41 @@ const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
 
 pub(crate) fn register(
     globals: &GlobalFlags,
-    asked: &RegisterArgs,
+    args: &RegisterArgs,
     output: &Output,
 ) -> Result<Exit, CliError> {
     child::close_inherited();
-    child::check(&asked.command[0])?;
-    let value = operands::checked(asked.value.as_encoded_bytes().to_vec())?;
+    child::check(&args.command[0])?;
+    let value = operands::checked_value(args.value.as_encoded_bytes().to_vec())?;
     let mut client = Client::lasting(globals)?;
-    let Hello { node, cluster, .. } = client.ask(&Request::Hello)?;
+    let Hello { node, cluster, .. } = client.call(&Request::Hello)?;
     // Of several nodes, the one that answers may be another machine's.
     let first = globals.node.first().filter(|_| globals.node.len() > 1);
-    let instance = asked.instance.as_ref().or(first).map_or(node.as_str(), String::as_str);
-    let key = arguments::key(OsStr::new(&format!("services/{}/{instance}", asked.name)))?;
+    let instance = args.instance.as_ref().or(first).map_or(node.as_str(), String::as_str);
+    let key = arguments::key(OsStr::new(&format!("services/{}/{instance}", args.name)))?;
     let signals = Signals::catch()?;
-    let (is_healthy, voice) = (asked.check.is_none(), output.voice());
+    let (is_healthy, style) = (args.check.is_none(), output.style());
     let (has_left, leaving) = io::pipe().map_err(|_| CliError::broken(Errno::last(), "a pipe"))?;
-    let mut entry = ServiceEntry::new(client, cluster, key.clone(), value, asked.ttl);
+    let mut entry = ServiceEntry::new(client, cluster, key.clone(), value, args.ttl);
     entry.begin(is_healthy)?;
     let never = BootTime::now() + CENTURY;
     let (variables, deadlines) =
         ([("DISTDB_KEY", key.to_string())], KillDeadlines { term_at: never, kill_at: never });
-    let charge = SupervisedChild::begin(&asked.command, &variables, None, deadlines, voice);
-    let (tell, news) = mpsc::channel();
-    let departure = ServiceDrain::new(tell.clone(), has_left, entry.patience(), asked.drain);
-    entry::watch(globals, key.clone(), tell.clone());
-    let keeper =
-        thread::spawn(move || entry.follow(is_healthy, &news, leaving, &Output::speaking(voice)));
-    if let Some(line) = asked.check.clone() {
-        let (pause, timeout, failures) = (asked.check_every, asked.check_timeout, asked.failures);
-        let (check, tell) =
-            (ServiceHealthCheck { line, pause, timeout, failures, voice }, tell.clone());
-        thread::spawn(move || check.repeat(&tell));
+    let supervised = SupervisedChild::begin(&args.command, &variables, None, deadlines, style);
+    let (sender, events) = mpsc::channel();
+    let draining = ServiceDrain::new(sender.clone(), has_left, entry.request_timeout(), args.drain);
+    entry::watch(globals, key.clone(), sender.clone());
+    let keeper = thread::spawn(move || {
+        entry.follow(is_healthy, &events, leaving, &Output::with_style(style))
+    });
+    if let Some(line) = args.check.clone() {
+        let (pause, timeout, failures) = (args.check_every, args.check_timeout, args.failures);
+        let (check, sender) =
+            (ServiceHealthCheck { line, pause, timeout, failures, style }, sender.clone());
+        thread::spawn(move || check.repeat(&sender));
     }
-    let ending = charge.map(|charge| departure.attend(charge, signals));
-    let _ = tell.send(ServiceEvent::Ended);
+    let ending = supervised.map(|supervised| draining.supervise(supervised, signals));
+    let _ = sender.send(ServiceEvent::Ended);
     keeper.join().expect("it does not panic");
     ending?.exit(&key)
 }

@@ -36,20 +36,20 @@ const LOOK_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) fn render(
     globals: &GlobalFlags,
-    asked: &RenderArgs,
+    args: &RenderArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
     // Before inherited descriptors are closed: the template may be one.
-    let source = TemplateFile::load(asked, output)?;
-    let target = OutputFile::new(asked)?;
+    let source = TemplateFile::load(args, output)?;
+    let target = OutputFile::new(args)?;
     let watched = source.selections();
     let changes = ChangeWatcher::new(globals, watched.clone())?;
     let shell = child::shell("");
-    let runner = CommandRunner::new(&shell, output.voice())?;
-    let (hello, retry, told) = Default::default();
+    let runner = CommandRunner::new(&shell, output.style())?;
+    let (hello, retry, last_warning) = Default::default();
     let is_first = true;
-    let mut keeper = RenderLoop {
-        asked,
+    let mut render_loop = RenderLoop {
+        args,
         source,
         target,
         changes,
@@ -58,14 +58,14 @@ pub(crate) fn render(
         hello,
         is_first,
         retry,
-        told,
+        last_warning,
     };
-    if asked.once { keeper.once(output) } else { keeper.follow(output) }
+    if args.once { render_loop.once(output) } else { render_loop.follow(output) }
 }
 
 /// What lasts from one pass to the next.
 struct RenderLoop<'a> {
-    asked: &'a RenderArgs,
+    args: &'a RenderArgs,
     source: TemplateFile,
     target: OutputFile<'a>,
     changes: ChangeWatcher,
@@ -79,12 +79,12 @@ struct RenderLoop<'a> {
     /// When to try again what has failed, and the pause before that.
     retry: Option<(Instant, Duration)>,
     /// The trouble that was last reported.
-    told: Option<String>,
+    last_warning: Option<String>,
 }
 
 impl RenderLoop<'_> {
     fn once(&mut self, output: &mut Output) -> Result<Exit, CliError> {
-        let text = self.fill(output).map_err(RenderError::into_problem)?;
+        let text = self.fill(output).map_err(RenderError::into_cli_error)?;
         Ok(match self.target.update(text, self.source.mode(), &self.runner, output)? {
             FileUpdateOutcome::Done => Exit::DONE,
             FileUpdateOutcome::ReloadFailed(exit) => exit,
@@ -101,17 +101,17 @@ impl RenderLoop<'_> {
     fn follow(&mut self, output: &mut Output) -> Result<Exit, CliError> {
         self.runner.signals.keep_hangups();
         loop {
-            let woke = self.wait(output)?;
-            if let WakeCause::Interrupted(signal) = woke {
+            let cause = self.wait(output)?;
+            if let WakeCause::Interrupted(signal) = cause {
                 return Ok(signals::die_of(signal));
             }
             let has_hung_up = self.runner.signals.take_hangup();
-            if has_hung_up && let Err(problem) = self.source.load_again(self.asked, output) {
-                output.note(&format!("{problem}; the previous template stays in use"));
+            if has_hung_up && let Err(error) = self.source.load_again(self.args, output) {
+                output.note(&format!("{error}; the previous template stays in use"));
             }
             let is_restored = self.target.restore(self.source.mode(), output);
             let is_due = self.retry.is_some_and(|(at, _)| at <= Instant::now());
-            if woke == WakeCause::Changed || has_hung_up || is_restored || is_due {
+            if cause == WakeCause::Changed || has_hung_up || is_restored || is_due {
                 self.pass(output)?;
             }
         }
@@ -121,42 +121,42 @@ impl RenderLoop<'_> {
     fn wait(&mut self, output: &Output) -> Result<WakeCause, CliError> {
         let look_at = Instant::now() + LOOK_PAUSE;
         let until = self.retry.map_or(look_at, |(at, _)| at.min(look_at));
-        let woke = self.changes.wait(Some(until), self.runner.signals, output)?;
-        let latest = Instant::now() + self.asked.settle * 10;
-        while !self.is_first && woke == WakeCause::Changed && Instant::now() < latest {
-            let until = latest.min(Instant::now() + self.asked.settle);
+        let cause = self.changes.wait(Some(until), self.runner.signals, output)?;
+        let latest = Instant::now() + self.args.settle * 10;
+        while !self.is_first && cause == WakeCause::Changed && Instant::now() < latest {
+            let until = latest.min(Instant::now() + self.args.settle);
             match self.changes.wait(Some(until), self.runner.signals, output)? {
                 WakeCause::Changed => {}
                 WakeCause::Due => break,
                 interrupted @ WakeCause::Interrupted(_) => return Ok(interrupted),
             }
         }
-        Ok(woke)
+        Ok(cause)
     }
 
     /// Brings the file up to date, or says why it can't. Fails only if waiting would not help.
     fn pass(&mut self, output: &mut Output) -> Result<(), CliError> {
         let pause = self.retry.take().map_or(RETRY_PAUSES.0, |(_, it)| RETRY_PAUSES.1.min(it * 2));
         let file = self.target.name();
-        let (trouble, needs_retry) = match self.fill(output) {
+        let (warning, needs_retry) = match self.fill(output) {
             Ok(text) => {
-                let trouble = self.deliver(text, output)?;
-                let has_failed = trouble.is_some();
-                (trouble, has_failed)
+                let warning = self.deliver(text, output)?;
+                let has_failed = warning.is_some();
+                (warning, has_failed)
             }
-            Err(RenderError::Read(problem)) => return self.changes.bear(problem, output),
-            Err(RenderError::Template(problem)) if self.is_first => return Err(problem),
-            Err(RenderError::Template(problem) | RenderError::Data(problem)) => {
+            Err(RenderError::Read(error)) => return self.changes.tolerate(error, output),
+            Err(RenderError::Template(error)) if self.is_first => return Err(error),
+            Err(RenderError::Template(error) | RenderError::Data(error)) => {
                 let reloaded = self.target.reload_if_due(&self.runner);
-                (Some(format!("{problem}; {file} stays as it is")), reloaded != Ok(Exit::DONE))
+                (Some(format!("{error}; {file} stays as it is")), reloaded != Ok(Exit::DONE))
             }
         };
         self.retry = needs_retry.then(|| (Instant::now() + pause, pause));
         self.changes.outage.end();
-        if trouble != self.told {
-            output.note(&trouble.clone().unwrap_or(format!("{file} is up to date again")));
+        if warning != self.last_warning {
+            output.note(&warning.clone().unwrap_or(format!("{file} is up to date again")));
         }
-        (self.is_first, self.told) = (false, trouble);
+        (self.is_first, self.last_warning) = (false, warning);
         Ok(())
     }
 
@@ -165,7 +165,7 @@ impl RenderLoop<'_> {
         let mut client = self.changes.client.another();
         let hello = match self.hello.take() {
             Some(hello) => hello,
-            None => client.ask(&Request::Hello).map_err(RenderError::Read)?,
+            None => client.call(&Request::Hello).map_err(RenderError::Read)?,
         };
         let hello = self.hello.insert(hello);
         let (filled, mut snapshot) = self.source.fill(KeySnapshot::new(client, hello), &hello.node);
@@ -190,12 +190,12 @@ impl RenderLoop<'_> {
                 Ok(Some(format!("the reload failed with exit code {}; retrying", exit.code())))
             }
             // At the start it is a mistake; later, a full disk.
-            Err(problem)
-                if problem.code == CliErrorCode::Own(LocalErrorCode::Output) && !self.is_first =>
+            Err(error)
+                if error.code == CliErrorCode::Own(LocalErrorCode::Output) && !self.is_first =>
             {
-                Ok(Some(problem.message))
+                Ok(Some(error.message))
             }
-            Err(problem) => Err(problem),
+            Err(error) => Err(error),
         }
     }
 

@@ -16,7 +16,7 @@ use crate::jinja::{TemplateError, functions, methods};
 pub(crate) struct TemplateWarnings {
     pub(crate) warnings: Vec<TemplateError>,
     /// Prefixes that are mistakes unless they have keys.
-    pub(crate) doubts: Vec<(String, TemplateError)>,
+    pub(crate) suspect_prefixes: Vec<(String, TemplateError)>,
 }
 
 pub(crate) fn check(
@@ -36,15 +36,15 @@ pub(crate) fn check(
         }
         names.check_instruction(instruction).map_err(|why| TemplateError { line, why })?;
     }
-    let mut doubts = Vec::new();
+    let mut suspect_prefixes = Vec::new();
     for argument in literals.arguments.iter().filter(|it| !names.own.contains(&*it.callee)) {
         let mistake = |why| TemplateError { line: argument.line, why };
         names.check_argument(argument).map_err(mistake)?;
-        let doubt =
+        let suspicion =
             template_syntax::in_jinja_prefix(&argument.text).filter(|_| argument.callee == "keys");
-        doubts.extend(doubt.map(|why| (argument.text.clone(), mistake(why))));
+        suspect_prefixes.extend(suspicion.map(|why| (argument.text.clone(), mistake(why))));
     }
-    Ok(TemplateWarnings { warnings: names.undefined_in_loops(program), doubts })
+    Ok(TemplateWarnings { warnings: names.undefined_in_loops(program), suspect_prefixes })
 }
 
 struct TemplateNames<'a> {

@@ -128,7 +128,7 @@ pub(crate) fn run(settings: &GuardSettings, words: &[OsString]) -> Exit {
         Ok(guard) => guard.watch(),
         Err(error) => {
             let program = words.first().cloned().unwrap_or_default();
-            Output::speaking(settings.setup.voice).fail(&helper::not_run(&program, &error))
+            Output::with_style(settings.setup.style).fail(&helper::not_run(&program, &error))
         }
     }
 }
@@ -172,7 +172,7 @@ impl CommandGuard {
             deadlines: settings.deadlines,
             command,
             may_begin: false,
-            style: settings.setup.voice,
+            style: settings.setup.style,
             is_late: false,
         };
         guard.report(&GuardReport::Started(guard.command.pid.as_raw()));
@@ -289,7 +289,7 @@ impl CommandGuard {
 
     fn unknown_exit(&self, error: &io::Error) -> Exit {
         let message = format!("can't learn the command's exit code: {error}");
-        Output::speaking(self.style).fail(&Failure::new(ErrorCode::Internal, message).into())
+        Output::with_style(self.style).fail(&Failure::new(ErrorCode::Internal, message).into())
     }
 
     fn report(&mut self, report: &GuardReport) {

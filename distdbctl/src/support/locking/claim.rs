@@ -68,8 +68,8 @@ impl<'a> PendingLockClaim<'a> {
         let is_watched = !self.no_wait && output.has_spectator();
         let mut note_at = is_watched.then(|| BootTime::now() + NOTE_AFTER);
         loop {
-            if let Err(problem) = self.held_lease.turn() {
-                return lapsed(problem);
+            if let Err(error) = self.held_lease.turn() {
+                return lapsed(error);
             }
             if let Some(signal) = self.signals.ending() {
                 return Ok(LockClaimOutcome::Interrupted(signal));
@@ -77,10 +77,10 @@ impl<'a> PendingLockClaim<'a> {
             if token.is_none() {
                 match self.turn() {
                     Ok(answer) => token = answer,
-                    Err(problem) if problem.code == CliErrorCode::Node(ErrorCode::LeaseLost) => {
-                        return lapsed(problem);
+                    Err(error) if error.code == CliErrorCode::Node(ErrorCode::LeaseLost) => {
+                        return lapsed(error);
                     }
-                    Err(problem) => return Err(problem),
+                    Err(error) => return Err(error),
                 }
             }
             if let Some(token) = token.filter(|_| self.held_lease.is_fresh()) {
@@ -88,7 +88,10 @@ impl<'a> PendingLockClaim<'a> {
             }
             // Keep-alives that commit too late to count would keep the lock for ever.
             if token.is_some()
-                && renew_by.get_or_insert_with(|| self.held_lease.patience()).remaining().is_zero()
+                && renew_by
+                    .get_or_insert_with(|| self.held_lease.request_deadline())
+                    .remaining()
+                    .is_zero()
             {
                 return Err(not_renewed());
             }
@@ -123,8 +126,8 @@ impl<'a> PendingLockClaim<'a> {
     }
 
     fn sleep(&self, alarm: &BootTimer, is_granted: bool, note_at: Option<BootTime>) {
-        let ask_at = self.claim.wake_at().map(BootTime::from);
-        let others = [ask_at, note_at].into_iter().flatten().filter(|_| !is_granted);
+        let call_at = self.claim.wake_at().map(BootTime::from);
+        let others = [call_at, note_at].into_iter().flatten().filter(|_| !is_granted);
         let _ = alarm.set(others.fold(self.held_lease.wake_at(), BootTime::min));
         let link = self.client.as_fd().filter(|_| !is_granted);
         let ours = [Some(alarm.as_fd()), Some(self.signals.as_fd())];
@@ -134,6 +137,6 @@ impl<'a> PendingLockClaim<'a> {
 }
 
 /// An ended lease is an ordinary outcome; any other problem is an error.
-fn lapsed(problem: CliError) -> Result<LockClaimOutcome, CliError> {
-    if problem.is_lease_over() { Ok(LockClaimOutcome::Lapsed) } else { Err(problem) }
+fn lapsed(error: CliError) -> Result<LockClaimOutcome, CliError> {
+    if error.is_lease_over() { Ok(LockClaimOutcome::Lapsed) } else { Err(error) }
 }

@@ -45,7 +45,7 @@ impl HeldLease {
     }
 
     /// The same through an outage: until `give_up_at`, or a terminating signal among `signals`.
-    pub(super) fn begin_patiently(
+    pub(super) fn begin_with_retries(
         mut client: Client,
         ttl: Duration,
         give_up_at: Option<BootTime>,
@@ -55,22 +55,22 @@ impl HeldLease {
         loop {
             // In rounds, because the lease counts from the start of the request that gets it.
             let deadline = Deadline::after(left().max(GRANT_MIN).min(client.timeout()));
-            let problem = match grant(&mut client, ttl, deadline) {
+            let error = match grant(&mut client, ttl, deadline) {
                 Ok((lease, keep_alive)) => return Ok(Self { client, id: lease, keep_alive }),
                 // Whether a lease was granted that nobody uses is no unknown outcome for the user.
-                Err(problem) if problem.code == CliErrorCode::Node(ErrorCode::LeaderLost) => {
+                Err(error) if error.code == CliErrorCode::Node(ErrorCode::LeaderLost) => {
                     Failure::new(ErrorCode::NoLeader, "the cluster has lost its leader").into()
                 }
-                Err(problem) => CliError { applied: None, ..problem },
+                Err(error) => CliError { applied: None, ..error },
             };
-            let pause = client.pause_after(&problem);
-            let is_mistyped = problem.code == CliErrorCode::Own(LocalErrorCode::UnknownNode);
+            let pause = client.pause_after(&error);
+            let is_mistyped = error.code == CliErrorCode::Own(LocalErrorCode::UnknownNode);
             if is_mistyped
-                || !client.may_pass(&problem, Patience::Lasting)
+                || !client.may_pass(&error, Patience::Lasting)
                 || pause >= left()
                 || signals.and_then(Signals::ending).is_some()
             {
-                return Err(problem);
+                return Err(error);
             }
             waiting::until_readable_by(signals.map(Signals::as_fd), Some(Instant::now() + pause));
         }
@@ -102,12 +102,12 @@ impl HeldLease {
 
     /// Stores the result of the work. This is tried for a TTL at least, or the work is done twice.
     pub(crate) fn conclude<R: DeserializeOwned>(&self, request: &Request) -> Result<R, CliError> {
-        let reply = self.client.another().ask_until(request, self.patience())?;
+        let reply = self.client.another().call_until(request, self.request_deadline())?;
         Ok(reply.result.expect("it is good news"))
     }
 
     /// The timeout from now on, or a TTL if that is longer.
-    pub(crate) fn patience(&self) -> Deadline {
+    pub(crate) fn request_deadline(&self) -> Deadline {
         Deadline::after(self.keep_alive.ttl().max(self.client.timeout()))
     }
 
@@ -150,15 +150,15 @@ impl HeldLease {
         if let Some((name, token)) = claim {
             let by = Claimant::Token(token);
             let unlock = Request::Unlock(Unlock { name: name.clone(), by });
-            client.ask_until::<Unlocked>(&unlock, deadline)?;
+            client.call_until::<Unlocked>(&unlock, deadline)?;
         }
-        client.ask_until::<Revoked>(&self.revoke(), deadline).map(drop)
+        client.call_until::<Revoked>(&self.revoke(), deadline).map(drop)
     }
 
     /// Tries to revoke a lease that we consider lost, so that others need not wait if it is not.
     pub(crate) fn abandon(self) {
         let deadline = Deadline::after(CONNECT_MAX);
-        let _ = self.client.another().ask_until::<Revoked>(&self.revoke(), deadline);
+        let _ = self.client.another().call_until::<Revoked>(&self.revoke(), deadline);
     }
 
     fn revoke(&self) -> Request {
@@ -174,7 +174,7 @@ fn grant(
     let request = Request::LeaseGrant(LeaseGrant::new(millis(ttl)));
     // Of several tries the last was heard; what is counted from the first is safe.
     let sent = Clock::Boot.now();
-    let reply: Lease = client.ask_until(&request, deadline)?.result.expect("it is good news");
+    let reply: Lease = client.call_until(&request, deadline)?.result.expect("it is good news");
     Ok((reply.lease, KeepAlive::new(sent, &reply, client.policy())))
 }
 

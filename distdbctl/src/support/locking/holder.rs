@@ -20,7 +20,7 @@ const VALUE_CHARS_MAX: usize = 100;
 /// Says who holds `name`. `None` if it is free, is ours, or the node does not answer in time.
 pub(super) fn describe(mut client: Client, name: &Key, ours: LeaseId) -> Option<String> {
     let call = Call::new(Request::Leader(Leader::new(name.clone())));
-    let line = client.ask_once(&call, Deadline::after(LOOKUP_MAX)).ok()?;
+    let line = client.call_once(&call, Deadline::after(LOOKUP_MAX)).ok()?;
     let holder: Holder = decode::result(&line).ok()?;
     let lease = holder.lease.filter(|lease| *lease != ours)?;
     let value = answer::value(&holder.value, &holder.value_b64).ok()?.unwrap_or_default();

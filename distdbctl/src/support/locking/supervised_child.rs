@@ -82,9 +82,9 @@ impl SupervisedChild {
         variables: &[(&str, String)],
         input: Option<&[u8]>,
         deadlines: KillDeadlines,
-        voice: MessageStyle,
+        style: MessageStyle,
     ) -> Result<Self, CliError> {
-        Self::spawn(words, variables, input, deadlines, voice)
+        Self::spawn(words, variables, input, deadlines, style)
             .map_err(|error| not_run(&words[0], &error))
     }
 
@@ -93,7 +93,7 @@ impl SupervisedChild {
         variables: &[(&str, String)],
         input: Option<&[u8]>,
         deadlines: KillDeadlines,
-        voice: MessageStyle,
+        style: MessageStyle,
     ) -> io::Result<Self> {
         // Should the guard be killed, its children become ours.
         prctl::set_child_subreaper(true)?;
@@ -107,7 +107,7 @@ impl SupervisedChild {
         }
         let pipes = (theirs.as_fd(), their_reports.as_fd());
         let mut command =
-            GuardSettings::new(pipes, deadlines, ChildSetup::new(voice)).command(words);
+            GuardSettings::new(pipes, deadlines, ChildSetup::new(style)).command(words);
         command.envs(variables.iter().map(|(name, value)| (name, value)));
         if let Some(input) = input {
             // Unlike a pipe, it is whole even if we die.
@@ -121,7 +121,7 @@ impl SupervisedChild {
     }
 
     /// Keeps the lease until the command has ended, one way or the other.
-    pub(crate) fn attend(
+    pub(crate) fn supervise(
         mut self,
         held_lease: &mut HeldLease,
         signals: &Signals,
@@ -129,15 +129,15 @@ impl SupervisedChild {
         let alarm = BootTimer::new()?;
         loop {
             // Before anything else: we may have been stopped for long.
-            self.heed_the_time();
+            self.check_deadlines();
             if self.lost.is_none() {
                 match held_lease.turn() {
                     Ok(true) => self.extend(held_lease.deadlines()),
                     Ok(false) => {}
-                    Err(problem) => {
+                    Err(error) => {
                         let (term_at, kill_at) = (BootTime::now(), BootTime::now());
                         self.extend(KillDeadlines { term_at, kill_at });
-                        self.lost = Some(problem.message);
+                        self.lost = Some(error.message);
                     }
                 }
             }
@@ -191,7 +191,7 @@ impl SupervisedChild {
 
     /// Kills what the guard should have killed. The deadlines passed in between may have been
     /// confirmed anew while nobody looked; then this comes too early for none.
-    fn heed_the_time(&mut self) {
+    fn check_deadlines(&mut self) {
         let now = BootTime::now();
         if now < self.deadlines.kill_at {
             return;

@@ -73,30 +73,30 @@ impl<T> RequestSender<T> {
             }
             self.id += 1;
             match source.next(self.id) {
-                NextInput::Ask(asked, known) => self.send(asked, known)?,
+                NextInput::Request(outgoing, known) => self.send(outgoing, known)?,
                 NextInput::Nothing => {}
                 NextInput::Refused(last) if last.is_last => {
                     return self.queue(InFlightLine::Refused(last));
                 }
                 NextInput::Refused(refused) => self.queue(InFlightLine::Refused(refused))?,
-                NextInput::Broken(problem) => return self.queue(InFlightLine::Unreadable(problem)),
+                NextInput::Broken(error) => return self.queue(InFlightLine::Unreadable(error)),
                 NextInput::End => return Ok(()),
             }
         }
     }
 
-    fn send(&mut self, asked: Asked, known: T) -> Result<(), ReceiverGone> {
-        self.keep_order(&asked)?;
-        let may_change = asked.may_change();
+    fn send(&mut self, outgoing: Asked, known: T) -> Result<(), ReceiverGone> {
+        self.keep_order(&outgoing)?;
+        let may_change = outgoing.may_change();
         self.queue(InFlightLine::Sent { id: self.id, known, may_change })?;
-        let line = self.line(asked);
+        let line = self.line(outgoing);
         self.writer.send(&line).map_err(|_| ReceiverGone)
     }
 
     /// Waits for the earlier answers, if the request must see what those lines did.
-    fn keep_order(&mut self, asked: &Asked) -> Result<(), ReceiverGone> {
+    fn keep_order(&mut self, outgoing: &Asked) -> Result<(), ReceiverGone> {
         self.unanswered -= self.answered.try_iter().count();
-        if self.order.add(asked) {
+        if self.order.add(outgoing) {
             self.flush()?;
             while self.unanswered > 0 {
                 self.answered.recv().map_err(|_| ReceiverGone)?;
@@ -107,12 +107,12 @@ impl<T> RequestSender<T> {
         Ok(())
     }
 
-    fn line(&self, asked: Asked) -> Vec<u8> {
-        match asked {
+    fn line(&self, outgoing: Asked) -> Vec<u8> {
+        match outgoing {
             Asked::Line { line, .. } => line,
             Asked::Command(mut call) => {
                 if let Some(session) = &self.session {
-                    session.tell(&mut call.request);
+                    session.attach_to(&mut call.request);
                 }
                 let (id, timeout) = (Some(Id::Unsigned(self.id)), Some(self.timeout));
                 Call { id, timeout, ..*call }.to_line()

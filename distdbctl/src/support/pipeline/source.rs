@@ -18,7 +18,7 @@ pub(crate) trait RequestSource: Send + 'static {
 
 /// What a step through the input has brought.
 pub(crate) enum NextInput<T> {
-    Ask(Asked, T),
+    Request(Asked, T),
     /// A comment, or a part of something longer.
     Nothing,
     Refused(RefusedLine),
@@ -29,7 +29,7 @@ pub(crate) enum NextInput<T> {
 
 /// A line that is not a valid request.
 pub(crate) struct RefusedLine {
-    pub(crate) problem: CliError,
+    pub(crate) error: CliError,
     pub(crate) is_json: bool,
     /// Whether the rest of the input is left out.
     pub(crate) is_last: bool,

@@ -160,7 +160,7 @@ fn not_open(error: OpenError, path: &Path, globals: &GlobalFlags) -> CliError {
     }
 }
 
-fn absent(problem: CliError, path: &Path, globals: &GlobalFlags) -> CliError {
+fn absent(error: CliError, path: &Path, globals: &GlobalFlags) -> CliError {
     let neighbours = sockets::neighbours(path);
     let has_directory = path.parent().is_some_and(Path::exists);
     let is_known = has_directory || neighbours.is_empty();
@@ -178,5 +178,5 @@ fn absent(problem: CliError, path: &Path, globals: &GlobalFlags) -> CliError {
         hint += if neighbours.is_empty() { " " } else { "; " };
         hint += &sockets::elsewhere(node);
     }
-    CliError { code, ..problem }.with_hint(hint)
+    CliError { code, ..error }.with_hint(hint)
 }

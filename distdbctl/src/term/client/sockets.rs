@@ -178,9 +178,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         add_socket(dir.path(), "node2");
         add_socket(dir.path(), "node1");
-        let problem = one(&globals(dir.path())).unwrap_err();
-        assert_eq!(problem.exit(), Exit::NO_DAEMON);
-        assert!(problem.message.contains("node1, node2"), "{problem}");
+        let error = one(&globals(dir.path())).unwrap_err();
+        assert_eq!(error.exit(), Exit::NO_DAEMON);
+        assert!(error.message.contains("node1, node2"), "{error}");
     }
 
     #[test]

@@ -81,7 +81,7 @@ fn request() -> Request {
 }
 
 fn put(path: &std::path::Path, timeout_ms: u64) -> Result<reply::Written, CliError> {
-    Client::at(&GlobalFlags::default(), path, Duration::from_millis(timeout_ms)).ask(&request())
+    Client::at(&GlobalFlags::default(), path, Duration::from_millis(timeout_ms)).call(&request())
 }
 
 /// The tags of the writes among what a daemon got.
@@ -92,7 +92,7 @@ fn tags(calls: Vec<Call>) -> Vec<RequestTag> {
 
 /// R12, R26: what may have been applied is asked again under the same tag, never as a new write.
 #[test]
-fn a_write_whose_answer_was_lost_is_asked_again_under_its_tag() {
+fn a_write_whose_reply_was_lost_is_retried_with_its_request_id() {
     let script = vec![
         FakeDaemonAction::Hang,
         status("raft", true),
@@ -108,7 +108,7 @@ fn a_write_whose_answer_was_lost_is_asked_again_under_its_tag() {
 
 /// L2: a counter that was asked again counts once.
 #[test]
-fn a_count_whose_answer_was_lost_is_asked_again_under_its_tag() {
+fn an_incr_whose_reply_was_lost_is_retried_with_its_request_id() {
     let count = r#"{"ok":true,"header":{"node":"n"},"result":{"value":1,"revision":7}}"#;
     let script = vec![
         FakeDaemonAction::Hang,
@@ -118,7 +118,7 @@ fn a_count_whose_answer_was_lost_is_asked_again_under_its_tag() {
     let (_dir, path, daemon) = daemon(script);
     let incr = Request::Incr(Incr::new(Key::try_from("k").unwrap()));
     let counted: reply::Count =
-        Client::at(&GlobalFlags::default(), &path, Duration::from_secs(10)).ask(&incr).unwrap();
+        Client::at(&GlobalFlags::default(), &path, Duration::from_secs(10)).call(&incr).unwrap();
     assert_eq!(counted.value, 1);
     let tags = tags(daemon.join().unwrap());
     assert_eq!((tags.len(), &tags[0]), (2, &tags[1]));
@@ -144,14 +144,14 @@ fn a_leader_that_was_lost_is_no_reason_to_give_up() {
 #[test]
 fn in_broadcast_mode_an_unknown_outcome_stays_unknown() {
     let (_dir, path, daemon) = daemon(vec![FakeDaemonAction::Hang, status("broadcast", true)]);
-    let problem = put(&path, 10_000).unwrap_err();
-    assert_eq!(problem.exit(), Exit::OUTCOME_UNKNOWN);
-    assert_eq!(problem.code, CliErrorCode::Own(LocalErrorCode::Disconnected));
+    let error = put(&path, 10_000).unwrap_err();
+    assert_eq!(error.exit(), Exit::OUTCOME_UNKNOWN);
+    assert_eq!(error.code, CliErrorCode::Own(LocalErrorCode::Disconnected));
     assert_eq!(tags(daemon.join().unwrap()).len(), 1);
 }
 
 #[test]
-fn what_was_surely_not_applied_is_asked_again_when_the_node_says() {
+fn what_was_surely_not_applied_is_retried_when_the_node_says() {
     let script = vec![failure("no_leader", "no", 300), FakeDaemonAction::Answer(PUT.to_owned())];
     let (_dir, path, daemon) = daemon(script);
     let began = Instant::now();
@@ -169,9 +169,9 @@ fn at_the_deadline_the_exit_code_tells_whether_a_try_may_have_been_applied() {
     let script =
         vec![FakeDaemonAction::Hang, status("raft", true), failure("no_leader", "no", 60_000)];
     let (_dir, path, unknown) = daemon(script);
-    let problem = put(&path, 5_000).unwrap_err();
-    assert_eq!(problem.exit(), Exit::OUTCOME_UNKNOWN);
-    assert_eq!(problem.applied, Some(Applied::Unknown));
+    let error = put(&path, 5_000).unwrap_err();
+    assert_eq!(error.exit(), Exit::OUTCOME_UNKNOWN);
+    assert_eq!(error.applied, Some(Applied::Unknown));
     unknown.join().unwrap();
 }
 
@@ -180,32 +180,32 @@ fn at_the_deadline_the_exit_code_tells_whether_a_try_may_have_been_applied() {
 fn a_daemon_that_starts_is_waited_for() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("control.sock");
-    let asker = thread::spawn({
+    let caller = thread::spawn({
         let path = path.clone();
         move || put(&path, 60_000)
     });
     // That it began before does not show, and need not: a socket that is there is as good.
     let listener = UnixListener::bind(&path).unwrap();
     serve(&listener, &path, vec![FakeDaemonAction::Answer(PUT.to_owned())]);
-    assert!(asker.join().unwrap().is_ok());
+    assert!(caller.join().unwrap().is_ok());
 }
 
 #[test]
-fn a_name_of_which_nothing_is_there_where_others_are_is_told_at_once() {
+fn an_unknown_name_among_known_nodes_fails_at_once() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("node1")).unwrap();
     let _other = UnixListener::bind(dir.path().join("node1/control.sock")).unwrap();
     let began = Instant::now();
-    let problem = put(&dir.path().join("nod1/control.sock"), 60_000).unwrap_err();
-    assert_eq!(problem.exit(), Exit::NO_DAEMON);
-    assert!(problem.hint.unwrap().contains("node1"));
+    let error = put(&dir.path().join("nod1/control.sock"), 60_000).unwrap_err();
+    assert_eq!(error.exit(), Exit::NO_DAEMON);
+    assert!(error.hint.unwrap().contains("node1"));
     assert!(began.elapsed() < Duration::from_secs(30));
 }
 
 #[test]
 fn a_daemon_that_restarts_gets_what_the_one_before_may_have_done() {
     let (_dir, path, first) = daemon(vec![FakeDaemonAction::Die]);
-    let asker = thread::spawn({
+    let caller = thread::spawn({
         let path = path.clone();
         move || put(&path, 60_000)
     });
@@ -216,24 +216,24 @@ fn a_daemon_that_restarts_gets_what_the_one_before_may_have_done() {
         &path,
         vec![status("raft", true), FakeDaemonAction::Answer(PUT.to_owned())],
     );
-    assert!(asker.join().unwrap().is_ok());
+    assert!(caller.join().unwrap().is_ok());
     assert_eq!(tags(before), tags(after));
 }
 
 #[test]
 fn a_daemon_that_died_and_stays_away_leaves_the_outcome_unknown() {
     let (_dir, path, daemon) = daemon(vec![FakeDaemonAction::Die]);
-    let problem = put(&path, 3_000).unwrap_err();
-    assert_eq!(problem.exit(), Exit::OUTCOME_UNKNOWN);
+    let error = put(&path, 3_000).unwrap_err();
+    assert_eq!(error.exit(), Exit::OUTCOME_UNKNOWN);
     daemon.join().unwrap();
 }
 
 #[test]
-fn a_refusal_for_good_is_not_asked_again() {
+fn a_permanent_error_is_not_retried() {
     for code in ["mode_mismatch", "quota", "removed", "timeout", "denied"] {
         let (_dir, path, daemon) = daemon(vec![failure(code, "no", 1)]);
-        let problem = put(&path, 60_000).unwrap_err();
-        assert_eq!(problem.code.to_string(), code);
+        let error = put(&path, 60_000).unwrap_err();
+        assert_eq!(error.code.to_string(), code);
         assert_eq!(daemon.join().unwrap().len(), 1);
     }
 }
@@ -242,17 +242,17 @@ fn a_refusal_for_good_is_not_asked_again() {
 #[test]
 fn a_change_of_the_members_waits_for_a_leader_alone() {
     let request = || Request::MemberRemove(OfMember::new("n2".to_owned()));
-    let ask = |path: &std::path::Path| -> Result<cluster::MemberChanged, CliError> {
-        Client::at(&GlobalFlags::default(), path, Duration::from_secs(60)).ask(&request())
+    let call = |path: &std::path::Path| -> Result<cluster::MemberChanged, CliError> {
+        Client::at(&GlobalFlags::default(), path, Duration::from_secs(60)).call(&request())
     };
     let passing = ["no_leader", "not_ready", "busy"].map(|code| failure(code, "no", 1));
     let script = passing.into_iter().chain([failure("no_quorum", "no", 1)]).collect();
-    let (_dir, path, patient) = daemon(script);
-    assert_eq!(ask(&path).unwrap_err().exit(), Exit::UNAVAILABLE);
-    assert_eq!(patient.join().unwrap().len(), 4);
+    let (_dir, path, slow_daemon) = daemon(script);
+    assert_eq!(call(&path).unwrap_err().exit(), Exit::UNAVAILABLE);
+    assert_eq!(slow_daemon.join().unwrap().len(), 4);
 
     let (_dir, path, unknown) = daemon(vec![failure("leader_lost", "unknown", 1)]);
-    assert_eq!(ask(&path).unwrap_err().exit(), Exit::OUTCOME_UNKNOWN);
+    assert_eq!(call(&path).unwrap_err().exit(), Exit::OUTCOME_UNKNOWN);
     assert_eq!(unknown.join().unwrap().len(), 1);
 }
 
@@ -264,7 +264,7 @@ fn each_write_has_a_tag_of_its_own() {
     let client = || Client::at(&GlobalFlags::default(), &path, Duration::from_secs(60));
     let first = client();
     for mut client in [first.another(), first, client()] {
-        client.ask::<reply::Written>(&request()).unwrap();
+        client.call::<reply::Written>(&request()).unwrap();
     }
     let tags = tags(daemon.join().unwrap());
     assert_eq!((&tags[0].client, tags[0].seq + 1), (&tags[1].client, tags[1].seq));

@@ -36,7 +36,7 @@ pub(super) fn find(globals: &GlobalFlags, output: &Output) -> Result<Vec<Checked
     let mut clusters = Vec::new();
     let mut silent = None;
     for path in sockets::named_or_all(globals)? {
-        let hello: Hello = match Client::at(globals, &path, globals.timeout).ask(&Request::Hello) {
+        let hello: Hello = match Client::at(globals, &path, globals.timeout).call(&Request::Hello) {
             Ok(hello) => hello,
             Err(error) => {
                 output.note(&format!("skipping a node: {error}"));
@@ -123,7 +123,7 @@ impl NodeClients {
         request: Request,
     ) -> RequestOutcome<R> {
         let (client, is_write) = (&mut self.clients[node], request.is_write());
-        let line = client.ask_once(&Call::new(request), client.deadline());
+        let line = client.call_once(&Call::new(request), client.deadline());
         classify(line, is_write)
     }
 }

@@ -22,8 +22,8 @@ pub(super) fn get(line: &mut CommandLine) -> TranslationResult {
         ([] | [_], true, false) => {}
         ([start], false, true) => range(line, start, None),
         ([start, end], false, false) if !end.is_empty() => {
-            let has_habit = line.is_foreign() || line.has(LIST_FLAGS);
-            if !has_habit && !is_folder(start, end) {
+            let has_foreign_flag = line.is_foreign() || line.has(LIST_FLAGS);
+            if !has_foreign_flag && !is_folder(start, end) {
                 line.suggest("get takes one key; etcdctl treats two keys as a range");
             }
             range(line, start, Some(end));

@@ -131,7 +131,7 @@ role revoke-permission ops cfg/ --prefix => distdbctl access remove @ops read,wr
 "#;
 
 #[test]
-fn an_unambiguous_habit_is_run_as_our_command() {
+fn an_unambiguous_foreign_command_is_run_as_ours() {
     for (theirs, ours) in rows(RUN) {
         let mut typed = words(theirs);
         assert!(read_or_translate(&mut typed).is_ok(), "{theirs}: {typed:?}");
@@ -140,7 +140,7 @@ fn an_unambiguous_habit_is_run_as_our_command() {
 }
 
 #[test]
-fn any_other_habit_is_refused_with_a_valid_command() {
+fn any_other_foreign_command_is_refused_with_a_valid_one() {
     for (theirs, ours) in rows(SUGGESTED) {
         let CliError { hint, message, .. } = refusal(theirs);
         let hint = hint.unwrap_or_default();
@@ -205,8 +205,8 @@ fn what_fits_neither_tool_is_refused() {
 }
 
 #[test]
-fn each_habit_leads_to_one_of_our_commands() {
-    for (theirs, ours, _) in HABITS {
+fn each_rule_leads_to_one_of_our_commands() {
+    for (theirs, ours, _) in RULES {
         assert_eq!(
             CommandLine::own(&words(ours)[1..]).map(|line| line.command).as_deref(),
             Some(*ours)
@@ -219,7 +219,7 @@ fn each_habit_leads_to_one_of_our_commands() {
 }
 
 #[test]
-fn a_batch_takes_the_same_habits() {
+fn a_batch_translates_foreign_commands_too() {
     let read = |line| CommandParser::new().read(words(line).split_off(1));
     let Ok(Command::Delete(delete)) = read("del cfg/ --prefix") else { panic!("it deletes") };
     assert_eq!((delete.key, delete.prefix), (None, Some("cfg/".into())));
@@ -247,7 +247,7 @@ fn words(line: &str) -> Vec<OsString> {
 
 fn refusal(line: &str) -> CliError {
     match read_or_translate(&mut words(line)).expect_err(line) {
-        ArgsError::Habit(problem) => problem,
-        ArgsError::Parser(error) => problem(&error),
+        ArgsError::ForeignCommand(error) => error,
+        ArgsError::Parser(error) => usage_error(&error),
     }
 }

@@ -33,7 +33,7 @@ pub(super) fn export(
         let view = resolver.view(versions);
         conflicts += u64::from(view.conflict);
         for value in if resolver == Resolver::Set { view.elements } else { vec![&*view.value] } {
-            rows.push((key, Mode::Causal, None, operands::checked(value.to_vec())?));
+            rows.push((key, Mode::Causal, None, operands::checked_value(value.to_vec())?));
         }
     }
     rows.extend(

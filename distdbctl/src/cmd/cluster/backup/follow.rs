@@ -30,7 +30,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) fn follow(
     globals: &GlobalFlags,
     directory: &Path,
-    asked: &Backup,
+    spec: &Backup,
     keep: &Keep,
     output: &Output,
 ) -> Result<Exit, CliError> {
@@ -39,44 +39,44 @@ pub(super) fn follow(
     let failed = |error| unwritable(directory, &error);
     let unix_ms = millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
     let mut follower =
-        Follower::open(folder, asked.clone(), keep.clone(), unix_ms).map_err(failed)?;
-    let (origin, mut reported, mut trouble) = (Instant::now(), None::<Instant>, None);
+        Follower::open(folder, spec.clone(), keep.clone(), unix_ms).map_err(failed)?;
+    let (origin, mut reported, mut last_error_code) = (Instant::now(), None::<Instant>, None);
     loop {
         let begun = Instant::now();
-        let stepped = follower.step(Time(begun - origin), &mut |it| ask(&mut client, asked, it));
+        let stepped = follower.step(Time(begun - origin), &mut |it| call(&mut client, spec, it));
         follower.notices().for_each(|notice| output.note(&notice.to_string()));
         match stepped.map_err(|error| explain(error, directory)) {
             Ok(()) => {
-                trouble.take().inspect(|_| output.note("the backup is up to date again"));
+                last_error_code.take().inspect(|_| output.note("the backup is up to date again"));
                 if reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
-                    let until_ms = report(&mut client, asked);
+                    let until_ms = report(&mut client, spec);
                     let until_ms = until_ms.map(|it| it.saturating_sub(millis(begun.elapsed())));
                     until_ms.map_or(Ok(()), |it| follower.confirm(it)).map_err(failed)?;
                     reported = Some(Instant::now());
                 }
             }
-            Err(problem) if is_temporary(&problem, &client) => {
-                if trouble.replace(problem.code) != Some(problem.code) {
-                    output.note(&format!("{problem}; trying again"));
+            Err(error) if is_temporary(&error, &client) => {
+                if last_error_code.replace(error.code) != Some(error.code) {
+                    output.note(&format!("{error}; trying again"));
                 }
                 client.leave();
                 // A node in broadcast mode forgets the last backup when it restarts.
                 reported = None;
             }
-            Err(problem) if problem.code == CliErrorCode::Node(ErrorCode::UnknownOp) => {
+            Err(error) if error.code == CliErrorCode::Node(ErrorCode::UnknownOp) => {
                 let hint = "version 0.1 does not support --follow; use distdbctl backup FILE";
-                return Err(problem.with_hint(hint));
+                return Err(error.with_hint(hint));
             }
-            Err(problem) => return Err(problem),
+            Err(error) => return Err(error),
         }
         std::thread::sleep(PAUSE);
     }
 }
 
-fn ask(client: &mut Client, asked: &Backup, request: Request) -> Result<Answer, CliError> {
+fn call(client: &mut Client, spec: &Backup, request: Request) -> Result<Answer, CliError> {
     match piece(client, request) {
         Err(it) if it.code == CliErrorCode::Node(ErrorCode::Compacted) => Ok(Answer::Compacted),
-        Err(it) if it.code == CliErrorCode::Node(ErrorCode::Behind) && asked.is_linearizable() => {
+        Err(it) if it.code == CliErrorCode::Node(ErrorCode::Behind) && spec.is_linearizable() => {
             Ok(Answer::Behind)
         }
         Err(it) if it.code == CliErrorCode::Node(ErrorCode::Behind) => {
@@ -87,14 +87,14 @@ fn ask(client: &mut Client, asked: &Backup, request: Request) -> Result<Answer, 
     }
 }
 
-fn is_temporary(problem: &CliError, client: &Client) -> bool {
-    let is_over = problem.code == CliErrorCode::Node(ErrorCode::NotFound);
-    is_over || client.may_pass(problem, Patience::Lasting)
+fn is_temporary(error: &CliError, client: &Client) -> bool {
+    let is_over = error.code == CliErrorCode::Node(ErrorCode::NotFound);
+    is_over || client.may_pass(error, Patience::Lasting)
 }
 
 fn explain(error: FollowError<CliError>, directory: &Path) -> CliError {
     match error {
-        FollowError::Node(problem) => problem,
+        FollowError::Node(error) => error,
         FollowError::Disk(error) => unwritable(directory, &error),
         FollowError::Unreadable(error) => unreadable(directory, &error),
         FollowError::Foreign(newest) => {

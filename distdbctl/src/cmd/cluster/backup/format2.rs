@@ -78,31 +78,30 @@ pub(super) struct MigratedBackup {
 /// Copies all that the daemon shows. `locks` are names to look for, beside those that are found.
 pub(super) fn migrate(
     client: &Client,
-    asked: &Backup,
+    spec: &Backup,
     locks: &[Key],
 ) -> Result<MigratedBackup, CliError> {
-    let read = asked.read.filter(|read| *read != Read::Linearizable).map(|_| Read::Stale);
-    let attempt = || MigrationAttempt::begin(client, read)?.run(!asked.no_history, locks);
+    let read = spec.read.filter(|read| *read != Read::Linearizable).map(|_| Read::Stale);
+    let attempt = || MigrationAttempt::begin(client, read)?.run(!spec.no_history, locks);
     let mut attempts = 1;
     loop {
-        let problem = match attempt() {
+        let error = match attempt() {
             Ok(migrated) => return Ok(migrated),
-            Err(problem) => problem,
+            Err(error) => error,
         };
         let is_spoiled =
-            matches!(problem.code, CliErrorCode::Node(ErrorCode::Compacted | ErrorCode::Busy));
+            matches!(error.code, CliErrorCode::Node(ErrorCode::Compacted | ErrorCode::Busy));
         if attempts == ATTEMPTS_MAX && is_spoiled {
-            return Err(problem.with_hint(
+            return Err(error.with_hint(
                 "the data changes faster than it can be copied; stop the cluster's clients",
             ));
         }
-        if attempts == ATTEMPTS_MAX && problem.code == CliErrorCode::Node(ErrorCode::NoLeader) {
+        if attempts == ATTEMPTS_MAX && error.code == CliErrorCode::Node(ErrorCode::NoLeader) {
             let hint = "start the other nodes; if they are lost, --read stale copies this one";
-            return Err(problem.with_hint(hint));
+            return Err(error.with_hint(hint));
         }
-        if attempts == ATTEMPTS_MAX || !is_spoiled && !client.may_pass(&problem, Patience::Failover)
-        {
-            return Err(problem);
+        if attempts == ATTEMPTS_MAX || !is_spoiled && !client.may_pass(&error, Patience::Failover) {
+            return Err(error);
         }
         interrupt::pause(PAUSE)
             .map_err(|_| CliError::new(LocalErrorCode::Interrupted, "interrupted"))?;
@@ -131,8 +130,8 @@ impl MigrationAttempt {
     fn begin(client: &Client, read: Option<Read>) -> Result<Self, CliError> {
         let mut daemon = BulkReader::open(client)?;
         // A node that has just started or joined must catch up before its status means anything.
-        daemon.ask::<List>(Request::List(Range { limit: Some(1), read, ..Range::new() }))?;
-        let status: Status = daemon.ask(Request::Status)?;
+        daemon.call::<List>(Request::List(Range { limit: Some(1), read, ..Range::new() }))?;
+        let status: Status = daemon.call(Request::Status)?;
         let modes = retry::modes_of(&status).ok_or_else(decode::contradictory)?;
         let rows = modes.rows().iter();
         let items = rows.map(|(prefix, rule)| Item::Mode { prefix: prefix.clone(), rule: *rule });
@@ -213,11 +212,11 @@ impl MigrationAttempt {
 
     /// The logical clocks of causal and broadcast mode, which move with each write.
     fn clocks(&mut self) -> Result<(Option<String>, u64), CliError> {
-        let status: Status = self.daemon.ask(Request::Status)?;
+        let status: Status = self.daemon.call(Request::Status)?;
         let rows = self.modes.rows().iter().filter(|(_, rule)| rule.mode() == Mode::Broadcast);
         let broadcast =
             match rows.filter_map(|(prefix, _)| Key::try_from(prefix.as_str()).ok()).next() {
-                Some(key) => self.daemon.ask_at::<IgnoredAny>(Request::get(key, None))?.1,
+                Some(key) => self.daemon.call_at::<IgnoredAny>(Request::get(key, None))?.1,
                 None if status.raft.is_none() => status.revision,
                 None => 0,
             };
@@ -228,7 +227,7 @@ impl MigrationAttempt {
         let (read, mut start, mut cut, mut resolved) = (self.read, None, Vec::new(), Vec::new());
         loop {
             let page: List =
-                self.daemon.ask(Request::List(Range { start, read, ..Range::new() }))?;
+                self.daemon.call(Request::List(Range { start, read, ..Range::new() }))?;
             let mut with_siblings = Vec::new();
             for item in page.items {
                 let rule = self.modes.rule_of(item.key.as_str());
@@ -245,7 +244,7 @@ impl MigrationAttempt {
                     self.items.push(Item::Value(entry(item)?));
                 }
             }
-            for got in self.daemon.ask_all::<Get>(with_siblings)? {
+            for got in self.daemon.call_all::<Get>(with_siblings)? {
                 self.items.extend(causal_item(got?.0, &mut cut)?);
             }
             changes.take_ready()?;
@@ -268,13 +267,13 @@ impl MigrationAttempt {
         if let Some(directory) = &directory
             && self.claims()? > 0
         {
-            names = lock_names(directory, &ids(&self.daemon.ask(list())?));
+            names = lock_names(directory, &ids(&self.daemon.call(list())?));
         }
         for name in named {
             names.entry(name.clone()).or_default();
         }
         names.retain(|name, _| self.modes.mode_of(name.as_str()) == Mode::Raft);
-        let (leases, revision) = self.daemon.ask_at::<Leases>(list())?;
+        let (leases, revision) = self.daemon.call_at::<Leases>(list())?;
         let held = self.copy_locks(names, &ids(&leases), revision)?;
         let free: Vec<_> = named.iter().filter(|it| !held.contains_key(*it)).cloned().collect();
         self.note_keys("these locks, given with --lock, are not held:", &free);
@@ -312,7 +311,7 @@ impl MigrationAttempt {
         }
         // An answer that comes too late must not be taken for that of another request.
         let mut daemon = BulkReader::open(&self.daemon.client)?;
-        match daemon.ask::<IgnoredAny>(Request::LeaseList(LeaseList::new())) {
+        match daemon.call::<IgnoredAny>(Request::LeaseList(LeaseList::new())) {
             Ok(_) => Ok(true),
             Err(it)
                 if matches!(
@@ -322,13 +321,13 @@ impl MigrationAttempt {
             {
                 Ok(false)
             }
-            Err(problem) => Err(problem),
+            Err(error) => Err(error),
         }
     }
 
     /// Names what a node without a majority can't show. Returns its revision.
     fn forgo_leases_and_locks(&mut self) -> Result<u64, CliError> {
-        let Status { revision, raft, .. } = self.daemon.ask(Request::Status)?;
+        let Status { revision, raft, .. } = self.daemon.call(Request::Status)?;
         self.note(format!(
             "not kept: writes in raft mode after revision {revision}, if any; this node has no \
              majority, so copy the node with the highest revision"
@@ -350,16 +349,16 @@ impl MigrationAttempt {
         leases: &BTreeSet<LeaseId>,
         revision: u64,
     ) -> Result<BTreeMap<Key, u64>, CliError> {
-        let asked = names.keys().map(|name| Request::Leader(Leader::new(name.clone())));
-        let holders = self.daemon.ask_all::<Holder>(asked.collect())?;
-        let (mut held, mut crowded, mut unsure) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let spec = names.keys().map(|name| Request::Leader(Leader::new(name.clone())));
+        let holders = self.daemon.call_all::<Holder>(spec.collect())?;
+        let (mut held, mut contended, mut unsure) = (BTreeMap::new(), Vec::new(), Vec::new());
         for ((name, sharings), holder) in names.into_iter().zip(holders) {
             let Holder { token, lease, value, value_b64, holders, waiting, .. } = holder?.0;
             let Some((token, lease)) = token.zip(lease) else { continue };
             held.insert(name.clone(), holders + waiting);
             let is_kept = token <= revision && leases.contains(&lease);
             if holders + waiting > u64::from(is_kept) {
-                crowded.push(name.clone());
+                contended.push(name.clone());
             }
             if is_kept {
                 let sharing = sharings.get(&lease).copied().flatten();
@@ -371,7 +370,7 @@ impl MigrationAttempt {
                 self.items.push(Item::Claim { name, token, claim });
             }
         }
-        self.note_keys("not kept: waiters and additional holders of the locks", &crowded);
+        self.note_keys("not kept: waiters and additional holders of the locks", &contended);
         self.note_keys("kept as exclusive, as it is unknown whether they are shared:", &unsure);
         Ok(held)
     }
@@ -394,7 +393,7 @@ impl MigrationAttempt {
     }
 
     fn claims(&mut self) -> Result<u64, CliError> {
-        Ok(self.daemon.ask::<Status>(Request::Status)?.raft.map_or(0, |raft| raft.claims))
+        Ok(self.daemon.call::<Status>(Request::Status)?.raft.map_or(0, |raft| raft.claims))
     }
 
     /// Brings the keys in raft mode from the revisions of their pages to `revision`.
@@ -411,7 +410,7 @@ impl MigrationAttempt {
                 stale.push(read_at(key, revision));
             }
         }
-        for got in self.daemon.ask_all::<Get>(stale)? {
+        for got in self.daemon.call_all::<Get>(stale)? {
             let item = got?.0.item.ok_or_else(decode::contradictory)?;
             self.keys.insert(item.key.clone(), entry(item)?);
         }
@@ -482,15 +481,15 @@ impl MigrationAttempt {
         revision: u64,
     ) -> Result<Vec<Vec<(u64, Item)>>, CliError> {
         let firsts = keys.iter().map(|key| read_at(key, floor)).collect();
-        let firsts = self.daemon.ask_all::<Get>(firsts)?;
+        let firsts = self.daemon.call_all::<Get>(firsts)?;
         let pages = self
             .daemon
-            .ask_all::<HistoryPage>(keys.iter().map(|key| history(key, floor)).collect())?;
+            .call_all::<HistoryPage>(keys.iter().map(|key| history(key, floor)).collect())?;
         let mut all = Vec::new();
         for ((key, first), page) in keys.iter().zip(firsts).zip(pages) {
             let (first, HistoryPage { mut versions, mut next }) = (first?.0.item, page?.0);
             while let Some(from) = next.filter(|from| *from <= revision) {
-                let page: HistoryPage = self.daemon.ask(history(key, from))?;
+                let page: HistoryPage = self.daemon.call(history(key, from))?;
                 versions.extend(page.versions);
                 next = page.next;
             }
@@ -508,8 +507,8 @@ impl MigrationAttempt {
             }
         }
         for batch in unknown.chunks_mut(BATCH_MAX) {
-            let asked = batch.iter().map(|it| read_at(&it.key, it.mod_revision)).collect();
-            for (entry, got) in batch.iter_mut().zip(self.daemon.ask_all::<Get>(asked)?) {
+            let spec = batch.iter().map(|it| read_at(&it.key, it.mod_revision)).collect();
+            for (entry, got) in batch.iter_mut().zip(self.daemon.call_all::<Get>(spec)?) {
                 entry.lease = got?.0.item.and_then(|item| item.lease);
             }
         }
@@ -517,7 +516,7 @@ impl MigrationAttempt {
     }
 
     fn finish(mut self, mut source: Source) -> Result<MigratedBackup, CliError> {
-        let status: Status = self.daemon.ask(Request::Status)?;
+        let status: Status = self.daemon.call(Request::Status)?;
         if (status.cluster, &status.modes) != (self.status.cluster, &self.status.modes) {
             return Err(Failure::new(ErrorCode::Busy, "the modes changed during the copy").into());
         }

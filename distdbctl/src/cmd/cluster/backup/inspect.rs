@@ -99,10 +99,10 @@ fn no_backup(path: &Path) -> CliError {
 
 /// Names each damaged file; the last one as the error.
 fn report(directory: &Path, mut damages: Vec<Damage>, output: &Output) -> Result<(), CliError> {
-    let problem = |it: &Damage| unreadable(&directory.join(&it.file), &it.error);
+    let to_error = |it: &Damage| unreadable(&directory.join(&it.file), &it.error);
     let last = damages.pop();
-    damages.iter().for_each(|damage| output.note(&problem(damage).to_string()));
-    last.map_or(Ok(()), |damage| Err(problem(&damage)))
+    damages.iter().for_each(|damage| output.note(&to_error(damage).to_string()));
+    last.map_or(Ok(()), |damage| Err(to_error(&damage)))
 }
 
 /// The files of changes that are not named after any backup.

@@ -7,7 +7,7 @@ use common::ops::agents::{AgentList, AgentPage, AgentRevoke, AgentRevoked};
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::request::Request;
 
-use crate::support::single_request::PreparedRequest;
+use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::Client;
 use crate::term::error::CliError;
@@ -17,7 +17,7 @@ use crate::term::output::Output;
 pub(crate) fn list(client: &mut Client, output: &mut Output) -> Result<Exit, CliError> {
     let (mut agents, mut list) = (Vec::new(), AgentList::new());
     loop {
-        let page: AgentPage = client.ask(&Request::Agents(list.clone()))?;
+        let page: AgentPage = client.call(&Request::Agents(list.clone()))?;
         agents.extend(page.agents);
         list.start = page.next;
         if list.start.is_none() {

@@ -10,7 +10,7 @@ use common::ops::status::{MemberStatus, Members, PeerState};
 use common::ops::trust::{Invited, RotateKey, Rotating, Withdraw, Withdrawn};
 
 use crate::support::changed_field::AnswerWithChanged;
-use crate::support::single_request::PreparedRequest;
+use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput, or_dash};
 use crate::term::client::Client;
 use crate::term::error::{CliError, LocalErrorCode};
@@ -64,20 +64,20 @@ pub(crate) fn rotate_keys(
     all: bool,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
-    let Members { members } = client.ask(&Request::Members)?;
+    let Members { members } = client.call(&Request::Members)?;
     let (absent, up): (Vec<_>, Vec<_>) =
         members.into_iter().partition(|it| it.state == PeerState::Down);
     let up = up.iter().map(|it| Some(it.name.to_string()));
     let names = if all { up.collect() } else { vec![member] };
-    let ask = |member| client.ask(&Request::MemberRotateKey(RotateKey { member }));
-    let begun: Vec<Rotating> = names.into_iter().map(ask).collect::<Result<_, _>>()?;
+    let begin_rotation = |member| client.call(&Request::MemberRotateKey(RotateKey { member }));
+    let begun: Vec<Rotating> = names.into_iter().map(begin_rotation).collect::<Result<_, _>>()?;
     let has_new_key = |it: &MemberStatus, is_any_down: bool| {
         let is_announced = it.next_key.is_some() && is_any_down;
         begun.iter().any(|old| old.member == it.name && (old.key != it.key || is_announced))
     };
     let deadline = client.deadline();
     let (changed, down) = loop {
-        let Members { mut members } = client.ask(&Request::Members)?;
+        let Members { mut members } = client.call(&Request::Members)?;
         // A member that hangs is found to be down only after a while.
         let down = members.iter().filter(|it| it.state == PeerState::Down);
         let down: Vec<_> = down.map(|it| it.name.clone()).collect();
@@ -108,7 +108,11 @@ pub(crate) fn rotate_keys(
         vec![it.name.as_str().into(), it.next_key.as_ref().unwrap_or(&it.key).as_str().into()]
     };
     let text = TextOutput::Cells(changed.iter().map(line).collect());
-    let said =
-        CommandOutput::each(text, changed).if_well(!all || down.is_empty() && absent.is_empty());
-    output.answer(&AnswerWithChanged { changed: true, answer: Box::new(said), stands_alone: false })
+    let printed = CommandOutput::each(text, changed)
+        .fail_unless(!all || down.is_empty() && absent.is_empty());
+    output.answer(&AnswerWithChanged {
+        changed: true,
+        answer: Box::new(printed),
+        stands_alone: false,
+    })
 }

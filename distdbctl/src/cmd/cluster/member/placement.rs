@@ -8,7 +8,7 @@ use common::ops::request::Request;
 use common::ops::status::{MemberStatus, Members};
 use common::time::millis;
 
-use crate::support::single_request::PreparedRequest;
+use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::Client;
 use crate::term::error::{CliError, LocalErrorCode};
@@ -48,19 +48,20 @@ pub(crate) fn swap(
 ) -> Result<Exit, CliError> {
     let mut swap = Swap::new(voter.clone(), observer);
     swap.dry_run = dry_run;
-    let reply: MemberChanged = client.ask(&Request::MemberSwap(swap))?;
+    let reply: MemberChanged = client.call(&Request::MemberSwap(swap))?;
     let still_votes = |it: &MemberStatus| {
         (it.name.as_str() == voter || it.id.to_string() == voter) && it.role != "observer"
     };
     let deadline = client.deadline();
-    while reply.changed && client.ask::<Members>(&Request::Members)?.members.iter().any(still_votes)
+    while reply.changed
+        && client.call::<Members>(&Request::Members)?.members.iter().any(still_votes)
     {
         if deadline.remaining().is_zero() || interrupt::pause(LOOK_PAUSE).is_err() {
             let message = format!("{} was promoted, but {voter} still votes", reply.member);
-            let problem = CliError::new(LocalErrorCode::WaitedInVain, message);
-            return Err(problem.with_hint("see distdbctl explain"));
+            let error = CliError::new(LocalErrorCode::WaitedInVain, message);
+            return Err(error.with_hint("see distdbctl explain"));
         }
     }
-    let is_well = !dry_run || reply.safe;
-    output.answer(&CommandOutput::new(TextOutput::plain(&reply.summary), reply).if_well(is_well))
+    let is_ok = !dry_run || reply.safe;
+    output.answer(&CommandOutput::new(TextOutput::plain(&reply.summary), reply).fail_unless(is_ok))
 }

@@ -26,7 +26,7 @@ fn states_are_compared_at_the_same_index_only() {
 }
 
 #[test]
-fn a_row_tells_who_lags_and_who_is_down() {
+fn a_row_shows_who_lags_and_who_is_down() {
     let row = status_row(&status("a", 7, "x"));
     assert_eq!(row.len(), STATUS_COLUMNS.len());
     assert_eq!(row[17..22], ["n9=4", "n9 (connection refused)", "-", "-", "-"]);

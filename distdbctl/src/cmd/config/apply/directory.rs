@@ -53,7 +53,7 @@ fn file(root: &Path, path: &Path, prefix: &str) -> Result<(Key, Value), CliError
     let read = File::open(real)
         .and_then(|it| it.take(RAFT_VALUE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
     read.map_err(|error| unreadable(&error))?;
-    Ok((arguments::key(&key)?, operands::checked(bytes)?))
+    Ok((arguments::key(&key)?, operands::checked_value(bytes)?))
 }
 
 fn is_of_git(name: &OsStr) -> bool {

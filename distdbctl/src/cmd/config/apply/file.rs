@@ -48,7 +48,7 @@ pub(super) fn read(
             .with_hint("add --from yaml, toml, json or env")
     })?;
     let (mut entries, mut values) = (ImportEntries::new(prefix.to_owned(), false), BTreeMap::new());
-    parse(input, format, &mut entries).map_err(|problem| in_file(path, problem))?;
+    parse(input, format, &mut entries).map_err(|error| in_file(path, error))?;
     while let Some(ImportEntry { line, key, value, .. }) = entries.pop() {
         if values.insert(key.clone(), value).is_some() {
             return Err(in_file(path, wrong(line, &format!("the key {key} is set twice"))));

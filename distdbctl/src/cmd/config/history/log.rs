@@ -44,14 +44,14 @@ struct HistoryRow {
 
 pub(crate) fn print(
     client: &mut Client,
-    asked: &HistoryArgs,
+    args: &HistoryArgs,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
-    let limit = asked.limit.and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX);
-    let (floor, rows) = match &asked.key {
-        Some(key) => of_key(client, &asked.binary.key(key)?, limit)?,
+    let limit = args.limit.and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX);
+    let (floor, rows) = match &args.key {
+        Some(key) => of_key(client, &args.binary.key(key)?, limit)?,
         None => {
-            let prefix = operands::prefix(asked.prefix.as_deref())?;
+            let prefix = operands::prefix(args.prefix.as_deref())?;
             let (floor, rows) = of_prefix(client, &prefix, limit)?;
             binary_keys::note_omitted(
                 client,
@@ -137,7 +137,7 @@ fn times(client: &mut Client, events: &[WatchEvent]) -> Result<BTreeMap<u64, u64
     let revisions = Vec::from_iter(events.chunk_by(|one, next| one.revision == next.revision));
     let mut times = BTreeMap::new();
     for batch in revisions.chunks(BATCH) {
-        for line in client.ask_all(&Vec::from_iter(batch.iter().copied().map(request)))? {
+        for line in client.call_all(&Vec::from_iter(batch.iter().copied().map(request)))? {
             match decode::result::<reply::History>(&line) {
                 // It was compacted meanwhile.
                 Err(CliError { floor: Some(_), .. }) => {}
@@ -219,7 +219,7 @@ pub(crate) fn item_at(
     at: Moment,
 ) -> Result<Option<Item>, CliError> {
     let get = Request::Get(Get { at: Some(at), ..Get::new(key.clone()) });
-    client.ask(&get).map(|reply: reply::Get| reply.item)
+    client.call(&get).map(|reply: reply::Get| reply.item)
 }
 
 /// What a key itself knows of a compacted change.

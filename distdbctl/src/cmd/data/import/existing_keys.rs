@@ -46,9 +46,7 @@ impl ExistingKeys {
 
     fn read(&mut self, client: &mut Client, first: Option<Key>) -> Result<(), CliError> {
         let (items, next) = match self.page(client, first.as_ref()) {
-            Err(problem) if problem.code == CliErrorCode::Node(ErrorCode::Denied) => {
-                Default::default()
-            }
+            Err(error) if error.code == CliErrorCode::Node(ErrorCode::Denied) => Default::default(),
             page => page?,
         };
         self.keys.extend(items.into_iter().map(|item| item.key));
@@ -66,12 +64,12 @@ impl ExistingKeys {
             let mut scan =
                 Scan::new(Span::bytes(self.prefix.as_bytes(), first.map(Key::as_bytes), None));
             scan.keys_only = true;
-            let Page { mut items, more, .. } = client.ask(&Request::Scan(scan))?;
+            let Page { mut items, more, .. } = client.call(&Request::Scan(scan))?;
             let next = items.pop_if(|_| more).map(|item| item.key);
             return Ok((items, next));
         }
         let (prefix, start) = (self.prefix.clone(), first.map(Key::to_string));
         let list = Request::List(Range { prefix, start, keys_only: true, ..Range::new() });
-        client.ask(&list).map(|page: List| (page.items, page.next))
+        client.call(&list).map(|page: List| (page.items, page.next))
     }
 }

@@ -47,7 +47,7 @@ impl ImportTarget {
         prefix: String,
     ) -> Result<Self, CliError> {
         client.connect(Awaits::Known, client.deadline())?;
-        let status: Status = client.ask(&Request::Status)?;
+        let status: Status = client.call(&Request::Status)?;
         let (modes, mut there) =
             (modes_of(&status).ok_or_else(decode::contradictory)?, BTreeSet::new());
         let takes_binary = status.raft.is_some_and(|raft| raft.cluster_version >= 3);
@@ -101,7 +101,7 @@ impl ImportTarget {
             let add = |line| Request::Add(Element::new(key.clone(), part(line)));
             let mut lines = value.as_bytes().split(|byte| *byte == b'\n');
             let last = lines.next_back().unwrap_or_default();
-            lines.try_for_each(|line| self.client.ask::<reply::Written>(&add(line)).map(drop))?;
+            lines.try_for_each(|line| self.client.call::<reply::Written>(&add(line)).map(drop))?;
             add(last)
         } else if !self.is_conflict(&key, rule.mode())? {
             let if_absent = rule.mode() == Mode::Raft && self.on_conflict != OnConflict::Overwrite;

@@ -28,14 +28,14 @@ pub(super) fn answer(request: &Request, line: &[u8]) -> Result<Box<dyn Printable
         false => TxnJsonOutput::General(decode::result(line)?),
     };
     let (done, mut lines) = (txn::result(request, line)?, Vec::new());
-    let asked = txn::general(request).expect("only valid transactions are sent");
-    add(asked.branch(done.succeeded), &done.results, &mut lines)?;
+    let operation = txn::general(request).expect("only valid transactions are sent");
+    add(operation.branch(done.succeeded), &done.results, &mut lines)?;
     let warning = truncation::in_results(&done.results);
     // Released scripts get a success for the first keys of a list in a `txn`.
-    let is_well = warning.is_none() || matches!(json, TxnJsonOutput::Simple(_));
-    let said = CommandOutput::new(TextOutput::Cells(lines), json)
+    let is_ok = warning.is_none() || matches!(json, TxnJsonOutput::Simple(_));
+    let printed = CommandOutput::new(TextOutput::Cells(lines), json)
         .or(done.succeeded, Exit::CONDITION_FAILED);
-    Ok(Box::new(said.or(is_well, Exit::BAD_DATA).with_warning(warning)))
+    Ok(Box::new(printed.or(is_ok, Exit::BAD_DATA).with_warning(warning)))
 }
 
 /// A line for each step: the name of its command, and what that would print.
@@ -46,7 +46,7 @@ fn add(
 ) -> Result<(), CliError> {
     for (step, result) in steps.iter().zip(results) {
         let is_of_key = step.span().is_some_and(|span| span.key().is_some());
-        let (name, told, page) = match result {
+        let (name, summary, page) = match result {
             StepDone::Put { previous } => ("put", None, previous.as_ref()),
             StepDone::DeleteRange { deleted, previous } => {
                 ("delete", Some(deleted.to_string()), previous.as_ref())
@@ -57,7 +57,7 @@ fn add(
         };
         let items = ranges::rows(page.map_or(&[][..], |Page { items, .. }| items))?;
         let cells = items.into_iter().flatten().skip(usize::from(is_of_key));
-        let head = [name.into()].into_iter().chain(told.map(String::into_bytes));
+        let head = [name.into()].into_iter().chain(summary.map(String::into_bytes));
         lines.push(head.chain(cells).collect());
         if let (Step::Transact(inner), StepDone::Transact { succeeded, results }) = (step, result) {
             add(inner.branch(*succeeded), results, lines)?;

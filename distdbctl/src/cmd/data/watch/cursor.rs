@@ -46,7 +46,7 @@ struct StoredCursor {
 impl WatchCursor {
     /// Opens the file, or makes one, for the cluster that answers.
     pub(super) fn open(path: &Path, client: &mut Client) -> Result<Self, CliError> {
-        let hello = client.ask::<Hello>(&Request::Hello)?;
+        let hello = client.call::<Hello>(&Request::Hello)?;
         let unfounded =
             || Failure::new(ErrorCode::NotReady, "the node has not joined a cluster yet");
         let cluster = hello.cluster.ok_or_else(unfounded)?;
@@ -59,18 +59,18 @@ impl WatchCursor {
         let file = state_file.lock(Duration::ZERO).map_err(|error| {
             if error.kind() == ErrorKind::TimedOut {
                 let message = format!("{} is in use by another watch", path.display());
-                let problem = CliError::from(Failure::new(ErrorCode::Busy, message));
-                return problem.with_hint("stop that watch, or use another file");
+                let cli_error = CliError::from(Failure::new(ErrorCode::Busy, message));
+                return cli_error.with_hint("stop that watch, or use another file");
             }
-            let problem = state_file.unwritable(&error);
+            let cli_error = state_file.unwritable(&error);
             let is_missing = error.kind() == ErrorKind::NotFound;
             CliError {
                 code: if is_missing {
                     CliErrorCode::Own(LocalErrorCode::Input)
                 } else {
-                    problem.code
+                    cli_error.code
                 },
-                ..problem
+                ..cli_error
             }
         })?;
         let stored: Option<StoredCursor> = state_file.read(&file)?;
@@ -97,9 +97,9 @@ impl WatchCursor {
 
     /// Notes that all up to `revision` is handled, and the next one up to `last`.
     pub(super) fn advance(&mut self, revision: u64, last: Option<Key>) -> Result<(), CliError> {
-        let is_news = revision > self.stored.revision
+        let has_advanced = revision > self.stored.revision
             || revision == self.stored.revision && last.is_some() && last != self.stored.last;
-        if !is_news && !self.is_new {
+        if !has_advanced && !self.is_new {
             return Ok(());
         }
         (self.stored.revision, self.stored.last) = (revision, last);
@@ -152,9 +152,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("cursor");
         WatchCursor::open_for(&path, "c").unwrap().advance(1, None).unwrap();
-        let problem = WatchCursor::open_for(&path, "d").unwrap_err();
-        assert_eq!(problem.exit(), Exit::BAD_DATA);
-        assert!(problem.message.contains("cluster c"), "{problem}");
+        let error = WatchCursor::open_for(&path, "d").unwrap_err();
+        assert_eq!(error.exit(), Exit::BAD_DATA);
+        assert!(error.message.contains("cluster c"), "{error}");
         fs::write(&path, "neither").unwrap();
         assert_eq!(WatchCursor::open_for(&path, "c").unwrap_err().exit(), Exit::BAD_DATA);
     }

@@ -75,7 +75,7 @@ impl<'a> ChangeConsumer<'a> {
     pub(super) fn new(watch: &'a WatchArgs, output: &Output) -> Result<Self, CliError> {
         let words = watch.command.as_slice();
         let is_run = !words.is_empty();
-        let runner = is_run.then(|| CommandRunner::new(words, output.voice())).transpose()?;
+        let runner = is_run.then(|| CommandRunner::new(words, output.style())).transpose()?;
         Ok(Self { watch, runner, left: watch.count, is_whole: false })
     }
 
@@ -98,7 +98,7 @@ impl<'a> ChangeConsumer<'a> {
             batch.truncate(usize::try_from(left).unwrap_or(usize::MAX));
         }
         self.left = self.left.map(|left| left.saturating_sub(batch.events.len() as u64));
-        let mut handed = batch.clone();
+        let mut delivered = batch.clone();
         let ended = match &self.runner {
             None => print(&batch.events, output).map(|()| None)?,
             Some(runner) => {
@@ -107,19 +107,19 @@ impl<'a> ChangeConsumer<'a> {
         };
         Ok(match ended {
             Some((end, handled)) => {
-                let is_all = handled == handed.events.len();
+                let is_all = handled == delivered.events.len();
                 if !is_all {
-                    handed.truncate(handled);
+                    delivered.truncate(handled);
                 }
                 // Of what is there at the beginning a part can't be noted.
                 let is_noted = is_all || handled > 0 && !self.is_whole;
-                let handled = is_noted.then_some((handed.revision, handed.last));
+                let handled = is_noted.then_some((delivered.revision, delivered.last));
                 DeliveryOutcome { handled, end: Some(end) }
             }
             None => {
                 let is_over = self.is_done() && !self.is_whole;
                 let end = is_over.then_some(Termination::With(Exit::DONE));
-                DeliveryOutcome { handled: Some((handed.revision, handed.last)), end }
+                DeliveryOutcome { handled: Some((delivered.revision, delivered.last)), end }
             }
         })
     }
@@ -309,14 +309,14 @@ mod tests {
         WatchEvent { kind, key, value, value_b64, previous, previous_b64, revision, by: None }
     }
 
-    fn told(events: &[WatchEvent]) -> Vec<(&str, u64)> {
+    fn summary(events: &[WatchEvent]) -> Vec<(&str, u64)> {
         events.iter().map(|event| (event.key.as_str(), event.revision)).collect()
     }
 
     #[test]
     fn the_latest_of_a_key_stands_for_those_before() {
         let events = vec![put("a", 1), put("b", 1), put("a", 2), put("c", 3)];
-        assert_eq!(told(&last_of_each_key(events)), [("b", 1), ("a", 2), ("c", 3)]);
+        assert_eq!(summary(&last_of_each_key(events)), [("b", 1), ("a", 2), ("c", 3)]);
     }
 
     /// What is handled is a whole number of revisions.

@@ -51,7 +51,7 @@ impl InitialKeys {
         client: &mut Client,
     ) -> Result<Option<Vec<WatchEvent>>, CliError> {
         let Some(mut request) = self.next.take() else { return Ok(None) };
-        let line = client.ask_line(&request, None)?;
+        let line = client.call_raw(&request, None)?;
         let ReplyLine { header, result, .. } = decode::reply::<FoundItems>(&line)?;
         let is_first = self.revision.is_none();
         let of_raft = header.term.and(header.revision).unwrap_or(0);

@@ -31,24 +31,24 @@ pub(super) struct ResumingWatch {
     client: Client,
     watches: Watches,
     outage: OutageReporter,
-    wish: WatchRequestSpec,
+    spec: WatchRequestSpec,
 }
 
 impl ResumingWatch {
     /// Starts a watch, and returns the node's confirmation with it.
     pub(super) fn begin(
         mut client: Client,
-        wish: WatchRequestSpec,
+        spec: WatchRequestSpec,
         from: Option<u64>,
     ) -> Result<(Self, WatchBegun), CliError> {
-        let request = wish.request(from);
-        let begun: WatchBegun = client.ask(&request).map_err(|it| missed(it, from, &wish))?;
+        let request = spec.request(from);
+        let begun: WatchBegun = client.call(&request).map_err(|it| missed(it, from, &spec))?;
         let watches = Watches::begun(Clock::Monotonic.now(), request, &begun, client.policy());
-        Ok((Self { client, watches, outage: OutageReporter::default(), wish }, begun))
+        Ok((Self { client, watches, outage: OutageReporter::default(), spec }, begun))
     }
 
     /// The last completely delivered revision of raft mode.
-    pub(super) fn told(&self) -> u64 {
+    pub(super) fn delivered_revision(&self) -> u64 {
         self.resume().saturating_sub(1)
     }
 
@@ -74,11 +74,11 @@ impl ResumingWatch {
     pub(super) fn ready(&mut self, output: &Output) -> Result<Option<WatchStreamItem>, CliError> {
         loop {
             let event = self.client.turn(&mut self.watches, Clock::Monotonic);
-            match event.map_err(|problem| self.missed(problem))? {
+            match event.map_err(|error| self.missed(error))? {
                 None => return Ok(None),
                 Some(Event::Changes(_, Changes { mut events, revision, bytes, .. })) => {
-                    events.retain(|event| self.wish.has(event.kind));
-                    if self.wish.only.is_none() || !events.is_empty() {
+                    events.retain(|event| self.spec.has(event.kind));
+                    if self.spec.only.is_none() || !events.is_empty() {
                         return Ok(Some(WatchStreamItem::Events { events, revision, bytes }));
                     }
                 }
@@ -88,12 +88,13 @@ impl ResumingWatch {
                 Some(Event::Begun(_, begun)) => self.on_resumed(&begun, output),
                 Some(Event::Behind(_, seen)) => {
                     let deadline = Deadline::after(CONNECT_MAX);
-                    check_reached(&mut self.client.another(), &self.wish, seen, deadline)?;
+                    check_reached(&mut self.client.another(), &self.spec, seen, deadline)?;
                 }
                 Some(Event::Interrupted(error)) => {
                     let then = format!("to resume from revision {}", self.resume());
-                    let borne = self.outage.bear(error.into(), &then, &self.client.globals, output);
-                    borne.map_err(|problem| self.missed(problem))?;
+                    let tolerated =
+                        self.outage.tolerate(error.into(), &then, &self.client.globals, output);
+                    tolerated.map_err(|error| self.missed(error))?;
                 }
                 Some(Event::Silent) => self.on_silence(output)?,
                 Some(Event::Responding) => {
@@ -117,7 +118,7 @@ impl ResumingWatch {
             "no sign of life from the node for {seconds} s; it may be partitioned from the cluster \
              and missing changes"
         );
-        if self.wish.requires_quorum {
+        if self.spec.requires_quorum {
             return Err(self.missed(Failure::new(ErrorCode::NoQuorum, message).into()));
         }
         output.note(&message);
@@ -125,12 +126,12 @@ impl ResumingWatch {
     }
 
     /// A revision of this cluster means nothing in the one that has replaced it.
-    fn missed(&self, problem: CliError) -> CliError {
+    fn missed(&self, error: CliError) -> CliError {
         let is_futile = matches!(
-            problem.code,
+            error.code,
             CliErrorCode::Node(ErrorCode::BadRequest) | CliErrorCode::Own(LocalErrorCode::Protocol)
         );
-        if is_futile { problem } else { missed(problem, Some(self.resume()), &self.wish) }
+        if is_futile { error } else { missed(error, Some(self.resume()), &self.spec) }
     }
 }
 
@@ -142,19 +143,19 @@ pub(super) fn as_it_is(state: &[Mode]) -> Option<String> {
 }
 
 /// Adds a hint on how to resume a watch that ended early.
-fn missed(problem: CliError, resume: Option<u64>, wish: &WatchRequestSpec) -> CliError {
-    let Some(resume) = resume else { return problem };
-    let go_on = if problem.code == CliErrorCode::Node(ErrorCode::Compacted) {
-        let floor = problem.floor.map_or_else(String::new, |floor| format!(" to {floor}"));
-        format!("changes from revision {resume}{floor} are no longer kept; {}", wish.anew)
+fn missed(error: CliError, resume: Option<u64>, spec: &WatchRequestSpec) -> CliError {
+    let Some(resume) = resume else { return error };
+    let go_on = if error.code == CliErrorCode::Node(ErrorCode::Compacted) {
+        let floor = error.floor.map_or_else(String::new, |floor| format!(" to {floor}"));
+        format!("changes from revision {resume}{floor} are no longer kept; {}", spec.anew)
     } else {
         format!("resume with --from {resume}")
     };
-    let hint = match &problem.hint {
+    let hint = match &error.hint {
         Some(hint) => format!("{hint}; {go_on}"),
         None => go_on,
     };
-    problem.with_hint(hint)
+    error.with_hint(hint)
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// All keys with the prefix; those in raft mode at one revision.
 pub(super) fn read(mut client: Client, prefix: &str) -> Result<KeySnapshot, CliError> {
-    let hello = client.ask(&Request::Hello)?;
+    let hello = client.call(&Request::Hello)?;
     let mut snapshot = KeySnapshot::new(client, &hello);
     snapshot.read(&Selection::Prefix(prefix.to_owned()))?;
     Ok(snapshot)
@@ -45,7 +45,7 @@ impl KeyUpdates {
         globals: &GlobalFlags,
         prefix: String,
         mut known: BTreeMap<Key, Vec<u8>>,
-        voice: MessageStyle,
+        style: MessageStyle,
     ) -> Result<Self, CliError> {
         let mut changes = ChangeWatcher::new(globals, vec![Selection::Prefix(prefix.clone())])?;
         let bell = EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK);
@@ -59,7 +59,7 @@ impl KeyUpdates {
                     thread::sleep(SETTLE);
                     read(changes.client.another(), &prefix).map(KeySnapshot::into_values)
                 });
-                let is_news = std::mem::replace(&mut was_readable, values.is_ok());
+                let should_report = std::mem::replace(&mut was_readable, values.is_ok());
                 match values {
                     Ok(values) if values == known => {}
                     Ok(values) => {
@@ -67,9 +67,9 @@ impl KeyUpdates {
                         *shared.newest.lock().expect("no holder panics") = Some(values);
                         let _ = shared.bell.write(1);
                     }
-                    Err(problem) => {
-                        if is_news {
-                            Output::speaking(voice).note(&format!("{problem}; retrying"));
+                    Err(error) => {
+                        if should_report {
+                            Output::with_style(style).note(&format!("{error}; retrying"));
                         }
                         changes.rest(RETRY_PAUSE);
                     }

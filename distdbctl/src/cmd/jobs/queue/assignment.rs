@@ -43,7 +43,7 @@ impl QueueFront {
         let range = Range { limit: Some(marks.len() as u64 + 1), ..queue.range("items/") };
         let (items, _) = match keys(client, Range { at, ..range.clone() }) {
             // Two revisions cost a lost claim at worst.
-            Err(problem) if problem.code == CliErrorCode::Node(ErrorCode::Compacted) => {
+            Err(error) if error.code == CliErrorCode::Node(ErrorCode::Compacted) => {
                 keys(client, range)
             }
             outcome => outcome,

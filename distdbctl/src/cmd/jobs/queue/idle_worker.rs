@@ -69,12 +69,12 @@ impl IdleWorker {
         }
         let began = Instant::now();
         let outcome =
-            client.ask::<Written>(&Request::put(self.key.clone(), locking::whereabouts()));
+            client.call::<Written>(&Request::put(self.key.clone(), locking::host_and_pid()));
         let commit = if outcome.is_ok() { began.elapsed() } else { Duration::ZERO };
         // Without space for its key, a worker counts as the last in line.
         self.position.get_or_insert_with(|| IdleWorkerPosition::new(self.key.clone(), commit));
         match outcome {
-            Err(problem) if problem.code == CliErrorCode::Node(ErrorCode::Quota) => Ok(false),
+            Err(error) if error.code == CliErrorCode::Node(ErrorCode::Quota) => Ok(false),
             outcome => outcome.map(|_| true),
         }
     }
@@ -95,7 +95,7 @@ impl IdleWorker {
     /// Tries to leave the line, before the worker exits.
     pub(super) fn leave(&self, client: &mut Client) {
         for request in self.removal(Vec::new()) {
-            let _ = client.ask_until::<Delete>(&request, Deadline::after(LEAVE_MAX));
+            let _ = client.call_until::<Delete>(&request, Deadline::after(LEAVE_MAX));
         }
     }
 
@@ -128,9 +128,9 @@ impl IdleWorker {
     }
 
     /// Makes the next wait a pause if the problem may pass.
-    pub(super) fn bear(&mut self, problem: CliError, output: &Output) -> Result<(), CliError> {
+    pub(super) fn tolerate(&mut self, error: CliError, output: &Output) -> Result<(), CliError> {
         self.watch_queue();
-        self.queue.bear(problem, output)
+        self.queue.tolerate(error, output)
     }
 
     pub(super) fn end_outage(&mut self) {

@@ -47,7 +47,7 @@ impl<'a> ClaimedJob<'a> {
         held_lease: &HeldLease,
     ) -> Result<Option<Self>, CliError> {
         // Not in the txn, whose answer the cluster would have to remember.
-        let read: Get = client.ask(&Request::get(item.clone(), None))?;
+        let read: Get = client.call(&Request::get(item.clone(), None))?;
         let Some(item) = &read.item else { return Ok(None) };
         let queue = QueueKeys::named(&take.name);
         let id = queue.id(&item.key).to_owned();
@@ -58,10 +58,10 @@ impl<'a> ClaimedJob<'a> {
         ];
         let then = vec![
             Request::Incr(Incr::new(queue.key("tries/", &id))),
-            Request::Put(Put { lease, ..Put::new(taken, locking::whereabouts()) }),
+            Request::Put(Put { lease, ..Put::new(taken, locking::host_and_pid()) }),
             Request::delete(Selection::Key(queue.ticket(held_lease.id))),
         ];
-        let done: TxnDone = client.ask(&Request::Txn(Txn { compares, then, ..Txn::new() }))?;
+        let done: TxnDone = client.call(&Request::Txn(Txn { compares, then, ..Txn::new() }))?;
         let Some(OpDone::Incr(count)) = done.results.first() else { return Ok(None) };
         let (value, count, revision) = (answer::of(item)?, count.value, done.revision);
         Ok(Some(Self { take, queue, id, value, count, revision }))
@@ -92,7 +92,7 @@ impl<'a> ClaimedJob<'a> {
         } else {
             self.on_failed(exit, held_lease, output)
         };
-        stored.map(|()| exit).map_err(|problem| locking::unrecorded(&problem))
+        stored.map(|()| exit).map_err(|error| locking::unrecorded(&error))
     }
 
     /// Moves the item to the queue of failed ones.
@@ -100,7 +100,7 @@ impl<'a> ClaimedJob<'a> {
         let name = format!("{}.failed", self.take.name);
         let failed = QueueKeys::named(&name);
         let key = failed.key("items/", &failed.next_id(&mut held_lease.another_client())?);
-        let put = Request::put(key, operands::checked(self.value.clone())?);
+        let put = Request::put(key, operands::checked_value(self.value.clone())?);
         self.if_still_ours(held_lease, self.removal().into_iter().chain([put]).collect())?;
         output.note(&format!("item {} was moved to the queue {name}", self.id));
         Ok(())
@@ -113,15 +113,15 @@ impl<'a> ClaimedJob<'a> {
         output: &Output,
     ) -> Result<Exit, CliError> {
         let variables = [("DISTDB_ITEM", self.id.clone()), ("DISTDB_TRY", self.count.to_string())];
-        let (deadlines, voice) = (held_lease.deadlines(), output.voice());
-        let charge = SupervisedChild::begin(
+        let (deadlines, style) = (held_lease.deadlines(), output.style());
+        let supervised = SupervisedChild::begin(
             &self.take.command,
             &variables,
             Some(&self.value),
             deadlines,
-            voice,
+            style,
         )?;
-        charge.attend(held_lease, signals)?.exit(&self.key("items/"))
+        supervised.supervise(held_lease, signals)?.exit(&self.key("items/"))
     }
 
     fn on_failed(
@@ -146,12 +146,12 @@ impl<'a> ClaimedJob<'a> {
         // workers of 0.2.0 respect it, too.
         let lease: Lease =
             held_lease.conclude(&Request::LeaseGrant(LeaseGrant::new(millis(delay))))?;
-        let put = Put::new(self.key("taken/"), operands::checked(DELAYED.into())?);
+        let put = Put::new(self.key("taken/"), operands::checked_value(DELAYED.into())?);
         match self
             .if_still_ours(held_lease, vec![Request::Put(Put { lease: Some(lease.lease), ..put })])
         {
             // A short delay has passed already, or the item has gone to another worker.
-            Err(problem) if problem.is_lease_over() => Ok(()),
+            Err(error) if error.is_lease_over() => Ok(()),
             outcome => outcome,
         }
     }

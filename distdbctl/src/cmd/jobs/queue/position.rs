@@ -12,7 +12,7 @@ use common::key::Key;
 use crate::cmd::jobs::queue::assignment::QueueFront;
 
 /// How long an item is left to the workers ahead, on a cluster that commits at once.
-const PATIENCE: Duration = Duration::from_secs(1);
+const OVERTAKE_DELAY: Duration = Duration::from_secs(1);
 
 /// Added for each worker ahead, so that not all step in together.
 const STAGGER: Duration = Duration::from_millis(20);
@@ -34,7 +34,7 @@ pub(super) enum IdleWorkerAction {
 #[derive(Debug)]
 pub(super) struct IdleWorkerPosition {
     key: Key,
-    patience: Duration,
+    overtake_delay: Duration,
     /// The first in line and the oldest spare item, and since when they are the same.
     front: Option<((Key, Option<Key>), Instant)>,
 }
@@ -42,7 +42,7 @@ pub(super) struct IdleWorkerPosition {
 impl IdleWorkerPosition {
     /// `commit` is how long a write takes. The first in line needs two before it has a ticket.
     pub(super) fn new(key: Key, commit: Duration) -> Self {
-        Self { key, patience: PATIENCE + commit * 4, front: None }
+        Self { key, overtake_delay: OVERTAKE_DELAY + commit * 4, front: None }
     }
 
     pub(super) fn plan(&mut self, view: &QueueFront, now: Instant) -> IdleWorkerAction {
@@ -57,7 +57,7 @@ impl IdleWorkerPosition {
         self.front.take_if(|(before, _)| *before != front);
         let (_, since) = self.front.get_or_insert((front, now));
         let stagger = STAGGER.saturating_mul(u32::try_from(ahead.len()).unwrap_or(u32::MAX));
-        let until = *since + self.patience + stagger.min(STAGGER_MAX);
+        let until = *since + self.overtake_delay + stagger.min(STAGGER_MAX);
         if now < until {
             IdleWorkerAction::WatchAhead(last.clone(), until)
         } else if view.spare().is_empty() {

@@ -77,7 +77,7 @@ impl<'a> QueueWorker<'a> {
             match claimed {
                 Ok(Some(job)) if !take.repeats => return self.work(&job).map(Termination::With),
                 Ok(Some(job)) => {
-                    let fail = |problem| Output::speaking(output.voice()).fail(&problem);
+                    let fail = |error| Output::with_style(output.style()).fail(&error);
                     let exit = self.work(&job).unwrap_or_else(fail);
                     when_empty = when_empty.filter(|it| *it != Exit::DONE).or(Some(exit));
                     continue;
@@ -86,8 +86,8 @@ impl<'a> QueueWorker<'a> {
                     return Ok(Termination::With(when_empty.unwrap_or(Exit::NO)));
                 }
                 Ok(None) => {}
-                Err(problem) if take.nonblock => return Err(problem),
-                Err(problem) => self.idle.bear(problem, output)?,
+                Err(error) if take.nonblock => return Err(error),
+                Err(error) => self.idle.tolerate(error, output)?,
             }
             if let WakeCause::Interrupted(signal) = self.idle.wait(self.signals, output)? {
                 return Ok(Termination::By(signal));
@@ -103,8 +103,8 @@ impl<'a> QueueWorker<'a> {
                 Ok(QueuePollOutcome::Claimed(job)) => return Ok(Some(job)),
                 Ok(QueuePollOutcome::LookAgain) => {}
                 Ok(QueuePollOutcome::NoneFree) => return unmoved.map_or(Ok(None), Err),
-                Err(problem) if problem.is_lease_over() => self.abandon(),
-                Err(problem) => return Err(problem),
+                Err(error) if error.is_lease_over() => self.abandon(),
+                Err(error) => return Err(error),
             }
         }
         Ok(None)
@@ -125,8 +125,8 @@ impl<'a> QueueWorker<'a> {
             if !job.is_exhausted() {
                 return held_lease.freshen().map(|()| QueuePollOutcome::Claimed(job));
             }
-            if let Err(problem) = job.give_up(held_lease, self.output) {
-                *unmoved = Some(problem).filter(|it| !it.is_lease_over());
+            if let Err(error) = job.give_up(held_lease, self.output) {
+                *unmoved = Some(error).filter(|it| !it.is_lease_over());
             }
             return Ok(QueuePollOutcome::LookAgain);
         }
@@ -150,10 +150,10 @@ impl<'a> QueueWorker<'a> {
             none => none.insert(HeldLease::begin(self.client.another(), self.take.ttl)?),
         };
         held_lease.freshen()?;
-        let put = Put::new(self.queue.ticket(held_lease.id), locking::whereabouts());
+        let put = Put::new(self.queue.ticket(held_lease.id), locking::host_and_pid());
         let put = Request::Put(Put { lease: Some(held_lease.id), ..put });
         let then = self.idle.removal(overtaken).chain([put]).collect();
-        self.client.ask::<TxnDone>(&Request::Txn(Txn { then, ..Txn::new() }))?;
+        self.client.call::<TxnDone>(&Request::Txn(Txn { then, ..Txn::new() }))?;
         self.idle.on_removed();
         Ok(())
     }
@@ -202,7 +202,7 @@ impl<'a> QueueWorker<'a> {
     /// Ends the lease, which frees its ticket or item.
     fn release(&mut self) {
         if let Some(held_lease) = self.held_lease.take() {
-            locking::give_back(held_lease, None, self.output);
+            locking::release_lease(held_lease, None, self.output);
         }
     }
 

@@ -14,11 +14,11 @@ use crate::process::waiting;
 use crate::support::locking::supervised_child::{ChildOutcome, SupervisedChild};
 
 pub(super) struct ServiceDrain {
-    tell: Sender<ServiceEvent>,
+    sender: Sender<ServiceEvent>,
     /// Ends when the entry is gone.
     has_left: PipeReader,
     /// How long to wait for that: a service must also stop while distdb is down.
-    patience: Duration,
+    leave_timeout: Duration,
     drain: Duration,
     stage: DrainStage,
 }
@@ -34,18 +34,22 @@ enum DrainStage {
 
 impl ServiceDrain {
     pub(super) fn new(
-        tell: Sender<ServiceEvent>,
+        sender: Sender<ServiceEvent>,
         has_left: PipeReader,
-        patience: Duration,
+        leave_timeout: Duration,
         drain: Duration,
     ) -> Self {
-        Self { tell, has_left, patience, drain, stage: DrainStage::Serving }
+        Self { sender, has_left, leave_timeout, drain, stage: DrainStage::Serving }
     }
 
     /// Forwards signals to the service until it has ended.
-    pub(super) fn attend(mut self, mut charge: SupervisedChild, signals: &Signals) -> ChildOutcome {
+    pub(super) fn supervise(
+        mut self,
+        mut supervised: SupervisedChild,
+        signals: &Signals,
+    ) -> ChildOutcome {
         loop {
-            if let Some(ending) = charge.turn(|| self.next(signals)) {
+            if let Some(ending) = supervised.turn(|| self.next(signals)) {
                 return ending;
             }
             let (has_left, until) = match self.stage {
@@ -53,7 +57,7 @@ impl ServiceDrain {
                 DrainStage::Draining(_, until) => (None, Some(until)),
                 DrainStage::Serving | DrainStage::Stopping => (None, None),
             };
-            let fds = [charge.as_fd(), signals.as_fd()].into_iter().chain(has_left);
+            let fds = [supervised.as_fd(), signals.as_fd()].into_iter().chain(has_left);
             waiting::until_readable_by(fds, until);
         }
     }
@@ -80,11 +84,13 @@ impl ServiceDrain {
 
     /// Takes note of a signal that asks to stop.
     fn holds_back(&mut self, received: ReceivedSignal) -> bool {
-        let _ = self.tell.send(ServiceEvent::Leaving);
+        let _ = self.sender.send(ServiceEvent::Leaving);
         self.stage = match self.stage {
             // The service has got it, too.
             _ if received.is_from_terminal => DrainStage::Stopping,
-            DrainStage::Serving => DrainStage::Leaving(received, Instant::now() + self.patience),
+            DrainStage::Serving => {
+                DrainStage::Leaving(received, Instant::now() + self.leave_timeout)
+            }
             // A repetition is no call to hurry: timeout(1), for one, sends its signal twice.
             DrainStage::Leaving(held, _) | DrainStage::Draining(held, _)
                 if held.signal == received.signal =>

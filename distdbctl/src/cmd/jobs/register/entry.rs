@@ -103,12 +103,12 @@ impl ServiceEntry {
     pub(super) fn begin(&mut self, is_healthy: bool) -> Result<(), CliError> {
         let outcome = if is_healthy { self.keep() } else { self.clear() };
         match outcome {
-            Err(problem)
-                if !self.client.may_pass(&problem, Patience::Lasting)
-                    && ![CliErrorCode::Node(ErrorCode::Quota), TAKEN].contains(&problem.code) =>
+            Err(error)
+                if !self.client.may_pass(&error, Patience::Lasting)
+                    && ![CliErrorCode::Node(ErrorCode::Quota), TAKEN].contains(&error.code) =>
             {
                 let _ = self.remove();
-                Err(problem)
+                Err(error)
             }
             Ok(()) | Err(_) => {
                 self.trial_ends_at = Instant::now() + TRIAL;
@@ -122,7 +122,7 @@ impl ServiceEntry {
     pub(super) fn follow(
         mut self,
         mut is_healthy: bool,
-        news: &Receiver<ServiceEvent>,
+        events: &Receiver<ServiceEvent>,
         leaving: PipeWriter,
         output: &Output,
     ) {
@@ -130,8 +130,8 @@ impl ServiceEntry {
         let (mut is_leaving, mut leaving) = (false, Some(leaving));
         'service: loop {
             // A request may have taken long; only the last outcome of the check counts.
-            for told in news.recv_timeout(pause).into_iter().chain(news.try_iter()) {
-                match told {
+            for event in events.recv_timeout(pause).into_iter().chain(events.try_iter()) {
+                match event {
                     ServiceEvent::Healthy(is) => is_healthy = is,
                     ServiceEvent::KeyChanged => {}
                     ServiceEvent::Leaving => is_leaving = true,
@@ -142,27 +142,27 @@ impl ServiceEntry {
             let outcome = if is_healthy && !is_leaving { self.keep() } else { self.remove() };
             leaving.take_if(|_| is_leaving && outcome.is_ok());
             match (&outcome, is_failing) {
-                (Err(problem), false) => {
-                    output.note(&format!("can't update {}: {problem}; retrying", self.key));
+                (Err(error), false) => {
+                    output.note(&format!("can't update {}: {error}; retrying", self.key));
                 }
                 (Ok(()), true) => output.note(&format!("{} is up to date again", self.key)),
                 (Ok(()), false) | (Err(_), true) => {}
             }
             is_failing = outcome.is_err();
             // That a taken key is free again, its watch tells.
-            let needs_retry = outcome.is_err_and(|problem| problem.code != TAKEN);
+            let needs_retry = outcome.is_err_and(|error| error.code != TAKEN);
             pause = if needs_retry { RETRY_PAUSE } else { self.ttl / 3 };
             if !self.was_put && began < self.trial_ends_at {
                 pause = pause.min(self.trial_ends_at - began);
             }
         }
-        if let Err(problem) = self.remove() {
-            output.note(&format!("can't remove {} ({problem}); it expires by itself", self.key));
+        if let Err(error) = self.remove() {
+            output.note(&format!("can't remove {} ({error}); it expires by itself", self.key));
         }
     }
 
     /// How long a request may take.
-    pub(super) fn patience(&self) -> Duration {
+    pub(super) fn request_timeout(&self) -> Duration {
         self.client.timeout().min(self.ttl / 3)
     }
 
@@ -171,7 +171,7 @@ impl ServiceEntry {
         let renewed = self.on_lease(Request::LeaseKeepAlive)?;
         let Lease { lease, keys_count, .. } = match renewed {
             Some(lease) => lease,
-            None => self.ask(&Request::LeaseGrant(LeaseGrant::new(millis(self.ttl))))?,
+            None => self.call(&Request::LeaseGrant(LeaseGrant::new(millis(self.ttl))))?,
         };
         if self.lease.replace(lease) != Some(lease) {
             self.presence = LocalLeaseMarker::show(self.cluster, lease);
@@ -189,15 +189,15 @@ impl ServiceEntry {
             if Instant::now() < self.trial_ends_at {
                 return Ok(());
             }
-            self.displaced = Some((lease, operands::checked(answer::of(old)?)?));
+            self.displaced = Some((lease, operands::checked_value(answer::of(old)?)?));
         }
         let (if_absent, if_revision) = (old.is_none(), old.map(|it| it.mod_revision));
         let conditions = Conditions { if_absent, if_revision, ..Conditions::default() };
         let put =
             Put { conditions, lease: self.lease, ..Put::new(self.key.clone(), self.value.clone()) };
-        self.ask::<IgnoredAny>(&Request::Put(put)).map_err(|problem| match problem.code {
-            TAKEN => CliError { message: COLLISION.to_owned(), ..problem },
-            CliErrorCode::Node(_) | CliErrorCode::Own(_) => problem,
+        self.call::<IgnoredAny>(&Request::Put(put)).map_err(|error| match error.code {
+            TAKEN => CliError { message: COLLISION.to_owned(), ..error },
+            CliErrorCode::Node(_) | CliErrorCode::Own(_) => error,
         })?;
         self.was_put = true;
         Ok(())
@@ -208,7 +208,7 @@ impl ServiceEntry {
         if self.read()?.is_some_and(|old| self.owner_of(&old).is_some()) {
             return Ok(());
         }
-        self.ask::<IgnoredAny>(&Request::delete(Selection::Key(self.key.clone()))).map(drop)
+        self.call::<IgnoredAny>(&Request::delete(Selection::Key(self.key.clone()))).map(drop)
     }
 
     fn remove(&mut self) -> Result<(), CliError> {
@@ -227,11 +227,11 @@ impl ServiceEntry {
         let then = vec![Request::Put(Put { lease: Some(lease), ..Put::new(key.clone(), value) })];
         let compares = vec![Compare { key, relation: Relation::Equal, target }];
         // If this fails, its process finds the key free, and fills it.
-        let _ = self.ask::<IgnoredAny>(&Request::Txn(Txn { compares, then, ..Txn::new() }));
+        let _ = self.call::<IgnoredAny>(&Request::Txn(Txn { compares, then, ..Txn::new() }));
     }
 
     fn read(&mut self) -> Result<Option<Item>, CliError> {
-        Ok(self.ask::<Get>(&Request::get(self.key.clone(), None))?.item)
+        Ok(self.call::<Get>(&Request::get(self.key.clone(), None))?.item)
     }
 
     /// The lease of an entry, if its process is known to be running.
@@ -244,19 +244,19 @@ impl ServiceEntry {
         &mut self,
         request: fn(NamedLease) -> Request,
     ) -> Result<Option<R>, CliError> {
-        match self.lease.map(|lease| self.ask(&request(NamedLease { lease }))).transpose() {
-            Err(problem) if problem.is_lease_over() => Ok(None),
+        match self.lease.map(|lease| self.call(&request(NamedLease { lease }))).transpose() {
+            Err(error) if error.is_lease_over() => Ok(None),
             outcome => outcome,
         }
     }
 
     /// Keeps the lease unlogged if the cluster can, so that an idle service writes nothing.
-    fn ask<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, CliError> {
+    fn call<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, CliError> {
         if let Some(unlogged) =
             request.to_unlogged().filter(|_| Instant::now() >= self.unlogged_from)
         {
             match self.send(&unlogged) {
-                Err(problem) if TOO_NEW.contains(&problem.code) => {
+                Err(error) if TOO_NEW.contains(&error.code) => {
                     self.unlogged_from = Instant::now() + UPGRADE_PAUSE;
                 }
                 outcome => return outcome,
@@ -267,19 +267,19 @@ impl ServiceEntry {
 
     /// Gives up in time to try another node.
     fn send<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, CliError> {
-        let deadline = Deadline::after(self.patience());
-        Ok(self.client.ask_until(request, deadline)?.result.expect("it is good news"))
+        let deadline = Deadline::after(self.request_timeout());
+        Ok(self.client.call_until(request, deadline)?.result.expect("it is good news"))
     }
 }
 
 /// Starts a thread that tells of changes of the key, so that a missing entry is put again at once.
-pub(super) fn watch(globals: &GlobalFlags, key: Key, tell: Sender<ServiceEvent>) {
+pub(super) fn watch(globals: &GlobalFlags, key: Key, sender: Sender<ServiceEvent>) {
     let globals = GlobalFlags { quiet: true, ..globals.clone() };
     thread::spawn(move || {
         // Without it, the next renewal of the lease notices.
         let Ok(mut changes) = ChangeWatcher::new(&globals, vec![Selection::Key(key)]) else {
             return;
         };
-        while changes.wait_silently().is_ok() && tell.send(ServiceEvent::KeyChanged).is_ok() {}
+        while changes.wait_silently().is_ok() && sender.send(ServiceEvent::KeyChanged).is_ok() {}
     });
 }

@@ -20,21 +20,22 @@ pub(super) struct ServiceHealthCheck {
     pub(super) timeout: Duration,
     /// So many failures in a row make a healthy service unhealthy.
     pub(super) failures: u32,
-    pub(super) voice: MessageStyle,
+    pub(super) style: MessageStyle,
 }
 
 impl ServiceHealthCheck {
     /// Tells each change of the service's health.
-    pub(super) fn repeat(&self, tell: &Sender<ServiceEvent>) {
+    pub(super) fn repeat(&self, sender: &Sender<ServiceEvent>) {
         let (mut before, mut failures) = (None, 0_u32);
         loop {
             let outcome = self.run();
             failures = if outcome.is_ok() { 0 } else { failures.saturating_add(1) };
             let is_healthy = outcome.is_ok() || before == Some(true) && failures < self.failures;
             if before.replace(is_healthy) != Some(is_healthy) {
-                let _ = tell.send(ServiceEvent::Healthy(is_healthy));
-                let said = outcome.map_or_else(|why| format!("fails: {why}"), |()| "passes".into());
-                Output::speaking(self.voice).note(&format!("the check {said}"));
+                let _ = sender.send(ServiceEvent::Healthy(is_healthy));
+                let verdict =
+                    outcome.map_or_else(|why| format!("fails: {why}"), |()| "passes".into());
+                Output::with_style(self.style).note(&format!("the check {verdict}"));
             }
             thread::sleep(self.pause);
         }
@@ -48,7 +49,7 @@ impl ServiceHealthCheck {
         let settings = GuardSettings::new(
             (stdin.as_fd(), stdout.as_fd()),
             deadlines,
-            ChildSetup::apart(self.voice),
+            ChildSetup::apart(self.style),
         );
         let mut command = settings.command(&child::shell(&self.line));
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());

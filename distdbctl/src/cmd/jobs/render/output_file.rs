@@ -18,7 +18,7 @@ use crate::term::output::Output;
 /// FILE.
 #[derive(Debug)]
 pub(super) struct OutputFile<'a> {
-    asked: &'a RenderArgs,
+    args: &'a RenderArgs,
     kind: OutputFileKind,
     /// The last text that the check has accepted and that was written.
     written: Option<Vec<u8>>,
@@ -49,8 +49,8 @@ pub(super) enum FileUpdateOutcome {
 
 impl<'a> OutputFile<'a> {
     /// Closes the inherited descriptors, unless FILE is one.
-    pub(super) fn new(asked: &'a RenderArgs) -> Result<Self, CliError> {
-        let path = &asked.file;
+    pub(super) fn new(args: &'a RenderArgs) -> Result<Self, CliError> {
+        let path = &args.file;
         let destination = if path == Path::new("-") {
             Ok(DestinationKind::Stdout)
         } else {
@@ -62,17 +62,17 @@ impl<'a> OutputFile<'a> {
             DestinationKind::Stderr | DestinationKind::Descriptor => OutputFileKind::Stream,
             DestinationKind::Special => return Err(unwritable(path, &"it is not a regular file")),
         };
-        if kind != OutputFileKind::File && asked.rights() != FilePermissions::default() {
+        if kind != OutputFileKind::File && args.rights() != FilePermissions::default() {
             return Err(CliError::usage("--mode and --owner need a regular file as FILE"));
         }
         if kind != OutputFileKind::Stream {
             child::close_inherited();
         }
         Ok(Self {
-            asked,
+            args,
             kind,
             written: None,
-            seen: asked.rights(),
+            seen: args.rights(),
             is_reload_due: false,
             is_lost: false,
         })
@@ -82,7 +82,7 @@ impl<'a> OutputFile<'a> {
     pub(super) fn name(&self) -> String {
         match self.kind {
             OutputFileKind::Stdout => "the output".to_owned(),
-            OutputFileKind::File | OutputFileKind::Stream => self.asked.file.display().to_string(),
+            OutputFileKind::File | OutputFileKind::Stream => self.args.file.display().to_string(),
         }
     }
 
@@ -119,7 +119,7 @@ impl<'a> OutputFile<'a> {
         match &outcome {
             Ok(()) => output.note(&format!("{} was deleted; writing it again", self.name())),
             Err(_) if self.is_lost => {}
-            Err(problem) => output.note(&problem.message),
+            Err(error) => output.note(&error.message),
         }
         self.is_lost = outcome.is_err();
         outcome.is_ok()
@@ -127,7 +127,7 @@ impl<'a> OutputFile<'a> {
 
     /// Whether FILE was deleted. If it is there, notes its owner and mode.
     fn is_missing(&mut self) -> bool {
-        match (self.kind, self.asked.file.metadata()) {
+        match (self.kind, self.args.file.metadata()) {
             (OutputFileKind::File, Ok(it)) => {
                 let owner = FileOwner { uid: Some(it.uid()), gid: Some(it.gid()) };
                 self.seen = FilePermissions { mode: Some(it.mode() & 0o7777), owner };
@@ -140,10 +140,10 @@ impl<'a> OutputFile<'a> {
 
     /// Returns the exit code of the reload, if there was one.
     pub(super) fn reload_if_due(&mut self, runner: &CommandRunner<'_>) -> Result<Exit, CliError> {
-        let mark = (self.kind == OutputFileKind::File).then(|| mark_of(&self.asked.file));
+        let mark = (self.kind == OutputFileKind::File).then(|| mark_of(&self.args.file));
         let is_due = mark.as_deref().map_or(self.is_reload_due, Path::exists);
-        let (Some(line), true) = (&self.asked.reload, is_due) else { return Ok(Exit::DONE) };
-        let exit = run(line, &self.asked.file, runner)?;
+        let (Some(line), true) = (&self.args.reload, is_due) else { return Ok(Exit::DONE) };
+        let exit = run(line, &self.args.file, runner)?;
         self.is_reload_due = exit != Exit::DONE;
         if let (Exit::DONE, Some(mark)) = (exit, mark) {
             fs::remove_file(&mark).map_err(|error| unwritable(&mark, &error))?;
@@ -158,8 +158,8 @@ impl<'a> OutputFile<'a> {
         mode: u32,
         runner: &CommandRunner<'_>,
     ) -> Result<Exit, CliError> {
-        let path = &self.asked.file;
-        let fits = path.metadata().is_ok_and(|it| it.is_file() && self.asked.rights().hold(&it));
+        let path = &self.args.file;
+        let fits = path.metadata().is_ok_and(|it| it.is_file() && self.args.rights().hold(&it));
         if fits && fs::read(path).is_ok_and(|old| old == text) {
             return Ok(Exit::DONE);
         }
@@ -181,7 +181,7 @@ impl<'a> OutputFile<'a> {
         if self.written.as_deref() == Some(text) {
             return Ok(Exit::DONE);
         }
-        if self.asked.check.is_some() {
+        if self.args.check.is_some() {
             let name = format!("distdbctl-{:016x}", rand::random::<u64>());
             let mut copy = AtomicFile::begin(&std::env::temp_dir().join(name))?;
             copy.write(text)?;
@@ -193,7 +193,7 @@ impl<'a> OutputFile<'a> {
         if self.kind == OutputFileKind::Stdout {
             output.bytes(text).and_then(|()| output.flush())?;
         } else {
-            AtomicFile::begin(&self.asked.file)?.write(text)?;
+            AtomicFile::begin(&self.args.file)?.write(text)?;
         }
         self.is_reload_due = true;
         Ok(Exit::DONE)
@@ -202,17 +202,17 @@ impl<'a> OutputFile<'a> {
     /// The new file, beside the old one.
     fn prepare(&self, text: &[u8], mode: u32) -> Result<AtomicFile, CliError> {
         // Hidden, because the reader may take all files of the directory.
-        let mut file = AtomicFile::begin_as(".", &self.asked.file)?;
+        let mut file = AtomicFile::begin_as(".", &self.args.file)?;
         // First, since a write may clear the setuid bit.
         file.write(text)?;
-        let is_there = self.asked.file.exists();
-        file.keep_rights(if is_there { self.asked.rights() } else { self.seen }, mode)?;
+        let is_there = self.args.file.exists();
+        file.keep_rights(if is_there { self.args.rights() } else { self.seen }, mode)?;
         Ok(file)
     }
 
     fn check(&self, new: &mut AtomicFile, runner: &CommandRunner<'_>) -> Result<Exit, CliError> {
-        let Some(line) = &self.asked.check else { return Ok(Exit::DONE) };
-        let RenderArgs { template, file, .. } = self.asked;
+        let Some(line) = &self.args.check else { return Ok(Exit::DONE) };
+        let RenderArgs { template, file, .. } = self.args;
         let endings = ["j2", "jinja", "jinja2", "tmpl", "tpl", "template", "hbs", "in"];
         let has_ending =
             template.extension().is_some_and(|its| endings.iter().any(|it| its == *it));
@@ -227,12 +227,12 @@ impl<'a> OutputFile<'a> {
     }
 
     fn install(&self, file: AtomicFile) -> Result<(), CliError> {
-        let mark = &mark_of(&self.asked.file);
-        if self.asked.reload.is_some() && !mark.exists() {
+        let mark = &mark_of(&self.args.file);
+        if self.args.reload.is_some() && !mark.exists() {
             let made = File::create_new(mark).and_then(|_| sync_name(mark));
             made.map_err(|error| unwritable(mark, &error))?;
         }
-        file.finish_or_overwrite(self.asked.rights())
+        file.finish_or_overwrite(self.args.rights())
     }
 }
 

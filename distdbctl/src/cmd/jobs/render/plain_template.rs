@@ -20,7 +20,7 @@ pub(super) struct PlainTemplate {
     /// Runs of parts. One with a prefix is repeated for each key with it.
     runs: Vec<(Option<String>, Vec<TemplatePart>)>,
     /// Tags that look like another language, with the message. They count if they have no keys.
-    doubts: Vec<(Selection, String)>,
+    suspect_tags: Vec<(Selection, String)>,
 }
 
 #[derive(Debug)]
@@ -35,7 +35,7 @@ enum TemplatePart {
 impl PlainTemplate {
     /// The error names the line. Only the tags must be UTF-8.
     pub(super) fn parse(source: &[u8]) -> Result<Self, String> {
-        let mut template = Self { runs: vec![(None, Vec::new())], doubts: Vec::new() };
+        let mut template = Self { runs: vec![(None, Vec::new())], suspect_tags: Vec::new() };
         let mut rest = source;
         while let Some((text, after)) = split_once(rest, "{{") {
             if let Some(text) = text.strip_suffix(b"\\") {
@@ -64,8 +64,10 @@ impl PlainTemplate {
             let is_alone = is_block && lines().next().is_none_or(is_blank) && is_blank(line_end);
             let indent = text.iter().rev().take_while(|it| is_alone && b" \t".contains(it)).count();
             template.push(TemplatePart::Text(text[..text.len() - indent].to_owned()));
-            let doubt = template.add(tag.trim()).map_err(|why| wrong(&why))?;
-            template.doubts.extend(doubt.map(|(selection, why)| (selection, wrong(&why))));
+            let suspicion = template.add(tag.trim()).map_err(|why| wrong(&why))?;
+            template
+                .suspect_tags
+                .extend(suspicion.map(|(selection, why)| (selection, wrong(&why))));
             rest = if is_alone { next_line } else { after };
         }
         template.push(TemplatePart::Text(rest.to_owned()));
@@ -94,8 +96,8 @@ impl PlainTemplate {
                     tag.strip_prefix("#each ").ok_or("the only block is {{#each PREFIX}}")?.trim();
                 check_prefix(prefix).map_err(|error| error.to_string())?;
                 self.runs.push((Some(prefix.to_owned()), Vec::new()));
-                let doubt = template_syntax::in_prefix(prefix);
-                return Ok(doubt.map(|why| (Selection::Prefix(prefix.to_owned()), why)));
+                let suspicion = template_syntax::in_prefix(prefix);
+                return Ok(suspicion.map(|why| (Selection::Prefix(prefix.to_owned()), why)));
             }
             (_, is_in_block) => {
                 let key = Key::try_from(tag).map_err(|error| error.to_string())?;
@@ -110,12 +112,16 @@ impl PlainTemplate {
 
     /// Refuses the first tag that looks like another language and has no keys. If all have some,
     /// they are meant as keys, and are not doubted again.
-    pub(super) fn settle_doubts(&mut self, values: &BTreeMap<Key, Vec<u8>>) -> Result<(), String> {
+    pub(super) fn check_suspect_tags(
+        &mut self,
+        values: &BTreeMap<Key, Vec<u8>>,
+    ) -> Result<(), String> {
         let has_keys = |selection: &Selection| values.keys().any(|key| selection.contains(key));
-        if let Some((_, why)) = self.doubts.iter().find(|(selection, _)| !has_keys(selection)) {
+        if let Some((_, why)) = self.suspect_tags.iter().find(|(selection, _)| !has_keys(selection))
+        {
             return Err(why.clone());
         }
-        self.doubts.clear();
+        self.suspect_tags.clear();
         Ok(())
     }
 
@@ -193,7 +199,7 @@ mod tests {
             [("port", "80"), ("web/a", "{{port}}"), ("web/b", "2"), ("webs", "3"), ("$x (y)", "4")];
         let values = values.map(|(key, value)| (Key::try_from(key).unwrap(), value.into())).into();
         let mut template = PlainTemplate::parse(source.as_bytes())?;
-        template.settle_doubts(&values)?;
+        template.check_suspect_tags(&values)?;
         let text = template.fill(&values).map_err(|it| it.message)?;
         Ok(String::from_utf8(text).unwrap())
     }

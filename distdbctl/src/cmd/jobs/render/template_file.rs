@@ -35,19 +35,19 @@ enum TemplateLanguage {
 }
 
 impl TemplateFile {
-    pub(super) fn load(asked: &RenderArgs, output: &Output) -> Result<Self, CliError> {
-        let name = asked.template.display().to_string();
+    pub(super) fn load(args: &RenderArgs, output: &Output) -> Result<Self, CliError> {
+        let name = args.template.display().to_string();
         let unreadable = |error: io::Error| {
             CliError::new(LocalErrorCode::Input, format!("can't read {name}: {error}"))
         };
-        let file = File::open(&asked.template).map_err(unreadable)?;
+        let file = File::open(&args.template).map_err(unreadable)?;
         let own = file.metadata().map_err(unreadable)?;
         let text = common::text::read(&file, u64::MAX).map_err(unreadable)?;
-        let target = asked.file.metadata();
+        let target = args.file.metadata();
         if own.is_file() && target.is_ok_and(|it| (it.dev(), it.ino()) == (own.dev(), own.ino())) {
             return Err(CliError::usage("FILE is the template itself"));
         }
-        let language = if asked.jinja {
+        let language = if args.jinja {
             TemplateLanguage::Jinja(JinjaTemplate::parse(&name, text, output)?)
         } else {
             TemplateLanguage::Plain(parse_plain(&name, &text, output)?)
@@ -58,14 +58,14 @@ impl TemplateFile {
     /// After a failure, it is as it was.
     pub(super) fn load_again(
         &mut self,
-        asked: &RenderArgs,
+        args: &RenderArgs,
         output: &Output,
     ) -> Result<(), CliError> {
         if !self.is_file {
             let message = format!("can't read {} again: it is not a regular file", self.name);
             return Err(CliError::new(LocalErrorCode::Input, message));
         }
-        *self = Self::load(asked, output)?;
+        *self = Self::load(args, output)?;
         Ok(())
     }
 
@@ -127,7 +127,9 @@ fn fill_plain(
         .try_for_each(|it| snapshot.read(it))
         .map_err(RenderError::Read)?;
     let values = snapshot.values();
-    template.settle_doubts(values).map_err(|why| RenderError::Template(refusal(name, &why)))?;
+    template
+        .check_suspect_tags(values)
+        .map_err(|why| RenderError::Template(refusal(name, &why)))?;
     template.fill(values).map_err(RenderError::Data)
 }
 

@@ -31,7 +31,7 @@ impl PipelinedSession {
     }
 
     /// Adds the session's current position to a request.
-    pub(crate) fn tell(&self, request: &mut Request) {
+    pub(crate) fn attach_to(&self, request: &mut Request) {
         self.state().seen.tell(request);
     }
 

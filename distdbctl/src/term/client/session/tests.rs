@@ -140,8 +140,8 @@ fn a_session_belongs_to_one_cluster() {
     let bound = file.check(seen(&[], 7), one).unwrap();
     file.add(&bound).unwrap();
     assert_eq!(file.check(file.load().unwrap(), one), Ok(bound));
-    let problem = file.check(file.load().unwrap(), other).unwrap_err();
-    assert_eq!(problem.exit(), Exit::BAD_DATA);
+    let error = file.check(file.load().unwrap(), other).unwrap_err();
+    assert_eq!(error.exit(), Exit::BAD_DATA);
 }
 
 #[test]
@@ -172,26 +172,26 @@ fn key() -> Key {
 #[test]
 fn a_request_says_what_was_seen_unless_it_says_something_else() {
     let session = seen(&[(26, 5)], 7);
-    let told = |mut request: Request| {
+    let with_session = |mut request: Request| {
         session.tell(&mut request);
         request
     };
     let context = || Some(session.context.clone());
     let put = |context| Request::Put(Put { context, ..Put::new(key(), Value::default()) });
-    assert_eq!(told(put(None)), put(context()));
+    assert_eq!(with_session(put(None)), put(context()));
     let other = Some(seen(&[(1, 1)], 0).context);
-    assert_eq!(told(put(other.clone())), put(other));
+    assert_eq!(with_session(put(other.clone())), put(other));
     let get = |read, context, min_revision| {
         Request::Get(Get { read, context, min_revision, ..Get::new(key()) })
     };
     let (by_session, stale) = (Some(Read::Seen), Some(Read::Stale));
-    assert_eq!(told(get(None, None, None)), get(by_session, context(), Some(7)));
-    let asked = get(Some(Read::Session), None, None);
-    assert_eq!(told(asked), get(by_session, context(), Some(7)));
-    assert_eq!(told(get(stale, None, None)), get(stale, None, None));
+    assert_eq!(with_session(get(None, None, None)), get(by_session, context(), Some(7)));
+    let request = get(Some(Read::Session), None, None);
+    assert_eq!(with_session(request), get(by_session, context(), Some(7)));
+    assert_eq!(with_session(get(stale, None, None)), get(stale, None, None));
     let range =
         Range { read: by_session, context: context(), min_revision: Some(7), ..Range::default() };
-    assert_eq!(told(Request::List(Range::default())), Request::List(range));
+    assert_eq!(with_session(Request::List(Range::default())), Request::List(range));
     let mut of_old_node = get(None, None, None);
     let mut for_old_node = session.clone();
     for_old_node.is_for_old_node = true;
@@ -201,7 +201,7 @@ fn a_request_says_what_was_seen_unless_it_says_something_else() {
     Seen::default().tell(&mut first);
     assert_eq!(first, put(None));
     let mut fenced = Request::Put(Put { previous: true, ..Put::new(key(), Value::default()) });
-    assert_eq!(told(fenced.clone()), fenced);
+    assert_eq!(with_session(fenced.clone()), fenced);
     assert!(concerns(&mut fenced) && !concerns(&mut Request::Status));
     assert!(concerns(&mut Request::delete(Selection::Key(key()))));
 }
@@ -255,10 +255,10 @@ fn the_revision_of_a_write_counts_and_that_of_other_modes_does_not() {
     );
     let mut client = client(&dir);
     for _ in 0..3 {
-        let _: reply::Written = client.ask(&Request::put(key(), Value::default())).unwrap();
+        let _: reply::Written = client.call(&Request::put(key(), Value::default())).unwrap();
     }
     assert_eq!(file.load(), Ok(seen(&[(26, 5)], 9)));
-    let _: reply::Get = client.ask(&Request::get(key(), None)).unwrap();
+    let _: reply::Get = client.call(&Request::get(key(), None)).unwrap();
     let got = daemon.join().unwrap();
     let context = Some(seen(&[(26, 5)], 0).context);
     let (read, min_revision) = (Some(Read::Seen), Some(9));
@@ -272,7 +272,7 @@ fn what_a_write_was_refused_by_is_seen() {
     let (dir, file, _) = fresh();
     let refused = r#"{"ok":false,"header":{"node":"n","mode":"raft","term":2,"revision":9},"error":{"code":"condition_failed","applied":"no","message":"m"}}"#;
     let daemon = daemon(&dir, vec![refused]);
-    let put = client(&dir).ask::<reply::Written>(&Request::put(key(), Value::default()));
+    let put = client(&dir).call::<reply::Written>(&Request::put(key(), Value::default()));
     assert_eq!(put.unwrap_err().exit(), Exit::CONDITION_FAILED);
     daemon.join().unwrap();
     assert_eq!(file.load(), Ok(seen(&[], 9)));

@@ -31,22 +31,22 @@ impl BulkReader {
         Ok(Self { client })
     }
 
-    pub(crate) fn ask<R: DeserializeOwned>(&mut self, request: Request) -> Result<R, CliError> {
-        self.ask_at(request).map(|(result, _)| result)
+    pub(crate) fn call<R: DeserializeOwned>(&mut self, request: Request) -> Result<R, CliError> {
+        self.call_at(request).map(|(result, _)| result)
     }
 
-    pub(crate) fn ask_at<R: DeserializeOwned>(&mut self, request: Request) -> ReadAtRevision<R> {
-        self.ask_all(vec![request])?.pop().expect("each request has an answer")
+    pub(crate) fn call_at<R: DeserializeOwned>(&mut self, request: Request) -> ReadAtRevision<R> {
+        self.call_all(vec![request])?.pop().expect("each request has an answer")
     }
 
     /// The answers, in the order of the requests.
-    pub(crate) fn ask_all<R: DeserializeOwned>(
+    pub(crate) fn call_all<R: DeserializeOwned>(
         &mut self,
         requests: Vec<Request>,
     ) -> Result<Vec<ReadAtRevision<R>>, CliError> {
         let mut answers = Vec::with_capacity(requests.len());
         for batch in requests.chunks(BATCH_MAX) {
-            answers.extend(self.client.ask_all(batch)?.into_iter().map(|line| {
+            answers.extend(self.client.call_all(batch)?.into_iter().map(|line| {
                 let reply = decode::reply(&line)?;
                 Ok((reply.result.expect("it is a success"), reply.header.revision.unwrap_or(0)))
             }));

@@ -145,10 +145,10 @@ fn migrated(floor: u64, has_history: bool, locks: &[Key]) -> MigratedBackup {
             thread::spawn(move || serve(&stream.unwrap(), floor));
         }
     });
-    let asked = Backup { no_history: !has_history, ..Backup::new() };
+    let spec = Backup { no_history: !has_history, ..Backup::new() };
     migrate(
         &Client::at(&crate::term::flags::GlobalFlags::default(), &path, Duration::from_secs(30)),
-        &asked,
+        &spec,
         locks,
     )
     .unwrap()

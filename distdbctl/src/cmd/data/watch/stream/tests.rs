@@ -20,7 +20,7 @@ use crate::term::flags::GlobalFlags;
 fn node(connections: Vec<Vec<Value>>) -> (TempDir, Receiver<Option<u64>>) {
     let directory = tempfile::tempdir().unwrap();
     let listener = UnixListener::bind(directory.path().join("s")).unwrap();
-    let (asked, from) = channel();
+    let (requested, from) = channel();
     thread::spawn(move || {
         let mut open = None;
         for lines in connections {
@@ -29,7 +29,7 @@ fn node(connections: Vec<Vec<Value>>) -> (TempDir, Receiver<Option<u64>>) {
             let mut request = String::new();
             BufReader::new(&stream).read_line(&mut request).unwrap();
             let request: Value = serde_json::from_str(&request).unwrap();
-            asked.send(request["from"].as_u64()).unwrap();
+            requested.send(request["from"].as_u64()).unwrap();
             for line in lines {
                 writeln!(stream, "{line}").unwrap();
             }
@@ -62,7 +62,7 @@ fn begin(directory: &TempDir, from: Option<u64>) -> Result<ResumingWatch, CliErr
 
 fn begin_by(globals: &GlobalFlags, from: Option<u64>) -> Result<ResumingWatch, CliError> {
     let client = Client::lasting(globals).unwrap();
-    let wish = WatchRequestSpec {
+    let spec = WatchRequestSpec {
         span: None,
         selection: Selection::Prefix(String::new()),
         previous: false,
@@ -70,7 +70,7 @@ fn begin_by(globals: &GlobalFlags, from: Option<u64>) -> Result<ResumingWatch, C
         requires_quorum: false,
         anew: "begin anew".to_owned(),
     };
-    ResumingWatch::begin(client, wish, from).map(|(stream, _)| stream)
+    ResumingWatch::begin(client, spec, from).map(|(stream, _)| stream)
 }
 
 /// The revisions of the next changes.
@@ -89,7 +89,7 @@ fn next(stream: &mut ResumingWatch, count: usize) -> Result<Vec<u64>, CliError> 
 
 /// W3: "events lost when a slow watch catches up", "duplicates after reconnect".
 #[test]
-fn a_watch_goes_on_behind_what_it_has_told() {
+fn a_watch_resumes_after_what_it_has_delivered() {
     let (directory, from) = node(vec![
         vec![begun(5), change(5), change(7)],
         vec![begun(8), json!({ "progress": 9 })],
@@ -113,22 +113,22 @@ fn what_is_not_kept_any_more_ends_the_watch() {
     ] {
         let (directory, _from) = node(connections);
         let outcome = begin(&directory, Some(3)).and_then(|mut stream| next(&mut stream, 2));
-        let problem = outcome.unwrap_err();
-        assert_eq!(problem.exit(), Exit::COMPACTED);
-        assert!(problem.hint.clone().unwrap().contains("begin anew"), "{problem:?}");
+        let error = outcome.unwrap_err();
+        assert_eq!(error.exit(), Exit::COMPACTED);
+        assert!(error.hint.clone().unwrap().contains("begin anew"), "{error:?}");
     }
 }
 
 /// W8: a node that is cut off tells by its silence alone.
 #[test]
-fn silence_is_told_after_three_intervals_and_not_before() {
+fn silence_is_reported_after_three_intervals_and_not_before() {
     let (directory, _from) = node(vec![vec![begun(1), change(1)]]);
     let mut stream = begin(&directory, Some(1)).unwrap();
-    stream.wish.requires_quorum = true;
+    stream.spec.requires_quorum = true;
     let began = Instant::now();
     assert_eq!(next(&mut stream, 1).unwrap(), [1]);
-    let problem = next(&mut stream, 1).unwrap_err();
-    assert_eq!(problem.exit(), Exit::UNAVAILABLE);
+    let error = next(&mut stream, 1).unwrap_err();
+    assert_eq!(error.exit(), Exit::UNAVAILABLE);
     assert!(began.elapsed() > PROGRESS * 2, "{:?}", began.elapsed());
 }
 
@@ -148,7 +148,7 @@ fn a_watch_whose_node_stays_away_ends_after_the_timeout_that_was_given() {
     let globals = GlobalFlags { socket, timeout, is_timeout_given, ..GlobalFlags::default() };
     let mut stream = begin_by(&globals, Some(1)).unwrap();
     node.join().unwrap();
-    let problem = next(&mut stream, 2).unwrap_err();
-    assert_eq!(problem.exit(), Exit::NO_DAEMON);
-    assert!(problem.hint.unwrap().contains("--from 2"));
+    let error = next(&mut stream, 2).unwrap_err();
+    assert_eq!(error.exit(), Exit::NO_DAEMON);
+    assert!(error.hint.unwrap().contains("--from 2"));
 }

@@ -33,20 +33,23 @@ pub(crate) struct PreparedRequest {
 }
 
 impl PreparedRequest {
-    /// A request whose reply `see` turns into output.
+    /// A request whose reply `to_output` turns into output.
     pub(crate) fn new<R: DeserializeOwned, A: Printable + 'static>(
         request: Request,
-        see: impl Fn(R) -> A + Send + 'static,
+        to_output: impl Fn(R) -> A + Send + 'static,
     ) -> Self {
-        Self::trying(request, move |reply| Ok(see(reply)))
+        Self::trying(request, move |reply| Ok(to_output(reply)))
     }
 
-    /// Like `new`, but `see` may reject the reply.
+    /// Like `new`, but `to_output` may reject the reply.
     pub(crate) fn trying<R: DeserializeOwned, A: Printable + 'static>(
         request: Request,
-        see: impl Fn(R) -> Result<A, CliError> + Send + 'static,
+        to_output: impl Fn(R) -> Result<A, CliError> + Send + 'static,
     ) -> Self {
-        Self::viewing(request, Box::new(move |line| Ok(Box::new(see(decode::result(line)?)?))))
+        Self::viewing(
+            request,
+            Box::new(move |line| Ok(Box::new(to_output(decode::result(line)?)?))),
+        )
     }
 
     /// Like `trying`, but `view` gets the reply as it came.
@@ -55,7 +58,7 @@ impl PreparedRequest {
             request,
             once: None,
             view,
-            explain: Arc::new(|problem| problem),
+            explain: Arc::new(|error| error),
             warnings: Vec::new(),
             if_exists: false,
         }
@@ -96,9 +99,9 @@ impl PreparedRequest {
         let mut exit = Exit::DONE;
         let judge = output.is_json().then(|| changed_field::judge(client, &self.request)).flatten();
         loop {
-            let line = match self.ask(client) {
-                Err(problem) if self.if_exists => {
-                    return output.answer(&*changed_field::excuse(&self.request, problem)?);
+            let line = match self.send(client) {
+                Err(error) if self.if_exists => {
+                    return output.answer(&*changed_field::excuse(&self.request, error)?);
                 }
                 line => line?,
             };
@@ -116,7 +119,7 @@ impl PreparedRequest {
     }
 
     /// The answer, as it came.
-    pub(crate) fn ask(&self, client: &mut Client) -> Result<Vec<u8>, CliError> {
-        client.ask_line(&self.request, self.once.as_ref()).map_err(|it| (self.explain)(it))
+    pub(crate) fn send(&self, client: &mut Client) -> Result<Vec<u8>, CliError> {
+        client.call_raw(&self.request, self.once.as_ref()).map_err(|it| (self.explain)(it))
     }
 }
