@@ -107,7 +107,7 @@ impl JinjaTemplate {
         (self.check_suspect_prefixes(&snapshot).and(filled), snapshot)
     }
 
-    /// A prefix that has had keys is meant as it is written, and is not doubted again.
+    /// A prefix that has had keys is meant as it is written, and is not checked again.
     fn check_suspect_prefixes(&mut self, snapshot: &KeySnapshot) -> Result<(), RenderError> {
         self.suspect_prefixes.retain(|(prefix, _)| snapshot.below(prefix).next().is_none());
         let was_read = |prefix: &String| snapshot.covers(&Selection::Prefix(prefix.clone()));

@@ -42,7 +42,7 @@ pub(crate) struct CliArgs {
 pub(crate) enum ArgsError {
     /// What clap has to say: a mistake, or the version.
     Parser(clap::Error),
-    /// It is that of another tool, and this says what to type instead.
+    /// The command is that of another tool, and the error says what to type instead.
     ForeignCommand(CliError),
 }
 

@@ -238,7 +238,7 @@ impl Command {
         }
     }
 
-    /// What it asks, if one request is all that it takes.
+    /// The command's request, if one request is all that it takes.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others take more, or ask no node")]
     pub(crate) fn into_request(self) -> Result<PreparedRequest, CliError> {
         match self {

@@ -112,11 +112,11 @@ impl UsageWarning {
     }
 }
 
-/// Asks the node without a retry, and leaves the session alone.
+/// Queries the node without a retry, and leaves the session alone.
 struct KeyProbe<'a> {
     globals: &'a GlobalFlags,
     client: Option<Client>,
-    /// A node that is silent is asked only once.
+    /// A node that is silent gets only one request.
     has_failed: bool,
 }
 

@@ -33,7 +33,7 @@ pub(crate) fn read(document: &InputDocument, entries: &mut ImportEntries) -> Res
     Ok(())
 }
 
-/// Reads up to the last line of an assignment, and tells whether it had a value.
+/// Reads up to the last line of an assignment, and returns whether it had a value.
 fn assignment(rest: &mut &[u8], line: u64, entries: &mut ImportEntries) -> Result<bool, CliError> {
     let exported = [&b"export "[..], b"export\t", b"declare -x "]
         .iter()

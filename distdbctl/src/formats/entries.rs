@@ -55,7 +55,7 @@ impl ImportEntries {
         self.push(line, key, whole, value)
     }
 
-    /// The same for a key that was encoded, and so may be binary.
+    /// Like [`Self::add`], for a key that was encoded, and so may be binary.
     pub(crate) fn add_bytes(
         &mut self,
         line: u64,

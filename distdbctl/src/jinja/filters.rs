@@ -19,7 +19,7 @@ use crate::jinja::compiler::program::COLLECTION;
 use crate::jinja::python::{self, all_defined, defined};
 use crate::jinja::{methods, operators, range, string_format};
 
-/// Its names, with blanks between them, and what it does. Its arguments are all defined.
+/// A filter's names, separated by blanks, and its function. The arguments are all defined.
 pub(super) type NamedFilter = (&'static str, fn(&[Value]) -> Result<Value, Error>);
 
 /// A filter that takes undefined values, or calls other filters.

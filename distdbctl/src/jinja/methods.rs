@@ -8,7 +8,7 @@ use crate::jinja::arguments::{BoundArgument, bind, invalid, only};
 use crate::jinja::filters::{lists, markup};
 use crate::jinja::{python, range, string_format};
 
-/// Those of strings, maps, lists and `loop`.
+/// The methods of strings, maps, lists and `loop`.
 const NAMES: &str = "capitalize center changed copy count cycle endswith find format get index \
     isalnum isalpha isascii isdigit islower isnumeric isspace isupper items join keys ljust lower \
     lstrip partition removeprefix removesuffix replace rfind rjust rpartition rsplit rstrip split \

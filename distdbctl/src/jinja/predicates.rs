@@ -8,7 +8,7 @@ use crate::jinja::filters::regex;
 use crate::jinja::operators::modulo;
 use crate::jinja::python;
 
-/// Its arguments are all defined.
+/// A test's names and its function. The arguments are all defined.
 type NamedPredicate = (&'static str, fn(&[Value]) -> Result<bool, Error>);
 
 const TESTS: &[NamedPredicate] = &[

@@ -10,7 +10,7 @@ use crate::jinja::arguments::invalid;
 use crate::jinja::range::is_range;
 
 /// The value, unless a part of it is undefined. That of an `if` without `else` is an empty string.
-/// It pays for a walk through the value, and limits its depth, so later walks need not.
+/// The check pays for a walk through the value, and limits its depth, so later walks need not.
 pub(super) fn defined(state: &State<'_, '_>, value: &Value) -> Result<Value, Error> {
     if value.is_undefined() {
         return minijinja::filters::string(state, value);

@@ -103,7 +103,7 @@ impl ChangeWatcher {
         }
     }
 
-    /// Begins anew after a pause if the problem may pass, be it ours or that of a read.
+    /// Restarts after a pause if the error, of a watch or of a read, is transient.
     pub(crate) fn tolerate(&mut self, error: CliError, output: &Output) -> Result<(), CliError> {
         self.rest_after(&error)?;
         self.outage.tolerate(error, "to resume", &self.client.globals, output)

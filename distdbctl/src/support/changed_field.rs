@@ -35,7 +35,7 @@ struct SkippedAnswer {
     exists: Option<bool>,
 }
 
-/// Turns a problem into an answer if it is only that the object does not exist, or already votes.
+/// Turns an error into an answer if it is only that the object does not exist, or already votes.
 pub(crate) fn excuse(request: &Request, error: CliError) -> Result<Box<dyn Printable>, CliError> {
     let is_absent =
         matches!(error.code, CliErrorCode::Node(ErrorCode::NotFound | ErrorCode::LeaseLost));

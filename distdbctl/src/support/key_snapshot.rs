@@ -44,12 +44,12 @@ impl KeySnapshot {
         &self.values
     }
 
-    /// The same. It closes the connection.
+    /// Returns all that was read, and closes the connection.
     pub(crate) fn into_values(self) -> BTreeMap<Key, Vec<u8>> {
         self.values
     }
 
-    /// Those of them with a prefix, and what follows the prefix.
+    /// The keys that were read and have `prefix`, each with what follows the prefix.
     pub(crate) fn below<'a>(
         &'a self,
         prefix: &'a str,
@@ -124,7 +124,7 @@ impl KeySnapshot {
     }
 
     fn items(&mut self, selection: &Selection) -> Result<Vec<Item>, CliError> {
-        // Only the answer tells the mode, and only raft mode has old revisions.
+        // Only the reply names the mode, and only raft mode has old revisions.
         let (revisions, items) = self.call(selection, None)?;
         self.revision = self.revision.or(revisions.first().copied());
         if revisions.iter().all(|it| Some(*it) == self.revision) {

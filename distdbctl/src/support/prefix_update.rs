@@ -51,7 +51,7 @@ pub(crate) struct PrefixState {
     at: Moment,
     /// Whether binary keys were read, too.
     has_binary: bool,
-    /// That of the latest write to any of them. All later writes have a higher one.
+    /// The revision of the latest write to any of the keys. All later writes have a higher one.
     revision: u64,
     pub(crate) settings: BTreeMap<Key, KeySetting>,
 }

@@ -14,20 +14,20 @@ use crate::term::error::CliError;
 use crate::term::exit::Exit;
 use crate::term::output::Output;
 
-/// How an answer is understood.
+/// Turns the line of a reply into output.
 pub(crate) type ReplyDecoder = Box<dyn Fn(&[u8]) -> Result<Box<dyn Printable>, CliError> + Send>;
 
-/// Adds what only the command knows to a problem.
+/// Adds what only the command knows to an error.
 pub(crate) type ErrorExplainer = Arc<dyn Fn(CliError) -> CliError + Send + Sync>;
 
-/// What a command asks, and how its answer is understood.
+/// A command's request, and how its reply is turned into output.
 pub(crate) struct PreparedRequest {
     pub(crate) request: Request,
     pub(crate) once: Option<OnceId>,
     pub(crate) view: ReplyDecoder,
-    /// Improves the problem of a request that failed.
+    /// Improves the error of a request that failed.
     pub(crate) explain: ErrorExplainer,
-    /// What is doubtful about its input.
+    /// Warnings about the command's input.
     pub(crate) warnings: Vec<String>,
     pub(crate) if_exists: bool,
 }
@@ -64,7 +64,7 @@ impl PreparedRequest {
         }
     }
 
-    /// Passes its problems through `explain`.
+    /// Passes its errors through `explain`.
     pub(crate) fn explaining(
         self,
         explain: impl Fn(CliError) -> CliError + Send + Sync + 'static,

@@ -22,12 +22,12 @@ pub(crate) trait Printable: JsonSerializable {
         self.object(lines);
     }
 
-    /// What is to be said beside text.
+    /// A note that accompanies text output.
     fn note(&self, _is_verbose: bool) -> Option<String> {
         None
     }
 
-    /// What is to be said in any format, also in a batch.
+    /// A warning that is printed in any format, also in a batch.
     fn warning(&self) -> Option<&str> {
         None
     }
@@ -50,7 +50,7 @@ impl<T: Serialize> JsonSerializable for T {
     }
 }
 
-/// Text, before it is laid out. A batch has one line for all of it, and tells all.
+/// Text, before it is laid out. A batch has one line for all of it, and omits nothing.
 #[derive(Debug, Clone)]
 pub(crate) enum TextOutput {
     /// Lines of ours, as they are.
@@ -61,7 +61,7 @@ pub(crate) enum TextOutput {
     Extra(String),
     /// Bytes that somebody has stored, as they are.
     Value(Vec<u8>),
-    /// The value before a write, if there was one, in place of what is told of others.
+    /// The value before a write, if there was one, in place of what other writes print.
     Previous(String, Option<Vec<u8>>),
     /// Elements, a line each; where bytes count, the value that they make up.
     Set(Vec<Vec<u8>>, Vec<u8>),
@@ -90,7 +90,7 @@ impl TextOutput {
     }
 }
 
-/// The bytes that a node tells in one of two ways, if it does.
+/// The bytes that a node sends as text or as base64, if any.
 pub(crate) fn value(
     text: &Option<TextBytes>,
     base64: &Option<Base64Bytes>,
@@ -104,7 +104,7 @@ pub(crate) fn of(item: &Item) -> Result<Vec<u8>, CliError> {
     value(&item.value, &item.value_b64).map(Option::unwrap_or_default)
 }
 
-/// An answer, or several of a kind, of which a text is told that is known already.
+/// One reply, or several of a kind, with their text form and exit code.
 #[derive(Debug, Serialize)]
 pub(crate) struct CommandOutput<R> {
     replies: Vec<R>,
@@ -130,12 +130,12 @@ impl<R: Serialize> CommandOutput<R> {
         Self { warning, ..self }
     }
 
-    /// The same, which is good news only if `is_ok`.
+    /// Exits with [`Exit::FOUND_SOMETHING`] unless `is_ok`.
     pub(crate) fn fail_unless(self, is_ok: bool) -> Self {
         self.or(is_ok, Exit::FOUND_SOMETHING)
     }
 
-    /// The same, with that exit code unless `is_ok`.
+    /// Exits with `exit` unless `is_ok`.
     pub(crate) fn or(self, is_ok: bool, exit: Exit) -> Self {
         Self { exit: if is_ok { self.exit } else { exit }, ..self }
     }

@@ -44,7 +44,7 @@ impl AtomicFile {
         Self::begin_as("", path)
     }
 
-    /// The same, with a `prefix` for the name that it has until it is whole.
+    /// Like [`Self::begin`], with a `prefix` for the temporary name.
     pub(crate) fn begin_as(prefix: &str, path: &Path) -> Result<Self, CliError> {
         let (mut path, mut unfinished) = (path.to_owned(), None);
         // A descriptor shares its offset with its copy, and a socket can't be opened by name.
@@ -125,8 +125,9 @@ impl AtomicFile {
         self.rename().map_err(|error| unwritable(&self.path, &error))
     }
 
-    /// The same, but a file that is a mount point, as in a container, is overwritten: it can't be
-    /// replaced. That is not atomic, so it is only for a content that can be made again.
+    /// Like [`Self::finish`], but a file that is a mount point, as in a container, is overwritten:
+    /// it can't be replaced. That is not atomic, so it is only for a content that can be made
+    /// again.
     pub(crate) fn finish_or_overwrite(self, wanted: FilePermissions) -> Result<(), CliError> {
         let finished = match (self.rename(), &self.unfinished) {
             (Err(error), Some(unfinished)) if error.kind() == ErrorKind::ResourceBusy => {

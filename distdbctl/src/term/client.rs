@@ -48,7 +48,7 @@ enum ClientPurpose {
     Lasting,
 }
 
-/// Asks one node at a time.
+/// Sends requests to one node at a time.
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) globals: Arc<GlobalFlags>,
@@ -73,12 +73,12 @@ impl Client {
         Ok(Self::of(globals.clone(), ClientPurpose::Lasting, or_later(sockets::several(globals))?))
     }
 
-    /// The same for a question that any node on this machine can answer, if none is named.
+    /// A client for a request that any node on this machine can answer, if none is named.
     pub(crate) fn of_any(globals: &GlobalFlags) -> Result<Self, CliError> {
         Ok(Self::among(globals, sockets::named_or_all(globals)?, globals.timeout))
     }
 
-    /// The same for these nodes. It prints nothing: a screen or a prompt would be garbled.
+    /// A client for these nodes. It prints nothing: a screen or a prompt would be garbled.
     pub(crate) fn among(globals: &GlobalFlags, sockets: Vec<PathBuf>, timeout: Duration) -> Self {
         Self::of(
             GlobalFlags { timeout, quiet: true, ..globals.clone() },
@@ -134,12 +134,12 @@ impl Client {
         self.link.deadline()
     }
 
-    /// Whether the problem is worth a retry, later or at another node, given `patience`.
+    /// Whether the error is worth a retry, later or at another node, given `patience`.
     pub(crate) fn may_pass(&self, error: &CliError, patience: Patience) -> bool {
         self.policy().may_pass(&error.clone().into(), patience)
     }
 
-    /// How long a long-running command pauses after a transient problem.
+    /// How long a long-running command pauses after a transient error.
     pub(crate) fn pause_after(&self, error: &CliError) -> Duration {
         self.policy().pause_after(Clock::Monotonic.now(), &error.clone().into())
     }
@@ -149,7 +149,7 @@ impl Client {
         result(&self.call_raw(request, None)?)
     }
 
-    /// Asks for page after page.
+    /// Requests page after page.
     pub(crate) fn pages<R: DeserializeOwned>(
         &mut self,
         mut request: Request,
@@ -197,7 +197,7 @@ impl Client {
         Ok(Some((file, seen)))
     }
 
-    /// Asks without a session, until `deadline`.
+    /// Sends a request without a session, until `deadline`.
     pub(crate) fn call_until<R: DeserializeOwned>(
         &mut self,
         request: &Request,
@@ -206,7 +206,7 @@ impl Client {
         Ok(self.link.run(self.link.attempts(Call::new(request.clone()), deadline))?.0)
     }
 
-    /// Asks without retrying.
+    /// Sends a request without retrying.
     pub(crate) fn call_once(
         &mut self,
         call: &Call,
@@ -216,7 +216,8 @@ impl Client {
         Ok(self.link.call_once(&call, deadline)?)
     }
 
-    /// The same for requests that are in flight together. The replies are in their order.
+    /// Sends requests that are in flight together, without retrying. The replies are in their
+    /// order.
     pub(crate) fn call_all(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>, CliError> {
         let timeout = Some(self.timeout());
         let calls = requests.iter().map(|it| Call { timeout, ..Call::new(it.clone()) });

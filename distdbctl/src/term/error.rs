@@ -146,18 +146,18 @@ impl CliError {
         self
     }
 
-    /// Whether what was asked may have taken effect.
+    /// Whether the request may have taken effect.
     pub(crate) fn may_be_applied(&self) -> bool {
         matches!(self.applied, Some(Applied::Yes | Applied::Unknown))
     }
 
-    /// What the user must be told if the outcome is unknown. No message says it by itself.
+    /// The warning for the user if the outcome is unknown. No message says it by itself.
     pub(crate) fn warning(&self) -> Option<&'static str> {
         (self.applied == Some(Applied::Unknown))
             .then_some("it may have been applied; check before repeating")
     }
 
-    /// The problem as it is printed: its hint starts with the warning, if there is one.
+    /// The error as it is printed: its hint starts with the warning, if there is one.
     pub(crate) fn with_warning(&self) -> Self {
         let parts: Vec<_> = self.warning().into_iter().chain(self.hint.as_deref()).collect();
         Self { hint: (!parts.is_empty()).then(|| parts.join("; ").into()), ..self.clone() }

@@ -49,7 +49,7 @@ exits! {
 }
 
 impl Exit {
-    /// The row of a failure that a node tells.
+    /// The row of a failure that a node reports.
     ///
     /// A node that says "try later" of a write that may have been applied contradicts the rows
     /// 69 and 75, which promise that it was not; such a write's outcome is unknown.
@@ -91,7 +91,7 @@ impl Exit {
         }
     }
 
-    /// As a shell tells of a process that was killed.
+    /// The code that a shell reports for a process that was killed.
     pub(crate) fn of_signal(signal: i32) -> Self {
         Self::of_code(Some(128 + signal))
     }

@@ -73,7 +73,7 @@ pub(crate) struct GlobalFlags {
     /// How long to wait for a response, including connecting and retries
     #[arg(long, global = true, env = "DISTDB_TIMEOUT", value_name = "DURATION", default_value = "5s", value_parser = duration)]
     pub(crate) timeout: Duration,
-    /// Whether somebody has said that, be it by the variable.
+    /// Whether the timeout was given, as a flag or in the environment.
     #[arg(skip)]
     pub(crate) is_timeout_given: bool,
 
@@ -110,7 +110,7 @@ pub(crate) enum OutputFormat {
     Raw,
 }
 
-/// Words of the command line for what `common` has a type of its own, told there in its own words.
+/// Defines a clap enum that mirrors an enum of `common`, with help texts for the command line.
 macro_rules! words {
     ($(#[$about:meta])* $name:ident: $of:ty { $($(#[$help:meta])* $word:ident,)* }) => {
         $(#[$about])*

@@ -14,7 +14,7 @@ pub(crate) struct OutageReporter {
 }
 
 impl OutageReporter {
-    /// Reports a transient problem when it begins, and again after `--timeout`. If the user gave
+    /// Reports a transient error when it begins, and again after `--timeout`. If the user gave
     /// `--timeout`, it fails then instead. `then` completes "waiting ...".
     pub(crate) fn tolerate(
         &mut self,

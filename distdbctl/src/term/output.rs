@@ -19,7 +19,7 @@ use crate::term::manual::render::TerminalLayout;
 /// What is written at once.
 const WRITE_BYTES: usize = 64 * 1024;
 
-/// What a command has to say.
+/// A command's stdout and stderr.
 #[derive(Debug)]
 pub(crate) struct Output {
     format: OutputFormat,
@@ -30,7 +30,7 @@ pub(crate) struct Output {
     stdout: BufWriter<Stdout>,
 }
 
-/// How messages are said.
+/// How messages on stderr are printed.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct MessageStyle {
     format: OutputFormat,
@@ -38,7 +38,7 @@ pub(crate) struct MessageStyle {
 }
 
 impl Output {
-    /// That of a process that another of ours has started.
+    /// The output of a helper process or thread, in the style of the command that started it.
     pub(crate) fn with_style(style: MessageStyle) -> Self {
         let MessageStyle { format, is_quiet } = style;
         Self::new(&GlobalFlags { output: format, quiet: is_quiet, ..GlobalFlags::default() })
@@ -133,7 +133,7 @@ impl Output {
         self.line(&line)
     }
 
-    /// What a command has to say, in the way that is wanted; the exit code tells the same.
+    /// Prints a command's result in the chosen format, and returns its exit code.
     pub(crate) fn answer(&mut self, answer: &dyn Printable) -> Result<Exit, CliError> {
         answer.warning().into_iter().for_each(|warning| self.note(warning));
         if self.format == OutputFormat::Json {
@@ -247,7 +247,7 @@ pub(crate) fn complain(help: &[MarkdownBlock]) {
     write_styled_line(terminal.blocks(help).trim_end());
 }
 
-/// Prints a problem on stderr.
+/// Prints an error on stderr.
 pub(crate) fn print_error(error: &CliError, is_json: bool, is_quiet: bool) {
     let is_expected =
         error.code == CliErrorCode::Own(LocalErrorCode::ClosedPipe) && !error.may_be_applied();

@@ -12,7 +12,7 @@ pub(crate) struct SshLogins(Mutex<SshLoginsState>);
 
 #[derive(Debug, Default)]
 pub(crate) struct SshLoginsState {
-    /// Those that were not waited for yet.
+    /// The processes that were not waited for yet.
     pub(crate) ended: Vec<Child>,
     /// A login that goes on between attempts, and since when. Locks and watches reconnect in
     /// attempts that are shorter than a login.

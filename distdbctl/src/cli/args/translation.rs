@@ -26,7 +26,7 @@ pub(crate) const TOPIC: &str = "etcdctl";
 /// Why a line has no translation.
 #[derive(Debug)]
 enum TranslationError {
-    /// It is no habit that we know, and the parser's own message is the best.
+    /// No rule matches, so the parser's own message is the best.
     Unknown,
     /// No single command of distdbctl does that.
     Lacking(CliError),
@@ -128,8 +128,8 @@ pub(crate) fn has_false_help(words: &[OsString]) -> bool {
     names.any(|name| name == "-http-addr" || name == "-shell")
 }
 
-/// The words to run in place of those that were refused, or what to tell the user. `None` if the
-/// line has no habit of another tool. The words lack the program's name.
+/// The words to run in place of those that were refused, or the error for the user. `None` if the
+/// line is not that of another tool. The words lack the program's name.
 pub(crate) fn translate(words: &[OsString]) -> Option<Result<Vec<OsString>, CliError>> {
     let leading = CommandLine::leading(words);
     let is_typed = |(theirs, ..): &&TranslationRule| {

@@ -8,7 +8,7 @@ use distdb_input::{duration, flags};
 /// From here on, a number alone is unlikely for what is usually a part of a second.
 const BARE_SECONDS_MIN: u64 = 10;
 
-/// Those of a command line that `definition` has read.
+/// The warnings for a command line that `definition` has parsed.
 pub(super) fn of(definition: &Command, matches: &ArgMatches, variables: &Variables) -> Vec<String> {
     flags::doubts(definition, matches, variables, &of_value)
 }

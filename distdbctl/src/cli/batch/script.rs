@@ -155,7 +155,7 @@ impl PartialCommand {
         Self { first_line, bytes: 0, foreign_line: None, form }
     }
 
-    /// Takes a line, and tells whether it is the last.
+    /// Takes a line, and returns whether it is the last.
     fn read(&mut self, line: &[u8], number: u64) -> Result<bool, CliError> {
         self.bytes += line.len();
         self.foreign_line = self.foreign_line.or(str::from_utf8(line).err().map(|_| number));

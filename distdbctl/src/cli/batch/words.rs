@@ -42,7 +42,7 @@ pub(super) enum ShellSyntaxError {
 }
 
 impl ShellWords {
-    /// Takes a line with its end, and tells whether the command is complete.
+    /// Takes a line with its end, and returns whether the command is complete.
     pub(super) fn read(&mut self, line: &[u8]) -> Result<bool, ShellSyntaxError> {
         let body = line.strip_suffix(b"\r\n").or(line.strip_suffix(b"\n")).unwrap_or(line);
         let (end, blanks) = (&line[body.len()..], body.len() - body.trim_ascii_end().len());

@@ -151,7 +151,7 @@ fn replacement(path: &Path) -> Result<AtomicFile, CliError> {
     AtomicFile::begin(path)
 }
 
-/// Asks for a section, and passes its bytes on. Returns its revision.
+/// Requests a section, and passes its bytes on. Returns its revision.
 fn fetch(
     client: &mut Client,
     spec: &backup::Backup,
@@ -167,7 +167,7 @@ fn fetch(
     }
 }
 
-/// Only the beginning of a backup can be asked for again: the rest belongs to a connection.
+/// Only the beginning of a backup can be requested again: the rest belongs to a connection.
 fn piece(client: &mut Client, request: Request) -> Result<BackupPiece, CliError> {
     if matches!(request, Request::Backup(_)) {
         return client.call(&request);
@@ -175,9 +175,9 @@ fn piece(client: &mut Client, request: Request) -> Result<BackupPiece, CliError>
     decode::result(&client.call_once(&Call::new(request), client.deadline())?)
 }
 
-/// Tells the cluster that a backup is stored, and returns the leader's time. The backup is good even
-/// if that fails, and `health` then shows the age of an older one. A stale backup may be of any
-/// age, so it does not count.
+/// Notifies the cluster that a backup is stored, and returns the leader's time. The backup is good
+/// even if that fails, and `health` then shows the age of an older one. A stale backup may be of
+/// any age, so it does not count.
 fn report(client: &mut Client, spec: &backup::Backup) -> Option<u64> {
     let done = spec.is_linearizable().then(|| client.call::<BackedUp>(&Request::BackupDone))?;
     done.ok().map(|done| done.unix_ms)

@@ -73,9 +73,9 @@ pub(crate) fn wait_across_members(
     }
 }
 
-/// Whether the node is an agent that answers again after this problem.
+/// Whether the node is an agent that answers again after this error.
 fn has_moved(client: &mut Client, mut error: CliError, deadline: Deadline) -> bool {
-    /// They take longer than an agent stays with a member that stops.
+    /// This many tries take longer than an agent stays with a member that stops.
     const TRIES_MAX: usize = 50;
     for _ in 0..TRIES_MAX {
         let pause = client.pause_after(&error);

@@ -164,7 +164,7 @@ fn lost_siblings(client: &mut Client, prefix: String) -> Option<String> {
     ))
 }
 
-/// What a page does not tell.
+/// Looks up what a page lacks: the modes of keys, the elements of sets, and TTLs.
 struct KeyMetadataLookup {
     client: Client,
     read: Option<Read>,

@@ -64,7 +64,7 @@ pub(crate) fn watch(
     }
     let is_initial = watch.initial && from.is_none();
     if is_initial {
-        // A cursor has no place amid what is there: that is handed out as a whole.
+        // A cursor has no place amid what is there: that is delivered as a whole.
         consumer.is_whole = cursor.is_some();
         match take_initial(&mut client, &spec, &mut consumer, output)? {
             InitialDeliveryOutcome::At(revision) => from = Some(revision + 1),
@@ -79,7 +79,7 @@ pub(crate) fn watch(
     if let Some(cursor) = &mut cursor {
         let last = cursor.last().cloned();
         stream.pass_over(last.clone());
-        // Whatever comes next must be told after a restart, even if nothing was before.
+        // Whatever comes next must be delivered after a restart, even if nothing was before.
         cursor.advance(stream.delivered_revision(), last)?;
     }
     if let Some(mut other) = other.filter(|_| begun.mode.is_none()) {
@@ -166,7 +166,7 @@ impl WatchRequestSpec {
         }
     }
 
-    /// Asks for all kinds of changes: to detect missed deletions we must know which keys existed.
+    /// Requests all kinds of changes: to detect missed deletions we must know which keys existed.
     fn request(&self, from: Option<u64>) -> Request {
         if let Some(span) = self.span.clone() {
             let mut watch = WatchRange::new(span);
@@ -184,13 +184,13 @@ impl WatchRequestSpec {
 
 /// The outcome of delivering the initial keys.
 enum InitialDeliveryOutcome {
-    /// All up to this revision was handed out.
+    /// All up to this revision was delivered.
     At(u64),
     /// More is not wanted, or was not handled.
     Over(Termination),
 }
 
-/// Hands out what is there in raft mode, page by page, all as of one revision. The other modes'
+/// Delivers the existing keys of raft mode, page by page, all as of one revision. The other modes'
 /// keys come with the watch.
 fn take_initial(
     client: &mut Client,
@@ -219,10 +219,10 @@ struct RunningWatch<'a> {
     cursor: Option<WatchCursor>,
 }
 
-/// Waiting changes that are handed out at once; more are left to the node, and to the socket.
+/// Waiting changes that are delivered at once; more are left to the node, and to the socket.
 const EVENTS_MAX: usize = 10_000;
 
-/// The same, in bytes as they came.
+/// The most bytes of waiting changes, as received, that are delivered at once.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 
 impl RunningWatch<'_> {

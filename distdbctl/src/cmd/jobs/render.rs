@@ -63,7 +63,7 @@ pub(crate) fn render(
     if args.once { render_loop.once(output) } else { render_loop.follow(output) }
 }
 
-/// What lasts from one pass to the next.
+/// The state of `render` that lasts from one pass to the next.
 struct RenderLoop<'a> {
     args: &'a RenderArgs,
     source: TemplateFile,
@@ -78,7 +78,7 @@ struct RenderLoop<'a> {
     is_first: bool,
     /// When to try again what has failed, and the pause before that.
     retry: Option<(Instant, Duration)>,
-    /// The trouble that was last reported.
+    /// The warning that was last printed.
     last_warning: Option<String>,
 }
 
@@ -181,7 +181,7 @@ impl RenderLoop<'_> {
         filled
     }
 
-    /// Returns the trouble, if there is any that may pass.
+    /// Returns a warning if the update failed, but may succeed later.
     fn deliver(&mut self, text: Vec<u8>, output: &mut Output) -> Result<Option<String>, CliError> {
         match self.target.update(text, self.source.mode(), &self.runner, output) {
             Ok(FileUpdateOutcome::Done) => Ok(None),

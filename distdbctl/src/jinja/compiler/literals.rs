@@ -17,7 +17,7 @@ const VARIABLE: &str = "__distdb_literal_";
 /// A template whose literals are set aside.
 #[derive(Debug, Default)]
 pub(crate) struct ExtractedLiterals {
-    /// It has the same lines as the original.
+    /// The template without its literals. It has the same lines as the original.
     pub(crate) source: String,
     values: Vec<Value>,
     pub(crate) arguments: Vec<LiteralArgument>,

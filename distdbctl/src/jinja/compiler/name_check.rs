@@ -51,7 +51,8 @@ struct TemplateNames<'a> {
     environment: &'a Environment<'a>,
     /// The template's variables and macros.
     own: BTreeSet<&'a str>,
-    /// Its strings and fields. A macro may be stored under such a name, and called as a method.
+    /// The template's strings and fields. A macro may be stored under such a name, and called as a
+    /// method.
     fields: BTreeSet<&'a str>,
     /// The filters and tests whose existence it asks for.
     optional: BTreeSet<&'a str>,

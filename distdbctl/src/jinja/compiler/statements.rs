@@ -18,7 +18,7 @@ use crate::jinja::operators::{SKIPPED, UNCACHED};
 /// The library's flag for a macro that takes a `caller`.
 const TAKES_CALLER: u8 = 2;
 
-/// Its flags for a loop that defines the variable `loop`, and for one that can be called.
+/// MiniJinja's flags for a loop that defines the variable `loop`, and for one that can be called.
 const HAS_VARIABLE: u8 = 1;
 const RECURSIVE: u8 = 2;
 
@@ -449,7 +449,7 @@ fn compiled<'a>(compile: impl FnOnce(&mut CodeGenerator<'a>)) -> Vec<Instruction
     (0..).map_while(|at| code.get(at).cloned()).collect()
 }
 
-/// Those that are read or called, in order.
+/// The variables that `code` reads or calls, in order.
 fn variables<'a>(code: &[Instruction<'a>]) -> Vec<&'a str> {
     let variable = |it: &Instruction<'a>| {
         if let Instruction::Lookup(name) | Instruction::CallFunction(name, _) = *it {

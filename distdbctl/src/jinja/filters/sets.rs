@@ -75,7 +75,7 @@ struct PythonSetTable {
 }
 
 impl PythonSetTable {
-    /// It begins with more than `size` slots.
+    /// A table of these entries that starts with more than `size` slots.
     fn of<'a>(size: usize, entries: impl IntoIterator<Item = &'a HashedItem>) -> Self {
         let slots = vec![None; (size + 1).next_power_of_two().max(8)];
         let mut table = Self { slots, vacated: BTreeSet::new(), count: 0 };
@@ -142,7 +142,7 @@ impl PythonSetTable {
         self
     }
 
-    /// It may have another size, and so another order.
+    /// The copy may have another size, and so another order.
     fn copy(&self) -> Self {
         Self::of(0, None).merged(self)
     }

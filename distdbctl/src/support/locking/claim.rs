@@ -24,7 +24,7 @@ const NOTE_AFTER: Duration = Duration::from_millis(300);
 /// What came of a claim.
 #[derive(Debug)]
 pub(super) enum LockClaimOutcome {
-    /// It is ours, under this token.
+    /// The lock is ours, under this token.
     Held(u64),
     /// The lease has ended before: the position in the queue is lost.
     Lapsed,
@@ -115,7 +115,7 @@ impl<'a> PendingLockClaim<'a> {
         }
     }
 
-    /// Asks where that is due, and looks for the answer.
+    /// Sends the request if it is due, and polls for the reply.
     fn turn(&mut self) -> Result<Option<u64>, CliError> {
         if self.reconnects != self.held_lease.reconnects() {
             (self.client, self.reconnects) =
@@ -136,7 +136,7 @@ impl<'a> PendingLockClaim<'a> {
     }
 }
 
-/// An ended lease is an ordinary outcome; any other problem is an error.
+/// An ended lease is an ordinary outcome; any other failure is an error.
 fn lapsed(error: CliError) -> Result<LockClaimOutcome, CliError> {
     if error.is_lease_over() { Ok(LockClaimOutcome::Lapsed) } else { Err(error) }
 }

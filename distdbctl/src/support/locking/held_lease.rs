@@ -44,7 +44,8 @@ impl HeldLease {
         Ok(Self { client, id: lease, keep_alive })
     }
 
-    /// The same through an outage: until `give_up_at`, or a terminating signal among `signals`.
+    /// Like [`Self::begin`], but retries through an outage: until `give_up_at`, or a terminating
+    /// signal among `signals`.
     pub(super) fn begin_with_retries(
         mut client: Client,
         ttl: Duration,

@@ -41,7 +41,7 @@ pub(crate) struct SupervisedChild {
     line: Vec<u8>,
     /// The command's process, once it is known.
     command: Option<Pid>,
-    /// What the guard was told.
+    /// The deadlines that the guard was sent.
     deadlines: KillDeadlines,
     /// Why the lease has ended, if it has.
     lost: Option<String>,
@@ -55,9 +55,9 @@ pub(crate) struct SupervisedChild {
 pub(crate) enum ChildOutcome {
     /// The command ended by itself.
     Ended(Exit),
-    /// It was ended because the lock was not safe any more, and why that was.
+    /// The command was stopped because the lock was no longer safe, for this reason.
     Lost(String),
-    /// Its guard was killed, and so it was as well.
+    /// The guard process was killed, and the command with it.
     Unguarded,
 }
 

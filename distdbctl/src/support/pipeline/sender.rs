@@ -15,7 +15,7 @@ use crate::term::error::CliError;
 
 /// A line of input, on its way from the sender to the receiver.
 pub(super) enum InFlightLine<T> {
-    /// It was sent, and will be answered.
+    /// The request was sent, and will be answered.
     Sent {
         id: u64,
         known: T,
@@ -32,7 +32,7 @@ impl<T> InFlightLine<T> {
     }
 }
 
-/// Why the sender stops early: nobody takes what it sends.
+/// The sender stops early, because nobody takes what it sends.
 struct ReceiverGone;
 
 /// The sending half.

@@ -10,7 +10,7 @@ use rustix::io::Errno;
 
 const ACL: &[u8] = b"system.posix_acl_access";
 
-/// These vouch for the old content. The kernel drops or renews them at a write, too.
+/// These attributes vouch for the old content. The kernel drops or renews them at a write, too.
 const OF_CONTENT: [&[u8]; 3] = [b"security.capability", b"security.ima", b"security.evm"];
 
 /// Linux's limit for the value of an attribute, and for the list of names.

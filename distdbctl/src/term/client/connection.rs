@@ -36,7 +36,7 @@ pub(crate) struct NodeConnection {
 }
 
 impl NodeConnection {
-    /// Connects, or says why nobody can be asked.
+    /// Connects, or says why no node can be reached.
     pub(crate) fn open(
         globals: &GlobalFlags,
         path: &Path,
@@ -79,7 +79,7 @@ impl NodeConnection {
         }
     }
 
-    /// The same from the first write on.
+    /// Like [`Self::interrupt_by`], but from the first write on.
     pub(super) fn interrupt_writes_by(&mut self, interrupter: InterruptFdFactory) {
         self.write_interrupter = Some(interrupter);
     }

@@ -90,7 +90,7 @@ fn tags(calls: Vec<Call>) -> Vec<RequestTag> {
     writes.map(|call| call.tag.expect("a write has a tag")).collect()
 }
 
-/// R12, R26: what may have been applied is asked again under the same tag, never as a new write.
+/// R12, R26: what may have been applied is retried with the same request id, never as a new write.
 #[test]
 fn a_write_whose_reply_was_lost_is_retried_with_its_request_id() {
     let script = vec![
@@ -106,7 +106,7 @@ fn a_write_whose_reply_was_lost_is_retried_with_its_request_id() {
     assert_eq!(tags[0].client.len(), 32);
 }
 
-/// L2: a counter that was asked again counts once.
+/// L2: an increment that was retried counts once.
 #[test]
 fn an_incr_whose_reply_was_lost_is_retried_with_its_request_id() {
     let count = r#"{"ok":true,"header":{"node":"n"},"result":{"value":1,"revision":7}}"#;

@@ -155,7 +155,7 @@ pub(super) fn measure(line: &mut CommandLine) -> TranslationResult {
 pub(super) fn add_member(line: &mut CommandLine) -> TranslationResult {
     let name = line.operands.first().cloned().ok_or(TranslationError::Unknown)?;
     line.operands.clear();
-    // Every new node is a learner until it has caught up, and tells its address itself.
+    // Every new node is a learner until it has caught up, and reports its address itself.
     line.discard(&["--peer-urls", "--learner"]);
     line.add("--name", Some(&name));
     line.suggest("a new node joins by itself, with distdbd --join and the token of an invitation");

@@ -186,7 +186,7 @@ impl CommandLine {
         }
     }
 
-    /// The same for a flag with a value.
+    /// Renames a flag that takes a value.
     pub(super) fn rename_with_value(&mut self, theirs: &[&str], ours: &str) {
         if let Some(value) = self.value(theirs) {
             self.add(ours, Some(&value));

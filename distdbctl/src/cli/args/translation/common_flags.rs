@@ -7,7 +7,7 @@ use crate::cli::args::translation::command_line::CommandLine;
 use crate::cli::args::translation::{TranslationError, TranslationResult, lacking};
 use crate::term::arguments::host_of;
 
-/// They tune the connection, and change no result.
+/// These flags tune the connection, and change no result.
 const TIMES_WITHOUT_EFFECT: &[&str] =
     &["--dial-timeout", "--keepalive-time", "--keepalive-timeout"];
 
@@ -74,7 +74,8 @@ pub(super) fn is_of_connection(name: &str) -> bool {
     name.starts_with("--") && lists.iter().any(|names| names.contains(&name))
 }
 
-/// They are never ignored: the command might change another cluster than the one that was meant.
+/// Endpoints are never ignored: the command might change another cluster than the one that was
+/// meant.
 fn endpoints(line: &mut CommandLine) {
     let Some(endpoints) = line.value(ENDPOINTS) else { return };
     let endpoints = endpoints.to_string_lossy();

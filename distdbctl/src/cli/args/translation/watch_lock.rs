@@ -58,7 +58,7 @@ pub(super) fn exec_watch(line: &mut CommandLine) -> TranslationResult {
     changes(line)
 }
 
-/// Which changes are watched.
+/// Translates the flags that select the watched changes.
 fn changes(line: &mut CommandLine) -> TranslationResult {
     line.rename(&["--prev-kv"], "--previous");
     line.rename(&["--progress-notify"], "--progress");

@@ -24,7 +24,7 @@ use crate::term::output::Output;
 /// The pause between two sections: what is written within it is lost if all nodes are.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// How often the cluster is told that the directory is up to date.
+/// How often the cluster is notified that the directory is up to date.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) fn follow(

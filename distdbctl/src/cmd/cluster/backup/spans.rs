@@ -109,7 +109,7 @@ fn print(
     ))
 }
 
-/// Its name in output, and its meaning.
+/// The name of a cover in the output, and its meaning.
 fn describe(cover: Cover) -> (&'static str, &'static str) {
     match cover {
         Cover::Exact => ("exact", "every time and revision can be restored"),

@@ -128,7 +128,7 @@ fn of_prefix(
     Ok((floor, rows))
 }
 
-/// The time of each revision. A watch does not tell it, but the history of any of its keys does.
+/// The time of each revision. A watch does not report it, but the history of any of its keys does.
 fn times(client: &mut Client, events: &[WatchEvent]) -> Result<BTreeMap<u64, u64>, CliError> {
     let request = |changes: &[WatchEvent]| {
         let (key, from) = (changes[0].key.clone(), Some(changes[0].revision));

@@ -22,13 +22,13 @@ use crate::term::error::CliError;
 const OWN_FIELDS: [&str; 8] =
     ["key", "key_b64", "value", "value_b64", "mode", "element", "ttl_ms", "lease"];
 
-/// What `list`, `get` and etcd tell besides.
+/// The other fields in the output of `list`, `get` and etcd.
 const HISTORY_FIELDS: [&str; 4] = ["create_revision", "mod_revision", "version", "found"];
 
 const ETCD_FIELDS: [&str; 6] =
     ["key", "value", "lease", "create_revision", "mod_revision", "version"];
 
-/// Those of `consul kv export`, and of the HTTP API.
+/// The fields of `consul kv export`, and of the HTTP API.
 const CONSUL_FIELDS: [&str; 9] = [
     "key",
     "value",

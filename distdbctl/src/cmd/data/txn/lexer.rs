@@ -22,7 +22,7 @@ impl fmt::Display for TxnDiagnostic {
 /// A key, a value or a number.
 #[derive(Debug)]
 pub(super) struct TxnWord<'a> {
-    /// Its offset in the text.
+    /// The word's offset in the text.
     pub(super) start: usize,
     /// With its quotes.
     pub(super) typed: &'a str,
@@ -33,11 +33,11 @@ pub(super) struct TxnWord<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TxnDialect {
     Own,
-    /// The same, but `#` is an ordinary word.
+    /// distdb's form, but `#` is an ordinary word.
     Uncommented,
     /// Double quotes have the escapes of Go.
     EtcdCondition,
-    /// The same, and only white space ends a word.
+    /// Double quotes have the escapes of Go, and only white space ends a word.
     EtcdOperation,
 }
 

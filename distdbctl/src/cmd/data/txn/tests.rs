@@ -263,7 +263,7 @@ fn ranges_nesting_and_kept_values_make_a_general_transaction() {
     assert_eq!(quiet("put k --keep-value; delete --end").then[0], put("k", "--keep-value"));
 }
 
-/// It has other limits, and other JSON output.
+/// A general transaction has other limits, and other JSON output.
 #[test]
 fn a_range_that_equals_a_prefix_stays_general() {
     for text in ["list --start a --end b", "c(k) = 0\n\ndel a b", "delete --prefix a --previous"] {

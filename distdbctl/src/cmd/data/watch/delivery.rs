@@ -125,7 +125,7 @@ impl<'a> ChangeConsumer<'a> {
     }
 }
 
-/// No more is to be handed out.
+/// No more changes are to be delivered.
 struct StopDelivery {
     end: Termination,
     /// Whether the change was handled before stopping.

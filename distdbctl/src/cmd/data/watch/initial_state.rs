@@ -15,7 +15,7 @@ use crate::term::error::CliError;
 
 /// A list of what is there.
 pub(super) struct InitialKeys {
-    /// What asks for the next page, if there is one.
+    /// The request for the next page, if there is one.
     next: Option<Request>,
     /// As of when; known once the first page is there, and 0 where no key is in raft mode.
     revision: Option<u64>,
@@ -57,7 +57,7 @@ impl InitialKeys {
         let of_raft = header.term.and(header.revision).unwrap_or(0);
         let revision = *self.revision.get_or_insert(of_raft);
         if is_first && header.mode != Some(Mode::Raft) {
-            // Of several modes, raft's are asked for by revision.
+            // Of several modes, raft's are requested by revision.
             if let Request::List(range) = &mut request
                 && revision > 0
             {

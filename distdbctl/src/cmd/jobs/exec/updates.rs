@@ -84,7 +84,7 @@ impl KeyUpdates {
         self.0.newest.lock().expect("no holder panics").take()
     }
 
-    /// It is readable when there is something to take.
+    /// A descriptor that is readable when there is an update to take.
     pub(super) fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.bell.as_fd()
     }

@@ -127,7 +127,7 @@ impl IdleWorker {
         }
     }
 
-    /// Makes the next wait a pause if the problem may pass.
+    /// Makes the next wait a pause if the error is transient.
     pub(super) fn tolerate(&mut self, error: CliError, output: &Output) -> Result<(), CliError> {
         self.watch_queue();
         self.queue.tolerate(error, output)

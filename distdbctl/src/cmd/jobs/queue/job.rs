@@ -32,7 +32,7 @@ pub(super) struct ClaimedJob<'a> {
     queue: QueueKeys,
     id: String,
     value: Vec<u8>,
-    /// Which try this is.
+    /// The number of this attempt.
     count: i64,
     /// The revision of the claim.
     revision: u64,

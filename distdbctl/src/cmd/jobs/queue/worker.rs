@@ -25,7 +25,7 @@ use crate::term::exit::Exit;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::Output;
 
-/// How long a loop without `--retry-after` keeps an item that has failed, so that a short trouble
+/// How long a loop without `--retry-after` keeps an item that has failed, so that a short outage
 /// does not use up its tries.
 const PAUSE: Duration = Duration::from_secs(1);
 

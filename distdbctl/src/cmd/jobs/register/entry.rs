@@ -54,7 +54,7 @@ const UPGRADE_PAUSE: Duration = Duration::from_secs(60);
 pub(super) enum ServiceEvent {
     Healthy(bool),
     KeyChanged,
-    /// It is about to be stopped.
+    /// The service is about to be stopped.
     Leaving,
     Ended,
 }
@@ -117,7 +117,7 @@ impl ServiceEntry {
         }
     }
 
-    /// Makes the entry follow the news, until the service has ended. Closes `leaving` once the
+    /// Makes the entry follow the events, until the service has ended. Closes `leaving` once the
     /// entry is gone for good.
     pub(super) fn follow(
         mut self,
@@ -149,7 +149,7 @@ impl ServiceEntry {
                 (Ok(()), false) | (Err(_), true) => {}
             }
             is_failing = outcome.is_err();
-            // That a taken key is free again, its watch tells.
+            // The watch reports when a taken key is free again.
             let needs_retry = outcome.is_err_and(|error| error.code != TAKEN);
             pause = if needs_retry { RETRY_PAUSE } else { self.ttl / 3 };
             if !self.was_put && began < self.trial_ends_at {
@@ -272,7 +272,7 @@ impl ServiceEntry {
     }
 }
 
-/// Starts a thread that tells of changes of the key, so that a missing entry is put again at once.
+/// Starts a thread that reports changes of the key, so that a missing entry is put again at once.
 pub(super) fn watch(globals: &GlobalFlags, key: Key, sender: Sender<ServiceEvent>) {
     let globals = GlobalFlags { quiet: true, ..globals.clone() };
     thread::spawn(move || {

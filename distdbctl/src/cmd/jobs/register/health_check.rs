@@ -24,7 +24,7 @@ pub(super) struct ServiceHealthCheck {
 }
 
 impl ServiceHealthCheck {
-    /// Tells each change of the service's health.
+    /// Reports each change of the service's health.
     pub(super) fn repeat(&self, sender: &Sender<ServiceEvent>) {
         let (mut before, mut failures) = (None, 0_u32);
         loop {

@@ -78,7 +78,7 @@ impl PlainTemplate {
         }
     }
 
-    /// Returns the doubt about the tag, if there is one.
+    /// Returns why the tag looks like another language, if it does.
     fn add(&mut self, tag: &str) -> Result<Option<(Selection, String)>, String> {
         match (tag, self.is_in_block()) {
             ("/each", true) => self.runs.push((None, Vec::new())),
@@ -111,7 +111,7 @@ impl PlainTemplate {
     }
 
     /// Refuses the first tag that looks like another language and has no keys. If all have some,
-    /// they are meant as keys, and are not doubted again.
+    /// they are meant as keys, and are not checked again.
     pub(super) fn check_suspect_tags(
         &mut self,
         values: &BTreeMap<Key, Vec<u8>>,

@@ -266,7 +266,7 @@ fn the_revision_of_a_write_counts_and_that_of_other_modes_does_not() {
     assert_eq!(got[3], Request::Get(Get { read, context, min_revision, ..Get::new(key()) }));
 }
 
-/// Who was told that a key is there must find it: the revision of a refusal counts.
+/// A client that has learnt that a key exists must find it: the revision of a refusal counts.
 #[test]
 fn what_a_write_was_refused_by_is_seen() {
     let (dir, file, _) = fresh();

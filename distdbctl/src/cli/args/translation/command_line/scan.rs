@@ -10,7 +10,7 @@ use crate::cli::args::CliArgs;
 use crate::cli::args::translation::command_line::{CommandLine, FlagSyntax, ParsedFlag};
 use crate::cli::args::translation::common_flags::is_of_connection;
 
-/// A batch may have many lines with habits, and the definition takes long to build.
+/// A batch may have many lines to translate, and the definition takes long to build.
 static ROOT: LazyLock<Command> = LazyLock::new(|| {
     let mut root = CliArgs::command();
     root.build();

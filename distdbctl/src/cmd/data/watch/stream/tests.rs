@@ -119,7 +119,7 @@ fn what_is_not_kept_any_more_ends_the_watch() {
     }
 }
 
-/// W8: a node that is cut off tells by its silence alone.
+/// W8: a node that is cut off is detected by its silence alone.
 #[test]
 fn silence_is_reported_after_three_intervals_and_not_before() {
     let (directory, _from) = node(vec![vec![begun(1), change(1)]]);
