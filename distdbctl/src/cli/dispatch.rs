@@ -103,11 +103,7 @@ pub(crate) fn run(args: CliArgs, output: &mut Output) -> Result<Exit, CliError> 
         Command::Version => help::version(output),
         Command::Help(topic) => help::help(&topic, output),
         Command::Man { directory } => help::man(&directory),
-        Command::Wait(wait) => {
-            let (prepared, mut client) = (wait::wait(&wait)?, client()?);
-            wait::catch_up(&mut client, &prepared.request)?;
-            wait::wait_across_members(globals, client, &prepared, output)
-        }
+        Command::Wait(wait) => wait::run(globals, &wait, output),
         command => command.into_request()?.run(&mut client()?, output),
     }
 }

@@ -1,7 +1,7 @@
 //! Warnings about an argument that is valid, but was probably meant as something else: a pattern
 //! or a file in place of a prefix, a prefix in place of a key, a file in place of a value.
 //!
-//! The command still does what it was asked, with the same output and exit code. A [`UsageWarning`] starts
+//! The command still does what it was asked, with the same output and exit code. A warning starts
 //! from a hint in the argument itself, so ordinary commands send no extra request. The node's local
 //! data must then confirm it, because keys may contain a `*` or end with a slash. If the node is
 //! unreachable, there is no warning. Hints that also occur in ordinary commands count only on a

@@ -57,13 +57,13 @@ impl LockSpec {
 }
 
 /// An acquired lock.
-pub(crate) struct HeldLock {
+pub(crate) struct AcquiredLock {
     pub(crate) held_lease: HeldLease,
     pub(crate) token: u64,
     pub(crate) signals: &'static Signals,
 }
 
-impl HeldLock {
+impl AcquiredLock {
     /// Runs the command while it is held.
     pub(crate) fn run(
         &mut self,
@@ -113,7 +113,7 @@ pub(crate) fn get(
     spec: &LockSpec,
     claim: &flags::LockClaimFlags,
     output: &mut Output,
-) -> Result<Result<HeldLock, Exit>, CliError> {
+) -> Result<Result<AcquiredLock, Exit>, CliError> {
     let wait = claim.nonblock.then_some(globals.timeout).or(claim.wait);
     let give_up_at = wait.map(|wait| BootTime::now() + wait);
     let no_wait = claim.nonblock || claim.wait.is_some_and(|wait| wait.is_zero());
@@ -131,7 +131,7 @@ pub(crate) fn get(
             PendingLockClaim::new(lock, no_wait, give_up_at, &mut held_lease, signals).wait(output);
         match outcome {
             Ok(LockClaimOutcome::Held(token)) => {
-                return Ok(Ok(HeldLock { held_lease, token, signals }));
+                return Ok(Ok(AcquiredLock { held_lease, token, signals }));
             }
             Ok(LockClaimOutcome::Lapsed) => {
                 output.note("the lease ended while waiting; rejoining the queue");
@@ -170,11 +170,11 @@ pub(crate) fn get(
 
 /// Holds it until stdin ends.
 fn hold_until_stdin_ends(
-    mut held: HeldLock,
+    mut held: AcquiredLock,
     name: &Key,
     output: &mut Output,
 ) -> Result<ChildOutcome, CliError> {
-    let HeldLock { held_lease, token, signals } = &mut held;
+    let AcquiredLock { held_lease, token, signals } = &mut held;
     let outcome = print_token(*token, held_lease, output).and_then(|()| wait(held_lease, signals));
     held.release(name, matches!(outcome, Ok(LockHoldEnd::Lost(_))), output);
     Ok(match outcome? {

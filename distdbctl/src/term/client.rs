@@ -213,7 +213,7 @@ impl Client {
         deadline: Deadline,
     ) -> Result<Vec<u8>, CliError> {
         let call = Call { timeout: Some(deadline.remaining()), ..call.clone() };
-        Ok(self.link.call_once(&call, deadline)?)
+        Ok(self.link.ask_once(&call, deadline)?)
     }
 
     /// Sends requests that are in flight together, without retrying. The replies are in their
@@ -221,7 +221,7 @@ impl Client {
     pub(crate) fn call_all(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>, CliError> {
         let timeout = Some(self.timeout());
         let calls = requests.iter().map(|it| Call { timeout, ..Call::new(it.clone()) });
-        Ok(self.link.call_all(calls.collect())?)
+        Ok(self.link.ask_all(calls.collect())?)
     }
 
     /// The reply to a pipelined request. `before_waiting` is called unless it has come.
@@ -317,12 +317,12 @@ pub(crate) fn call_each<R: DeserializeOwned>(
     timeout: Duration,
 ) -> Vec<Result<R, CliError>> {
     let deadline = Deadline::after(timeout);
-    let call = |path: &PathBuf| {
+    let send = |path: &PathBuf| {
         let mut client = Client::at(globals, path, timeout);
         let call = Call { timeout: Some(deadline.remaining()), ..Call::new(request.clone()) };
         client.send(&call, deadline).map(|()| client)
     };
-    let in_flight: Vec<_> = sockets.iter().map(call).collect();
+    let in_flight: Vec<_> = sockets.iter().map(send).collect();
     in_flight.into_iter().map(|client| result(&client?.receive(deadline)?)).collect()
 }
 

@@ -1,7 +1,7 @@
 //! Command lines of other tools: etcdctl (API versions 2 and 3), `consul kv` and `consul lock`.
 //!
 //! Only a line that distdbctl's own parser rejects comes here, so no valid line changes its
-//! meaning. A [`CommandLine`] is translated by the row of its command in [`RULES`]. The translation is
+//! meaning. A [`CommandLine`] is translated by the row of its command in [`RULES`]. The result is
 //!
 //! - run, if it is unambiguous and has the same effect;
 //! - shown in the error message, if it differs, or if the line may mean something else.

@@ -10,6 +10,7 @@ use crate::cli::usage_warnings::{KeyCondition, UsageWarning, WarnWhen};
 use crate::cmd::cluster::access::AccessCommand;
 use crate::cmd::cluster::backup::flags::{BACKUP_VERBS, BackupArgs};
 use crate::cmd::cluster::mode::ModeCommand;
+use crate::cmd::cluster::sync::SyncArgs;
 use crate::cmd::config::diff::DiffArgs;
 use crate::cmd::config::history::HistoryArgs;
 use crate::cmd::data::conflicts::{ConflictsCommand, ResolveArgs};
@@ -43,15 +44,14 @@ impl InvocationContext {
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others refuse a wrong guess")]
     pub(super) fn warnings(self, command: &Command) -> Vec<UsageWarning> {
         let list: PrefixRewrite = |line, _, prefix| line.another("list").with_operand(prefix);
+        let with_prefix: PrefixRewrite = |line, _, prefix| {
+            line.without_last_operand().with_flag("--prefix", Some(prefix.as_ref()))
+        };
         match command {
             Command::Get(GetArgs { when, .. }) | Command::List(ListArgs { when, .. })
                 if when.rev == Some(0) =>
             {
-                let message = "--rev 0 is not the latest revision, as it is in etcdctl".to_owned();
-                vec![
-                    UsageWarning::new(WarnWhen::Start, message)
-                        .meaning(|line| line.without_flag("--rev")),
-                ]
+                vec![revision_zero()]
             }
             // A probe would not understand the escapes.
             _ if command.is_binary() => Vec::new(),
@@ -63,17 +63,13 @@ impl InvocationContext {
             }
             Command::Get(get) => self.get(&get.key, list),
             Command::History(HistoryArgs { key: Some(key), .. }) => {
-                self.key(key, WarnWhen::End, |line, _, prefix| {
-                    line.without_last_operand().with_flag("--prefix", Some(prefix.as_ref()))
-                })
+                self.key(key, WarnWhen::End, with_prefix)
             }
             Command::History(HistoryArgs { prefix, .. }) => {
                 self.prefix(prefix.as_deref(), WarnWhen::End)
             }
             Command::Delete(DeleteArgs { key: Some(key), .. }) => {
-                self.key(key, WarnWhen::Miss, |line, _, prefix| {
-                    line.without_last_operand().with_flag("--prefix", Some(prefix.as_ref()))
-                })
+                self.key(key, WarnWhen::Miss, with_prefix)
             }
             Command::Watch(WatchArgs { key: Some(key), prefix: false, .. }) => {
                 self.key(key, WarnWhen::Start, |line, key, prefix| {
@@ -85,19 +81,13 @@ impl InvocationContext {
                 _ => Vec::new(),
             },
             Command::Watch(WatchArgs { key: prefix, .. })
-            | Command::Sync(crate::cmd::cluster::sync::SyncArgs { prefix, .. }) => {
+            | Command::Sync(SyncArgs { prefix, .. }) => {
                 self.prefix(prefix.as_deref(), WarnWhen::Start)
             }
             Command::Delete(DeleteArgs { prefix, .. }) => {
                 self.prefix(prefix.as_deref(), WarnWhen::Miss)
             }
-            Command::List(list) => {
-                let mut warnings = self.prefix(list.prefix.as_deref(), WarnWhen::End);
-                let name = list.prefix.as_deref().and_then(OsStr::to_str);
-                warnings
-                    .extend(name.filter(|name| has_contents(name) && !list.count).map(output_file));
-                warnings
-            }
+            Command::List(list) => self.list(list),
             Command::Diff(DiffArgs { prefix, .. })
             | Command::Conflicts(ConflictsCommand::List { prefix }) => {
                 self.prefix(prefix.as_deref(), WarnWhen::End)
@@ -118,6 +108,13 @@ impl InvocationContext {
             Command::Backup(backup) => verb(backup).into_iter().collect(),
             _ => Vec::new(),
         }
+    }
+
+    fn list(self, list: &ListArgs) -> Vec<UsageWarning> {
+        let mut warnings = self.prefix(list.prefix.as_deref(), WarnWhen::End);
+        let name = list.prefix.as_deref().and_then(OsStr::to_str);
+        warnings.extend(name.filter(|name| has_contents(name) && !list.count).map(output_file));
+        warnings
     }
 
     /// Whether it is worth a request although the argument looks ordinary.
@@ -210,6 +207,11 @@ impl InvocationContext {
         }
         warnings
     }
+}
+
+fn revision_zero() -> UsageWarning {
+    let message = "--rev 0 is not the latest revision, as it is in etcdctl".to_owned();
+    UsageWarning::new(WarnWhen::Start, message).meaning(|line| line.without_flag("--rev"))
 }
 
 /// `wait` has no form for a prefix.

@@ -85,7 +85,7 @@ pub(crate) fn status_of_one(globals: &GlobalFlags, output: &mut Output) -> Resul
         return status_of_all(globals, output);
     }
     let mut client = Client::new(globals)?;
-    let found: Status = decode::result(&status().call(&mut client)?)?;
+    let found: Status = decode::result(&status().send(&mut client)?)?;
     // An agent without a member can't list the members.
     if !output.is_for_people() || found.role == AGENT && found.peers.is_empty() {
         return show(vec![found], &[], output);

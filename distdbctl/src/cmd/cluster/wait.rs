@@ -25,6 +25,17 @@ pub(crate) struct WaitArgs {
     pub(crate) words: Vec<String>,
 }
 
+/// Outside a batch, it first catches up with the session, and outlasts an agent's member.
+pub(crate) fn run(
+    globals: &GlobalFlags,
+    args: &WaitArgs,
+    output: &mut Output,
+) -> Result<Exit, CliError> {
+    let (prepared, mut client) = (wait(args)?, Client::new(globals)?);
+    catch_up(&mut client, &prepared.request)?;
+    wait_across_members(globals, client, &prepared, output)
+}
+
 pub(crate) fn wait(wait: &WaitArgs) -> Result<PreparedRequest, CliError> {
     let condition: Result<Condition, _> = wait.words.join(" ").parse();
     let condition = condition.map_err(|error| CliError::usage(error.to_string()))?;
@@ -44,7 +55,7 @@ fn timeout_as_answer(error: CliError) -> CliError {
 
 /// Lets the node catch up with the session before waiting for a key: a node that is behind may
 /// still have a deleted one.
-pub(crate) fn catch_up(client: &mut Client, request: &Request) -> Result<(), CliError> {
+fn catch_up(client: &mut Client, request: &Request) -> Result<(), CliError> {
     if let Request::Wait(Condition::Key(key)) = request
         && client.has_session()
     {
@@ -54,7 +65,7 @@ pub(crate) fn catch_up(client: &mut Client, request: &Request) -> Result<(), Cli
 }
 
 /// A wait fails when its node stops. At an agent, it goes on with the next member.
-pub(crate) fn wait_across_members(
+fn wait_across_members(
     globals: &GlobalFlags,
     mut client: Client,
     prepared: &PreparedRequest,

@@ -23,7 +23,7 @@ use crate::process::child;
 use crate::support::job_flags::name;
 use crate::support::locking::flags::LockClaimFlags;
 use crate::support::locking::supervised_child::ChildOutcome;
-use crate::support::locking::{self, HeldLock, LockSpec};
+use crate::support::locking::{self, AcquiredLock, LockSpec};
 use crate::support::operands;
 use crate::term::answer;
 use crate::term::arguments::{self, duration};
@@ -74,7 +74,7 @@ pub(crate) fn once(
 }
 
 fn run_if_due(
-    held: &mut HeldLock,
+    held: &mut AcquiredLock,
     name: &Key,
     once: &OnceArgs,
     (per, called): (Duration, SystemTime),
@@ -119,7 +119,7 @@ fn start_in(value: &str) -> Option<SystemTime> {
 }
 
 /// Fails if somebody has got the lock after us.
-fn write(held: &HeldLock, key: &Key, value: Vec<u8>) -> Result<(), CliError> {
+fn write(held: &AcquiredLock, key: &Key, value: Vec<u8>) -> Result<(), CliError> {
     let conditions = Conditions { fence: Some(held.token), ..Conditions::default() };
     let put = Put { conditions, ..Put::new(key.clone(), operands::checked_value(value)?) };
     held.held_lease.conclude::<Written>(&Request::Put(put)).map(drop)

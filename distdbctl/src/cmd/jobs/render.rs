@@ -1,7 +1,7 @@
 //! `render`: keeps a file up to date with keys.
 //!
-//! Each pass reads a [`KeySnapshot`] of the keys, fills the [`template_file`] with it, and gives the
-//! text to the [`output_file`]. The keys that the pass has read are watched until the next one.
+//! Each pass reads a [`KeySnapshot`] of the keys, fills the [`template_file`] with it, and gives
+//! the text to the [`output_file`]. The keys that the pass has read are watched until the next one.
 
 mod flags;
 mod output_file;

@@ -126,8 +126,8 @@ impl<'a> PendingLockClaim<'a> {
     }
 
     fn sleep(&self, alarm: &BootTimer, is_granted: bool, note_at: Option<BootTime>) {
-        let call_at = self.claim.wake_at().map(BootTime::from);
-        let others = [call_at, note_at].into_iter().flatten().filter(|_| !is_granted);
+        let send_at = self.claim.wake_at().map(BootTime::from);
+        let others = [send_at, note_at].into_iter().flatten().filter(|_| !is_granted);
         let _ = alarm.set(others.fold(self.held_lease.wake_at(), BootTime::min));
         let link = self.client.as_fd().filter(|_| !is_granted);
         let ours = [Some(alarm.as_fd()), Some(self.signals.as_fd())];

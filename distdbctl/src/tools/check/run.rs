@@ -259,7 +259,7 @@ pub(super) struct ClientResults<T> {
 
 /// The mode of all keys with a prefix.
 fn rule_of(prefix: &str, nodes: &[CheckedNode], timeout: Duration) -> Result<Rule, CliError> {
-    let status: Status = nodes[0].client(timeout).ask(&Request::Status)?;
+    let status: Status = nodes[0].client(timeout).call(&Request::Status)?;
     let known = retry::modes_of(&status).map(|table| table.rule_of(prefix));
     known.ok_or_else(|| Failure::new(ErrorCode::NotReady, status.reason).into())
 }

@@ -349,8 +349,8 @@ impl MigrationAttempt {
         leases: &BTreeSet<LeaseId>,
         revision: u64,
     ) -> Result<BTreeMap<Key, u64>, CliError> {
-        let spec = names.keys().map(|name| Request::Leader(Leader::new(name.clone())));
-        let holders = self.daemon.call_all::<Holder>(spec.collect())?;
+        let requests = names.keys().map(|name| Request::Leader(Leader::new(name.clone())));
+        let holders = self.daemon.call_all::<Holder>(requests.collect())?;
         let (mut held, mut contended, mut unsure) = (BTreeMap::new(), Vec::new(), Vec::new());
         for ((name, sharings), holder) in names.into_iter().zip(holders) {
             let Holder { token, lease, value, value_b64, holders, waiting, .. } = holder?.0;
@@ -507,8 +507,8 @@ impl MigrationAttempt {
             }
         }
         for batch in unknown.chunks_mut(BATCH_MAX) {
-            let spec = batch.iter().map(|it| read_at(&it.key, it.mod_revision)).collect();
-            for (entry, got) in batch.iter_mut().zip(self.daemon.call_all::<Get>(spec)?) {
+            let requests = batch.iter().map(|it| read_at(&it.key, it.mod_revision)).collect();
+            for (entry, got) in batch.iter_mut().zip(self.daemon.call_all::<Get>(requests)?) {
                 entry.lease = got?.0.item.and_then(|item| item.lease);
             }
         }

@@ -12,7 +12,7 @@ use common::ops::txn::TXN_OPS_MAX;
 
 use crate::cmd::jobs::queue::QueueKeys;
 use crate::cmd::jobs::queue::assignment::QueueFront;
-use crate::cmd::jobs::queue::position::{IdleWorkerAction, IdleWorkerPosition};
+use crate::cmd::jobs::queue::position::{IdleAction, IdleWorkerPosition};
 use crate::process::signals::Signals;
 use crate::support::change_watcher::{ChangeWatcher, WakeCause};
 use crate::support::locking;
@@ -50,11 +50,11 @@ impl IdleWorker {
     }
 
     /// What to do without a ticket. A worker that is not in line takes any spare item.
-    pub(super) fn plan(&mut self, view: &QueueFront) -> IdleWorkerAction {
+    pub(super) fn plan(&mut self, view: &QueueFront) -> IdleAction {
         match &mut self.position {
             Some(position) => position.plan(view, Instant::now()),
-            None if view.spare().is_empty() => IdleWorkerAction::WatchQueue,
-            None => IdleWorkerAction::Take { overtaken: Vec::new() },
+            None if view.spare().is_empty() => IdleAction::WatchQueue,
+            None => IdleAction::Take { overtaken: Vec::new() },
         }
     }
 

@@ -22,7 +22,7 @@ const STAGGER_MAX: Duration = Duration::from_secs(1);
 
 /// What an idle worker does next.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum IdleWorkerAction {
+pub(super) enum IdleAction {
     /// Draw a ticket, and remove these workers from the line.
     Take { overtaken: Vec<Key> },
     /// Wait for any change of the queue.
@@ -45,13 +45,13 @@ impl IdleWorkerPosition {
         Self { key, overtake_delay: OVERTAKE_DELAY + commit * 4, front: None }
     }
 
-    pub(super) fn plan(&mut self, view: &QueueFront, now: Instant) -> IdleWorkerAction {
+    pub(super) fn plan(&mut self, view: &QueueFront, now: Instant) -> IdleAction {
         let ahead = view.sleepers.split(|it| *it == self.key).next().unwrap_or_default();
         if view.spare().len() > ahead.len() {
-            return IdleWorkerAction::Take { overtaken: Vec::new() };
+            return IdleAction::Take { overtaken: Vec::new() };
         }
         let (Some(first), Some(last)) = (ahead.first(), ahead.last()) else {
-            return IdleWorkerAction::WatchQueue;
+            return IdleAction::WatchQueue;
         };
         let front = (first.clone(), view.spare().first().cloned());
         self.front.take_if(|(before, _)| *before != front);
@@ -59,12 +59,12 @@ impl IdleWorkerPosition {
         let stagger = STAGGER.saturating_mul(u32::try_from(ahead.len()).unwrap_or(u32::MAX));
         let until = *since + self.overtake_delay + stagger.min(STAGGER_MAX);
         if now < until {
-            IdleWorkerAction::WatchAhead(last.clone(), until)
+            IdleAction::WatchAhead(last.clone(), until)
         } else if view.spare().is_empty() {
             // On a quiet queue, a watch costs less than looking again and again.
-            IdleWorkerAction::WatchQueue
+            IdleAction::WatchQueue
         } else {
-            IdleWorkerAction::Take { overtaken: ahead.to_vec() }
+            IdleAction::Take { overtaken: ahead.to_vec() }
         }
     }
 }
@@ -78,9 +78,8 @@ mod tests {
     #[test]
     fn as_many_workers_wake_as_there_are_items_without_a_ticket() {
         let view = view(&["1", "2", "3"], &["ticket"], &["a", "b", "c"]);
-        let takes = |name| {
-            matches!(position(name).plan(&view, Instant::now()), IdleWorkerAction::Take { .. })
-        };
+        let takes =
+            |name| matches!(position(name).plan(&view, Instant::now()), IdleAction::Take { .. });
         assert_eq!(["a", "b", "c"].map(takes), [true, true, false]);
     }
 
@@ -89,10 +88,10 @@ mod tests {
         let (view, now, mut position) =
             (view(&["1"], &[], &["a", "b", "c"]), Instant::now(), position("c"));
         assert!(
-            matches!(position.plan(&view, now), IdleWorkerAction::WatchAhead(it, _) if it == key("b"))
+            matches!(position.plan(&view, now), IdleAction::WatchAhead(it, _) if it == key("b"))
         );
         let overtaken = vec![key("a"), key("b")];
-        assert_eq!(position.plan(&view, now + LATER), IdleWorkerAction::Take { overtaken });
+        assert_eq!(position.plan(&view, now + LATER), IdleAction::Take { overtaken });
     }
 
     #[test]
@@ -100,9 +99,9 @@ mod tests {
         let (empty, now, mut position) =
             (view(&[], &[], &["a", "b"]), Instant::now(), position("b"));
         position.plan(&empty, now);
-        assert_eq!(position.plan(&empty, now + LATER), IdleWorkerAction::WatchQueue);
+        assert_eq!(position.plan(&empty, now + LATER), IdleAction::WatchQueue);
         let pushed = view(&["1"], &[], &["a", "b"]);
-        assert!(matches!(position.plan(&pushed, now + LATER), IdleWorkerAction::WatchAhead(..)));
+        assert!(matches!(position.plan(&pushed, now + LATER), IdleAction::WatchAhead(..)));
     }
 
     fn position(name: &str) -> IdleWorkerPosition {

@@ -13,7 +13,7 @@ use crate::cmd::jobs::queue::assignment::QueueFront;
 use crate::cmd::jobs::queue::flags::QueueTakeArgs;
 use crate::cmd::jobs::queue::idle_worker::IdleWorker;
 use crate::cmd::jobs::queue::job::ClaimedJob;
-use crate::cmd::jobs::queue::position::IdleWorkerAction;
+use crate::cmd::jobs::queue::position::IdleAction;
 use crate::process::signals::{Signals, Termination};
 use crate::process::{child, waiting};
 use crate::support::change_watcher::WakeCause;
@@ -131,16 +131,16 @@ impl<'a> QueueWorker<'a> {
             return Ok(QueuePollOutcome::LookAgain);
         }
         match self.idle.plan(&view) {
-            IdleWorkerAction::Take { overtaken } => {
+            IdleAction::Take { overtaken } => {
                 self.draw_ticket(overtaken).map(|()| QueuePollOutcome::LookAgain)
             }
-            IdleWorkerAction::WatchQueue | IdleWorkerAction::WatchAhead(..)
+            IdleAction::WatchQueue | IdleAction::WatchAhead(..)
                 if self.take.nonblock || unmoved.is_some() =>
             {
                 Ok(QueuePollOutcome::NoneFree)
             }
-            IdleWorkerAction::WatchQueue => self.become_idle(&view, None),
-            IdleWorkerAction::WatchAhead(key, until) => self.become_idle(&view, Some((key, until))),
+            IdleAction::WatchQueue => self.become_idle(&view, None),
+            IdleAction::WatchAhead(key, until) => self.become_idle(&view, Some((key, until))),
         }
     }
 
