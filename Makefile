@@ -21,8 +21,6 @@ DESTDIR ?=
 JOBS ?= $(shell echo $$((3 * $$(nproc))))
 # Of the simulator. With `dev`, it is the one that `make test` has built.
 PROFILE = release
-# Selects a tenth of the seeds of the long random tests; `all` plays all.
-PART ?= $(shell echo $$((0x$$(git rev-parse --short=7 HEAD 2>/dev/null || echo 0) % 10)))
 
 # The compiler's allocator is jemalloc. With huge pages, it compiles about a tenth faster.
 export MALLOC_CONF ?= thp:always,metadata_thp:always
@@ -87,7 +85,7 @@ test: ## run the Rust tests and the shell tests; PART=all runs every seed of the
 	@.ci/tools cargo cc bats parallel socat jq script man curl openssl git age rclone dig
 	$(BUILD_COMMON)
 	$(BUILD_DEV) --tests
-	@$(WRAPPED) DISTDB_BIN="$(BUILT)/debug" TEST_PART=$(PART) \
+	@$(WRAPPED) DISTDB_BIN="$(BUILT)/debug" $(if $(PART),TEST_PART=$(PART)) \
 	    tests/run.sh $$((($(JOBS) + 1) / 2)) $(BATS) $(SHELL_TESTS)
 
 # Cargo writes distdbd.d beside a fully optimized binary: that one is kept, and brought up to date.
@@ -203,7 +201,7 @@ sim: ## run random histories in the simulator: SEEDS=200 from FIRST=1 on, or jus
 	"$(KIT)/sim" --lab $(LAB) $(DRAWN)
 
 sim-fleet: ## replace REPLACEMENTS=1000 machines of a simulated fleet of 9, under a writer
-	REPLACEMENTS=$(or $(REPLACEMENTS),1000) cargo test --locked --workspace --test all voters::replacements -- --nocapture
+	TEST_PART=all REPLACEMENTS=$(or $(REPLACEMENTS),1000) cargo test --locked --workspace --test all voters::replacements -- --nocapture
 
 trace-check: ## validate traces of real clusters, and of SEEDS=200 simulated ones, against the specifications of LAB=all
 	@[ -n "$${TLC:-}" ] || command -v tlc >/dev/null || .ci/tools java pip

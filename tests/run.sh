@@ -24,7 +24,6 @@ stop_jobs() {
 
 # Only LC_CTYPE needs C.UTF-8. Each short command then loads one locale file instead of twelve.
 [ "${LANG:-}" != C.UTF-8 ] || export LC_CTYPE=${LC_CTYPE:-C.UTF-8} LANG=C
-export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$((RANDOM << 15 | RANDOM))}
 TEST_SLOWNESS=${TEST_SLOWNESS:-$(tests/slowness.sh)}
 export TEST_SLOWNESS
 echo "The time limits of the tests are multiplied by TEST_SLOWNESS=$TEST_SLOWNESS."
@@ -70,8 +69,6 @@ sync --file-system "$logs"
 long_tests >"$logs/long-tests.log" 2>&1 &
 long=$!
 "$@" || status=$?
-echo "The long random tests play the seeds of PART=$TEST_PART."
-echo "The property tests draw their cases from PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED."
 follow $short "$logs/short-tests.log"
 follow $long "$logs/long-tests.log"
 "${TEST[@]}" --test all --benches -- "${TIMED[@]}" || status=$?

@@ -1,5 +1,5 @@
-//! Selects how much of a long random test runs: a tenth if `TEST_PART` is a number, as under
-//! `make test`, and otherwise all of it. `TEST_SEEDS=N` runs seeds 1 to N.
+//! Selects how much of a long random test runs: a tenth if `TEST_PART` is a number, as it is by
+//! default (`.cargo/config.toml`), and otherwise all of it. `TEST_SEEDS=N` runs seeds 1 to N.
 
 use proptest::test_runner::Config;
 
@@ -13,7 +13,7 @@ pub(crate) fn seeds(count: u32) -> Vec<u64> {
     (1..=requested.unwrap_or(count)).filter(is_played).map(u64::from).collect()
 }
 
-/// The settings of a property test that has `count` cases in all. Each run draws new cases.
+/// The settings of a property test that has `count` cases in all.
 pub(crate) fn cases(count: u32) -> Config {
     Config::with_cases(if number("TEST_PART").is_some() { count.div_ceil(PARTS) } else { count })
 }

@@ -1,7 +1,7 @@
 //! Selects how much of a random test runs.
 //!
-//! `make test` sets `TEST_PART` to a number that it derives from the commit, which selects a tenth
-//! of each test's seeds. Without that variable, all seeds run. `TEST_SEEDS=N` runs seeds 1 to N.
+//! A number in `TEST_PART` selects a tenth of each test's seeds; `.cargo/config.toml` has the
+//! default. With `TEST_PART=all`, all seeds run. `TEST_SEEDS=N` runs seeds 1 to N.
 
 use std::ops::Range;
 

@@ -412,6 +412,7 @@ fn command(tree: &Path, arguments: &[&str]) -> Command {
     command.args(["--config", "profile.dev.package.common.opt-level=0"]);
     command.args(["--config", "profile.dev.package.distdb-protocol.opt-level=0"]);
     command.args(arguments).current_dir(tree).env("CARGO_TARGET_DIR", "../build");
+    command.env("TEST_PART", "all");
     // Each bug is in one file, and runs for seconds: it is built in ten, not in two minutes.
     command.env("CARGO_INCREMENTAL", "1");
     let profile = [("LTO", "off"), ("OPT_LEVEL", "1"), ("CODEGEN_UNITS", "256")];
