@@ -47,11 +47,10 @@ short_tests() {
     return $status
 }
 
-# --benches selects the unit tests of `common`. They never wait, so they come last and at the lowest
-# priority, and keep the cores busy while the shell tests end.
+# --benches selects the unit tests of `common`. They never wait, so they come last, and keep the
+# cores busy while the shell tests end.
 long_tests() {
     cargo_test --test all -- --test-threads "$jobs" "${TIMED[@]/#/--skip=}"
-    TEST=(nice -n 19 "${TEST[@]}")
     cargo_test --benches -- --test-threads "$jobs" "${TIMED[@]/#/--skip=}"
     return $status
 }
