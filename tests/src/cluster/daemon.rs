@@ -1,7 +1,7 @@
 //! One node of a cluster: its flags, its files and, while it runs, its process.
 
 use std::fs::{self, File};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::OnceLock;
 
@@ -124,14 +124,29 @@ pub fn program(name: &str) -> PathBuf {
         let test = std::env::current_exe().expect("this test's path");
         let mut dirs = test.ancestors().skip(1).filter(|dir| !dir.ends_with("deps"));
         let profile_dir = dirs.next().expect("PROFILE/deps/test or PROFILE/program");
-        let mut build = Command::new(env!("CARGO"));
-        build.args(["build", "--quiet", "-p", "distdbd", "-p", "distdbctl", "-p", "distdb-etcd"]);
-        build.arg("--target-dir").arg(profile_dir.parent().expect("TARGET/PROFILE"));
-        if !cfg!(debug_assertions) {
-            build.arg("--release");
-        }
-        assert!(build.status().expect("cargo runs").success(), "distdb does not build");
+        build_programs(profile_dir.parent().expect("TARGET/PROFILE"));
         profile_dir.to_owned()
     });
     dir.join(name)
+}
+
+/// Builds the programs from the libraries that `cargo test --workspace` or `make` has compiled.
+fn build_programs(target_dir: &Path) {
+    let mut build = Command::new(env!("CARGO"));
+    build.args(["build", "--quiet", "--target-dir"]).arg(target_dir);
+    build.args(["--bin", "distdbd", "--bin", "distdbctl", "--bin", "distdb-etcd"]);
+    if cfg!(debug_assertions) {
+        // With an example among the targets, the dependencies get the features of the tests.
+        build.args(["--workspace", "--example", "counter"]);
+    } else {
+        build.arg("--release");
+    }
+    // Cargo has set these for the running test, and ring is compiled again if they change.
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            build.env_remove(&name);
+        }
+    }
+    assert!(build.status().expect("cargo runs").success(), "distdb does not build");
 }
