@@ -27,8 +27,7 @@ export MALLOC_CONF ?= thp:always,metadata_thp:always
 
 BUILT := $(shell realpath -ms "$(or $(CARGO_TARGET_DIR),target)")
 RELEASE := $(BUILT)/release
-CORE := -p distdbd -p distdbctl
-PROGRAMS := $(CORE) -p distdb-etcd -p distdb-dns
+PROGRAMS := -p distdbd -p distdbctl -p distdb-etcd -p distdb-dns
 BINARIES := {distdbd,distdbctl,distdb-etcd,distdb-dns}
 # `make cluster ETCD=1` starts a gateway for etcd's clients beside each node.
 GATEWAY := $(filter 1 yes true,$(ETCD))
@@ -36,10 +35,12 @@ KIT := $(BUILT)/$(patsubst dev,debug,$(PROFILE))
 WRAPPED := RUSTC_WRAPPER="$${RUSTC_WRAPPER:-$(CURDIR)/tests/rustc.sh}"
 # With a test among the targets, the dependencies get the features of the tests, and compile once.
 BUILD_DEV := $(WRAPPED) cargo build --locked --workspace --bins --examples --test all
+# An example has the same effect, and takes less time than a test.
+BUILD_DEV_PROGRAMS := $(WRAPPED) cargo build --locked --workspace --example counter
 # `common` and its unit tests compile longest, each on one core, and cargo would start the tests
 # last. Only they lack `bench = false`, and the example needs the library. With `-p common`, the
 # dependencies would compile again, with other features.
-BUILD_COMMON := $(WRAPPED) cargo build --locked --workspace --benches --example counter
+BUILD_COMMON := $(BUILD_DEV_PROGRAMS) --benches
 BUILD_KIT := $(if $(filter dev,$(PROFILE)),$(BUILD_DEV),cargo build --locked --profile $(PROFILE) \
     -p tests --bin sim --bin traces) --quiet
 # What `cargo clippy -- -D warnings` sets. With it, `cargo doc` reuses the libraries that clippy has
@@ -157,11 +158,11 @@ install: ## install below DESTDIR and PREFIX=/usr/local, systemd units included
 
 ##@ Development
 
-build-quick: ## build slower binaries in much less time, also in target/release
+build-quick: ## build the slower binaries of the tests, in much less time, and link them into target/release
 	@.ci/tools cargo cc
-	cargo build --profile quick --locked $(CORE)$(if $(GATEWAY), -p distdb-etcd)
+	$(BUILD_DEV_PROGRAMS) --bin distdbd --bin distdbctl$(if $(GATEWAY), --bin distdb-etcd)
 	@mkdir -p "$(RELEASE)" && rm -f "$(RELEASE)/distdbd.d"
-	ln -f "$(BUILT)"/quick/{distdbd,distdbctl$(if $(GATEWAY),$(COMMA)distdb-etcd)} "$(RELEASE)"
+	ln -f "$(BUILT)"/debug/{distdbd,distdbctl$(if $(GATEWAY),$(COMMA)distdb-etcd)} "$(RELEASE)"
 
 fix: ## format, and apply what clippy suggests
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
