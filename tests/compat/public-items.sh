@@ -3,12 +3,15 @@
 #   public-items.sh check|write DOC     DOC is the directory that `cargo doc` has written
 #
 # It reads the links and anchors of the documentation, which `make verify` builds anyway. Rustdoc
-# JSON would need a second, unstable build.
+# JSON would need a second, unstable build. The documentation omits `#[doc(hidden)]` items, so a
+# second section lists those from the sources.
 set -euo pipefail
 export LC_ALL=C
 
 LIBRARIES=(common distdb_client distdb_input distdb_protocol)
-list=$(realpath "$(dirname "${BASH_SOURCE[0]}")")/public-items.txt
+SOURCES=(common/src distdbctl/client/src common/input/src common/protocol/src)
+root=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
+list=$root/tests/compat/public-items.txt
 
 # Follows the links from a crate's first page, because the pages of removed items stay on the disk.
 # A record is one tag, with the text after it.
@@ -63,13 +66,29 @@ items_of() {
         }'
 }
 
+# Prints the file and the start of each hidden declaration.
+hidden_items() {
+    # shellcheck disable=SC2016  # It is awk's $0.
+    (cd "$root" && find "${SOURCES[@]}" -name '*.rs' -exec awk '
+        /^ *\/\// { next }
+        /doc\(hidden\)/ { is_hidden = 1; next }
+        in_attribute || /^ *#\[/ { in_attribute = !/\]( *\/\/.*)?$/; next }
+        is_hidden {
+            sub(/^ *(pub )?/, "")
+            sub(/^use / ? ";.*" : " *[(<:;={,].*", "")
+            print FILENAME ": " $0
+            is_hidden = 0
+        }' {} +) | sort
+}
+
 [[ $# = 2 && $1 =~ ^(check|write)$ ]] || { echo 'usage: public-items.sh check|write DOC' >&2 && exit 64; }
 cd "$2"
 items=$(for library in "${LIBRARIES[@]}"; do items_of "$library" || exit; done | sort -u)
+items+=$'\n\n# Hidden items: former names, and what only the crates of distdb use\n'$(hidden_items)
 if [ "$1" = write ]; then
     echo "$items" >"$list"
 elif ! diff --unchanged-line-format= --old-line-format='- %L' --new-line-format='+ %L' "$list" - <<<"$items"; then
-    echo 'The public items have changed, and a release freezes them. Make new ones private or' \
-        '#[doc(hidden)]; if users need them, run: make public-items' >&2
+    echo 'The public items have changed, and a release freezes them. Make new ones private if' \
+        'you can, or else #[doc(hidden)] unless users need them; then run: make public-items' >&2
     exit 1
 fi
