@@ -24,6 +24,7 @@ mod member_survey;
 mod mode_mismatch;
 mod multi_mode_lists;
 mod probing;
+mod readiness;
 mod recovery_advice;
 mod replay;
 mod report;

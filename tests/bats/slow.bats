@@ -30,6 +30,8 @@ explains() {
     ctl --node node1 put a 1
     eventually explains node3 '^reads and writes may fail: node3 has been waiting for its disk'
     expect 7 ctl --node node3 explain
+    refute ctl --node node3 ready
+    ctl --node node3 metrics | grep -x 'distdb_ready 0'
     is_reported() { [[ $(ctl --node node2 health) == 'node3 has been waiting for its disk'* ]]; }
     eventually is_reported
     expect 7 ctl --node node2 health

@@ -67,6 +67,10 @@ count_up() {
         ask "{\"op\":\"$probe\"}"
         [[ $line == *'"ok":false,"reason":"the node is shutting down"'* ]]
     done
+    ask '{"op":"status"}'
+    [[ $line == *'"ready":false,"reason":"the node is shutting down"'* ]]
+    ask '{"op":"metrics"}'
+    [[ $line == *'\ndistdb_ready 0\n'* ]]
     ask '{"op":"wait","for":"synced"}'
     [[ $line == *'"code":"shutting_down"'* ]]
     ask '{"op":"put","key":"k","value":"v"}'

@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use crate::kv::agents::{Agents, EnrolRequest};
 use crate::kv::command::Command;
-use crate::node::Node;
-use crate::ops::reply::Reply;
+use crate::node::{HostFacts, Node};
 use crate::protocol::Effects;
 use crate::term::Stamp;
 use crate::time::Time;
@@ -21,7 +20,7 @@ impl Node {
     #[doc(hidden)]
     pub fn is_fresh(&self, now: Time) -> bool {
         self.raft_mode.as_ref().is_some_and(|it| it.is_fresh(now))
-            && matches!(self.ready(now), Reply::Check(check) if check.ok)
+            && self.ready(now, &HostFacts::default()).ok
     }
 
     /// Proposes an enrolment, if there is a leader. Only the state shows the outcome.

@@ -23,6 +23,9 @@ pub struct HostFacts {
     /// A seed that claims to be in this cluster, and has a key that this node does not know.
     #[doc(hidden)]
     pub unknown_member: Option<String>,
+    /// Why the node is not ready, whatever its core's state: it is stopping, or has fenced itself.
+    #[doc(hidden)]
+    pub out_of_service: Option<String>,
 }
 
 impl HostFacts {

@@ -1,25 +1,20 @@
 //! What a node reports about itself and its cluster.
 
-use std::time::Duration;
-
-use crate::causal::Causal;
 use crate::identity::NodeId;
 use crate::modes::Mode;
 use crate::node::host_facts::HostFacts;
-use crate::node::syncing::hang;
 use crate::node::{Node, zones};
 use crate::ops::admin::Explain;
 use crate::ops::failure::Failure;
 use crate::ops::reply::Reply;
 use crate::ops::status::{
-    Check, Health, Hello, Limits, MemberProgress, Members, PeerCredentials, PeerState, Status,
-    Suspicion,
+    Check, Hello, Limits, MemberProgress, Members, PeerCredentials, PeerState, Status, Suspicion,
 };
 use crate::ops::urls::{ListedMember, MemberList};
 use crate::ops::{self, line};
 use crate::raft_mode::RaftMode;
 use crate::sizes;
-use crate::time::{Time, millis};
+use crate::time::Time;
 
 impl Node {
     /// The answer to `hello` for the client `peer`. With `has_faults`, the driver can inject them.
@@ -70,34 +65,18 @@ impl Node {
         ]
     }
 
-    pub(super) fn live(&self, now: Time) -> Reply {
-        let check = Check { ok: true, reason: format!("{} answers", self.config.name) };
-        Reply::Check(self.unless_hanging(now, check))
-    }
-
-    /// A stalled node may still serve its clients, but should get no new ones.
-    #[doc(hidden)]
-    pub fn ready(&self, now: Time) -> Reply {
-        let mut check = self.readiness();
-        let is_stalled = self.progress_of(self.config.node) == Some(MemberProgress::Stalled);
-        if check.ok && is_stalled && self.uses_raft_mode() {
-            check = Check { ok: false, reason: format!("{} is stalled", self.config.name) };
-        }
-        Reply::Check(self.unless_hanging(now, check))
-    }
-
     /// The answer to `status`, with the facts of the host.
     pub fn status_with(&self, now: Time, host: &HostFacts) -> Status {
-        let mut status = Status { wal_bytes: host.wal_bytes, ..self.status(now) };
+        let Check { ok: ready, reason } = self.readiness(now, host).serves;
+        let mut status =
+            Status { ready, reason, wal_bytes: host.wal_bytes, ..self.status_of_modes(now) };
+        if let Some(advice) = self.membership.upgrade_advice().filter(|_| self.raft_mode.is_none())
+        {
+            status.reason = format!("{}; {advice}", status.reason);
+        }
         for peer in status.peers.iter_mut().filter(|peer| peer.state == PeerState::Down) {
             peer.reason = peer.reason.take().or_else(|| host.link_errors.get(&peer.name).cloned());
         }
-        status
-    }
-
-    /// The status as far as the core knows it.
-    pub fn status(&self, now: Time) -> Status {
-        let mut status = self.status_of_modes(now);
         let deaf =
             self.other_members().zip(&mut status.peers).filter(|(it, _)| self.is_deaf(it.id));
         for (_, peer) in deaf {
@@ -107,14 +86,14 @@ impl Node {
         status
     }
 
+    /// The status as far as the core knows it.
+    pub fn status(&self, now: Time) -> Status {
+        self.status_with(now, &HostFacts::default())
+    }
+
     fn status_of_modes(&self, now: Time) -> Status {
         let mut status = self.broadcast.status(now, &self.membership);
-        let Some(raft_mode) = &self.raft_mode else {
-            if let Some(advice) = self.membership.upgrade_advice() {
-                status.reason = format!("{}; {advice}", status.reason);
-            }
-            return status;
-        };
+        let Some(raft_mode) = &self.raft_mode else { return status };
         raft_mode.report(now, &mut status);
         let (own, members) = (self.config.node, raft_mode.raft().configuration());
         (status.zone, status.zones) = (members.zone_of(own).map(Into::into), zones::list(members));
@@ -143,8 +122,6 @@ impl Node {
             status.stored_bytes += causal.store().bytes();
             status.causal = Some(causal.status());
         }
-        let Check { ok, reason } = self.readiness();
-        (status.ready, status.reason) = (ok, reason);
         status
     }
 
@@ -188,7 +165,7 @@ impl Node {
         Reply::Members(Members { members: members.into_iter().map(|it| it.member).collect() })
     }
 
-    fn progress_of(&self, member: NodeId) -> Option<MemberProgress> {
+    pub(super) fn progress_of(&self, member: NodeId) -> Option<MemberProgress> {
         Some(self.raft()?.progress_of(member))
     }
 
@@ -199,15 +176,6 @@ impl Node {
             MemberProgress::CaughtUp => true,
             MemberProgress::CatchingUp => it.raft().leader().is_none() || !self.uses_raft_mode(),
             MemberProgress::Stalled | MemberProgress::Down => false,
-        })
-    }
-
-    /// The connected members that do not work, in words. This node is among them.
-    fn lagging_members(&self) -> impl Iterator<Item = String> {
-        let members = self.raft().into_iter().flat_map(|raft| raft.configuration().members());
-        members.filter(|(id, _)| !self.works(*id)).filter_map(|(id, member)| {
-            let progress = self.progress_of(id).filter(|it| *it != MemberProgress::Down)?;
-            Some(format!("{} is {}", member.name, progress.in_words()))
         })
     }
 
@@ -222,76 +190,6 @@ impl Node {
             }
             true => PeerState::Up,
         }
-    }
-
-    pub(super) fn readiness(&self) -> Check {
-        let broadcast = self.broadcast.readiness();
-        let Some(raft_mode) = &self.raft_mode else { return broadcast };
-        if self.has_broadcast_keys() && !broadcast.ok {
-            return broadcast;
-        }
-        if let Err(failure) = self.check_causal() {
-            return Check { ok: false, reason: failure.message };
-        }
-        match self.raft_readiness(raft_mode) {
-            Ok(reason) => {
-                let (up, all) = self.members_up();
-                Check { ok: true, reason: format!("{reason}; {up} of {all} members are up") }
-            }
-            Err(reason) => Check { ok: false, reason },
-        }
-    }
-
-    /// Whether Raft is ready. If no key can be in raft mode, only changes of members and modes need
-    /// a majority, so that is no condition.
-    pub(super) fn raft_readiness(&self, raft_mode: &RaftMode) -> Result<String, String> {
-        let needs_no_leader = !raft_mode.state().modes.has(Mode::Raft)
-            && raft_mode.knows_modes()
-            && raft_mode.raft().configuration().get(self.config.node).is_some()
-            && raft_mode.is_in_good_standing();
-        raft_mode
-            .readiness()
-            .or_else(|reason| if needs_no_leader { Ok(reason) } else { Err(reason) })
-    }
-
-    /// The answer to `health`, with the facts of the host.
-    pub fn health_with(&self, now: Time, host: &HostFacts) -> Health {
-        let Check { ok, mut reason } = self.unless_hanging(now, self.check_members(now, host));
-        let age = self.backup_age(now);
-        if let Some(age) = age {
-            let age = humantime::format_duration(Duration::from_secs(age.as_secs()));
-            reason = format!("{reason}; last backup {age} ago");
-        }
-        Health { ok, reason, backup_age_ms: age.map(millis) }
-    }
-
-    /// Healthy means: this node and all other members have caught up, and can store writes.
-    fn check_members(&self, now: Time, host: &HostFacts) -> Check {
-        let Check { ok, reason } = self.readiness();
-        let (up, all) = self.members_up();
-        let full = self.broadcast.full_disks();
-        if !full.is_empty() {
-            let reason = format!("disk full on {}; {reason}", full.join(", "));
-            return Check { ok: false, reason };
-        }
-        if let Some(hang) = host.running_syncs.iter().find_map(|(name, took)| hang(name, *took)) {
-            return Check { ok: false, reason: format!("{hang}; {reason}") };
-        }
-        let differing = self.causal.as_ref().and_then(Causal::differing_peer);
-        if let Some(peer) = differing {
-            let reason = format!("the causal keys of {peer} differ from this node's; {reason}");
-            return Check { ok: false, reason };
-        }
-        if !ok {
-            return Check { ok, reason };
-        }
-        let led = self.raft_mode.as_ref().filter(|it| it.raft().write_blocker().is_some());
-        let refusal = led.and_then(|it| {
-            it.takes_writes(now).and_then(|()| it.commits_writes().map_err(str::to_owned)).err()
-        });
-        let ok = up == all && refusal.is_none();
-        let reasons: Vec<_> = self.lagging_members().chain(refusal).chain([reason]).collect();
-        Check { ok, reason: reasons.join("; ") }
     }
 
     /// The state in one line, for `systemctl status`.

@@ -303,7 +303,7 @@ impl Node {
             }
             NodeOp::Status => Ok(Reply::Status(Box::new(self.status(now)))),
             NodeOp::Members => Ok(self.member_list()),
-            NodeOp::Ready => Ok(self.ready(now)),
+            NodeOp::Ready => Ok(Reply::Check(self.ready(now, &HostFacts::default()))),
             NodeOp::Health => Ok(Reply::Health(self.health_with(now, &HostFacts::default()))),
             NodeOp::Explain(it) => {
                 Ok(Reply::Explain(Box::new(self.explain(now, &it, HostFacts::default()))))

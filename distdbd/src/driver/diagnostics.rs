@@ -7,9 +7,9 @@ use std::time::Duration;
 use common::identity::{NodeId, NodeName};
 use common::node::HostFacts;
 use common::ops::cluster::Fact;
-use common::ops::status::{Health, MemberProgress};
+use common::ops::status::{Check, Health, MemberProgress};
 
-use crate::driver::Driver;
+use crate::driver::{Driver, shutdown};
 use crate::peers::link::round_trip::PeerTiming;
 
 /// A sync that takes this long is reported, as by the alert `DistdbDiskSlow`.
@@ -38,6 +38,9 @@ impl Driver {
         host.wal_bytes = self.storage.wal_bytes();
         host.lacks_space_for_snapshot = shared.lacks_space.load(Ordering::Relaxed);
         host.warnings = self.findings();
+        let is_stopping = self.shutdown.is_some();
+        host.out_of_service =
+            is_stopping.then(|| shutdown::refusal().message).or_else(|| self.fencing.reason());
         host.unknown_member = shared.formation.unknown.address(&self.view.borrow());
         host.link_errors = errors.collect();
         let running = |it: MemberMeasurements| Some((it.name, it.timing.running_sync?));
@@ -54,6 +57,11 @@ impl Driver {
         } else if progress == Some(MemberProgress::CaughtUp) && std::mem::take(is_logged) {
             tracing::info!("this node has caught up");
         }
+    }
+
+    /// The answer to `ready`, which `/readyz` and the metric repeat.
+    pub(super) fn ready(&self) -> Check {
+        self.node.ready(self.now(), &self.host_facts())
     }
 
     /// The core's answer, unless a twin of another member runs.

@@ -50,7 +50,7 @@ impl Driver {
 
     fn of_cluster(&self, status: &Status, page: &mut PrometheusPage) {
         let help = "Whether this node serves clients. If 0, run distdbctl explain.";
-        page.gauge("distdb_ready", help, u8::from(status.ready && !self.fencing.is_fenced()));
+        page.gauge("distdb_ready", help, u8::from(self.ready().ok));
         if let Some(raft_mode) = self.node.raft_mode() {
             let help = "Whether a leader is known. If 0, start the members that are down.";
             page.gauge("distdb_has_leader", help, u8::from(status.leader.is_some()));

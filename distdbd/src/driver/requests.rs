@@ -12,8 +12,9 @@ use common::node::Node;
 use common::ops::failure::Failure;
 use common::ops::metrics::Metrics;
 use common::ops::reply::Reply;
-use common::ops::request::{Call, Request};
+use common::ops::request::Call;
 use common::ops::served::DaemonOp;
+use common::ops::status::Check;
 use common::ops::{etcd_auth, frame};
 use common::protocol::{Answer, Effects, Input, Protocol, RequestId};
 use distdb_process::probes::{self, Probe};
@@ -47,18 +48,13 @@ impl Driver {
 
     /// `/readyz` is `ready`. `/livez` needs only the loop: a restart does not help a hung disk.
     pub(super) fn answer_probe(&self, probe: Probe) -> Result<String, String> {
-        let outcome = match probe {
-            Probe::Metrics => return Ok(self.metrics()),
-            Probe::Live => return Ok(probes::OK.to_owned()),
-            Probe::Ready => self
-                .answer_during_shutdown(&Request::Ready)
-                .or_else(|| self.answer_while_fenced(&Request::Ready))
-                .unwrap_or_else(|| Ok(self.node.ready(self.now()))),
-        };
-        match outcome {
-            Ok(Reply::Check(check)) if !check.ok => Err(check.reason),
-            Ok(_) => Ok(probes::OK.to_owned()),
-            Err(failure) => Err(failure.message),
+        match probe {
+            Probe::Metrics => Ok(self.metrics()),
+            Probe::Live => Ok(probes::OK.to_owned()),
+            Probe::Ready => match self.ready() {
+                Check { ok: true, .. } => Ok(probes::OK.to_owned()),
+                Check { ok: false, reason } => Err(reason),
+            },
         }
     }
 
@@ -77,6 +73,7 @@ impl Driver {
             DaemonOp::Status => {
                 Reply::Status(Box::new(self.node.status_with(now, &self.host_facts())))
             }
+            DaemonOp::Ready => Reply::Check(self.ready()),
             DaemonOp::Health => Reply::Health(self.health()),
             DaemonOp::Explain(params) if self.explains_later() => {
                 self.explain_later(id, params.clone(), call.timeout);

@@ -18,7 +18,7 @@ use common::ops::failure::{Applied, ErrorCode, Failure};
 use common::ops::keys::Read;
 use common::ops::reply::Reply;
 use common::ops::request::{Kind, Request};
-use common::ops::status::{Check, Health, MemberProgress, MemberStatus, PeerState};
+use common::ops::status::{MemberProgress, MemberStatus, PeerState};
 use common::protocol::{Effects, Input, Protocol};
 use common::storage::Save;
 use tokio::time::Instant;
@@ -55,6 +55,11 @@ impl SelfFencing {
         matches!(self.cause, Some(FencingCause::Twin))
     }
 
+    /// Why the node is not ready, with advice.
+    pub(super) fn reason(&self) -> Option<String> {
+        self.cause.as_ref().map(|cause| format!("{}; {}", cause.what(), cause.advice()))
+    }
+
     /// The status line for systemd.
     pub(super) fn summary(&self) -> Option<String> {
         self.cause.as_ref().map(|cause| format!("{}; run distdbctl explain", cause.state()))
@@ -77,7 +82,7 @@ impl SelfFencing {
     }
 
     /// Corrects a report of the core, which knows nothing of the fencing. `own` is this node.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the others say nothing of readiness")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others do not describe this node")]
     pub(super) fn amend(&self, own: &NodeName, mut reply: Reply) -> Reply {
         let Some(cause) = &self.cause else { return reply };
         let unready = |member: &mut MemberStatus| {
@@ -87,7 +92,6 @@ impl SelfFencing {
         };
         match &mut reply {
             Reply::Status(status) => {
-                (status.ready, status.reason) = (false, cause.reason());
                 status.progress = status.progress.and(Some(MemberProgress::Stalled));
                 for peer in &mut status.peers {
                     peer.reason = Some(cause.state().to_owned());
@@ -132,10 +136,6 @@ impl FencingCause {
         }
     }
 
-    fn reason(&self) -> String {
-        format!("{}; {}", self.what(), self.advice())
-    }
-
     /// Clients wait for a node that is `not_ready`. After `removed` they try another one, or give
     /// up.
     fn refusal(&self) -> Failure {
@@ -157,10 +157,6 @@ impl Driver {
     pub(super) fn answer_while_fenced(&self, request: &Request) -> Option<Result<Reply, Failure>> {
         let (cause, node, now) = (self.fencing.cause.as_ref()?, &self.node, self.now());
         let reply = match request {
-            Request::Ready => Reply::Check(Check { ok: false, reason: cause.reason() }),
-            Request::Health => {
-                Reply::Health(Health { ok: false, reason: cause.reason(), backup_age_ms: None })
-            }
             Request::Status => Reply::Status(Box::new(node.status_with(now, &self.host_facts()))),
             Request::Members => node.member_list(),
             Request::Explain(params) => {

@@ -17,7 +17,6 @@ use common::ops::condition::Condition::{Leader, Members, Synced};
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::reply::{Header, Reply};
 use common::ops::request::Request;
-use common::ops::status::{Check, Health};
 use common::protocol::{Answer, Effects, Input, Protocol};
 use common::raft::{Raft, Standing};
 use distdb_process::server::EndSignals;
@@ -112,19 +111,7 @@ impl Driver {
         &self,
         request: &Request,
     ) -> Option<Result<Reply, Failure>> {
-        let (step, reason) = (&self.shutdown.as_ref()?.step, refusal().message);
-        match (step, request) {
-            (ShutdownPhase::Draining(_), Request::Ready) => {
-                Some(Ok(Reply::Check(Check { ok: false, reason })))
-            }
-            (ShutdownPhase::Draining(_), Request::Status) => {
-                let mut status = self.node.status_with(self.now(), &self.host_facts());
-                (status.ready, status.reason) = (false, reason);
-                Some(Ok(Reply::Status(Box::new(status))))
-            }
-            (ShutdownPhase::Draining(_), Request::Health) => {
-                Some(Ok(Reply::Health(Health { ok: false, reason, backup_age_ms: None })))
-            }
+        match (&self.shutdown.as_ref()?.step, request) {
             // A script that waits for the restarted node must not get this one's answer.
             (
                 ShutdownPhase::Draining(_),

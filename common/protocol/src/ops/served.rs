@@ -204,10 +204,11 @@ served! {
     }
 
     /// What the daemon answers, because it has the links, the files and the recent events. Under
-    /// another driver, the node answers the first four without these facts.
+    /// another driver, the node answers the first five without these facts.
     pub enum DaemonOp<'a> from &'a Request {
         Hello,
         Status,
+        Ready,
         Health,
         Explain(&'a Explain),
         Metrics,

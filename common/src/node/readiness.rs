@@ -1,0 +1,135 @@
+//! Whether a node is live, ready and healthy.
+//!
+//! [`Node::readiness`] decides for `ready`, `health`, `status`, the probe `/readyz` and the metric
+//! `distdb_ready`. The daemon adds its reasons through [`HostFacts`], and overrides no answer.
+
+use std::time::Duration;
+
+use crate::causal::Causal;
+use crate::modes::Mode;
+use crate::node::Node;
+use crate::node::host_facts::HostFacts;
+use crate::node::syncing::hang;
+use crate::ops::reply::Reply;
+use crate::ops::status::{Check, Health, MemberProgress};
+use crate::raft_mode::RaftMode;
+use crate::time::{Time, millis};
+
+/// The two degrees of readiness. They differ while a node is stalled, or its disk hangs.
+pub(super) struct Readiness {
+    /// Whether it serves the clients that it has. `status` reports this, and gateways rely on it.
+    pub(super) serves: Check,
+    pub(super) takes_new_clients: Check,
+}
+
+impl Node {
+    pub(super) fn live(&self, now: Time) -> Reply {
+        let check = Check { ok: true, reason: format!("{} answers", self.config.name) };
+        Reply::Check(self.unless_hanging(now, check))
+    }
+
+    /// The answer to `ready`: whether the node should get new clients.
+    #[doc(hidden)]
+    pub fn ready(&self, now: Time, host: &HostFacts) -> Check {
+        self.readiness(now, host).takes_new_clients
+    }
+
+    /// The answer to `health`, with the facts of the host.
+    pub fn health_with(&self, now: Time, host: &HostFacts) -> Health {
+        let Readiness { serves, takes_new_clients } = self.readiness(now, host);
+        if host.out_of_service.is_some() {
+            return Health { ok: false, reason: takes_new_clients.reason, backup_age_ms: None };
+        }
+        let Check { ok, mut reason } =
+            self.unless_hanging(now, self.check_members(now, host, serves));
+        let age = self.backup_age(now);
+        if let Some(age) = age {
+            let age = humantime::format_duration(Duration::from_secs(age.as_secs()));
+            reason = format!("{reason}; last backup {age} ago");
+        }
+        Health { ok: ok && takes_new_clients.ok, reason, backup_age_ms: age.map(millis) }
+    }
+
+    pub(super) fn readiness(&self, now: Time, host: &HostFacts) -> Readiness {
+        if let Some(reason) = host.out_of_service.clone() {
+            let check = Check { ok: false, reason };
+            return Readiness { serves: check.clone(), takes_new_clients: check };
+        }
+        let serves = self.check_modes();
+        let is_stalled = self.progress_of(self.config.node) == Some(MemberProgress::Stalled);
+        let check = match serves.ok && is_stalled && self.uses_raft_mode() {
+            true => Check { ok: false, reason: format!("{} is stalled", self.config.name) },
+            false => serves.clone(),
+        };
+        Readiness { serves, takes_new_clients: self.unless_hanging(now, check) }
+    }
+
+    /// Whether each mode that has keys serves them.
+    fn check_modes(&self) -> Check {
+        let broadcast = self.broadcast.readiness();
+        let Some(raft_mode) = &self.raft_mode else { return broadcast };
+        if self.has_broadcast_keys() && !broadcast.ok {
+            return broadcast;
+        }
+        if let Err(failure) = self.check_causal() {
+            return Check { ok: false, reason: failure.message };
+        }
+        match self.raft_readiness(raft_mode) {
+            Ok(reason) => {
+                let (up, all) = self.members_up();
+                Check { ok: true, reason: format!("{reason}; {up} of {all} members are up") }
+            }
+            Err(reason) => Check { ok: false, reason },
+        }
+    }
+
+    /// Whether Raft is ready. If no key can be in raft mode, only changes of members and modes need
+    /// a majority, so that is no condition.
+    pub(super) fn raft_readiness(&self, raft_mode: &RaftMode) -> Result<String, String> {
+        let needs_no_leader = !raft_mode.state().modes.has(Mode::Raft)
+            && raft_mode.knows_modes()
+            && raft_mode.raft().configuration().get(self.config.node).is_some()
+            && raft_mode.is_in_good_standing();
+        raft_mode
+            .readiness()
+            .or_else(|reason| if needs_no_leader { Ok(reason) } else { Err(reason) })
+    }
+
+    /// Healthy means: this node and all other members have caught up, and can store writes.
+    fn check_members(&self, now: Time, host: &HostFacts, serves: Check) -> Check {
+        let Check { ok, reason } = serves;
+        let (up, all) = self.members_up();
+        let full = self.broadcast.full_disks();
+        if !full.is_empty() {
+            let reason = format!("disk full on {}; {reason}", full.join(", "));
+            return Check { ok: false, reason };
+        }
+        if let Some(hang) = host.running_syncs.iter().find_map(|(name, took)| hang(name, *took)) {
+            return Check { ok: false, reason: format!("{hang}; {reason}") };
+        }
+        let differing = self.causal.as_ref().and_then(Causal::differing_peer);
+        if let Some(peer) = differing {
+            let reason = format!("the causal keys of {peer} differ from this node's; {reason}");
+            return Check { ok: false, reason };
+        }
+        if !ok {
+            return Check { ok, reason };
+        }
+        let led = self.raft_mode.as_ref().filter(|it| it.raft().write_blocker().is_some());
+        let refusal = led.and_then(|it| {
+            it.takes_writes(now).and_then(|()| it.commits_writes().map_err(str::to_owned)).err()
+        });
+        let ok = up == all && refusal.is_none();
+        let reasons: Vec<_> = self.lagging_members().chain(refusal).chain([reason]).collect();
+        Check { ok, reason: reasons.join("; ") }
+    }
+
+    /// The connected members that do not work, in words. This node is among them.
+    fn lagging_members(&self) -> impl Iterator<Item = String> {
+        let members = self.raft().into_iter().flat_map(|raft| raft.configuration().members());
+        members.filter(|(id, _)| !self.works(*id)).filter_map(|(id, member)| {
+            let progress = self.progress_of(id).filter(|it| *it != MemberProgress::Down)?;
+            Some(format!("{} is {}", member.name, progress.in_words()))
+        })
+    }
+}
