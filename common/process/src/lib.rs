@@ -4,10 +4,12 @@
 //! - [`signals`] lets process 1 of a container end like any other process.
 //! - With the feature `server`, `logging` writes structured logs, and `server` has the signals for
 //!   a graceful shutdown and the reports to systemd. `probes` serves metrics and health checks, on
-//!   the connections of `tcp`.
+//!   the connections of `tcp`, and `metrics` writes their text.
 
 #[cfg(feature = "server")]
 pub mod logging;
+#[cfg(feature = "server")]
+pub mod metrics;
 #[cfg(feature = "server")]
 pub mod probes;
 #[cfg(feature = "server")]

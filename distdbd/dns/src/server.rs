@@ -1,10 +1,10 @@
 //! The state that all tasks share, and its metrics.
 
-use std::fmt::Write;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
+use distdb_process::metrics::MetricsPage;
 use distdb_process::probes::{self, Probe};
 use domain::base::Ttl;
 use domain::base::iana::OptRcode;
@@ -63,29 +63,21 @@ impl DnsServer {
     }
 
     fn metrics(&self) -> String {
-        let mut text = String::new();
-        let mut family = |name: &str, help: &str, samples: &[(String, u64)]| {
-            let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-            let name = format!("distdb_dns_{name}");
-            let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");
-            for (labels, value) in samples {
-                let _ = writeln!(text, "{name}{labels} {value}");
-            }
-        };
-        let one = |value: u64| [(String::new(), value)];
-        let counts = self.catalog().as_ref().map(ServiceCatalog::counts).unwrap_or_default();
-        let [services, instances, skipped] = counts.map(|it| one(it as u64));
+        let mut page = MetricsPage::default();
+        let [services, instances, skipped] =
+            self.catalog().as_ref().map(ServiceCatalog::counts).unwrap_or_default();
         let help = "Whether changes arrive. If 0, answers may be outdated; see the log.";
-        family("current", help, &one(self.is_current.load(Relaxed).into()));
-        family("services", "Services with at least one address.", &services);
-        family("instances", "Keys with an address.", &instances);
-        family("skipped_keys", "Keys that are not served. The log names them.", &skipped);
+        page.gauge("distdb_dns_current", help, u8::from(self.is_current.load(Relaxed)));
+        page.gauge("distdb_dns_services", "Services with at least one address.", services);
+        page.gauge("distdb_dns_instances", "Keys with an address.", instances);
+        let help = "Keys that are not served. The log names them.";
+        page.gauge("distdb_dns_skipped_keys", help, skipped);
         let help = "Responses that did not fit into a datagram.";
-        family("truncated_total", help, &one(self.truncated.load(Relaxed)));
-        let responses = CODES.iter().zip(&self.responses);
-        let responses =
-            responses.map(|(it, sum)| (format!("{{code=\"{it}\"}}"), sum.load(Relaxed)));
-        family("responses_total", "Responses, by their code.", &responses.collect::<Vec<_>>());
-        text
+        page.counter("distdb_dns_truncated_total", help, self.truncated.load(Relaxed));
+        page.family("distdb_dns_responses_total", "counter", "Responses, by their code.");
+        for (code, count) in CODES.iter().zip(&self.responses) {
+            page.sample(format_args!("{{code=\"{code}\"}}"), count.load(Relaxed));
+        }
+        page.into_text()
     }
 }

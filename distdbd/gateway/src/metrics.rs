@@ -1,14 +1,14 @@
 //! The gateway's counters, for Prometheus and for enforcing its limits.
 
 mod calls;
-mod page;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use distdb_process::metrics::MetricsPage;
+
 pub(crate) use calls::{begin_call, count_call};
-pub(crate) use page::Page;
 
 /// A gauge or a counter.
 #[derive(Debug, Default)]
@@ -102,8 +102,8 @@ pub(crate) fn note_expiries(expiries: Vec<(&'static str, Duration)>) {
 }
 
 /// All that the gateway measures itself.
-pub(crate) fn render(is_serving: bool, has_leader: bool) -> Page {
-    let mut page = Page::default();
+pub(crate) fn render(is_serving: bool, has_leader: bool) -> MetricsPage {
+    let mut page = MetricsPage::default();
     page.gauge("distdb_etcd_serving", "Whether the daemon serves.", u8::from(is_serving));
     page.gauge(
         "distdb_etcd_has_leader",

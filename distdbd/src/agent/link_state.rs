@@ -10,6 +10,7 @@ use common::ops::request::Request;
 use common::ops::status::{Check, Health, Hello, Limits, Status};
 use common::ops::{self, frame};
 use common::sizes;
+use distdb_process::metrics::MetricsPage;
 use distdb_process::probes::{self, Probe};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
@@ -97,11 +98,10 @@ impl UplinkState {
     }
 
     fn metrics(&self) -> String {
-        let (name, value) = ("distdb_agent_connected", u8::from(self.link.is_some()));
-        format!(
-            "# HELP {name} Whether the agent is connected to a member.\n\
-             # TYPE {name} gauge\n{name} {value}\n"
-        )
+        let mut page = MetricsPage::default();
+        let help = "Whether the agent is connected to a member.";
+        page.gauge("distdb_agent_connected", help, u8::from(self.link.is_some()));
+        page.into_text()
     }
 
     /// The failure of a request that no member has got.

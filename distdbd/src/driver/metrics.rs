@@ -1,14 +1,14 @@
 //! The node's metrics, in Prometheus' text format. They are read at the time of a scrape, so there
 //! is no registry. No label holds a key (O7). `alerts.yml` has the rules that go with them.
 
-use std::fmt::{Display, Write};
 use std::fs;
 use std::time::{Duration, Instant};
 
 use common::ops::failure::ErrorCode;
-use common::ops::metrics::{Activity, BUCKETS_US, HeldLock, Histogram};
+use common::ops::metrics::{Activity, HeldLock};
 use common::ops::status::{MemberProgress, PeerState, PeerStatus, Status};
 use common::time::micros;
+use distdb_process::metrics::MetricsPage;
 use nix::time::{ClockId, clock_gettime};
 
 use crate::disk;
@@ -35,7 +35,7 @@ const HOLDER_BYTES_MAX: usize = 64;
 
 impl Driver {
     pub(super) fn metrics(&self) -> String {
-        let (mut page, status) = (PrometheusPage::default(), self.node.status(self.now()));
+        let (mut page, status) = (MetricsPage::default(), self.node.status(self.now()));
         let help = "The version. If it differs between nodes, finish the upgrade.";
         page.family("distdb_build_info", "gauge", help);
         page.sample(format_args!("{{version=\"{}\"}}", env!("CARGO_PKG_VERSION")), 1);
@@ -45,10 +45,10 @@ impl Driver {
         self.of_data(&status, &mut page);
         self.of_requests(&mut page);
         self.of_machine(&status, &mut page);
-        page.text
+        page.into_text()
     }
 
-    fn of_cluster(&self, status: &Status, page: &mut PrometheusPage) {
+    fn of_cluster(&self, status: &Status, page: &mut MetricsPage) {
         let help = "Whether this node serves clients. If 0, run distdbctl explain.";
         page.gauge("distdb_ready", help, u8::from(self.ready().ok));
         if let Some(raft_mode) = self.node.raft_mode() {
@@ -80,7 +80,7 @@ impl Driver {
         of_peers("distdb_peer_lag_writes", help, PeerStatus::behind);
     }
 
-    fn of_delays(&self, page: &mut PrometheusPage) {
+    fn of_delays(&self, page: &mut MetricsPage) {
         let help = "This node's running sync, and each peer's disk and round trip. If high, run \
                     distdbctl explain.";
         page.family("distdb_delay_seconds", "gauge", help);
@@ -103,7 +103,7 @@ impl Driver {
         }
     }
 
-    fn of_data(&self, status: &Status, page: &mut PrometheusPage) {
+    fn of_data(&self, status: &Status, page: &mut MetricsPage) {
         let help = "Keys in all modes. If it only grows, find the writer with distdbctl top.";
         page.gauge("distdb_keys", help, status.keys);
         if let Some(raft) = &status.raft {
@@ -126,12 +126,13 @@ impl Driver {
         }
     }
 
-    fn of_requests(&self, page: &mut PrometheusPage) {
+    fn of_requests(&self, page: &mut MetricsPage) {
         let meter = &self.clients.meter;
         let help = "Time to answer a read. If high, look for \"slow request\" in the log.";
-        page.histogram("distdb_read_duration_seconds", help, &meter.reads);
+        page.family("distdb_read_duration_seconds", "histogram", help).histogram("", &meter.reads);
         let help = "Time to answer a write. If high, look for \"slow request\" in the log.";
-        page.histogram("distdb_write_duration_seconds", help, &meter.writes);
+        page.family("distdb_write_duration_seconds", "histogram", help)
+            .histogram("", &meter.writes);
         let help = "Requests that took longer than --slow-request. The log says where.";
         page.counter("distdb_slow_requests_total", help, meter.slow);
         let help = "Requests that the node could not serve. If it grows, run distdbctl explain.";
@@ -149,9 +150,10 @@ impl Driver {
         page.counter("distdb_connections_refused_total", help, refused);
     }
 
-    fn of_machine(&self, status: &Status, page: &mut PrometheusPage) {
+    fn of_machine(&self, status: &Status, page: &mut MetricsPage) {
         let help = "Time to write and sync the log. If high, give the node a faster disk.";
-        page.histogram("distdb_disk_sync_duration_seconds", help, &self.clients.meter.syncs);
+        page.family("distdb_disk_sync_duration_seconds", "histogram", help)
+            .histogram("", &self.clients.meter.syncs);
         let help = "The free part of the data's disk. If low, free space or delete keys.";
         page.gauge("distdb_disk_free_ratio", help, self.disk_free());
         let help = "Whether writes are refused for lack of space. If 1, free space or delete keys.";
@@ -208,7 +210,7 @@ impl Driver {
 }
 
 /// The connected members that have not caught up, including this node.
-fn of_progress(status: &Status, page: &mut PrometheusPage) {
+fn of_progress(status: &Status, page: &mut MetricsPage) {
     let peers = status.peers.iter().map(|peer| (&peer.name, status.progress_of(peer)));
     let own = status.progress.map(|progress| (&status.node, progress));
     let mut behind: Vec<_> = own.into_iter().chain(peers).collect();
@@ -227,46 +229,4 @@ fn resident_bytes() -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     let kib = status.split_once("VmRSS:")?.1.split_whitespace().next()?;
     Some(kib.parse::<u64>().ok()? * 1024)
-}
-
-/// The text that is being written.
-#[derive(Default)]
-struct PrometheusPage {
-    text: String,
-    /// The metric that samples are added to.
-    name: &'static str,
-}
-
-impl PrometheusPage {
-    fn family(&mut self, name: &'static str, kind: &str, help: &str) {
-        self.name = name;
-        let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}");
-    }
-
-    /// `rest` is what follows the name: a suffix, and labels.
-    fn sample(&mut self, rest: impl Display, value: impl Display) {
-        let _ = writeln!(self.text, "{}{rest} {value}", self.name);
-    }
-
-    fn gauge(&mut self, name: &'static str, help: &str, value: impl Display) {
-        self.family(name, "gauge", help);
-        self.sample("", value);
-    }
-
-    fn counter(&mut self, name: &'static str, help: &str, value: impl Display) {
-        self.family(name, "counter", help);
-        self.sample("", value);
-    }
-
-    fn histogram(&mut self, name: &'static str, help: &str, histogram: &Histogram) {
-        self.family(name, "histogram", help);
-        let (seconds, mut within) = (|us| us as f64 / 1e6, 0);
-        for (bound, count) in BUCKETS_US.into_iter().zip(histogram.counts) {
-            within += count;
-            self.sample(format_args!("_bucket{{le=\"{}\"}}", seconds(bound)), within);
-        }
-        self.sample("_bucket{le=\"+Inf\"}", histogram.count());
-        self.sample("_sum", seconds(histogram.sum_us));
-        self.sample("_count", histogram.count());
-    }
 }

@@ -5,8 +5,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use common::ops::metrics::Histogram;
+use distdb_process::metrics::MetricsPage;
 
-use crate::metrics::page::Page;
 use crate::status::Code;
 
 /// The calls of one method.
@@ -61,7 +61,7 @@ pub(crate) fn count_call(method: &'static str, code: Code, took: Option<Duration
     });
 }
 
-pub(super) fn write_own(page: &mut Page) {
+pub(super) fn write_own(page: &mut MetricsPage) {
     let methods = methods();
     page.family("distdb_etcd_calls_total", "counter", "Calls and streams that have ended.");
     for (method, calls) in methods.iter() {
@@ -75,7 +75,7 @@ pub(super) fn write_own(page: &mut Page) {
     }
 }
 
-pub(super) fn write_grpc(page: &mut Page) {
+pub(super) fn write_grpc(page: &mut MetricsPage) {
     let methods = methods();
     let known = || methods.iter().filter_map(|(name, it)| Some((*name, it.labels.as_ref()?, it)));
     page.family("grpc_server_started_total", "counter", "Calls and streams that have begun.");

@@ -8,11 +8,12 @@ use common::ops::metrics::{Histogram, Metrics};
 use common::ops::request::{Call, Request};
 use common::ops::status::{MemberStatus, Members, PeerState, Status};
 use distdb_client::tokio::Client;
+use distdb_process::metrics::MetricsPage;
 use serde::de::DeserializeOwned;
 
 use crate::api::cluster::{db_bytes, votes};
 use crate::api::version::EtcdVersion;
-use crate::metrics::{self, Page};
+use crate::metrics;
 use crate::node::{Leadership, NodeHandle};
 
 /// Without an answer in this time, a scrape lacks the daemon's metrics.
@@ -39,7 +40,7 @@ pub(super) async fn scrape(daemon: &Client, node: Option<&NodeHandle>) -> String
         write_measured(&text, &mut page);
         write_peers(&status, &members, &text, &mut page);
     }
-    page.text
+    page.into_text()
 }
 
 /// Sends a request to a daemon that may be down.
@@ -50,7 +51,7 @@ pub(super) async fn try_request<R: DeserializeOwned>(
     daemon.with_timeout(TIMEOUT).request(Call::new(request)).await.ok()?.0.result
 }
 
-fn write_member(status: &Status, page: &mut Page) {
+fn write_member(status: &Status, page: &mut MetricsPage) {
     let Status { id, role, commit_index, applied_index, .. } = status;
     page.family("etcd_server_id", "gauge", "The member's id.");
     page.sample(format_args!(r#"{{server_id="{:x}"}}"#, id.0), 1);
@@ -60,7 +61,7 @@ fn write_member(status: &Status, page: &mut Page) {
     page.gauge("etcd_server_proposals_applied_total", "The last applied entry.", applied_index);
 }
 
-fn write_store(status: &Status, page: &mut Page) {
+fn write_store(status: &Status, page: &mut MetricsPage) {
     let Some(raft) = &status.raft else { return };
     let EtcdVersion { server, cluster, .. } = EtcdVersion::of(raft.cluster_version);
     page.family("etcd_server_version", "gauge", "The version of etcd that is reported.");
@@ -79,7 +80,7 @@ fn write_store(status: &Status, page: &mut Page) {
 }
 
 /// `text` has the daemon's metrics.
-fn write_measured(text: &str, page: &mut Page) {
+fn write_measured(text: &str, page: &mut MetricsPage) {
     page.family("etcd_server_leader_changes_seen_total", "counter", "New leaders.");
     samples(text, "distdb_leader_changes_total").for_each(|(rest, it)| page.sample(rest, it));
     let help = "Time to write and sync the log.";
@@ -91,7 +92,7 @@ fn write_measured(text: &str, page: &mut Page) {
     }
 }
 
-fn write_peers(status: &Status, peers: &[MemberStatus], text: &str, page: &mut Page) {
+fn write_peers(status: &Status, peers: &[MemberStatus], text: &str, page: &mut MetricsPage) {
     static ROUND_TRIPS: Mutex<BTreeMap<u64, Histogram>> = Mutex::new(BTreeMap::new());
     let mut known = ROUND_TRIPS.lock().unwrap_or_else(PoisonError::into_inner);
     // Members that have left are forgotten.
