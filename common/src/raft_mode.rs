@@ -131,7 +131,7 @@ impl Protocol for RaftMode {
         match input {
             Input::Message { from, message } => self.on_message(now, from, message, effects),
             Input::Request { id, call } => {
-                self.on_request(now, id, call, ReplyForm::Reply, effects)
+                self.on_request(now, id, call, ReplyForm::Reply, effects);
             }
             Input::Abandoned(request) => self.clients.on_abandoned(request),
             Input::Wall(unix_ms) => self.replica.on_wall(now, unix_ms),

@@ -117,10 +117,10 @@ impl ReplicaWithMembership<'_> {
             match action {
                 MembershipAction::Send(to, gossip) => effects.send(to, message_of(gossip)),
                 MembershipAction::SendEach(to, gossip) => {
-                    effects.send_each(&to, message_of(gossip))
+                    effects.send_each(&to, message_of(gossip));
                 }
                 MembershipAction::KeepAlive(to) => {
-                    effects.send_early(Recipients::Each(to), STILL_SAVING)
+                    effects.send_early(Recipients::Each(to), STILL_SAVING);
                 }
                 MembershipAction::Disconnect(peer) => effects.disconnect(peer),
                 MembershipAction::Observe(event) => effects.observe(event),
@@ -130,7 +130,7 @@ impl ReplicaWithMembership<'_> {
                 MembershipAction::MakeKey => effects.task(Task::MakeKey),
                 MembershipAction::Retire => effects.task(Task::Retire),
                 MembershipAction::Notify(now, event) => {
-                    self.replica.on_membership_event(now, event, effects)
+                    self.replica.on_membership_event(now, event, effects);
                 }
             }
         }

@@ -27,7 +27,7 @@ impl Node {
     #[doc(hidden)]
     pub fn on_enrol_request(&mut self, enrol_request: EnrolRequest, effects: &mut Effects<Self>) {
         self.with_raft_mode(effects, |it, inner| {
-            it.submit_own(&Command::Enrol(enrol_request), inner)
+            it.submit_own(&Command::Enrol(enrol_request), inner);
         });
     }
 }

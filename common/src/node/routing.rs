@@ -130,7 +130,7 @@ impl Node {
             Ok(Mode::Broadcast) => self.step_broadcast(now, Input::Request { id, call }, effects),
             Ok(Mode::Raft) if self.needs_contribution(&call.request) => {
                 self.with_raft_mode(effects, |it, inner| {
-                    it.request_partial_reply(now, id, call, inner)
+                    it.request_partial_reply(now, id, call, inner);
                 });
             }
             Ok(Mode::Raft) => self.step_raft_mode(now, Input::Request { id, call }, effects),

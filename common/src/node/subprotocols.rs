@@ -116,7 +116,7 @@ impl Node {
             |inner| inner.needing(SyncNeed::Identity, |inner| step(&mut pair, inner)),
         );
         effects.needing(SyncNeed::Identity, |effects| {
-            self.publish(Mode::Broadcast, &changes, effects)
+            self.publish(Mode::Broadcast, &changes, effects);
         });
         result
     }

@@ -99,7 +99,7 @@ impl Raft {
                 }
                 // It owes no answer, so its silence means nothing.
                 ReplicationPace::Fed if !progress.feed.is_polled => {
-                    progress.last_heard_at = Some(now)
+                    progress.last_heard_at = Some(now);
                 }
                 ReplicationPace::Fed
                 | ReplicationPace::Probe { .. }

@@ -209,10 +209,10 @@ impl ClientRequests {
                 self.forwarding.send(leader, vec![id], ask, out);
             }
             LeaderTask::Lead(it) => {
-                self.forwarding.send(leader, vec![id], Ask::Lead(Box::new(it)), out)
+                self.forwarding.send(leader, vec![id], Ask::Lead(Box::new(it)), out);
             }
             LeaderTask::Read(Some(it)) => {
-                self.forwarding.send(leader, vec![id], Ask::LeaseTimes(it), out)
+                self.forwarding.send(leader, vec![id], Ask::LeaseTimes(it), out);
             }
             LeaderTask::Read(None) => self.forwarding.collect_read(id),
         }

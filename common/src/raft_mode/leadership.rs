@@ -453,7 +453,7 @@ impl LeaderContext<'_> {
     ) -> Result<(), Failure> {
         match plan {
             MembershipPlan::Answer(answered) => {
-                self.respond(requester, answered, SendWhen::AfterSync)
+                self.respond(requester, answered, SendWhen::AfterSync);
             }
             MembershipPlan::Configure(next, answered) => {
                 let entry = self.configure(now, next);

@@ -44,7 +44,7 @@ pub(super) async fn search(
                 return Ok(MemberLink { tunnel, welcome, address });
             }
             (Ok((tunnel, welcome)), address) => {
-                stale = Some(MemberLink { tunnel, welcome, address })
+                stale = Some(MemberLink { tunnel, welcome, address });
             }
             (Err(refusal), address) if refusal.is_final => return Err([(address, refusal)].into()),
             (Err(refusal), address) => drop(refusals.insert(address, refusal)),

@@ -68,7 +68,7 @@ impl TunnelStream {
         let sent = WINDOW_BYTES.saturating_sub(self.window.available_permits());
         match piece {
             StreamMessage::Data(data) if bytes.len() + data.len() <= WINDOW_BYTES => {
-                bytes.extend(&*data)
+                bytes.extend(&*data);
             }
             StreamMessage::Credit(count) if count <= sent => self.window.add_permits(count),
             StreamMessage::Data(_) | StreamMessage::Credit(_) => {

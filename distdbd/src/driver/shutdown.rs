@@ -173,10 +173,10 @@ impl Driver {
         match *step {
             ShutdownPhase::Draining(_) => return false,
             ShutdownPhase::HandingOver | ShutdownPhase::PassingBack(_) if is_alone => {
-                *step = ShutdownPhase::Retiring
+                *step = ShutdownPhase::Retiring;
             }
             ShutdownPhase::HandingOver if is_led => {
-                *step = ShutdownPhase::PassingBack(now + PASS_BACK_TIME)
+                *step = ShutdownPhase::PassingBack(now + PASS_BACK_TIME);
             }
             ShutdownPhase::PassingBack(until) if until <= now => *step = ShutdownPhase::Retiring,
             ShutdownPhase::HandingOver

@@ -88,10 +88,10 @@ impl World {
         }
         match work {
             BackgroundTask::Write(Snapshot::Raft(snapshot)) => {
-                self.write_snapshot(index, &*snapshot)
+                self.write_snapshot(index, &*snapshot);
             }
             BackgroundTask::Write(Snapshot::Causal(snapshot)) => {
-                self.write_snapshot(index, &*snapshot)
+                self.write_snapshot(index, &*snapshot);
             }
             BackgroundTask::Send(to) => self.send_snapshot(index, to),
             BackgroundTask::Receive { sender, life, clock, frames } => {

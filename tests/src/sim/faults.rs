@@ -89,7 +89,7 @@ impl World {
         match fault {
             SimulatedFault::Break => self.break_connection(),
             SimulatedFault::Crash if self.machines[victim].is_up() => {
-                self.crash_for_a_while(victim)
+                self.crash_for_a_while(victim);
             }
             SimulatedFault::Crash => {}
             SimulatedFault::FailDisk => {

@@ -272,7 +272,7 @@ impl World {
             ScheduledEvent::Work { index, life, work } => self.go_on(index, life, work),
             ScheduledEvent::Operation => self.operate(),
             ScheduledEvent::Turn(caller) if self.lab == Lab::Causal => {
-                self.take_causal_turn(caller)
+                self.take_causal_turn(caller);
             }
             ScheduledEvent::Turn(caller) => self.take_turn(caller),
             ScheduledEvent::Follow(follower) => self.look_after_watch(follower),

@@ -242,7 +242,7 @@ impl WatchStream {
             (WatchUpdate::Ended(failure), Some(id)) => self.on_ended(id, failure)?,
             (WatchUpdate::Ended(_), None) => self.feeds.on_answered(ticket),
             (WatchUpdate::Progress(progress), _) => {
-                self.on_progress(ticket, &progress, has_capacity)
+                self.on_progress(ticket, &progress, has_capacity);
             }
             (WatchUpdate::Tick(progress), _) => self.on_tick(ticket, &progress, has_capacity),
             (WatchUpdate::Begun(_) | WatchUpdate::Events { .. } | WatchUpdate::Missed(_), None) => {

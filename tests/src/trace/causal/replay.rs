@@ -168,7 +168,7 @@ impl CausalTraceReplay {
             }
             CausalTraceEvent::ReadDurable { clock } => self.show_durable(id, "ReadDurable", clock),
             CausalTraceEvent::AnswerDurable { clock } => {
-                self.show_durable(id, "AnswerDurable", clock)
+                self.show_durable(id, "AnswerDurable", clock);
             }
             CausalTraceEvent::Answer { dot, needed, holders } => {
                 let holders: Vec<_> = holders.iter().map(|id| self.names.node(id)).collect();

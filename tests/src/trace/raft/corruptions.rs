@@ -30,7 +30,7 @@ const WAYS: &[Corruption] = &[
     ),
     corruption("a vote is not told", "HandleRequestVote", is_vote, remove),
     corruption("a vote is of another term", "HandleVote", always, |lines, at| {
-        add(lines, at, "term")
+        add(lines, at, "term");
     }),
     corruption("a candidate takes a term too far", "BecomeCandidate", always, |lines, at| {
         add(lines, at, "term");
@@ -43,11 +43,11 @@ const WAYS: &[Corruption] = &[
     }),
     corruption("a leader was no candidate", "BecomeCandidate", always, remove),
     corruption("a later term is too late", "UpdateTerm", is_alone, |lines, at| {
-        add(lines, at, "term")
+        add(lines, at, "term");
     }),
     corruption("an office does not end", "StepDown", is_alone, remove),
     corruption("a proposal is elsewhere", "Propose", always, |lines, at| {
-        add_in(lines, at, "entry")
+        add_in(lines, at, "entry");
     }),
     corruption("a proposal is not told", "Propose", always, remove),
     corruption("other entries are sent", "SendAppend", is_sent, |lines, at| {
@@ -128,7 +128,7 @@ const WAYS: &[Corruption] = &[
         lines[at].fields["entries"][0]["digest"] = json!(1);
     }),
     corruption("a node is in another term", "RaftState", always, |lines, at| {
-        add(lines, at, "term")
+        add(lines, at, "term");
     }),
     corruption("a node leads that does not", "RaftState", is_follower, |lines, at| {
         lines[at].fields["role"] = json!("leader");
