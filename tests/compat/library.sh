@@ -15,6 +15,10 @@ SEMVER_CHECKS_VERSION=0.49.0
 ALLOWED_LINTS='enum_variant_added|constructible_struct_adds_(private_)?field'
 ALLOWED_LINTS+='|enum_(struct|tuple)_variant_field_added|[a-z_]*_now_doc_hidden'
 
+# Of these releases, the hidden items are compared too, except the client's. What a later release
+# hides is no part of it. An alias of an older name is compared with the release that had that name.
+WITH_HIDDEN_ITEMS=(9460991 ff1e7f8f)
+
 # The libraries that users may depend on, each with the features that show all its items.
 declare -A FEATURES=([common]='' [distdb_client]='"tokio"' [distdb_input]='' [distdb_protocol]='')
 
@@ -137,8 +141,17 @@ compare_by() {
     [ -z "$changed" ]
 }
 
+# Prints the part of a release's library that is promised. cargo-semver-checks selects that itself.
+promised_items() {
+    if [[ " ${WITH_HIDDEN_ITEMS[*]} " == *" $1 "* ]]; then
+        cat "$2"
+    else
+        jq --compact-output --from-file "$compat/without-hidden.jq" "$2"
+    fi
+}
+
 api() {
-    local commit released status=0
+    local commit released promised=$cache/promised.json status=0
     for commit; do
         check_out "$commit"
         # The format of the JSON changes with the toolchain.
@@ -152,8 +165,9 @@ api() {
         for released in "$cache/$commit"/api/*.json; do
             echo "--- $(basename "$released" .json) of $commit"
             compare "$released" "$cache/api/${released##*/}" || status=1
-            compare_by signatures "$released" "$cache/api/${released##*/}" || status=1
-            compare_by reexports "$released" "$cache/api/${released##*/}" || status=1
+            promised_items "$commit" "$released" >"$promised"
+            compare_by signatures "$promised" "$cache/api/${released##*/}" || status=1
+            compare_by reexports "$promised" "$cache/api/${released##*/}" || status=1
         done
     done
     return $status
