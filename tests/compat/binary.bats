@@ -3,16 +3,28 @@
 
 load ../bats/common
 load gateway
+load versions
 
 mode=raft
 released=$DISTDB_RELEASED_BIN
+all='"key":"AA==","range_end":"AA=="'
+
+prepare() {
+    export DISTDB_NODE=node1
+    read_released_version
+}
+
+old() {
+    "$released/distdbctl" "$@"
+}
+
+put_binary() {
+    fetch /v3/kv/put --data '{"key":"YQD/","lease":7}'
+}
 
 @test "binary keys wait for the finalization, and released clients keep working beside them" {
     [ -e "$released/distdb-etcd" ] || skip 'the release has no gateway'
-    export DISTDB_NODE=node1
-    old() { "$released/distdbctl" "$@"; }
-    all='"key":"AA==","range_end":"AA=="'
-    put_binary() { fetch /v3/kv/put --data '{"key":"YQD/","lease":7}'; }
+    [ "$version" -lt 3 ] || skip 'the release has binary keys'
     has_only_text() {
         eventually fetch /readyz --fail
         [[ $(put_binary) == *'a binary key needs version 3'*'upgrade finalize'* ]]
@@ -56,5 +68,41 @@ released=$DISTDB_RELEASED_BIN
         --data "{\"create_request\":{$all,\"start_revision\":$from}}"
     eventually grep -q YWI= old-events
     [ "$(old delete --prefix a --previous)" = $'ab\t2' ]
+    [ "$(ctl list --binary --count)" = 0 ]
+}
+
+@test "the programs of both versions share binary keys, also across an upgrade" {
+    [ "$version" -ge 3 ] || skip 'the release has no binary keys'
+    all_see_both() {
+        local program url
+        for program in old ctl; do
+            [ "$($program list --binary --keys)" = $'a\\x00\\xff\nb\\x00' ]
+            [ "$($program get --binary 'b\x00')" = 2 ]
+            [[ $($program lease show 7 --binary) == *'a\x00\xff'* && -z $($program list) ]]
+            $program backup "$program-$1.backup"
+            [[ $(old backup export "$program-$1.backup") == *'"key_b64":"YQD/"'* ]]
+            [[ $(ctl backup export "$program-$1.backup") == *'"key_b64":"YQD/"'* ]]
+        done
+        for url in "${urls[@]}"; do
+            eventually fetch /readyz --fail
+            [[ $(fetch /v3/kv/range --data "{$all}") == *'"YQD/"'*'"YgA="'*'"count":"2"'* ]]
+        done
+    }
+    bin=$released start_single
+    ctl lease grant 1h --id 7
+    start_gateway node1
+    urls=("$url")
+    bin=$released start_gateway node1
+    urls+=("$url")
+    put_binary
+    ctl put --binary 'b\x00' 2
+    all_see_both released
+    kill_node node1
+    start_node node1
+    all_see_both upgraded
+    ctl upgrade finalize
+    all_see_both finalized
+    old lease revoke 7
+    old delete --binary 'b\x00'
     [ "$(ctl list --binary --count)" = 0 ]
 }

@@ -31,6 +31,7 @@ build_commit() {
     check_out "$commit"
     [ ! -d "$place/bin" ] || return 0
     [ ! -d "$place/tree/distdbd/gateway" ] || programs+=(distdb-etcd)
+    [ ! -d "$place/tree/distdbd/dns" ] || programs+=(distdb-dns)
     "$root/.ci/tools" cargo cc
     echo "building $commit" >&2
     # The commits share their compiled dependencies. Cargo tells their own crates apart only by the

@@ -9,7 +9,7 @@ released=$DISTDB_RELEASED_BIN
 old=$released/distdbctl
 new=$bin/distdbctl
 
-# A cluster in the middle of its upgrade, with a node of each version.
+# A cluster in the middle of its upgrade: one node runs the release, and the other this tree.
 start_nodes() {
     bin=$released start_single
     start_node node2 --join "$(invite node1)"

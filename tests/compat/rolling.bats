@@ -4,15 +4,14 @@
 
 load ../bats/common
 load gateway
+load versions
 
 mode=raft
 # Ten daemons and nine writers need a minute on two cores.
-export BATS_TEST_TIMEOUT=300
+export BATS_TEST_TIMEOUT=$((300 * slowness))
 released=$DISTDB_RELEASED_BIN
 oldest=${DISTDB_OLDEST_BIN:-$released}
 today=$bin
-# This tree's cluster version.
-NEWEST=3
 # Often enough that each version reads snapshots of the other.
 FLAGS=(--snapshot-every 50)
 
@@ -117,23 +116,6 @@ serves_version() {
     done
 }
 
-# The released daemon neither joins, nor starts on a member's data, and says why.
-release_is_refused() {
-    local token
-    token=$(invite node1)
-    bin=$released refused --node late --listen 127.0.0.1:0 --data-dir data-late --join "$token"
-    [[ $stderr == *"the cluster is at version $NEWEST"*'install the newer distdbd'* ]]
-    kill -TERM "${pids[node3]}"
-    reap node3
-    bin=$released refused --node node3 --listen 127.0.0.1:0 --data-dir data-node3
-    [[ $stderr == *version* ]]
-    # Neither the data nor the invitation has suffered.
-    start_node node3
-    wait_for node3 members=3
-    data_dir=$dir/data-late start_node late --join "$token"
-    wait_for late synced
-}
-
 @test "three nodes roll forward, back and forward under load, finalize, and lose no write" {
     bin=$released start_cluster 3 "${FLAGS[@]}"
     version=$(of node1 status raft.cluster_version)
@@ -145,12 +127,12 @@ release_is_refused() {
     for leader in node1 node2; do
         ctl --node node1 member transfer $leader
         serves_version "$version"
-        expect 3 ctl --node node3 upgrade finalize
+        finalize_changes_nothing node3 node1
     done
     roll "$today" node1
     serves_version "$version"
     expect 0 ctl --node node2 upgrade finalize
-    serves_version $NEWEST
+    serves_version "$NEWEST"
     roll "$today" node1
     stop_writers
     # Each number was given out once.
@@ -162,25 +144,25 @@ release_is_refused() {
     ctl --node node1 backup after.backup
     bin=$released start_node back --restore after.backup
     eventually holds back count "$(ctl --node node1 get count)"
-    release_is_refused
+    release_returns_only_at_its_version
 }
 
 @test "three nodes in broadcast mode roll forward, back and forward under load, finalize, and lose no write" {
     mode=broadcast
+    read_released_version
     bin=$released start_cluster 3
     start_writers broadcast
     roll "$today" node1 node2 node3
     roll "$released" node3 node2 node1
     roll "$today" node2 node3
-    expect 3 ctl --node node2 upgrade finalize
-    [[ $stderr == *'held back by node1'* ]]
+    finalize_changes_nothing node2 node1
     roll "$today" node1
     wait_for node2 members=3
-    [ "$("$released/distdbctl" --node node2 upgrade finalize)" = "the cluster is now at version $NEWEST" ]
+    [ "$("$released/distdbctl" --node node2 upgrade finalize)" = "$(finalized_message)" ]
     roll "$today" node1
     stop_writers
     no_key_is_lost broadcast
-    release_is_refused
+    release_returns_only_at_its_version
 }
 
 @test "three versions serve one cluster, which is then finalized at each in turn" {
@@ -200,7 +182,7 @@ release_is_refused() {
     serves_version "$(of node1 status raft.node_version)"
     roll "$today" node1 node2 node3
     ctl --node node1 upgrade finalize
-    serves_version $NEWEST
+    serves_version "$NEWEST"
     stop_writers
     sort -n confirmed-raft-* | cmp - <(seq "$(ctl --node node1 get count)")
     no_key_is_lost causal
@@ -251,6 +233,7 @@ gateways_write() {
         before=$(of node1 status last_index)
         renews && [ "$(of node1 status last_index)" = "$before" ]
     }
+    read_released_version
     bin=$released start_single
     start_gateway node1
     fetch /v3/lease/grant --fail-with-body --data '{"ID":7,"TTL":3600}'
@@ -259,7 +242,7 @@ gateways_write() {
     kill_node node1
     start_node node1
     eventually renews
-    refute renews_unlogged
+    if [ "$version" -lt 3 ]; then refute renews_unlogged; else eventually renews_unlogged; fi
     register new
     ctl upgrade finalize
     eventually renews_unlogged
@@ -319,7 +302,7 @@ all_read() {
         all_read "node$n" "rolled $n"
     done
     expect 0 ctl --node node10 upgrade finalize
-    for node in "${!pids[@]}"; do eventually is_at_version "$node" $NEWEST; done
+    for node in "${!pids[@]}"; do eventually is_at_version "$node" "$NEWEST"; done
     roll "$today" node2 node7
     all_read node9 finalized
     stop_writers
@@ -361,8 +344,9 @@ all_read() {
     [ "$status" = 1 ]
 }
 
-@test "the clone of a released node stays out, and the release refuses its marked directory" {
+@test "the clone of a released node stays out, and the release respects the mark in its directory" {
     [[ $("$released/distdbd" --version) != *0.2.0* ]] || skip 'the release echoes no pulses'
+    read_released_version
     export DISTDB_ELECTION_TIMEOUT=4s
     bin=$released start_cluster 3
     kill_node node1
@@ -377,6 +361,16 @@ all_read() {
     ctl --node node3 put k v
     kill "$helper"
     wait "$helper"
-    bin=$released refused "${flags[@]}"
-    [[ $stderr == *copy*--moved* ]]
+    if [ "$version" -lt 3 ]; then
+        bin=$released refused "${flags[@]}"
+        [[ $stderr == *copy*--moved* ]]
+    else
+        # Without its twin, only the mark can keep it out.
+        kill_node node3
+        background "$released/distdbd" "${flags[@]}" 2>released.log
+        eventually grep -q 'has a twin' released.log
+        eventually test -S other/node3/control.sock
+        run ! ctl --runtime-dir "$dir/other" --node node3 put k v
+        [[ $output == *twin* ]]
+    fi
 }

@@ -41,7 +41,7 @@ step_jobs() {
 }
 
 step_old-client() {
-    for_each_release mixed distdbctl distdb-etcd
+    for_each_release mixed distdbctl distdb-etcd distdb-dns
 }
 
 step_new-client() {
@@ -82,7 +82,7 @@ released_tests() {
 # Takes the named programs from the release, if it has them, and the others from this tree.
 mixed() {
     local program from
-    for program in distdbd distdbctl distdb-etcd; do
+    for program in distdbd distdbctl distdb-etcd distdb-dns; do
         from=$cache/$commit/bin
         [[ " $* " == *" $program "* && -e $from/$program ]] || from=$DISTDB_BIN
         install -Dt "$cache/mixed" "$from/$program" || return
@@ -91,7 +91,7 @@ mixed() {
 }
 
 build_today() {
-    .ci/tools bats parallel socat jq script man curl openssl
+    .ci/tools bats parallel socat jq script man curl openssl git age rclone dig
     [ -z "$is_built" ] || return 0
     .ci/tools cargo cc
     # As `make test` builds them: with other features, cargo would compile everything again.
