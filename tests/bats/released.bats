@@ -3,7 +3,9 @@
 # tests/compat/releases; tests/compat/README.md describes them.
 
 load common
+load agents
 load ../compat/interface
+load ../compat/versions
 
 mode=raft
 releases=("$compat"/releases/*/)
@@ -18,7 +20,7 @@ still_offered() {
 }
 
 COMMAND_LINE='^(command|switch|option|value) '
-RUNNING='^(metric|label|line|variable|exported|route) '
+RUNNING='^(metric|label|line|variable|exported|route|probe) '
 
 @test "the released commands, flags and their values are accepted" {
     grep -hE "$COMMAND_LINE" "${releases[@]/%/interface.txt}" | sort -u |
@@ -37,6 +39,7 @@ option distdbctl put --previous
 option distdbd --rain
 command distdb-etcd rain
 option distdb-etcd --rain
+option distdb-dns --rain
 value distdbctl get --read rain
 END
     [ -z "$output" ]
@@ -85,14 +88,43 @@ works_off_the_queue() {
         'retried:2 waiting:1' ]
 }
 
+# Starts a node on its recorded directory, in its recorded zone.
+reopen() {
+    local zone=()
+    [ ! -e "$1.zone" ] || zone=(--zone "$(<"$1.zone")")
+    data_dir=$PWD/data-$1 start_node "$1" --moved "${zone[@]}" "${@:2}"
+}
+
+has_zone() {
+    [ "$(of "$1" members "members[] | select(.name == \"$2\").zone")" = "$3" ]
+}
+
+# What no backup has. The agents need no new token, and keep their roles.
+has_version_3_data() {
+    local it
+    answers_as_recorded node1 cluster
+    answers_as_recorded node2 cluster
+    for it in old new; do
+        mv "data-$it-agent" "$dir"
+        start_agent $it-agent --join "$(address node1)"
+        holds $it-agent $it/raft/one 1
+        expect 77 ctl --node $it-agent get $it/long
+        kill_node $it-agent
+        mv "$dir/data-$it-agent" .
+    done
+}
+
 open_data_directories() {
-    data_dir=$PWD/data-node1 start_node node1 --moved
-    data_dir=$PWD/data-node2 start_node node2 --moved --join "$(address node1)"
+    reopen node1
+    # Until node2 runs, its zone can only come from the data.
+    [ "$version" -lt 3 ] || eventually has_zone node1 node2 "$(<node2.zone)"
+    reopen node2 --join "$(address node1)"
     # They connect only if each proves the key that the other has stored.
     wait_for node1 members=2
     wait_for node2 members=2
     answers_as_recorded node1 durable members
     answers_as_recorded node2 durable members
+    [ "$version" -lt 3 ] || has_version_3_data
     works_off_the_queue node2
     [ "$(ctl --node node1 incr new/counter/key --acks all)" = 4 ]
     holds node2 new/counter/key 4
@@ -112,12 +144,17 @@ keeps_its_version_until_finalized() {
         [ "$(of $node status raft.cluster_version)" = "$version" ]
     done
     seq -f KEY%g=1 512 | ctl --node node1 import --prefix many/
-    expect 76 ctl --node node1 apply - --from env --prefix many/ --dry-run <<<KEY1=2
-    [[ -z $output && $stderr == *'512 keys'*'distdbctl upgrade finalize'* ]]
-    expect 76 ctl --node node1 apply - --from env --prefix many/ <<<KEY1=2
-    [[ $stderr == *'distdbctl upgrade finalize'* && $(ctl --node node1 get many/KEY1) == 1 ]]
+    if [ "$version" -lt 3 ]; then
+        expect 76 ctl --node node1 apply - --from env --prefix many/ --dry-run <<<KEY1=2
+        [[ -z $output && $stderr == *'512 keys'*'distdbctl upgrade finalize'* ]]
+        expect 76 ctl --node node1 apply - --from env --prefix many/ <<<KEY1=2
+        [[ $stderr == *'distdbctl upgrade finalize'* && $(ctl --node node1 get many/KEY1) == 1 ]]
+    else
+        ctl --node node1 apply - --from env --prefix many/ <<<KEY1=3
+    fi
     expect 0 ctl --node node1 upgrade finalize
-    [[ $output == 'the cluster is now at version 3' && $stderr == *history*'30 days'* ]]
+    [ "$output" = "$(finalized_message)" ]
+    [[ $version -ge 3 || $stderr == *history*'30 days'* ]]
     for node in node1 node2; do ctl --node $node txn "$txn"; done
     ctl --node node1 apply - --from env --prefix many/ <<<KEY1=2
 }
@@ -129,11 +166,13 @@ keeps_its_version_until_finalized() {
 open_broadcast_directory() {
     data_dir=$PWD/data-lone start_node lone --moved
     answers_as_recorded lone lone
-    [[ $(of lone status reason) == *"at version $version until distdbctl upgrade finalize" ]]
-    [ "$(ctl --node lone upgrade finalize)" = 'the cluster is now at version 3' ]
+    if is_release_older; then
+        [[ $(of lone status reason) == *"at version $version until distdbctl upgrade finalize" ]]
+    fi
+    [ "$(ctl --node lone upgrade finalize)" = "$(finalized_message)" ]
     kill_node lone
     data_dir=$PWD/data-lone start_node lone
-    [ "$(ctl --node lone upgrade finalize)" = 'the cluster is already at version 3' ]
+    [ "$(ctl --node lone upgrade finalize)" = "the cluster is already at version $NEWEST" ]
 }
 
 @test "the released data directory of a cluster in broadcast mode keeps its identity" {
@@ -145,13 +184,22 @@ restore() {
     wait_for "$1" synced
 }
 
+# The unlogged leases are still unlogged.
+renews_without_a_write() {
+    local before lease
+    before=$(of "$1" status last_index)
+    for lease in $(<unlogged.leases); do ctl --node "$1" lease renew "$lease"; done
+    [ -s unlogged.leases ] && [ "$(of "$1" status last_index)" = "$before" ]
+}
+
 restore_one_off() {
     ctl backup verify one-off.backup
     restore whole one-off.backup
     answers_as_recorded whole durable broadcast
+    [ "$version" -lt 3 ] || renews_without_a_write whole
     works_off_the_queue whole
     # It is a new cluster.
-    [ "$(of whole status raft.cluster_version)" = 3 ]
+    [ "$(of whole status raft.cluster_version)" = "$NEWEST" ]
 }
 
 @test "the released one-off backups restore with the same content" {

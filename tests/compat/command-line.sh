@@ -44,7 +44,8 @@ accepted() {
     local asked known
     asked=$(cat)
     known=$(in_completion && in_help distdbd && in_help distdbd recover &&
-        in_help distdb-etcd && in_help distdb-etcd migrate)
+        in_help distdb-etcd && in_help distdb-etcd migrate && in_help distdb-etcd passwd &&
+        in_help distdb-dns)
     grep -xF "$known" <<<"$asked" || true
     { grep -vxF "$known" <<<"$asked" || true; } | probed
 }
@@ -124,7 +125,7 @@ descend() {
 
 list() {
     local tree=$1 sources completion hidden hidden_shorts global=()
-    sources=$(find "$tree"/distdb{ctl,d,d/gateway}/src -name '*.rs' -exec cat {} +)
+    sources=$(find "$tree"/distdb{ctl,d,d/gateway,d/dns}/src -name '*.rs' -exec cat {} +)
     mapfile -t hidden < <({
         grep -oP 'alias = "\K[^"]+' <<<"$sources"
         grep -A 1 'hide = true' <<<"$sources" | grep -oP '\b[a-z_]+(?=: )' | tr _ -
@@ -138,6 +139,9 @@ list() {
     echo 'command distdb-etcd migrate'
     candidates distdb-etcd
     candidates distdb-etcd migrate
+    echo 'command distdb-etcd passwd'
+    candidates distdb-etcd passwd
+    candidates distdb-dns
     descend distdbctl
 }
 

@@ -15,8 +15,13 @@ fetch() {
 }
 
 gateway_variables() {
-    { "$bin/distdb-etcd" --help && "$bin/distdb-etcd" migrate --help; } | tr -s ' \n' ' ' |
-        grep -oP '\[env: \K[A-Z_]+' | sed 's/^/variable distdb-etcd /'
+    { "$bin/distdb-etcd" --help && "$bin/distdb-etcd" migrate --help && "$bin/distdb-etcd" passwd --help; } |
+        variables_in_help distdb-etcd
+}
+
+# Reads the help of the named program from stdin.
+variables_in_help() {
+    tr -s ' \n' ' ' | grep -oP '\[env: \K[A-Z_]+' | sed "s/^/variable $1 /"
 }
 
 gateway_routes() {

@@ -1,11 +1,13 @@
 # Lists the interface of the programs in $bin and of their source tree, one item a line. Recording a
 # release and checking today's tree use the same functions.
-# It needs common.bash, and a test's directory.
+# It needs common.bash, agents.bash, and a test's directory.
 # shellcheck shell=bash disable=SC2154
 
 compat=$root/tests/compat
 # shellcheck source=tests/compat/gateway.bash
 source "$compat/gateway.bash"
+# shellcheck source=tests/compat/dns.bash
+source "$compat/dns.bash"
 
 # What the source tree in $1 documents in generated pages, and what its Makefile offers.
 interface_of_tree() {
@@ -43,6 +45,9 @@ interface_of_cluster() {
     start_gateway node1
     gateway_routes
     fetch /metrics | metric_names
+    dns_variables
+    dns_monitoring node1
+    agent_metrics
 }
 
 metrics() {
@@ -50,6 +55,14 @@ metrics() {
     ctl --node node1 call backup_done >/dev/null
     eventually has_peer_metrics
     metric_names <scraped
+}
+
+# Only an agent's own port has them.
+agent_metrics() {
+    local url
+    start_agent agent --join "$(invite node1 --agent web)" --metrics 127.0.0.1:0
+    url=http://$(grep -m 1 -oP 'serving metrics address=\K\S+' agent.log)
+    fetch /metrics | metric_names
 }
 
 metric_names() {

@@ -12,5 +12,8 @@ mod released_0_2;
 #[expect(clippy::print_stdout, reason = "a program for a terminal")]
 #[path = "releases/ff1e7f8f/program/main.rs"]
 mod released_0_3;
+#[expect(clippy::print_stdout, reason = "a program for a terminal")]
+#[path = "releases/4c3e4c07/program/main.rs"]
+mod released_0_4;
 #[path = "releases/9460991/program/requests.rs"]
 mod requests;

@@ -3,11 +3,12 @@
 # RELEASE_TREE, into the directory RECORD_TO. record.sh runs it.
 
 load ../bats/common
+load ../bats/agents
 load interface
 
 mode=raft
 # The command lines take thousands of probes.
-export BATS_TEST_TIMEOUT=900
+export BATS_TEST_TIMEOUT=$((900 * slowness))
 # No test listens here, so a node that dials a recorded address reaches nobody.
 listen=127.77.0.1:0
 # Leases count only the time during which the cluster runs, so these never end in a test.
@@ -20,6 +21,7 @@ TTL=300d
     LC_ALL=C sort -u listed >"$RECORD_TO/interface.txt"
     grep -qx 'switch distdbctl put --if-absent' listed
     grep -qx 'route grpc /etcdserverpb.KV/Put' listed
+    grep -qx 'option distdb-dns --domain' listed
 }
 
 # Writes one of everything below a prefix. Nothing but $1 differs between two calls.
@@ -73,6 +75,7 @@ END
     ctl --node node1 put "$it/siblings/key" left --context "$context" --acks all
     ctl --node node2 put "$it/siblings/key" right --context "$context" --acks all
     fill_version_2 "$it" "$lease"
+    fill_version_3 "$it"
     fill_queue "$it"
     ctl member invite --name "$it-node"
 }
@@ -88,6 +91,73 @@ fill_version_2() {
     ctl once "$it" --per 1d -- true
     ctl queue push "$it-delayed" item
     expect 1 ctl queue take "$it-delayed" --retry-after $TTL -- false
+}
+
+fill_version_3() {
+    local it=$1 lease token
+    lease=$(ctl call lease_grant_unlogged "{\"ttl_ms\":$((${TTL%d} * 86400000))}" | jq -er .result.lease)
+    echo "$lease" >>data/unlogged.leases
+    ctl put "$it/raft/unlogged" v --lease "$lease"
+    ctl put --binary "$it/bytes/\x00\xff" first
+    ctl put --binary "$it/bytes/\x00\xff" second --lease "$lease"
+    ctl put --binary "$it/bytes/\ngone" soon
+    ctl delete --binary "$it/bytes/\ngone"
+    ctl put --binary "$it/bytes/$(printf %02000d 0)" long
+    token=$(ctl call leader "{\"name\":\"$it/lock\"}" | scalar token)
+    jq -cn --arg it "$it" --argjson fence "$token" '{op: "transact_fenced", $fence,
+        counts: [{prefix: "\($it)/none/", count: 0}],
+        "then": [{op: "put", key: "\($it)/raft/fenced", value: "yes"}]}' | ctl batch
+    fill_etcd_users "$it"
+    fill_agents "$it"
+    ctl secret | ctl secret add -
+    ctl secret >removed.secret
+    ctl secret add - <removed.secret
+    ctl secret remove - <removed.secret
+}
+
+# It has the form of a bcrypt hash. The daemon only compares it.
+HASH='$2a$10$N9qo8uLOickgx2ZMRZoMyeIjZAgcfl7p92ldGxad68LJZdL17lhWy'
+
+# Makes the changes of etcd's users and roles that are on stdin.
+change_etcd_auth() {
+    jq -c '{op: "etcd_auth_change", change: .}' | ctl batch
+}
+
+enable_etcd_auth() {
+    change_etcd_auth <<END
+{"add_user":{"user":"root","hash":"$HASH"}}
+{"add_role":{"role":"root"}}
+{"grant_role":{"user":"root","role":"root"}}
+{"enable":{"secret":"$(head -c 32 /dev/urandom | base64)"}}
+END
+}
+
+fill_etcd_users() {
+    local it=$1
+    change_etcd_auth <<END
+{"add_role":{"role":"$it"}}
+{"grant_permission":{"role":"$it","permission":{"access":"read_write",
+    "key":"$(printf %s "$it/" | base64)","range_end":"$(printf %s "${it}0" | base64)"}}}
+{"grant_permission":{"role":"$it","permission":{"access":"read","key":"AP8=","range_end":""}}}
+{"add_user":{"user":"$it","hash":"$HASH"}}
+{"grant_role":{"user":"$it","role":"$it"}}
+{"add_user":{"user":"$it-no-password"}}
+{"add_user":{"user":"$it-gone"}}
+{"delete_user":{"user":"$it-gone"}}
+END
+    jq -cn --arg it "$it" '{op: "transact", etcd_user: $it,
+        "then": [{op: "put", key: "\($it)/raft/by-etcd-user", value: "v"}]}' | ctl batch
+}
+
+# Leaves an agent that runs, one that is revoked, and an open invitation.
+fill_agents() {
+    local it=$1 token
+    ctl access allow "role:$it" read "$it/raft/"
+    token=$(invite node1 --agent "$it" --uses 3)
+    start_agent "$it-agent" --join "$token"
+    start_agent "$it-revoked" --join "$token"
+    kill_node "$it-revoked"
+    ctl member revoke "$it-revoked"
 }
 
 # Their answers are stored too, and are given again when they are repeated.
@@ -132,16 +202,43 @@ questions() {
             "$it"/lww/{gone,binary}
         printf '{"op":"incr","key":"%s/raft/count","delta":7,"once":"%s"}\n' "$it" "$it"
     done
+    version_3_questions "$@"
     of node1 lease_list 'leases[] | {op: "lease_show", lease} | tojson'
 }
 
-# Writes the requests of stdin with their results, except for what a restart or time changes.
+version_3_questions() {
+    local it prefix
+    printf '{"op":"etcd_auth","ask":"%s"}\n' users roles
+    for it; do
+        printf '{"op":"etcd_auth","ask":{"%s":"%s"}}\n' user "$it" role "$it" salt "$it" user "$it-no-password"
+        printf '{"op":"etcd_auth","ask":{"login":{"user":"%s","hash":"%s"}}}\n' "$it" "$HASH"
+        prefix=$(printf %s "$it/bytes/" | base64)
+        printf '{"op":"scan","prefix":{"b64":"%s"}}\n' "$prefix"
+        printf '{"op":"history","key":{"b64":"%s"}}\n' \
+            "$(printf '%s/bytes/\0\377' "$it" | base64)" "$(printf '%s/bytes/\ngone' "$it" | base64)"
+    done
+}
+
+# The requests that read what the data directories have, but no backup.
+cluster_questions() {
+    printf '{"op":"%s"}\n' agents secrets leader_zone
+    # An etcd client stays logged in.
+    ctl call etcd_auth "{\"ask\":{\"login\":{\"user\":\"old\",\"hash\":\"$HASH\"}}}" |
+        jq -c '{op: "etcd_auth", ask: {token: .result.login.token}}'
+}
+
+# Writes the requests of stdin with their results, except for what a restart or time changes, and
+# for a number that jq would round.
 record_answers() {
     tee asked | say "$DISTDB_NODE" >answered
+    refute grep -F '"ok":false' answered
     jq -se 'all(.ok)' answered
     jq -cn --slurpfile asked asked --slurpfile answered answered '[$asked, $answered] | transpose[]
         | {request: .[0], result: .[1].result}
-        | del(.result | .. | objects | (.remaining_ms, .context, .address, .role, .state))' >"data/$1.ndjson"
+        | del(.result | .. | objects
+            | (.remaining_ms, .context, .address, .state, .seen_ms, .expires_ms, .age_ms))
+        | del(.result.members[]?.role, .result.login.token, .result.login.credential)
+        | del(select(.request.op == "scan").result.revision)' >"data/$1.ndjson"
 }
 
 has_snapshots() {
@@ -160,17 +257,23 @@ hash_of() {
 @test "the stored data" {
     export DISTDB_NODE=node1 DISTDB_SEGMENT_SIZE=64K
     mkdir data
-    start_cluster 2 --snapshot-every 1
+    echo a >data/node1.zone
+    echo b >data/node2.zone
+    start_single --zone a --snapshot-every 1
+    start_node node2 --join "$(invite node1)" --zone b --snapshot-every 1
+    for node in node1 node2; do eventually has_voters $node 2; done
     ctl member rotate-key node2
     of node1 status raft.cluster_version >data/cluster.version
     ctl --node node1 call member_urls '{"urls":["http://127.77.0.1:2379"]}'
+    enable_etcd_auth
+    ctl call leader_zone '{"zone":"b"}'
     fill_prefix old
     applied=$(of node1 status applied_index)
     for node in node1 node2; do eventually has_snapshots $node "$applied"; done
     # One at a time, or the keys in broadcast mode would be gone.
     for node in node1 node2; do
         kill_node $node
-        start_node $node
+        start_node $node --zone "$(<data/$node.zone)"
         wait_for $node members=2
     done
     background "$bin/distdbctl" backup --follow data/follow
@@ -179,18 +282,20 @@ hash_of() {
     ctl put old/raft/name carol -v >data/earlier.revision
     printf '{"op":"list","prefix":"%s/raft/"}\n' old new | record_answers earlier
     ctl --node node2 call member_urls '{"urls":["https://127.77.0.2:2379","https://node2.test:2379"]}'
+    ctl call leader_zone '{"zone":"a"}'
     fill_prefix new
     questions old new | record_answers durable
     echo '{"op":"list","prefix":"cache/"}' | record_answers broadcast
     echo '{"op":"members"}' | record_answers members
+    cluster_questions | record_answers cluster
     ctl backup data/one-off.backup
     eventually is_followed
     kill -KILL "$follower"
     mode=broadcast start_node lone --bootstrap
     echo '{"op":"members"}' | DISTDB_NODE=lone record_answers lone
-    for name in node1 node2 lone; do
-        kill_node $name
-        mv data-$name data
+    for name in {old,new}-agent node1 node2 lone; do
+        kill_node "$name"
+        mv "data-$name" data
     done
     tar --create --sort=name --owner=0 --group=0 --numeric-owner --directory data . |
         gzip -9n >"$RECORD_TO/data.tar.gz"
