@@ -115,7 +115,7 @@ pub(crate) struct Replica {
     ready: bool,
     sync: SyncProgress,
     deletions: BroadcastDeletions,
-    timers: Timers<Timer>,
+    timers: Timers<BroadcastTimer>,
     /// See [`message::Heartbeat::mesh`].
     mesh: u64,
     /// Only reported to peers; this mode does not need the disk for writes.
@@ -123,7 +123,7 @@ pub(crate) struct Replica {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Timer {
+enum BroadcastTimer {
     /// Members that are not connected by now are no longer waited for.
     Gather,
     /// The donor has not answered.
@@ -190,9 +190,11 @@ impl Replica {
     fn on_tick(&mut self, now: Time, effects: &mut Effects) {
         while let Some(timer) = self.timers.take_due(now) {
             match timer {
-                Timer::Gather | Timer::DonorWait => self.consider_sync(now, effects),
-                Timer::Retry => self.on_donor_silent(now, effects),
-                Timer::Deletion => self.go_on_deleting(now, effects),
+                BroadcastTimer::Gather | BroadcastTimer::DonorWait => {
+                    self.consider_sync(now, effects)
+                }
+                BroadcastTimer::Retry => self.on_donor_silent(now, effects),
+                BroadcastTimer::Deletion => self.go_on_deleting(now, effects),
             }
         }
     }

@@ -127,7 +127,7 @@ use crate::key::Key;
 use crate::kv::session::Sessions;
 use crate::modes::ModeTable;
 use crate::observe::CausalEvent;
-use crate::ops::failure::Refusals;
+use crate::ops::failure::DiskFullPeriod;
 use crate::protocol::held_effects::{AwaitedSync, SaveMode};
 use crate::protocol::{Input, Protocol};
 use crate::storage::FreeSpace;
@@ -189,11 +189,11 @@ pub struct Causal {
     /// numbers are not used again.
     owed: u64,
     snapshots: SnapshotSchedule,
-    timers: Timers<Timer>,
+    timers: Timers<CausalTimer>,
     free_space: FreeSpace,
     /// When the disk last had free space.
     had_space: Time,
-    refusals: Refusals,
+    refusals: DiskFullPeriod,
     /// The number of heartbeats.
     beats: u64,
     /// The last one that has left. Like acknowledgements, they wait for the disk.
@@ -217,7 +217,7 @@ pub struct Causal {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Timer {
+enum CausalTimer {
     /// Time to send heartbeats, and to check those of peers.
     Beat,
     /// A client's request may have reached its deadline.
@@ -308,7 +308,7 @@ impl Causal {
         self.trace_start(effects);
         self.durable = self.mark();
         self.log_begun = (now, self.sessions.log_ms());
-        self.timers.set(Timer::Beat, now.next_beat(self.config.heartbeat_interval));
+        self.timers.set(CausalTimer::Beat, now.next_beat(self.config.heartbeat_interval));
         if self.ready && self.position == 0 {
             self.steps.push(Step::Ready);
         }
@@ -317,16 +317,16 @@ impl Causal {
     fn on_tick(&mut self, now: Time, effects: &mut Effects) {
         while let Some(timer) = self.timers.take_due(now) {
             match timer {
-                Timer::Beat => self.on_beat_due(now, effects),
-                Timer::Deadline => self.on_deadline(now, effects),
+                CausalTimer::Beat => self.on_beat_due(now, effects),
+                CausalTimer::Deadline => self.on_deadline(now, effects),
                 // `flush` continues with these.
-                Timer::Rest | Timer::Pump => {}
+                CausalTimer::Rest | CausalTimer::Pump => {}
             }
         }
     }
 
     fn on_beat_due(&mut self, now: Time, effects: &mut Effects) {
-        self.timers.set(Timer::Beat, now.next_beat(self.config.heartbeat_interval));
+        self.timers.set(CausalTimer::Beat, now.next_beat(self.config.heartbeat_interval));
         self.look_at_peers(now, effects);
         let to: Vec<NodeId> = self.peers.keys().copied().collect();
         self.beats += 1;

@@ -48,7 +48,7 @@ mod tests;
 #[doc(hidden)]
 pub use RaftMode as Desk;
 #[doc(hidden)]
-pub use background_jobs::Job;
+pub use background_jobs::BackgroundJob;
 pub use failures::{awaits, has_keys};
 pub(crate) use log_replay::StateReplay;
 pub(crate) use partial_reply::{PartialReply, ReplyContent};
@@ -275,7 +275,7 @@ impl RaftMode {
     }
 
     /// See `Node::take_jobs`.
-    pub(crate) fn take_jobs(&mut self, cost_max: u64) -> Vec<Job> {
+    pub(crate) fn take_jobs(&mut self, cost_max: u64) -> Vec<BackgroundJob> {
         self.replica.jobs().take(cost_max)
     }
 

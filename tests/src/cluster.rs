@@ -37,7 +37,7 @@ use crate::cluster::daemon::Daemon;
 use crate::cluster::slowness::scaled;
 
 /// On an idle machine, whatever is waited for comes sooner than this.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const WAIT_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// How often a condition outside the daemons is looked at.
 const GLANCE: Duration = Duration::from_millis(5);
@@ -228,7 +228,7 @@ impl LocalCluster {
 
     /// Waits until something is so on a node.
     pub fn wait(&self, node: usize, condition: Condition) {
-        let waited = self.client(node).wait(condition, scaled(PATIENCE));
+        let waited = self.client(node).wait(condition, scaled(WAIT_TIME_MAX));
         waited.unwrap_or_else(|failure| panic!("{}: {failure}", self.name(node)));
     }
 
@@ -307,9 +307,9 @@ fn owned(flags: &[&str]) -> Vec<String> {
     flags.iter().map(|flag| (*flag).to_owned()).collect()
 }
 
-/// Looks until `is_so`, up to [`PATIENCE`], scaled.
+/// Looks until `is_so`, up to [`WAIT_TIME_MAX`], scaled.
 pub fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + scaled(PATIENCE);
+    let deadline = Instant::now() + scaled(WAIT_TIME_MAX);
     while !is_so() {
         assert!(Instant::now() < deadline, "it did not become true that {what}");
         thread::park_timeout(scaled(GLANCE));

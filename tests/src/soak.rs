@@ -50,7 +50,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::cluster::causal;
-use crate::cluster::transfers::{Told, Transfers};
+use crate::cluster::transfers::{TransferResults, Transfers};
 use crate::cluster::writer::{Progress, Writer, Written};
 use crate::sim::dice::Dice;
 use crate::soak::availability::AvailabilityProbe;
@@ -91,7 +91,7 @@ pub struct RoundResults {
     /// Of the client that repeats its writes.
     pub written: Written,
     /// The accounts, and what was told of them.
-    pub transfers: (Transfers, Told),
+    pub transfers: (Transfers, TransferResults),
     /// In causal mode.
     pub causal: causal::Written,
     /// Fenced writes.

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use common::cluster::forming::{Forming, Intent, ProbeResult, Round, Step, Verdict};
+use common::cluster::forming::{BootstrapIntent, Forming, ProbeResult, Round, Step, Verdict};
 use common::cluster::hello::Hello;
 use common::cluster::joining::{Reception, Welcome};
 use common::cluster::members::Member;
@@ -124,8 +124,11 @@ impl Site {
             return;
         }
         let Some(mut round) = self.machines[machine].round.take() else {
-            let intent =
-                if self.dice.chance(init_chance) { Intent::Init } else { Intent::Unattended };
+            let intent = if self.dice.chance(init_chance) {
+                BootstrapIntent::Init
+            } else {
+                BootstrapIntent::Unattended
+            };
             let mut round = self.machines[machine].forming.begin(&own, intent);
             (self.first_seed..self.machines.len()).for_each(|seed| round.add_seed(address(seed)));
             self.machines[machine].round = Some(round);

@@ -23,10 +23,10 @@ const AFTER_STOP: usize = 4;
 const AFTER_CRASH: usize = 16;
 
 /// The limit for whatever is awaited, in heartbeats.
-const PATIENCE: usize = 200;
+const HEARTBEATS_MAX: usize = 200;
 
 /// A fleet with a writer.
-struct Trial {
+struct FleetRun {
     fleet: Fleet,
     seats: usize,
     forget_after_ms: Option<u64>,
@@ -38,7 +38,7 @@ struct Trial {
 #[test]
 fn replacements_lose_no_write_and_leave_bounded_state() {
     let count = std::env::var("REPLACEMENTS").map_or(30, |it| it.parse().expect("a number"));
-    let mut trial = Trial::new(1, 9, 3, Some(500));
+    let mut trial = FleetRun::new(1, 9, 3, Some(500));
     let (mut spare, mut zones) = (trial.fleet.add_machine(), ZONES.repeat(4));
     for number in 1..=count {
         let running = trial.fleet.running();
@@ -66,7 +66,7 @@ fn replacements_lose_no_write_and_leave_bounded_state() {
 fn a_fleet_that_was_shut_down_in_any_order_restarts() {
     for seed in 0..std::env::var("SEEDS").map_or(4, |it| it.parse().expect("a number")) {
         println!("seed {seed}");
-        let mut trial = Trial::new(seed, 7, if seed % 2 == 0 { 3 } else { 5 }, Some(60_000));
+        let mut trial = FleetRun::new(seed, 7, if seed % 2 == 0 { 3 } else { 5 }, Some(60_000));
         for _ in 0..4 {
             for machine in trial.any_order() {
                 trial.fleet.retire(machine);
@@ -88,7 +88,7 @@ fn a_fleet_that_was_shut_down_in_any_order_restarts() {
 
 #[test]
 fn no_vote_goes_to_a_member_that_is_stopping_or_was_invited_as_an_observer() {
-    let mut trial = Trial::new(1, 4, 3, Some(500));
+    let mut trial = FleetRun::new(1, 4, 3, Some(500));
     let invited = trial.fleet.add_machine();
     trial.join(invited, "b", true);
     trial.fleet.retire(3);
@@ -102,7 +102,7 @@ fn no_vote_goes_to_a_member_that_is_stopping_or_was_invited_as_an_observer() {
 
 #[test]
 fn only_a_clean_stop_without_a_return_is_replaced_early() {
-    let mut trial = Trial::new(1, 6, 3, None);
+    let mut trial = FleetRun::new(1, 6, 3, None);
     trial.stop_cleanly(1);
     trial.fleet.start(1);
     trial.fleet.run(AFTER_STOP * 2);
@@ -118,7 +118,7 @@ fn only_a_clean_stop_without_a_return_is_replaced_early() {
 /// Each leader has just restarted, so it knows the time only from the others.
 #[test]
 fn leader_changes_do_not_restart_the_clocks() {
-    let mut trial = Trial::new(1, 4, 3, Some(6_000));
+    let mut trial = FleetRun::new(1, 4, 3, Some(6_000));
     trial.fleet.stop(3);
     for round in 1..=8 {
         let next = round % 3;
@@ -136,7 +136,7 @@ fn leader_changes_do_not_restart_the_clocks() {
 
 #[test]
 fn time_without_a_majority_counts_against_nobody() {
-    let mut trial = Trial::new(1, 4, 3, Some(4_000));
+    let mut trial = FleetRun::new(1, 4, 3, Some(4_000));
     (1..4).for_each(|machine| trial.fleet.stop(machine));
     trial.fleet.run(100);
     (1..3).for_each(|machine| trial.fleet.start(machine));
@@ -147,7 +147,7 @@ fn time_without_a_majority_counts_against_nobody() {
 #[test]
 fn one_zone_after_another_can_fail() {
     for seats in [3, 5] {
-        let mut trial = Trial::new(1, 9, seats, None);
+        let mut trial = FleetRun::new(1, 9, seats, None);
         for zone in 0..3 {
             let machines = [zone, zone + 3, zone + 6];
             machines.iter().for_each(|it| trial.fleet.stop(*it));
@@ -163,7 +163,7 @@ fn one_zone_after_another_can_fail() {
     }
 }
 
-impl Trial {
+impl FleetRun {
     /// The machines are in the three zones in turn. The first ones vote, and the very first leads.
     fn new(seed: u64, machines: usize, seats: usize, forget_after_ms: Option<u64>) -> Self {
         let fleet = Fleet::new(seed, Seating { seats, seat_after: beats(AFTER_CRASH) }, 200);
@@ -220,7 +220,7 @@ impl Trial {
 
     /// Writes now and then, until there is a leader and `is_over`.
     fn until(&mut self, what: &str, is_over: impl Fn(&Self) -> bool) {
-        for _ in 0..PATIENCE {
+        for _ in 0..HEARTBEATS_MAX {
             self.fleet.run(1);
             if self.fleet.leader().is_some() && is_over(self) {
                 return;

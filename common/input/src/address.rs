@@ -16,7 +16,7 @@ pub fn read(text: &str) -> Result<SocketAddr, Box<dyn Error + Send + Sync>> {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
             Err(format!("{error}; expected HOST:PORT, such as 127.0.0.1:2379").into())
         }
-        Err(error) => Err(Unresolved(error).into()),
+        Err(error) => Err(UnresolvedHost(error).into()),
     }
 }
 
@@ -28,19 +28,19 @@ pub fn local(text: &str) -> Result<SocketAddr, Box<dyn Error + Send + Sync>> {
 
 /// A host name that could not be looked up. That may work later.
 #[derive(Debug)]
-pub struct Unresolved(io::Error);
+pub struct UnresolvedHost(io::Error);
 
-impl Unresolved {
+impl UnresolvedHost {
     /// Whether a command line was refused for this reason.
     pub fn has_caused(error: &clap::Error) -> bool {
         error.source().is_some_and(<dyn Error>::is::<Self>)
     }
 }
 
-impl fmt::Display for Unresolved {
+impl fmt::Display for UnresolvedHost {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(formatter)
     }
 }
 
-impl Error for Unresolved {}
+impl Error for UnresolvedHost {}

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use crate::broadcast::{Effects, Replica, Timer};
+use crate::broadcast::{BroadcastTimer, Effects, Replica};
 use crate::key::Key;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::reply::{Delete, Reply, Written};
@@ -67,7 +67,7 @@ impl Replica {
             effects.answer(deletion.request, Answer::Reply(self.header(), Ok(reply)));
         }
         if !self.deletions.all.is_empty() {
-            self.timers.set(Timer::Deletion, now);
+            self.timers.set(BroadcastTimer::Deletion, now);
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::broadcast::doubt::Doubt;
 use crate::broadcast::message::{Heard, Message, SyncChunk};
 use crate::broadcast::repair::RepairProgress;
-use crate::broadcast::{Effects, FOUND_PATIENCE, Replica, Timer};
+use crate::broadcast::{BroadcastTimer, Effects, FOUND_PATIENCE, Replica};
 use crate::identity::{Incarnation, NodeId};
 use crate::key::Key;
 use crate::observe::{BroadcastEvent, Event, Readiness};
@@ -108,7 +108,7 @@ impl SyncProgress {
 impl Replica {
     pub(super) fn begin_gathering(&mut self, now: Time) {
         self.sync.gather_until = now + self.gather_time();
-        self.timers.set(Timer::Gather, self.sync.gather_until);
+        self.timers.set(BroadcastTimer::Gather, self.sync.gather_until);
         self.begin_donor_wait(now);
     }
 
@@ -116,7 +116,7 @@ impl Replica {
     /// short break of its link must not make the node serve an empty store.
     pub(super) fn begin_donor_wait(&mut self, now: Time) {
         self.sync.donor_deadline = now + self.config.election_timeout * FOUND_PATIENCE;
-        self.timers.set(Timer::DonorWait, self.sync.donor_deadline);
+        self.timers.set(BroadcastTimer::DonorWait, self.sync.donor_deadline);
     }
 
     /// Continues the sync if possible. Called after every change that it may depend on.
@@ -171,8 +171,8 @@ impl Replica {
 
     fn become_ready(&mut self, how: Readiness, effects: &mut Effects) {
         self.ready = true;
-        self.timers.cancel(Timer::Gather);
-        self.timers.cancel(Timer::DonorWait);
+        self.timers.cancel(BroadcastTimer::Gather);
+        self.timers.cancel(BroadcastTimer::DonorWait);
         effects.observe(Event::BecomeReady { how, keys: self.store.keys() });
         self.send_heartbeat(effects);
     }
@@ -216,13 +216,13 @@ impl Replica {
         effects.observe(Event::RequestSync { donor, session: number, chunk });
         effects.send(donor, Message::SyncRequest { session: number, chunk, after });
         (session.requested_at, session.writes) = (now, self.links.latest_write(donor));
-        self.timers.set(Timer::Retry, now + session.wait);
+        self.timers.set(BroadcastTimer::Retry, now + session.wait);
     }
 
     /// A chunk that is arriving, or waits behind a long message, is not asked for again.
     pub(super) fn await_chunk_from(&mut self, now: Time, peer: NodeId) {
         if let Some(session) = self.sync.session.as_ref().filter(|it| it.donor == peer) {
-            self.timers.set(Timer::Retry, now + session.wait);
+            self.timers.set(BroadcastTimer::Retry, now + session.wait);
         }
     }
 
@@ -248,7 +248,7 @@ impl Replica {
                 session.behind += 1;
                 session.tries = 0;
                 effects.observe(Event::DonorBehind { donor: from });
-                self.timers.set(Timer::Retry, now + self.config.heartbeat_interval);
+                self.timers.set(BroadcastTimer::Retry, now + self.config.heartbeat_interval);
                 return;
             }
             session.theirs = chunk.heard;
@@ -279,7 +279,7 @@ impl Replica {
 
     fn finish_session(&mut self, now: Time, effects: &mut Effects) {
         let session = self.sync.session.take().expect("a chunk of it has just come");
-        self.timers.cancel(Timer::Retry);
+        self.timers.cancel(BroadcastTimer::Retry);
         self.sync.failed.clear();
         self.links.forgive(&session.before, &session.theirs, !self.ready);
         self.settle_doubt(session.donor, session.doubt);
@@ -338,7 +338,7 @@ impl Replica {
     /// differ from the others for good.
     fn on_donor_failed(&mut self, now: Time, effects: &mut Effects) {
         let Some(session) = self.sync.session.take() else { return };
-        self.timers.cancel(Timer::Retry);
+        self.timers.cancel(BroadcastTimer::Retry);
         if self.config.is_traced {
             let (donor, session) = (session.donor, session.number);
             effects.observe(BroadcastEvent::AbandonSync { donor, session });

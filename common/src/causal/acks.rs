@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use crate::causal::write_receipt::WriteReceipt;
-use crate::causal::{Causal, Effects, Timer};
+use crate::causal::{Causal, CausalTimer, Effects};
 use crate::clock::context::Context;
 use crate::clock::{Dot, VectorClock};
 use crate::identity::{NodeId, NodeName};
@@ -118,7 +118,7 @@ impl Causal {
             return;
         };
         self.acks.add(request, deadline, AckWaiter { acks, dot, answer });
-        self.timers.set_by(Timer::Deadline, deadline);
+        self.timers.set_by(CausalTimer::Deadline, deadline);
     }
 
     /// Refuses more `acks` than there are members.

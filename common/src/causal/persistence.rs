@@ -5,7 +5,7 @@ use crate::causal::record::{Record, Step};
 use crate::causal::snapshot::Snapshot;
 use crate::causal::staged_state::JOIN_BYTES;
 use crate::causal::write::{Tagged, WRITE_BYTES_MAX, Write};
-use crate::causal::{Causal, Effects, Timer};
+use crate::causal::{Causal, CausalTimer, Effects};
 use crate::observe::{CausalDetail, CausalEvent};
 use crate::protocol::Task;
 use crate::protocol::held_effects::SaveMode;
@@ -132,9 +132,9 @@ impl Causal {
         self.unpark(now, effects);
         self.is_rest_due = !self.steps.have_space() || effects.lacks_space();
         if self.is_rest_due || is_deleting && self.deletions.len() > 0 {
-            self.timers.set(Timer::Rest, now);
+            self.timers.set(CausalTimer::Rest, now);
         } else if self.deletions.len() > 0 {
-            self.timers.set(Timer::Rest, now + self.config.heartbeat_interval);
+            self.timers.set(CausalTimer::Rest, now + self.config.heartbeat_interval);
         }
     }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::causal::message::Message;
-use crate::causal::{Causal, Effects, Timer};
+use crate::causal::{Causal, CausalTimer, Effects};
 use crate::clock::VectorClock;
 use crate::identity::NodeId;
 use crate::time::Time;
@@ -32,7 +32,7 @@ impl ProbedHeartbeats {
 impl Causal {
     /// Ends the regular heartbeats for good.
     pub(crate) fn begin_probing(&mut self) {
-        self.timers.cancel(Timer::Beat);
+        self.timers.cancel(CausalTimer::Beat);
         self.probed = Some(ProbedHeartbeats::default());
     }
 

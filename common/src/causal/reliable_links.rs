@@ -20,7 +20,7 @@ use std::time::Duration;
 use crate::causal::message::{Ack, BEYOND_MAX, Beat, Message};
 use crate::causal::peer::{CausalPeer, FLIGHT_BYTES_MAX};
 use crate::causal::write::{WRITE_BYTES_MAX, Write};
-use crate::causal::{Causal, Effects, Timer};
+use crate::causal::{Causal, CausalTimer, Effects};
 use crate::clock::{Dot, VectorClock};
 use crate::identity::NodeId;
 use crate::observe::{CausalDetail, CausalEvent};
@@ -250,7 +250,7 @@ impl Causal {
                 self.send_behind(now, writer, sent, &members, effects);
             } else {
                 self.is_pump_due = true;
-                self.timers.set_by(Timer::Pump, pumped + pause);
+                self.timers.set_by(CausalTimer::Pump, pumped + pause);
             }
         }
     }

@@ -8,7 +8,7 @@ use crate::key::Key;
 use crate::kv::outcome::Outcome;
 use crate::kv::session::{Known, forgotten, too_many_clients};
 use crate::modes::Resolver;
-use crate::ops::failure::{Applied, ErrorCode, Failure, Refusals, disk_full};
+use crate::ops::failure::{Applied, DiskFullPeriod, ErrorCode, Failure, disk_full};
 use crate::ops::request::Request;
 use crate::ops::served::CausalWrite;
 use crate::storage::{FreeSpace, MAINTENANCE_BYTES};
@@ -61,7 +61,7 @@ impl Causal {
             let lacking = now.since(self.had_space).max(self.refusals.add(now));
             return Err(disk_full(message, lacking).with_hint(hint));
         }
-        self.refusals = Refusals::default();
+        self.refusals = DiskFullPeriod::default();
         if self.is_puller_full(true) {
             let message =
                 "this node is syncing from a peer and can't buffer more writes until that is done";

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::access::Actor;
 use crate::causal::message::Message;
 use crate::causal::write::Write;
-use crate::causal::{Causal, Effects, Timer};
+use crate::causal::{Causal, CausalTimer, Effects};
 use crate::clock::Dot;
 use crate::clock::context::Context;
 use crate::ops::Id;
@@ -132,7 +132,7 @@ impl Causal {
         } else {
             self.parked.add(id, ParkedRequest { call, deadline, lacks });
             self.parked.due.extend((!is_held_up).then_some(id));
-            self.timers.set_by(Timer::Deadline, deadline);
+            self.timers.set_by(CausalTimer::Deadline, deadline);
         }
     }
 
@@ -193,7 +193,7 @@ impl Causal {
         let Some((id, wait)) = found else { return false };
         wait.deadline = now;
         self.parked.all.postpone(id, now);
-        self.timers.set_by(Timer::Deadline, now);
+        self.timers.set_by(CausalTimer::Deadline, now);
         true
     }
 
@@ -214,7 +214,7 @@ impl Causal {
         self.end_late_parked(now, effects);
         let next = [self.acks.deadline(), self.parked.deadline()].into_iter().flatten().min();
         if let Some(next) = next {
-            self.timers.set(Timer::Deadline, next);
+            self.timers.set(CausalTimer::Deadline, next);
         }
     }
 

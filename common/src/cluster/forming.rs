@@ -59,7 +59,7 @@ pub struct Forming {
     /// Whether the last round has found another candidate.
     has_rival: bool,
     /// At most [`MEMBERS_MAX`].
-    contacts: BTreeMap<NodeId, Contact>,
+    contacts: BTreeMap<NodeId, BootstrapContact>,
 }
 
 /// What a node says about itself to those that know the secret.
@@ -95,7 +95,7 @@ enum SecretAcceptance {
 
 /// A candidate or an initial member that has asked a node. It may be nobody's seed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Contact {
+pub struct BootstrapContact {
     node: NodeId,
     address: String,
     was_candidate: bool,
@@ -103,7 +103,7 @@ pub struct Contact {
 
 /// What the operator has asked of an empty node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Intent {
+pub enum BootstrapIntent {
     Unattended,
     Init,
     ForcedInit,
@@ -139,9 +139,9 @@ impl Forming {
     }
 
     /// Begins a round of the empty node with the hello `own`. The caller adds the seeds.
-    pub fn begin(&mut self, own: &Hello, intent: Intent) -> Round {
+    pub fn begin(&mut self, own: &Hello, intent: BootstrapIntent) -> Round {
         // It would wait twice for the same unreachable seeds.
-        if intent == Intent::ForcedInit && !self.has_rival {
+        if intent == BootstrapIntent::ForcedInit && !self.has_rival {
             self.standing = FormingState::Candidate;
         }
         Round::new(self.node_info(own), intent, self.contacts.values())
@@ -154,7 +154,7 @@ impl Forming {
         own: &Hello,
         secret: Option<&Invitation>,
         caller: &NodeInfo,
-    ) -> Option<(NodeInfo, Vec<Contact>)> {
+    ) -> Option<(NodeInfo, Vec<BootstrapContact>)> {
         if let Some(cluster) = own.cluster {
             let acceptance = secret.map_or(SecretAcceptance::Unknown, |it| match it.is_withdrawn {
                 true => SecretAcceptance::Removed,
@@ -169,7 +169,7 @@ impl Forming {
         let fits = known.is_some() || self.contacts.len() < MEMBERS_MAX;
         if fits && is_address(&caller.address) && (was_candidate || caller.initial.is_some()) {
             let address = caller.address.clone();
-            self.contacts.insert(node, Contact { node, address, was_candidate });
+            self.contacts.insert(node, BootstrapContact { node, address, was_candidate });
         } else if was_candidate {
             return None;
         }
@@ -208,11 +208,11 @@ impl Forming {
             return Err(WaitReason::Joining(info.name.clone()));
         }
         match round.intent() {
-            Intent::ForcedInit => Ok(()),
-            Intent::Init => {
+            BootstrapIntent::ForcedInit => Ok(()),
+            BootstrapIntent::Init => {
                 round.silent_seed().map_or(Ok(()), |it| Err(WaitReason::Unreachable(it)))
             }
-            Intent::Unattended => self.check_initial(round),
+            BootstrapIntent::Unattended => self.check_initial(round),
         }
     }
 

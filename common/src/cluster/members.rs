@@ -65,25 +65,25 @@ pub struct Members {
     #[serde(skip)]
     version: Option<u32>,
     #[serde(skip)]
-    hash: Cached<u64>,
+    hash: MembersCache<u64>,
     #[serde(skip)]
-    names: Cached<BTreeMap<NodeId, NodeName>>,
+    names: MembersCache<BTreeMap<NodeId, NodeName>>,
 }
 
 /// What is computed from the members, until they change: each heartbeat asks for their hash, and
 /// each message for its sender.
 #[derive(Debug, Default)]
-struct Cached<T>(OnceLock<T>);
+struct MembersCache<T>(OnceLock<T>);
 
-impl<T> Clone for Cached<T> {
+impl<T> Clone for MembersCache<T> {
     fn clone(&self) -> Self {
         Self(OnceLock::new())
     }
 }
 
-impl<T> Eq for Cached<T> {}
+impl<T> Eq for MembersCache<T> {}
 
-impl<T> PartialEq for Cached<T> {
+impl<T> PartialEq for MembersCache<T> {
     fn eq(&self, _: &Self) -> bool {
         true
     }

@@ -94,7 +94,7 @@ pub struct EnrolRequest {
 
 /// Why an agent is not enrolled.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Rejection {
+pub enum EnrolRejection {
     #[error(
         "this agent was revoked, was replaced, or has expired; restart it with a new token from \
          distdbctl member invite --agent ROLE"
@@ -157,13 +157,13 @@ impl Agents {
         &self,
         enrol_request: &EnrolRequest,
         now: Stamp,
-    ) -> Result<InvitationId, Rejection> {
+    ) -> Result<InvitationId, EnrolRejection> {
         let EnrolRequest { name, key, invitation, .. } = enrol_request;
-        let id = invitation.ok_or(Rejection::Revoked)?;
+        let id = invitation.ok_or(EnrolRejection::Revoked)?;
         let invitation = self.invitations.get(id).ok_or(Denial::Unknown)?;
         // The token is still in the settings of a revoked agent.
         if invitation.used_by.contains(&user_of(*key)) {
-            return Err(Rejection::Revoked);
+            return Err(EnrolRejection::Revoked);
         }
         invitation.check(now, user_of(*key), name, false)?;
         let is_full = || {
@@ -171,8 +171,8 @@ impl Agents {
                 && self.enrolled.values().all(|it| it.remaining_ms(now) > 0)
         };
         match self.named(name, now) {
-            Some(_) if invitation.name.is_none() => Err(Rejection::Name(name.clone())),
-            None if is_full() => Err(Rejection::Full),
+            Some(_) if invitation.name.is_none() => Err(EnrolRejection::Name(name.clone())),
+            None if is_full() => Err(EnrolRejection::Full),
             Some(_) | None => Ok(id),
         }
     }

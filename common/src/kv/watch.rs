@@ -37,7 +37,7 @@ use crate::ops::bytes;
 use crate::ops::failure::Failure;
 use crate::ops::keys::Selection;
 use crate::ops::span::Span;
-use crate::ops::watching::{EventKinds, Events, Metas, WatchEvent, WatchLine};
+use crate::ops::watching::{EventKinds, Events, KeyMetaChange, WatchEvent, WatchLine};
 use crate::protocol::{Answer, Change, RequestId};
 use crate::time::{Time, Timers};
 
@@ -251,7 +251,7 @@ impl Watches {
         });
         for change in changes {
             notes.add(&change.borrow().key);
-            fan_out.take(change.borrow(), Metas::default());
+            fan_out.take(change.borrow(), KeyMetaChange::default());
         }
         let behind = fan_out.end();
         full.extend(behind.into_iter().map(|(request, start)| (request, Some(start.passed))));
@@ -342,7 +342,7 @@ impl Watch {
     }
 }
 
-fn metas_of(event: &Event) -> Metas {
+fn metas_of(event: &Event) -> KeyMetaChange {
     [&event.after, &event.before].map(|item| item.as_ref().map(Item::meta))
 }
 

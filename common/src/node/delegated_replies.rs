@@ -8,7 +8,7 @@ use crate::ops::request::Request;
 use crate::protocol::held_effects::SyncNeed;
 use crate::protocol::{Answer, Delegated, Effects, ReplyFacts, RequestId};
 use crate::raft::SendWhen;
-use crate::raft_mode::{Job, PartialReply, ReplyContent};
+use crate::raft_mode::{BackgroundJob, PartialReply, ReplyContent};
 
 impl Node {
     /// Leaves the successful replies to `member_invite` and `backup` to the driver, which must use
@@ -22,7 +22,7 @@ impl Node {
     /// submits again. From this call on, work is long if it costs more than looks at `cost_max`
     /// keys; a node whose driver never calls it does all work itself.
     #[doc(hidden)]
-    pub fn take_jobs(&mut self, cost_max: u64) -> Vec<Job> {
+    pub fn take_jobs(&mut self, cost_max: u64) -> Vec<BackgroundJob> {
         self.raft_mode.as_mut().map(|it| it.take_jobs(cost_max)).unwrap_or_default()
     }
 

@@ -8,7 +8,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex};
 
 /// Work for the driver; see `Node::take_jobs`.
-pub struct Job(AssertUnwindSafe<Box<dyn FnOnce() + Send + Sync>>);
+pub struct BackgroundJob(AssertUnwindSafe<Box<dyn FnOnce() + Send + Sync>>);
 
 /// Where a job leaves its result.
 #[derive(Debug)]
@@ -19,17 +19,17 @@ pub(super) struct JobHandle<T>(Arc<Mutex<Option<T>>>);
 pub(super) struct JobQueue {
     /// `None` if the driver takes none.
     cost_max: Option<u64>,
-    waiting: Vec<Job>,
+    waiting: Vec<BackgroundJob>,
 }
 
-impl Job {
+impl BackgroundJob {
     /// Does the work, on any thread.
     pub fn run(self) {
         (self.0.0)();
     }
 }
 
-impl fmt::Debug for Job {
+impl fmt::Debug for BackgroundJob {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Job")
     }
@@ -54,7 +54,7 @@ impl JobQueue {
     ) -> JobHandle<T> {
         let slot = Arc::new(Mutex::new(None));
         let handle = JobHandle(Arc::clone(&slot));
-        self.waiting.push(Job(AssertUnwindSafe(Box::new(move || {
+        self.waiting.push(BackgroundJob(AssertUnwindSafe(Box::new(move || {
             let result = work();
             *slot.lock().expect("no holder panics") = Some(result);
         }))));
@@ -68,7 +68,7 @@ impl JobQueue {
         }
     }
 
-    pub(super) fn take(&mut self, cost_max: u64) -> Vec<Job> {
+    pub(super) fn take(&mut self, cost_max: u64) -> Vec<BackgroundJob> {
         self.cost_max = Some(cost_max);
         std::mem::take(&mut self.waiting)
     }

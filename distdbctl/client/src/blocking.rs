@@ -19,7 +19,7 @@ use distdb_protocol::ops::request::{Call, Request};
 use nix::poll::{PollFd, PollFlags, poll};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::config::{Config, Local};
+use crate::config::{Config, LocalTransport};
 use crate::election::{Leader, LeaderPoller};
 use crate::key_value::{Entry, ListPager, Range, invalid, to_key};
 use crate::lease::Lock;
@@ -27,7 +27,7 @@ use crate::raw::{self, Clock, Deadline};
 use crate::shared_methods::{SharedSession, lock, methods, result};
 use crate::watch::{Changes, Watch, WatchSubscription};
 
-type LocalLink = raw::Link<Local>;
+type LocalLink = raw::Link<LocalTransport>;
 
 /// A client whose methods block.
 ///

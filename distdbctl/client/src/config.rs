@@ -105,8 +105,8 @@ impl Config {
 
     /// A link to these nodes, for distdb's own programs.
     #[doc(hidden)]
-    pub fn link(&self) -> raw::Link<Local> {
-        raw::Link::new(Local(self.clone()), self.sockets.to_vec(), self.policy())
+    pub fn link(&self) -> raw::Link<LocalTransport> {
+        raw::Link::new(LocalTransport(self.clone()), self.sockets.to_vec(), self.policy())
     }
 
     pub(crate) fn policy(&self) -> Policy {
@@ -124,9 +124,9 @@ impl<P: AsRef<Path>> From<P> for Config {
 
 /// The transport of the library's own clients.
 #[derive(Debug, Clone)]
-pub struct Local(pub(crate) Config);
+pub struct LocalTransport(pub(crate) Config);
 
-impl Transport for Local {
+impl Transport for LocalTransport {
     type Channel = Connection;
 
     fn sockets(&self) -> Result<Vec<PathBuf>, Error> {

@@ -3,7 +3,7 @@
 //!
 //! - [`Link`] sends a request with retries or once, pipelines requests, and runs a watch or a lease.
 //! - [`Writer`] feeds a link's pipeline from another thread.
-//! - [`Counting`] generates load.
+//! - [`CountingConnection`] generates load.
 //! - [`Connection`] carries lines as they are.
 
 mod clock;
@@ -15,12 +15,12 @@ mod reply_counting;
 mod socket;
 
 pub use clock::{Clock, Deadline, poll_timeout};
-pub use connection::{Channel, Connection, Lost};
+pub use connection::{Channel, Connection, ReceiveError};
 pub use link::{Link, Transport};
 #[cfg(feature = "tokio")]
 pub(crate) use link::{open_any, pauses};
 pub use pipeline_writer::Writer;
-pub use reply_counting::{Counting, Replies, WatchLines};
+pub use reply_counting::{CountedReplies, CountingConnection, WatchLines};
 pub use socket::{OpenError, open};
 
 use distdb_protocol::client::retry::RequestIds;

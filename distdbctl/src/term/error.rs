@@ -129,7 +129,9 @@ impl CliError {
     /// Adds the variables behind the flags and paths that the client's own message mentions.
     #[must_use]
     pub(crate) fn naming(mut self, variables: &Variables) -> Self {
-        use LocalErrorCode::{Ambiguous, Configuration, Input, NoDaemon, Output, UnknownNode, Usage};
+        use LocalErrorCode::{
+            Ambiguous, Configuration, Input, NoDaemon, Output, UnknownNode, Usage,
+        };
         if let CliErrorCode::Own(
             Usage | NoDaemon | UnknownNode | Ambiguous | Configuration | Input | Output,
         ) = self.code

@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::{Duration, Instant};
 
-use distdb_client::raw::{self, Lost};
+use distdb_client::raw::{self, ReceiveError};
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::{SigSet, Signal, raise};
 use nix::sys::signalfd::SignalFd;
@@ -16,14 +16,14 @@ pub(crate) fn catch() -> io::Result<OwnedFd> {
 }
 
 /// Sleeps between two attempts. Ctrl-C kills the process or, if it is caught, returns an error.
-pub(crate) fn pause(duration: Duration) -> Result<(), Lost> {
+pub(crate) fn pause(duration: Duration) -> Result<(), ReceiveError> {
     let Ok(signals) = SignalFd::new(&interrupt()) else {
         std::thread::sleep(duration);
         return Ok(());
     };
     let mut watched = [PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
     match poll(&mut watched, raw::poll_timeout(Some(Instant::now() + duration))) {
-        Ok(count) if count > 0 => Err(Lost::Interrupted),
+        Ok(count) if count > 0 => Err(ReceiveError::Interrupted),
         Ok(_) | Err(_) => Ok(()),
     }
 }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use distdb_client::Client;
-use distdb_input::address::Unresolved;
+use distdb_input::address::UnresolvedHost;
 use distdb_input::flags;
 use distdb_process::server::{EndSignals, notify};
 use distdb_process::{logging, probes};
@@ -53,7 +53,7 @@ fn start() -> ExitCode {
         Ok(args) => args,
         Err(error) if error.use_stderr() => {
             logging::last_words(&error.to_string());
-            return if Unresolved::has_caused(&error) { UNREADY } else { MISCONFIGURED }.into();
+            return if UnresolvedHost::has_caused(&error) { UNREADY } else { MISCONFIGURED }.into();
         }
         Err(help) => help.exit(),
     };

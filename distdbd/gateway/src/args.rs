@@ -12,7 +12,7 @@ use common::identity::NodeName;
 use common::ops::urls::{URL_BYTES_MAX, URLS_MAX};
 use distdb_client::Config;
 use distdb_client::raw::discovery;
-use distdb_input::address::{self, Unresolved};
+use distdb_input::address::{self, UnresolvedHost};
 use distdb_input::variables::Variables;
 use distdb_input::{duration, flags};
 use distdb_process::logging::level;
@@ -132,7 +132,7 @@ pub struct Args {
 /// What the command line and the environment say.
 #[derive(Debug)]
 #[non_exhaustive]
-pub struct Reading {
+pub struct ParsedArgs {
     pub args: Result<Args, clap::Error>,
     /// Warnings about what may be meant otherwise.
     pub warnings: Vec<String>,
@@ -142,14 +142,14 @@ pub struct Reading {
 }
 
 /// Reads a command line, and the variables of the flags that it lacks.
-pub fn read(words: &[OsString]) -> Reading {
+pub fn read(words: &[OsString]) -> ParsedArgs {
     let (args, warnings, variables) = flags::read::<Args>(words, |args, matches| {
         args.socket.take_if(|_| flags::is_socket_overridden(matches));
         let listen = matches.get_raw("listen").and_then(|mut values| values.next()?.to_str());
         args.listen_name = listen.and_then(host_name).map(str::to_owned);
     });
-    let is_unresolved = args.as_ref().is_err_and(Unresolved::has_caused);
-    Reading { args, warnings, variables, is_unresolved }
+    let is_unresolved = args.as_ref().is_err_and(UnresolvedHost::has_caused);
+    ParsedArgs { args, warnings, variables, is_unresolved }
 }
 
 impl Args {

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Parser;
-use distdb_etcd::args::{self, Args, Reading};
-use distdb_etcd::migrate::Migrate;
-use distdb_etcd::passwd::Passwd;
+use distdb_etcd::args::{self, Args, ParsedArgs};
+use distdb_etcd::migrate::MigrateArgs;
+use distdb_etcd::passwd::PasswdArgs;
 use distdb_etcd::{Failure, logging};
 use distdb_process::{server, signals};
 
@@ -18,16 +18,16 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
     if words.get(1).is_some_and(|word| word == "migrate") {
-        return run_command(Migrate::parse_from(&words[1..]).run());
+        return run_command(MigrateArgs::parse_from(&words[1..]).run());
     }
     if words.get(1).is_some_and(|word| word == "passwd") {
-        return run_command(Passwd::parse_from(&words[1..]).run());
+        return run_command(PasswdArgs::parse_from(&words[1..]).run());
     }
     server::run(|| serve(&words))
 }
 
 fn serve(words: &[OsString]) -> ExitCode {
-    let Reading { args, warnings, variables, is_unresolved, .. } = args::read(words);
+    let ParsedArgs { args, warnings, variables, is_unresolved, .. } = args::read(words);
     warnings.iter().for_each(|warning| logging::last_words(&format!("warning: {warning}\n")));
     let args = match args {
         Ok(args) => args,

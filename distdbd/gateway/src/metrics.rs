@@ -12,13 +12,13 @@ pub(crate) use calls::{begin_call, count_call};
 
 /// A gauge or a counter.
 #[derive(Debug, Default)]
-pub(crate) struct Number(AtomicUsize);
+pub(crate) struct AtomicMetric(AtomicUsize);
 
 /// A part of a gauge, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Held(&'static Number, usize);
+pub(crate) struct GaugePermit(&'static AtomicMetric, usize);
 
-impl Number {
+impl AtomicMetric {
     pub(crate) const fn new() -> Self {
         Self(AtomicUsize::new(0))
     }
@@ -36,13 +36,13 @@ impl Number {
     }
 
     /// Adds `amount`, unless the sum would exceed `max`.
-    pub(crate) fn hold(&'static self, amount: usize, max: usize) -> Option<Held> {
+    pub(crate) fn hold(&'static self, amount: usize, max: usize) -> Option<GaugePermit> {
         let before = self.0.fetch_add(amount, Ordering::Relaxed);
-        Some(Held(self, amount)).filter(|_| before + amount <= max)
+        Some(GaugePermit(self, amount)).filter(|_| before + amount <= max)
     }
 }
 
-impl Drop for Held {
+impl Drop for GaugePermit {
     fn drop(&mut self) {
         self.0.subtract(self.1);
     }
@@ -50,9 +50,9 @@ impl Drop for Held {
 
 macro_rules! numbers {
     ($($name:ident $kind:ident $family:literal $help:literal,)*) => {
-        $(#[doc = $help] pub(crate) static $name: Number = Number::new();)*
+        $(#[doc = $help] pub(crate) static $name: AtomicMetric = AtomicMetric::new();)*
 
-        static NUMBERS: &[(&Number, &str, &str, &str)] =
+        static NUMBERS: &[(&AtomicMetric, &str, &str, &str)] =
             &[$((&$name, stringify!($kind), $family, $help)),*];
     };
 }
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn a_gauge_is_held_up_to_its_limit_and_given_back() {
-        static GAUGE: Number = Number::new();
+        static GAUGE: AtomicMetric = AtomicMetric::new();
         let held = GAUGE.hold(3, 3);
         assert!(held.is_some() && GAUGE.hold(1, 3).is_none());
         assert_eq!(GAUGE.get(), 3);

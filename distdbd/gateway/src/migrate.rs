@@ -31,7 +31,7 @@ const NOT_PERMITTED: u8 = 77;
 /// Write a distdb backup of a running etcd
 #[derive(Debug, clap::Parser)]
 #[command(name = "distdb-etcd migrate", bin_name = "distdb-etcd migrate")]
-pub struct Migrate {
+pub struct MigrateArgs {
     #[command(flatten)]
     endpoints: EndpointArgs,
     /// A user of etcd who can read all keys; to copy the users and roles, one with the role root
@@ -54,7 +54,7 @@ enum BackupTarget {
     Stream(Box<dyn Write>),
 }
 
-impl Migrate {
+impl MigrateArgs {
     /// Runs it, and reports on stderr.
     pub async fn run(mut self) -> ExitCode {
         if let Some(warning) = distdb_input::path::warning(&self.file) {

@@ -26,7 +26,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::metrics::{self, Held};
+use crate::metrics::{self, GaugePermit};
 use crate::node::batching::PendingBatches;
 use crate::node::caller::CallPrincipal;
 use crate::node::watch_feed::FeedPool;
@@ -179,13 +179,13 @@ impl NodeHandle {
     }
 
     /// Counts a watch for as long as the result is kept.
-    pub(crate) fn admit_watch(&self) -> Result<Held, Status> {
+    pub(crate) fn admit_watch(&self) -> Result<GaugePermit, Status> {
         metrics::WATCHES.hold(1, self.settings.watches_max).ok_or(Status::TOO_MANY_REQUESTS)
     }
 
     /// Counts the watch of a lock or an election for as long as the result is kept.
-    pub(crate) fn admit_waiter(&self) -> Result<[Held; 2], Status> {
-        static WAITERS: metrics::Number = metrics::Number::new();
+    pub(crate) fn admit_waiter(&self) -> Result<[GaugePermit; 2], Status> {
+        static WAITERS: metrics::AtomicMetric = metrics::AtomicMetric::new();
         let waiter = WAITERS.hold(1, self.settings.waiters_max).ok_or(Status::TOO_MANY_REQUESTS)?;
         Ok([waiter, self.admit_watch()?])
     }

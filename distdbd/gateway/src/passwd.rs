@@ -22,7 +22,7 @@ use crate::{password, prompt};
 /// login, but the permission admin
 #[derive(Debug, Parser)]
 #[command(name = "distdb-etcd passwd", bin_name = "distdb-etcd passwd")]
-pub struct Passwd {
+pub struct PasswdArgs {
     /// The daemon's control socket; by default the only one in the runtime directory
     #[arg(long, env = "DISTDB_SOCKET", value_name = "PATH")]
     socket: Option<PathBuf>,
@@ -39,7 +39,7 @@ pub struct Passwd {
     user: String,
 }
 
-impl Passwd {
+impl PasswdArgs {
     /// Runs it, and reports on stderr.
     pub async fn run(self) -> ExitCode {
         let Err(error) = self.set().await else { return ExitCode::SUCCESS };

@@ -16,7 +16,7 @@ use common::cluster::joining::Refusal;
 use common::cluster::members::Member;
 use common::identity::InvitationId;
 use common::invitation::Denial;
-use common::kv::agents::{Agents, EnrolRequest, Enrolment, Rejection, Secret};
+use common::kv::agents::{Agents, EnrolRejection, EnrolRequest, Enrolment, Secret};
 use common::node::Node;
 use common::peer::frame::Kind;
 use common::raft::Raft;
@@ -199,7 +199,7 @@ impl AgentServer {
         if let Some(claim) = claim.filter(|_| request.invitation.is_none()) {
             return Err(match self.shared.view.borrow().invitations.get(claim.invitation) {
                 Some(_) => FOR_MEMBER.to_owned(),
-                None => Rejection::from(Denial::Unknown).to_string(),
+                None => EnrolRejection::from(Denial::Unknown).to_string(),
             });
         }
         registry.agents.check(request, registry.now).map_err(|it| it.to_string())?;

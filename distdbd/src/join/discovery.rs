@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use common::cluster::forming::{Intent, Round, Step, Verdict, WaitReason};
+use common::cluster::forming::{BootstrapIntent, Round, Step, Verdict, WaitReason};
 use common::identity::ClusterId;
 use common::invitation::secret::Secret;
 use common::invitation::token::Token;
@@ -38,7 +38,7 @@ const OFFER_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// An `init` that waits for its outcome.
 #[derive(Debug)]
 pub(crate) struct InitRequest {
-    pub(crate) intent: Intent,
+    pub(crate) intent: BootstrapIntent,
     pub(crate) since: Instant,
     pub(crate) answer: oneshot::Sender<Result<Initialized, WaitReason>>,
 }
@@ -91,7 +91,7 @@ impl ClusterDiscovery {
             let intent = self.requests.iter().map(|it| it.intent).max();
             let canvassing = async {
                 sleep(std::mem::take(&mut pause)).await;
-                let intent = intent.unwrap_or(Intent::Unattended);
+                let intent = intent.unwrap_or(BootstrapIntent::Unattended);
                 canvass(intent, &self.seeds, self.secret, &self.shared).await
             };
             let round = tokio::select! {
@@ -181,7 +181,7 @@ fn waiting(reason: &impl ToString) -> PeerInput {
 
 /// Queries each address of each seed, and those that they name.
 async fn canvass(
-    intent: Intent,
+    intent: BootstrapIntent,
     seeds: &[String],
     secret: Secret,
     shared: &SharedPeerState,

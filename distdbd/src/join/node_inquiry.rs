@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use common::cluster::capacity::MEMBERS_MAX;
-use common::cluster::forming::{Contact, NodeInfo, ProbeResult};
+use common::cluster::forming::{BootstrapContact, NodeInfo, ProbeResult};
 use common::cluster::greeting::ProcessId;
 use common::cluster::hello::{ADDRESS_BYTES_MAX, Hello, HelloError, Purpose};
 use common::identity::InvitationId;
@@ -34,7 +34,7 @@ pub(crate) struct NodeInfoRequest {
 #[derive(Serialize, Deserialize)]
 struct NodeInfoReply {
     card: NodeInfo,
-    contacts: Vec<Contact>,
+    contacts: Vec<BootstrapContact>,
     process: ProcessId,
     proof: [u8; 32],
 }

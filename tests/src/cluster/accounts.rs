@@ -8,7 +8,7 @@ use common::ops::reply::{Get, List};
 use common::ops::request::Request;
 
 use crate::cluster::LocalCluster;
-use crate::cluster::causal::{Fate, Written, counter, set, values_of};
+use crate::cluster::causal::{WriteOutcome, Written, counter, set, values_of};
 use crate::cluster::client::{key, value_of};
 
 impl LocalCluster {
@@ -52,14 +52,16 @@ impl Written {
 }
 
 /// What was kept is there, and what is there was written.
-fn check_all(source: &str, written: &BTreeMap<String, Fate>, held: &BTreeSet<String>) {
-    for (one, fate) in written {
-        match fate {
-            Fate::Kept => {
+fn check_all(source: &str, written: &BTreeMap<String, WriteOutcome>, held: &BTreeSet<String>) {
+    for (one, write_outcome) in written {
+        match write_outcome {
+            WriteOutcome::Kept => {
                 assert!(held.contains(one), "{source} lack {one}, which was acknowledged");
             }
-            Fate::Refused => assert!(!held.contains(one), "{source} have {one}, which was refused"),
-            Fate::Unknown => {}
+            WriteOutcome::Refused => {
+                assert!(!held.contains(one), "{source} have {one}, which was refused")
+            }
+            WriteOutcome::Unknown => {}
         }
     }
     let invented = held.iter().find(|one| !written.contains_key(*one));
@@ -69,20 +71,20 @@ fn check_all(source: &str, written: &BTreeMap<String, Fate>, held: &BTreeSet<Str
 /// The same of a key whose values take each other's place.
 fn check_shared(
     source: &str,
-    written: &BTreeMap<String, (Fate, BTreeSet<String>)>,
+    written: &BTreeMap<String, (WriteOutcome, BTreeSet<String>)>,
     held: &BTreeSet<String>,
 ) {
     let was_seen = |value: &String| written.values().any(|(_, seen)| seen.contains(value));
-    for (value, (fate, seen)) in written {
+    for (value, (write_outcome, seen)) in written {
         let is_held = held.contains(value);
         let may_be_gone = was_seen(value);
-        match fate {
-            Fate::Kept => assert!(is_held || may_be_gone, "{source} lacks {value}"),
-            Fate::Refused => assert!(!is_held, "{source} has {value}, which was refused"),
-            Fate::Unknown => {}
+        match write_outcome {
+            WriteOutcome::Kept => assert!(is_held || may_be_gone, "{source} lacks {value}"),
+            WriteOutcome::Refused => assert!(!is_held, "{source} has {value}, which was refused"),
+            WriteOutcome::Unknown => {}
         }
         // Whoever is there, or was read by another, has been executed.
-        if *fate == Fate::Kept || is_held || may_be_gone {
+        if *write_outcome == WriteOutcome::Kept || is_held || may_be_gone {
             let stale = seen.intersection(held).next();
             assert_eq!(stale, None, "{source} has it still, and {value} took its place");
         }

@@ -25,7 +25,7 @@ use serde::de::DeserializeOwned;
 
 use crate::cluster::client::{Client, Outcome, key, text};
 use crate::cluster::slowness::scaled;
-use crate::cluster::{PATIENCE, eventually};
+use crate::cluster::{WAIT_TIME_MAX, eventually};
 use crate::sim::dice::Dice;
 
 /// Of each request. Causal mode waits for nobody, unless it is asked to.
@@ -42,7 +42,7 @@ const SHARED: usize = 5;
 
 /// What a client knows of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum WriteOutcome {
     /// It was executed, and lasts.
     Kept,
     /// It may have been.
@@ -57,11 +57,11 @@ pub struct Written {
     /// Of the run: part of the name of each key.
     pub(super) number: u64,
     /// Keys that are written once, with themselves as their values.
-    pub(super) single: BTreeMap<String, Fate>,
+    pub(super) single: BTreeMap<String, WriteOutcome>,
     /// Of keys that are written by all: each value, and which ones its client had seen there.
-    pub(super) shared: BTreeMap<String, BTreeMap<String, (Fate, BTreeSet<String>)>>,
+    pub(super) shared: BTreeMap<String, BTreeMap<String, (WriteOutcome, BTreeSet<String>)>>,
     /// The elements of one set.
-    pub(super) elements: BTreeMap<String, Fate>,
+    pub(super) elements: BTreeMap<String, WriteOutcome>,
     /// What was counted, each with a tag.
     pub(super) counted: i64,
 }
@@ -69,8 +69,9 @@ pub struct Written {
 impl Written {
     /// How many writes were kept.
     pub fn count(&self) -> usize {
-        let is_kept = |fate: &&Fate| **fate == Fate::Kept;
-        let shared = self.shared.values().flat_map(BTreeMap::values).map(|(fate, _)| fate);
+        let is_kept = |write_outcome: &&WriteOutcome| **write_outcome == WriteOutcome::Kept;
+        let shared =
+            self.shared.values().flat_map(BTreeMap::values).map(|(write_outcome, _)| write_outcome);
         let all = self.single.values().chain(self.elements.values()).chain(shared);
         all.filter(is_kept).count()
     }
@@ -212,23 +213,25 @@ impl Writer {
     fn at_any_node(
         &mut self,
         progress: &Progress,
-        write: impl FnOnce(&mut Self, usize) -> Option<Fate>,
+        write: impl FnOnce(&mut Self, usize) -> Option<WriteOutcome>,
     ) {
         let node = self.dice.below(self.sockets.len());
         if !progress.enter(node) {
             return thread::park_timeout(PAUSE);
         }
         self.count += 1;
-        let fate = write(self, node);
+        let write_outcome = write(self, node);
         progress.leave(node);
-        match fate {
-            Some(Fate::Kept) => _ = progress.kept.fetch_add(1, Ordering::Relaxed),
-            Some(Fate::Unknown | Fate::Refused) | None => thread::park_timeout(PAUSE),
+        match write_outcome {
+            Some(WriteOutcome::Kept) => _ = progress.kept.fetch_add(1, Ordering::Relaxed),
+            Some(WriteOutcome::Unknown | WriteOutcome::Refused) | None => {
+                thread::park_timeout(PAUSE)
+            }
         }
     }
 
     /// One of the writes that are never repeated.
-    fn write(&mut self, node: usize) -> Option<Fate> {
+    fn write(&mut self, node: usize) -> Option<WriteOutcome> {
         match self.dice.below(4) {
             0..2 => self.write_shared(node),
             2 => self.write_single(node),
@@ -237,41 +240,48 @@ impl Writer {
     }
 
     /// Reads a key and puts another value in the place of what it was shown.
-    fn write_shared(&mut self, node: usize) -> Option<Fate> {
+    fn write_shared(&mut self, node: usize) -> Option<WriteOutcome> {
         let name = format!("shared/{}/{}", self.number, self.dice.below(SHARED));
         let got: Get = self.ask(node, Request::get(key(&name), None), TIMEOUT)?.ok()?.ok()?;
         let seen = values_of(&got);
         let value = format!("{}.{}", self.name, self.count);
         let context = Some(got.context.as_deref().unwrap_or_default().parse().expect("one"));
         let put = keys::Put { context, ..keys::Put::new(key(&name), text(&value)) };
-        let fate = fate(&self.ask::<reply::Written>(node, Request::Put(put), TIMEOUT)?);
-        self.written.shared.entry(name).or_default().insert(value, (fate, seen));
-        Some(fate)
+        let write_outcome =
+            outcome_of(&self.ask::<reply::Written>(node, Request::Put(put), TIMEOUT)?);
+        self.written.shared.entry(name).or_default().insert(value, (write_outcome, seen));
+        Some(write_outcome)
     }
 
     /// Writes a key of its own. Some want more than one node to have it.
-    fn write_single(&mut self, node: usize) -> Option<Fate> {
+    fn write_single(&mut self, node: usize) -> Option<WriteOutcome> {
         let name = format!("single/{}/{}.{}", self.number, self.name, self.count);
         let (acks, timeout) = match self.dice.below(4) {
             0 => (Acks::All, ACKS_TIMEOUT),
             _ => (Acks::default(), TIMEOUT),
         };
         let put = keys::Put { acks, ..keys::Put::new(key(&name), text(&name)) };
-        let fate = fate(&self.ask::<reply::Written>(node, Request::Put(put), timeout)?);
-        self.written.single.insert(name, fate);
-        Some(fate)
+        let write_outcome =
+            outcome_of(&self.ask::<reply::Written>(node, Request::Put(put), timeout)?);
+        self.written.single.insert(name, write_outcome);
+        Some(write_outcome)
     }
 
-    fn add(&mut self, node: usize) -> Option<Fate> {
+    fn add(&mut self, node: usize) -> Option<WriteOutcome> {
         let element = format!("{}.{}", self.name, self.count);
         let add = Request::Add(Element::new(key(&set(self.number)), text(&element)));
-        let fate = fate(&self.ask::<reply::Written>(node, add, TIMEOUT)?);
-        self.written.elements.insert(element, fate);
-        Some(fate)
+        let write_outcome = outcome_of(&self.ask::<reply::Written>(node, add, TIMEOUT)?);
+        self.written.elements.insert(element, write_outcome);
+        Some(write_outcome)
     }
 
     /// Counts, and repeats that at the same node until it is known to have been done (L2).
-    fn incr(&mut self, node: usize, is_over: &AtomicBool, progress: &Progress) -> Option<Fate> {
+    fn incr(
+        &mut self,
+        node: usize,
+        is_over: &AtomicBool,
+        progress: &Progress,
+    ) -> Option<WriteOutcome> {
         let delta = 1 + i64::try_from(self.dice.below(3)).expect("a small number");
         let request = Request::Incr(Incr { delta, ..Incr::new(key(&counter(self.number))) });
         self.tag.seq += 1;
@@ -280,14 +290,14 @@ impl Writer {
         loop {
             if let Some(outcome) = self.ask::<Count>(node, request.clone(), TIMEOUT) {
                 was_sent = true;
-                if fate(&outcome) == Fate::Kept {
+                if outcome_of(&outcome) == WriteOutcome::Kept {
                     self.written.counted += delta;
-                    return Some(Fate::Kept);
+                    return Some(WriteOutcome::Kept);
                 }
             } else if !was_sent
-                || is_over.load(Ordering::Relaxed) && began.elapsed() > scaled(PATIENCE)
+                || is_over.load(Ordering::Relaxed) && began.elapsed() > scaled(WAIT_TIME_MAX)
             {
-                assert!(!was_sent, "an incr was not answered for {PATIENCE:?}");
+                assert!(!was_sent, "an incr was not answered for {WAIT_TIME_MAX:?}");
                 return None;
             }
             thread::park_timeout(PAUSE);
@@ -305,7 +315,7 @@ impl Writer {
     ) -> Option<io::Result<Outcome<R>>> {
         if self.connections[node].is_none() {
             self.connections[node] =
-                Client::connect_with(&self.sockets[node], scaled(PATIENCE)).ok();
+                Client::connect_with(&self.sockets[node], scaled(WAIT_TIME_MAX)).ok();
         }
         let tag = matches!(request, Request::Incr(_)).then(|| self.tag.clone());
         let call = Call { timeout: Some(scaled(timeout)), tag, ..Call::new(request) };
@@ -327,15 +337,15 @@ pub(super) fn counter(number: u64) -> String {
     format!("count/{number}")
 }
 
-fn fate<R>(outcome: &io::Result<Outcome<R>>) -> Fate {
+fn outcome_of<R>(outcome: &io::Result<Outcome<R>>) -> WriteOutcome {
     match outcome {
-        Ok(Ok(_)) => Fate::Kept,
+        Ok(Ok(_)) => WriteOutcome::Kept,
         Ok(Err(failure)) => match failure.applied {
-            Some(Applied::Yes) => Fate::Kept,
-            Some(Applied::No) => Fate::Refused,
-            Some(Applied::Unknown) | None => Fate::Unknown,
+            Some(Applied::Yes) => WriteOutcome::Kept,
+            Some(Applied::No) => WriteOutcome::Refused,
+            Some(Applied::Unknown) | None => WriteOutcome::Unknown,
         },
-        Err(_) => Fate::Unknown,
+        Err(_) => WriteOutcome::Unknown,
     }
 }
 

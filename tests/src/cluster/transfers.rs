@@ -38,7 +38,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 /// What clients were told.
 #[derive(Debug, Default)]
-pub struct Told {
+pub struct TransferResults {
     /// The transfers that were acknowledged: their revisions, and what they left in two accounts.
     pub done: BTreeMap<u64, [(usize, i64); 2]>,
     /// Transfers that found an account changed.
@@ -68,11 +68,11 @@ impl Drop for End<'_> {
 }
 
 /// One client.
-struct Teller<'a> {
+struct TransferClient<'a> {
     run: &'a Transfers,
     dice: Dice,
     connections: Vec<Option<Client>>,
-    told: Told,
+    results: TransferResults,
 }
 
 fn account(number: usize) -> String {
@@ -91,44 +91,44 @@ impl Transfers {
     }
 
     /// Lets `clients` transfer, and two more read, while `meanwhile` does harm.
-    pub fn run_during(&self, clients: usize, meanwhile: impl FnOnce()) -> Told {
+    pub fn run_during(&self, clients: usize, meanwhile: impl FnOnce()) -> TransferResults {
         thread::scope(|scope| {
-            let tellers: Vec<_> = (0..clients + 2)
-                .map(|number| scope.spawn(move || self.teller(number as u64, number >= clients)))
+            let threads: Vec<_> = (0..clients + 2)
+                .map(|number| scope.spawn(move || self.client(number as u64, number >= clients)))
                 .collect();
             let end = End(&self.is_over);
             meanwhile();
             drop(end);
-            let mut all = Told::default();
-            for teller in tellers {
-                let told = teller.join().expect("no promise was broken");
-                let count = all.done.len() + told.done.len();
-                all.done.extend(told.done);
+            let mut all = TransferResults::default();
+            for thread in threads {
+                let results = thread.join().expect("no promise was broken");
+                let count = all.done.len() + results.done.len();
+                all.done.extend(results.done);
                 assert_eq!(all.done.len(), count, "two transfers share a revision");
-                all.conflicts += told.conflicts;
-                all.unknown += told.unknown;
-                all.sums += told.sums;
+                all.conflicts += results.conflicts;
+                all.unknown += results.unknown;
+                all.sums += results.sums;
             }
             all
         })
     }
 
-    fn teller(&self, seed: u64, only_reads: bool) -> Told {
+    fn client(&self, seed: u64, only_reads: bool) -> TransferResults {
         let connections = self.sockets.iter().map(|_| None).collect();
-        let (dice, told) = (Dice::new(seed), Told::default());
-        let mut teller = Teller { run: self, dice, connections, told };
+        let (dice, results) = (Dice::new(seed), TransferResults::default());
+        let mut client = TransferClient { run: self, dice, connections, results };
         while !self.is_over.load(Ordering::Relaxed) {
-            let outcome = if only_reads { teller.add_up() } else { teller.transfer() };
+            let outcome = if only_reads { client.add_up() } else { client.transfer() };
             if outcome.is_none() {
                 thread::park_timeout(PAUSE);
             }
         }
-        teller.told
+        client.results
     }
 
     /// What was acknowledged is in the history of the accounts of every node, as far as that is
     /// kept, and the sum is what it was.
-    pub fn audit(&self, cluster: &LocalCluster, told: &Told) {
+    pub fn audit(&self, cluster: &LocalCluster, results: &TransferResults) {
         for node in cluster.running() {
             let mut client = cluster.client(node);
             let range = Range { prefix: "account/".to_owned(), ..Range::new() };
@@ -136,7 +136,7 @@ impl Transfers {
             check_sum(&list);
             for number in 0..ACCOUNTS {
                 let (written, floor) = history(&mut client, &account(number));
-                let of_it = told.done.range(floor..).filter_map(|(revision, left)| {
+                let of_it = results.done.range(floor..).filter_map(|(revision, left)| {
                     let (_, money) = left.iter().find(|(account, _)| *account == number)?;
                     Some((revision, money.to_string()))
                 });
@@ -170,7 +170,7 @@ fn check_sum(list: &List) {
     assert_eq!(money.sum::<i64>(), ACCOUNTS as i64 * MONEY, "money was made, or lost");
 }
 
-impl Teller<'_> {
+impl TransferClient<'_> {
     /// Asks a node for something. None where no answer came, or one that says no.
     fn ask<R: DeserializeOwned>(&mut self, node: usize, request: Request) -> Option<(Header, R)> {
         let call = Call { timeout: Some(scaled(TIMEOUT)), ..Call::new(request) };
@@ -215,10 +215,10 @@ impl Teller<'_> {
         };
         let done = self.ask::<TxnDone>(node, Request::Txn(txn));
         match done {
-            None => self.told.unknown += 1,
-            Some((_, TxnDone { succeeded: false, .. })) => self.told.conflicts += 1,
+            None => self.results.unknown += 1,
+            Some((_, TxnDone { succeeded: false, .. })) => self.results.conflicts += 1,
             Some((_, TxnDone { revision, .. })) => {
-                let other = self.told.done.insert(revision, left);
+                let other = self.results.done.insert(revision, left);
                 assert!(other.is_none(), "two transfers share revision {revision}");
             }
         }
@@ -236,7 +236,7 @@ impl Teller<'_> {
         let range = Range { prefix: "account/".to_owned(), ..Range::new() };
         let (_, list) = self.ask::<List>(node, Request::List(range))?;
         check_sum(&list);
-        self.told.sums += 1;
+        self.results.sums += 1;
         Some(())
     }
 }

@@ -17,7 +17,7 @@ use common::ops::request::{Call, Request, RequestTag};
 
 use crate::cluster::client::{Client, key, text};
 use crate::cluster::slowness::scaled;
-use crate::cluster::{LocalCluster, PATIENCE, eventually};
+use crate::cluster::{LocalCluster, WAIT_TIME_MAX, eventually};
 
 /// What a node is given for an answer; then the next one is asked.
 const TRY_TIME_MAX: Duration = Duration::from_secs(2);
@@ -122,7 +122,7 @@ impl Writer {
             timeout: Some(scaled(TRY_TIME_MAX / 2)),
             ..Call::new(Request::put(key(name), text("v")))
         };
-        let deadline = Instant::now() + scaled(PATIENCE);
+        let deadline = Instant::now() + scaled(WAIT_TIME_MAX);
         for attempt in 1_usize.. {
             if let Some(put) = self.try_put(&call) {
                 return put;

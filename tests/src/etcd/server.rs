@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::cluster::{PATIENCE, eventually};
+use crate::cluster::{WAIT_TIME_MAX, eventually};
 
 /// Whoever drops it kills it.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ impl EtcdProcess {
         body: &Value,
     ) -> io::Result<impl Iterator<Item = Value> + use<>> {
         let mut stream = UnixStream::connect(&self.socket)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(WAIT_TIME_MAX))?;
         let body = body.to_string();
         let length = body.len();
         write!(stream, "POST /v3/{path} HTTP/1.0\r\nContent-Length: {length}\r\n\r\n{body}")?;

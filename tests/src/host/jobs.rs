@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use common::node::Node;
-use common::raft_mode::Job;
+use common::raft_mode::BackgroundJob;
 use common::time::Time;
 
 /// So little that the deletion of two keys is a job, and a step applies two entries.
@@ -15,7 +15,7 @@ const DRAW_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 /// The jobs of one process, which end in any order.
 #[derive(Debug)]
 pub(super) struct BackgroundJobs {
-    running: Vec<(Time, Job)>,
+    running: Vec<(Time, BackgroundJob)>,
     /// Decides how long the next job takes. The fuzzer builds this file without the dice.
     draw: u64,
 }

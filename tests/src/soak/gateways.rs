@@ -20,7 +20,7 @@ use common::check::revisions;
 use common::history::{Action, Answer, History, Observed, Outcome};
 use serde_json::{Value, json};
 
-use crate::cluster::PATIENCE;
+use crate::cluster::WAIT_TIME_MAX;
 use crate::cluster::daemon::program;
 use crate::sim::dice::Dice;
 use crate::soak::wait_until;
@@ -67,7 +67,7 @@ impl Gateways {
             command.args(["--listen", "127.0.0.1:0", "--advertise", "none"]);
             command.stderr(File::create(&log).expect("the run has a directory"));
             gateways.processes.push(command.spawn().expect("distdb-etcd starts"));
-            wait_until("a gateway serves", PATIENCE, || address_in(&log).is_some());
+            wait_until("a gateway serves", WAIT_TIME_MAX, || address_in(&log).is_some());
             gateways.addresses.extend(address_in(&log));
         }
         gateways
@@ -101,7 +101,7 @@ impl Gateways {
             assert_eq!(process.try_wait().expect("it is our child"), None, "a gateway has ended");
         }
         for (address, key) in self.addresses.iter().flat_map(|it| (0..KEYS).map(|key| (*it, key))) {
-            wait_until("a gateway serves again", PATIENCE, || {
+            wait_until("a gateway serves again", WAIT_TIME_MAX, || {
                 self.ask(CLIENTS, address, key, &Action::Get);
                 self.history().operations().last().is_some_and(|last| last.answer().is_some())
             });

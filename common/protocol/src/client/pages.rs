@@ -11,8 +11,8 @@ use crate::ops::request::Request;
 
 /// What a reply says about the next page.
 #[derive(Deserialize)]
-struct Page {
-    next: Option<Next>,
+struct PageCursor {
+    next: Option<NextPageKey>,
     /// How many items this one has.
     count: Option<u64>,
     /// The newer state of a `diff`: the latest is to be the same one on all pages.
@@ -21,7 +21,7 @@ struct Page {
 
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Next {
+enum NextPageKey {
     Revision(u64),
     Start(String),
 }
@@ -40,12 +40,12 @@ pub fn go_on(request: &mut Request, line: &[u8]) -> Result<bool, Error> {
         let Lease { next, .. } = decode::result(line)?;
         return Ok(next.map(|next| *show = show.rest(&next)).is_some());
     }
-    let reply: ReplyLine<Page> = decode::reply(line)?;
-    let Page { next, count, to } = reply.result.expect("a success has a result");
+    let reply: ReplyLine<PageCursor> = decode::reply(line)?;
+    let PageCursor { next, count, to } = reply.result.expect("a success has a result");
     let (start, revision) = match next {
         None => return Ok(false),
-        Some(Next::Start(start)) => (Some(start), None),
-        Some(Next::Revision(revision)) => (None, Some(revision)),
+        Some(NextPageKey::Start(start)) => (Some(start), None),
+        Some(NextPageKey::Revision(revision)) => (None, Some(revision)),
     };
     match request {
         Request::List(range) => {

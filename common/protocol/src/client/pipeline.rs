@@ -22,7 +22,7 @@ pub struct Answers {
 impl Answers {
     /// A line has arrived. It fails if the node refuses the whole connection.
     pub fn on_line(&mut self, line: Vec<u8>) -> Result<(), Error> {
-        let Outline { id, error } =
+        let ReplyEnvelope { id, error } =
             serde_json::from_slice(&line).map_err(|error| decode::unreadable(&error))?;
         if let Some(Id::Unsigned(id)) = id {
             self.lines.insert(id, line);
@@ -39,7 +39,7 @@ impl Answers {
 
 /// The fields that say which request a line answers.
 #[derive(Deserialize)]
-struct Outline {
+struct ReplyEnvelope {
     id: Option<Id>,
     error: Option<Failure>,
 }
@@ -52,7 +52,7 @@ pub fn id_of(line: &[u8]) -> Option<u64> {
         let digits = &rest[..rest.iter().position(|byte| *byte == b',')?];
         std::str::from_utf8(digits).ok()?.parse().ok()
     };
-    leading().or_else(|| match serde_json::from_slice::<Outline>(line).ok()?.id? {
+    leading().or_else(|| match serde_json::from_slice::<ReplyEnvelope>(line).ok()?.id? {
         Id::Unsigned(id) => Some(id),
         Id::Signed(_) | Id::Text(_) => None,
     })
@@ -61,7 +61,7 @@ pub fn id_of(line: &[u8]) -> Option<u64> {
 /// A refusal of the whole connection. After `shutting_down`, no unanswered request was carried
 /// out. The others do not say which requests were read before.
 pub fn refusal_in(line: &[u8]) -> Option<Failure> {
-    let failure = serde_json::from_slice::<Outline>(line).ok()?.error;
+    let failure = serde_json::from_slice::<ReplyEnvelope>(line).ok()?.error;
     failure.filter(|it| {
         matches!(it.code, ErrorCode::Overloaded | ErrorCode::Denied | ErrorCode::ShuttingDown)
     })

@@ -84,7 +84,7 @@ enum WatchPhase {
 
 /// What tells the lines of several watches apart.
 #[derive(Deserialize)]
-struct Outline {
+struct WatchLineEnvelope {
     id: Option<Id>,
     ok: Option<bool>,
 }
@@ -306,9 +306,9 @@ impl Machine for Watches {
 
     fn on_line(&mut self, now: Time, line: &[u8]) -> Result<(), Error> {
         let unreadable = |error| decode::unreadable(&error);
-        let outline = || serde_json::from_slice::<Outline>(line).map_err(unreadable);
+        let outline = || serde_json::from_slice::<WatchLineEnvelope>(line).map_err(unreadable);
         if self.is_replay {
-            let Outline { id, ok } = outline()?;
+            let WatchLineEnvelope { id, ok } = outline()?;
             // Each line restarts the timeout: a reply may be queued behind megabytes of history.
             self.await_replies(now, self.awaited().saturating_sub(usize::from(ok.is_some())));
             if ok.is_some() {

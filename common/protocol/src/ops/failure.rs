@@ -30,9 +30,9 @@ pub fn disk_full(message: String, lacking: Duration) -> Failure {
 /// two tries a disk counts as writable if shorter writes fit.
 #[derive(Debug, Default)]
 #[doc(hidden)]
-pub struct Refusals(Option<(Time, Time)>);
+pub struct DiskFullPeriod(Option<(Time, Time)>);
 
-impl Refusals {
+impl DiskFullPeriod {
     /// Counts one more. Returns how long they have gone on without a pause.
     #[doc(hidden)]
     pub fn add(&mut self, now: Time) -> Duration {
@@ -184,7 +184,7 @@ pub struct Failure {
 /// A failure as it is read. One from a later version must still give its message, and whether the
 /// write took effect.
 #[derive(Deserialize)]
-struct Received {
+struct ReceivedFailure {
     code: Word<ErrorCode>,
     applied: Option<Word<Applied>>,
     acks: Option<Vec<NodeName>>,
@@ -195,9 +195,9 @@ struct Received {
     hint: Option<Box<str>>,
 }
 
-impl From<Received> for Failure {
-    fn from(received: Received) -> Self {
-        let Received { code, applied, acks, context, floor, message, retry_after_ms, hint } =
+impl From<ReceivedFailure> for Failure {
+    fn from(received: ReceivedFailure) -> Self {
+        let ReceivedFailure { code, applied, acks, context, floor, message, retry_after_ms, hint } =
             received;
         let (code, message) = match code {
             Word::Known(code) => (code, message),

@@ -5,12 +5,12 @@ use serde::{Deserialize, Deserializer};
 /// A value of an enum, or a word that this version does not know.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
-pub(super) enum Word<T> {
+pub(super) enum KnownOrUnknown<T> {
     Known(T),
     Unknown(String),
 }
 
-impl<T> Word<T> {
+impl<T> KnownOrUnknown<T> {
     pub(super) fn known(self) -> Option<T> {
         match self {
             Self::Known(it) => Some(it),
@@ -23,5 +23,5 @@ impl<T> Word<T> {
 pub(super) fn if_known<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {
-    Ok(Option::<Word<T>>::deserialize(deserializer)?.and_then(Word::known))
+    Ok(Option::<KnownOrUnknown<T>>::deserialize(deserializer)?.and_then(KnownOrUnknown::known))
 }

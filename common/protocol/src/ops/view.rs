@@ -27,7 +27,7 @@ pub struct View<'a> {
     accesses: KeyAccesses<'a>,
     /// The request's effect and answer, beyond those of its key accesses.
     effect: Effect,
-    answer: Answer,
+    answer: ReplyShape,
     pub server: Server,
     /// The lease that it uses, beyond those that keys get.
     pub lease: Option<LeaseUse<'a>>,
@@ -54,7 +54,7 @@ pub enum Effect {
 
 /// The most that a client must expect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Answer {
+pub enum ReplyShape {
     Short,
     /// Values, or a report.
     Long,
@@ -92,7 +92,7 @@ impl Request {
     #[rustfmt::skip] // It is a table.
     pub fn view(&self) -> View<'_> {
         use Action::{Await, Name, Read, Remove};
-        use Answer::{Awaited, Events, List, Long, Short};
+        use ReplyShape::{Awaited, Events, List, Long, Short};
         use Keys::Prefix;
         let (reply, changes) = (View::replying, |answer| View::replying(answer).changing(true));
         match self.unwrapped() {
@@ -214,11 +214,11 @@ impl<'a> View<'a> {
 
     /// What it is answered with.
     #[inline]
-    pub fn answer(&self) -> Answer {
+    pub fn answer(&self) -> ReplyShape {
         let mut answer = self.answer;
         self.each(|access| {
-            let returned = access.keys.key().map_or(Answer::List, |_| Answer::Long);
-            answer = answer.max(if access.returns { returned } else { Answer::Short });
+            let returned = access.keys.key().map_or(ReplyShape::List, |_| ReplyShape::Long);
+            answer = answer.max(if access.returns { returned } else { ReplyShape::Short });
         });
         answer
     }
@@ -232,7 +232,7 @@ impl<'a> View<'a> {
         }
     }
 
-    fn replying(answer: Answer) -> Self {
+    fn replying(answer: ReplyShape) -> Self {
         Self {
             accesses: KeyAccesses::None,
             effect: Effect::None,
@@ -243,11 +243,11 @@ impl<'a> View<'a> {
     }
 
     fn of(access: KeyAccess<'a>) -> Self {
-        Self { accesses: KeyAccesses::One(access), ..Self::replying(Answer::Short) }
+        Self { accesses: KeyAccesses::One(access), ..Self::replying(ReplyShape::Short) }
     }
 
     fn many(accesses: KeyAccesses<'a>) -> Self {
-        Self { accesses, ..Self::replying(Answer::Short) }.in_raft()
+        Self { accesses, ..Self::replying(ReplyShape::Short) }.in_raft()
     }
 
     fn on(self, action: Action, keys: impl Into<Keys<'a>>) -> Self {
@@ -287,7 +287,7 @@ impl<'a> View<'a> {
 
     fn lock(it: &'a Lock) -> Self {
         let access = KeyAccess { value: Some(&it.value), ..KeyAccess::new(Action::Name, &it.name) };
-        let answer = if it.no_wait { Answer::Short } else { Answer::Awaited };
+        let answer = if it.no_wait { ReplyShape::Short } else { ReplyShape::Awaited };
         Self { answer, ..Self::of(access) }.growing().using(it.lease)
     }
 
@@ -300,12 +300,12 @@ impl<'a> View<'a> {
     }
 
     fn leader(it: &'a Leader) -> Self {
-        let answer = if it.after.is_some() { Answer::Awaited } else { Answer::Long };
+        let answer = if it.after.is_some() { ReplyShape::Awaited } else { ReplyShape::Long };
         Self::replying(answer).on(Action::Name, &it.name).in_raft()
     }
 
     fn sync(prefix: Option<&'a str>) -> Self {
-        let all = Self::replying(Answer::Long);
+        let all = Self::replying(ReplyShape::Long);
         prefix.map_or(all, |prefix| all.on(Action::Name, Keys::Prefix(prefix)))
     }
 }

@@ -88,7 +88,7 @@ pub struct Events(Arc<SharedEvents>);
 struct SharedEvents {
     list: Vec<WatchEvent>,
     /// For `watch_range`: one for each event. Otherwise empty.
-    metas: Vec<Metas>,
+    metas: Vec<KeyMetaChange>,
     encoded: OnceLock<EncodedEvents>,
     /// The JSON for a line, if there are attachments.
     inline: OnceLock<Vec<u8>>,
@@ -136,7 +136,7 @@ impl EncodedEvents {
 
 /// What a key has beside its value, after and before a change.
 #[doc(hidden)]
-pub type Metas = [Option<KeyMeta>; 2];
+pub type KeyMetaChange = [Option<KeyMeta>; 2];
 
 impl Events {
     /// `list` in a form that can be shared.
@@ -222,7 +222,7 @@ impl FromIterator<RangeEvent> for Events {
 #[derive(Debug, Default)]
 pub struct Piece {
     list: Vec<WatchEvent>,
-    metas: Vec<Metas>,
+    metas: Vec<KeyMetaChange>,
     /// The list, without its closing bracket.
     encoded: EncodedEvents,
 }
@@ -242,7 +242,7 @@ impl Piece {
     pub fn push_with(
         &mut self,
         event: WatchEvent,
-        metas: Option<Metas>,
+        metas: Option<KeyMetaChange>,
     ) -> Result<(), Box<WatchEvent>> {
         let [meta, previous_meta] = metas.unwrap_or_default();
         let (event, encoded) = (RangeEvent { event, meta, previous_meta }, &mut self.encoded);

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::cluster::capacity::MEMBERS_MAX;
 use crate::cluster::forming::{
-    Contact, FormingState, Intent, NodeInfo, SecretAcceptance, Verdict, WaitReason,
+    BootstrapContact, BootstrapIntent, FormingState, NodeInfo, SecretAcceptance, Verdict,
+    WaitReason,
 };
 
 /// The most addresses of a round. A machine may have several.
@@ -16,7 +17,7 @@ const ADDRESSES_MAX: usize = 4 * MEMBERS_MAX;
 #[derive(Debug)]
 pub struct Round {
     own: NodeInfo,
-    intent: Intent,
+    intent: BootstrapIntent,
     results: BTreeMap<String, (AddressSource, ProbeResult)>,
     unasked: Vec<String>,
 }
@@ -33,7 +34,7 @@ enum AddressSource {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProbeResult {
     /// Another node that has proved the secret.
-    Node(NodeInfo, Vec<Contact>),
+    Node(NodeInfo, Vec<BootstrapContact>),
     Itself,
     /// A node that does not know the secret.
     Stranger {
@@ -46,8 +47,8 @@ pub enum ProbeResult {
 impl Round {
     pub(super) fn new<'a>(
         own: NodeInfo,
-        intent: Intent,
-        contacts: impl Iterator<Item = &'a Contact>,
+        intent: BootstrapIntent,
+        contacts: impl Iterator<Item = &'a BootstrapContact>,
     ) -> Self {
         let mut round = Self { own, intent, results: BTreeMap::new(), unasked: Vec::new() };
         contacts.for_each(|contact| round.add_contact(contact.clone()));
@@ -89,7 +90,7 @@ impl Round {
         }
     }
 
-    pub(super) fn intent(&self) -> Intent {
+    pub(super) fn intent(&self) -> BootstrapIntent {
         self.intent
     }
 
@@ -146,7 +147,7 @@ impl Round {
         described.min().map(|(_, text)| text)
     }
 
-    fn add_contact(&mut self, Contact { node, address, was_candidate }: Contact) {
+    fn add_contact(&mut self, BootstrapContact { node, address, was_candidate }: BootstrapContact) {
         if node != self.own.node {
             self.add(
                 address,

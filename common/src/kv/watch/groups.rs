@@ -6,7 +6,7 @@ use crate::key::Key;
 use crate::kv::watch::OpenWatch;
 use crate::ops::keys::Selection;
 use crate::ops::span::Span;
-use crate::ops::watching::{EventKind, EventKinds, Events, Metas, Piece};
+use crate::ops::watching::{EventKind, EventKinds, Events, KeyMetaChange, Piece};
 use crate::protocol::Change;
 use crate::protocol::RequestId;
 
@@ -85,7 +85,7 @@ impl WatchFilter {
         &self,
         piece: &mut Piece,
         change: &Change,
-        [after, before]: Metas,
+        [after, before]: KeyMetaChange,
     ) -> bool {
         let metas = self.span.is_some().then(|| [after, before.filter(|_| self.previous)]);
         piece.push_with(change.to_event(self.previous), metas).is_ok()
@@ -169,7 +169,7 @@ impl<'a, T: FnMut(RequestId, Events, u64)> WatchFanOut<'a, T> {
     }
 
     /// Adds a change to the lines of all watches of its key.
-    pub(super) fn take(&mut self, change: &Change, metas: Metas) {
+    pub(super) fn take(&mut self, change: &Change, metas: KeyMetaChange) {
         if change.revision != self.begun.revision {
             self.end_revision();
             self.begun = RevisionStart { revision: change.revision, passed: self.taken };
@@ -189,7 +189,7 @@ impl<'a, T: FnMut(RequestId, Events, u64)> WatchFanOut<'a, T> {
         group_key: WatchGroupKey<'a>,
         requests: &'a BTreeSet<RequestId>,
         change: &Change,
-        metas: Metas,
+        metas: KeyMetaChange,
     ) {
         let batch = self.batches.entry(group_key).or_insert_with(|| GroupBatch {
             requests,

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use crate::kv::command::{Command, Origin, Proposal};
 use crate::kv::once;
-use crate::ops::failure::{ErrorCode, Failure, Refusals, disk_full};
+use crate::ops::failure::{DiskFullPeriod, ErrorCode, Failure, disk_full};
 use crate::ops::request::{ONCE_BYTES_MAX, Request};
 use crate::raft::log::Entry;
 use crate::raft_mode::failures::RETRY_AFTER_MS;
@@ -35,7 +35,7 @@ const RESULT_BYTES: u64 = 16;
 /// Invariant: `once_bytes` is the sum of `once`.
 #[derive(Debug, Default)]
 pub(super) struct WriteAdmission {
-    refusals: Refusals,
+    refusals: DiskFullPeriod,
     /// The answers that the proposed writes with `once` will add when they are applied.
     once: VecDeque<(Index, u64)>,
     once_bytes: u64,
@@ -66,7 +66,7 @@ impl WriteAdmission {
                 replica.raft().full_for(now).max(self.refusals.add(now)),
             ));
         }
-        self.refusals = Refusals::default();
+        self.refusals = DiskFullPeriod::default();
         self.check_quota(replica, command)
     }
 

@@ -151,7 +151,7 @@ fn a_lease_lasts_while_its_renewal_waits_for_a_long_entry() {
     let id = cluster.call(1, Call { timeout: Some(TTL * 3), ..Call::new(renewal(LEASE)) });
     cluster.pass(TTL * 2);
     assert!(cluster.answer(id).is_none());
-    jobs(&mut cluster, u64::MAX).into_iter().for_each(crate::raft_mode::Job::run);
+    jobs(&mut cluster, u64::MAX).into_iter().for_each(crate::raft_mode::BackgroundJob::run);
     cluster.pass(TTL / 2);
     assert!(remaining(&cluster, id) == TTL && has_lease(&cluster, 1));
 }

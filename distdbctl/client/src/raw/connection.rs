@@ -18,7 +18,7 @@ use crate::raw::clock::poll_timeout;
 
 /// Why no line came.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lost {
+pub enum ReceiveError {
     /// Not in time.
     TimedOut,
     /// The node closed the connection, or died.
@@ -29,7 +29,7 @@ pub enum Lost {
     Interrupted,
 }
 
-impl Lost {
+impl ReceiveError {
     /// The error for a request to `path` that got no answer. `timeout` is for the message.
     pub fn error(self, path: &Path, timeout: Duration) -> Error {
         let path = path.display();
@@ -59,18 +59,18 @@ pub trait Channel {
     fn connection(&self) -> &Connection;
 
     /// Sends a line with its newline. On failure, also returns whether the node may have got it.
-    fn send(&mut self, line: &[u8], deadline: Instant) -> Result<(), (Lost, Applied)>;
+    fn send(&mut self, line: &[u8], deadline: Instant) -> Result<(), (ReceiveError, Applied)>;
 
     /// The next line without its newline, if all of it is there.
-    fn receive_ready(&mut self) -> Result<Option<Vec<u8>>, Lost>;
+    fn receive_ready(&mut self) -> Result<Option<Vec<u8>>, ReceiveError>;
 
     /// Sends a call.
-    fn send_call(&mut self, call: &Call, deadline: Instant) -> Result<(), (Lost, Applied)> {
+    fn send_call(&mut self, call: &Call, deadline: Instant) -> Result<(), (ReceiveError, Applied)> {
         self.send(&call.to_line(), deadline)
     }
 
     /// The next line. `None` waits as long as it takes.
-    fn receive(&mut self, deadline: Option<Instant>) -> Result<Vec<u8>, Lost> {
+    fn receive(&mut self, deadline: Option<Instant>) -> Result<Vec<u8>, ReceiveError> {
         loop {
             if let Some(line) = self.receive_ready()? {
                 return Ok(line);
@@ -80,7 +80,7 @@ pub trait Channel {
     }
 
     /// The error for a request that got no answer.
-    fn error(&self, lost: Lost, timeout: Duration) -> Error {
+    fn error(&self, lost: ReceiveError, timeout: Duration) -> Error {
         lost.error(self.connection().path(), timeout)
     }
 }
@@ -145,16 +145,20 @@ impl Connection {
     }
 
     /// Waits until the socket can be read or written.
-    pub(super) fn wait(&self, wanted: PollFlags, deadline: Option<Instant>) -> Result<(), Lost> {
+    pub(super) fn wait(
+        &self,
+        wanted: PollFlags,
+        deadline: Option<Instant>,
+    ) -> Result<(), ReceiveError> {
         let mut watched = vec![PollFd::new(self.as_fd(), wanted)];
         watched.extend(self.interrupt.iter().map(|fd| PollFd::new(fd.as_fd(), PollFlags::POLLIN)));
         loop {
             return match poll(&mut watched, poll_timeout(deadline)) {
-                Ok(0) => Err(Lost::TimedOut),
+                Ok(0) => Err(ReceiveError::TimedOut),
                 Err(Errno::EINTR) => continue,
-                Err(_) => Err(Lost::Closed),
+                Err(_) => Err(ReceiveError::Closed),
                 Ok(_) if watched[1..].iter().any(|it| it.any() == Some(true)) => {
-                    Err(Lost::Interrupted)
+                    Err(ReceiveError::Interrupted)
                 }
                 Ok(_) => Ok(()),
             };
@@ -173,7 +177,7 @@ impl Channel for Connection {
         self
     }
 
-    fn send(&mut self, line: &[u8], deadline: Instant) -> Result<(), (Lost, Applied)> {
+    fn send(&mut self, line: &[u8], deadline: Instant) -> Result<(), (ReceiveError, Applied)> {
         let mut sent = 0;
         while sent < line.len() {
             let outcome = write_ready(self.stream(), &line[sent..]).and_then(|written| {
@@ -189,7 +193,7 @@ impl Channel for Connection {
         Ok(())
     }
 
-    fn receive_ready(&mut self) -> Result<Option<Vec<u8>>, Lost> {
+    fn receive_ready(&mut self) -> Result<Option<Vec<u8>>, ReceiveError> {
         let limit = (self.line_bytes_max - self.line.len()) as u64;
         match self.stream.by_ref().take(limit).read_until(b'\n', &mut self.line) {
             Ok(_) if self.line.last() == Some(&b'\n') => {
@@ -197,21 +201,21 @@ impl Channel for Connection {
                 Ok(Some(std::mem::take(&mut self.line)))
             }
             Ok(_) if self.line.len() >= self.line_bytes_max => {
-                Err(Lost::Endless(self.line_bytes_max))
+                Err(ReceiveError::Endless(self.line_bytes_max))
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
-            Ok(_) | Err(_) => Err(Lost::Closed),
+            Ok(_) | Err(_) => Err(ReceiveError::Closed),
         }
     }
 }
 
 /// Writes what the socket takes at once, and returns how much that is.
-pub(super) fn write_ready(mut stream: &UnixStream, bytes: &[u8]) -> Result<usize, Lost> {
+pub(super) fn write_ready(mut stream: &UnixStream, bytes: &[u8]) -> Result<usize, ReceiveError> {
     stream.write(bytes).or_else(|error| nothing_yet(&error))
 }
 
 /// No bytes, if the error only says to try again.
-pub(super) fn nothing_yet(error: &io::Error) -> Result<usize, Lost> {
+pub(super) fn nothing_yet(error: &io::Error) -> Result<usize, ReceiveError> {
     let may_pass = matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted);
-    if may_pass { Ok(0) } else { Err(Lost::Closed) }
+    if may_pass { Ok(0) } else { Err(ReceiveError::Closed) }
 }

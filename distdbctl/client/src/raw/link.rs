@@ -18,7 +18,7 @@ use nix::poll::PollFlags;
 use serde::de::DeserializeOwned;
 
 use crate::raw::clock::{Clock, Deadline};
-use crate::raw::connection::{Channel, Lost};
+use crate::raw::connection::{Channel, ReceiveError};
 use crate::raw::request_ids;
 
 /// After waiting this long for a daemon, the transport is notified: the name may be wrong.
@@ -235,7 +235,7 @@ impl<T: Transport> Link<T> {
             return self.transport.pause(until.saturating_duration_since(Instant::now()));
         };
         match channel.connection().wait(PollFlags::POLLIN, Some(until)) {
-            Ok(()) | Err(Lost::TimedOut) => Ok(()),
+            Ok(()) | Err(ReceiveError::TimedOut) => Ok(()),
             Err(lost) => Err(self.lose(lost)),
         }
     }
@@ -327,14 +327,14 @@ impl<T: Transport> Link<T> {
 
     fn on_sent(
         &mut self,
-        sent: Result<(), (Lost, Applied)>,
+        sent: Result<(), (ReceiveError, Applied)>,
         may_change: bool,
     ) -> Result<(), Error> {
         let applied = sent.map_or_else(|(_, applied)| applied, |()| Applied::Unknown);
         self.applied = if may_change { applied } else { Applied::No };
         match sent {
             // A node that turns clients away says why before it closes the connection.
-            Ok(()) | Err((Lost::Closed, _)) => Ok(()),
+            Ok(()) | Err((ReceiveError::Closed, _)) => Ok(()),
             Err((lost, _)) => Err(self.lose(lost)),
         }
     }
@@ -352,7 +352,7 @@ impl<T: Transport> Link<T> {
     }
 
     /// Gives up a connection that has failed: a late answer must not be taken for the next one's.
-    fn lose(&mut self, lost: Lost) -> Error {
+    fn lose(&mut self, lost: ReceiveError) -> Error {
         let channel = self.channel.take().expect("it was connected");
         channel.error(lost, self.policy.timeout).with_applied(self.applied)
     }

@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use crate::raw::connection::{Connection, Lost, write_ready};
+use crate::raw::connection::{Connection, ReceiveError, write_ready};
 
 /// The size of the write buffer.
 const WRITE_BYTES: usize = 64 * 1024;
@@ -25,13 +25,13 @@ impl Writer {
     }
 
     /// Adds a line with its newline. It is sent once the buffer is full, or flushed.
-    pub fn send(&mut self, line: &[u8]) -> Result<(), Lost> {
+    pub fn send(&mut self, line: &[u8]) -> Result<(), ReceiveError> {
         self.unsent.extend_from_slice(line);
         if self.unsent.len() < WRITE_BYTES { Ok(()) } else { self.flush() }
     }
 
     /// Waits until the socket has taken all lines.
-    pub fn flush(&mut self) -> Result<(), Lost> {
+    pub fn flush(&mut self) -> Result<(), ReceiveError> {
         let mut rest = self.unsent.as_slice();
         while !rest.is_empty() {
             rest = &rest[write_ready(&self.stream, rest)?..];

@@ -8,7 +8,7 @@ use distdb_protocol::client::{Error, decode};
 use memchr::{memchr, memchr_iter, memmem};
 use serde::de::IgnoredAny;
 
-use crate::raw::connection::{Lost, nothing_yet, write_ready};
+use crate::raw::connection::{ReceiveError, nothing_yet, write_ready};
 
 /// What is kept of a reply that comes in parts: enough to see whether it is an error, and which.
 const HEAD_BYTES_MAX: usize = 4 * 1024;
@@ -24,7 +24,7 @@ const END: &[u8] = br#""end":true"#;
 /// Each call makes one system call, so the caller polls the descriptor. The caller also owns the
 /// buffers: requests are not copied, and many connections can read into the same memory.
 #[derive(Debug)]
-pub struct Counting {
+pub struct CountingConnection {
     stream: UnixStream,
     /// How much was sent of lines that the socket did not take at once.
     sent: Option<usize>,
@@ -35,7 +35,7 @@ pub struct Counting {
 
 /// The replies that one read has completed.
 #[derive(Debug, Default)]
-pub struct Replies {
+pub struct CountedReplies {
     pub successes: u64,
     pub failures: Vec<Error>,
 }
@@ -47,7 +47,7 @@ pub struct WatchLines {
     pub ends: u64,
 }
 
-impl Counting {
+impl CountingConnection {
     /// `stream` must not block.
     pub fn new(stream: UnixStream) -> Self {
         Self { stream, sent: None, unanswered: 0, head: Vec::new() }
@@ -64,14 +64,14 @@ impl Counting {
     }
 
     /// Begins to send `lines`, which are `count` requests without an id or with the id 0.
-    pub fn send(&mut self, lines: &[u8], count: u64) -> Result<(), Lost> {
+    pub fn send(&mut self, lines: &[u8], count: u64) -> Result<(), ReceiveError> {
         self.unanswered += count;
         self.sent = Some(0);
         self.send_rest(lines)
     }
 
     /// Sends more of the same `lines`, if any is left.
-    pub fn send_rest(&mut self, lines: &[u8]) -> Result<(), Lost> {
+    pub fn send_rest(&mut self, lines: &[u8]) -> Result<(), ReceiveError> {
         if let Some(before) = self.sent {
             let sent = before + write_ready(&self.stream, &lines[before..])?;
             self.sent = (sent < lines.len()).then_some(sent);
@@ -80,8 +80,8 @@ impl Counting {
     }
 
     /// Reads replies.
-    pub fn replies(&mut self, buffer: &mut [u8]) -> Result<Replies, Lost> {
-        let (mut bytes, mut replies) = (self.read(buffer)?, Replies::default());
+    pub fn replies(&mut self, buffer: &mut [u8]) -> Result<CountedReplies, ReceiveError> {
+        let (mut bytes, mut replies) = (self.read(buffer)?, CountedReplies::default());
         while let Some(end) = self.line_end(bytes) {
             let mut line = &bytes[..end];
             if !self.head.is_empty() {
@@ -102,16 +102,16 @@ impl Counting {
 
     /// Reads the lines of watches that have begun, and report no progress. An end that is split
     /// between two reads may count as a change.
-    pub fn watch_lines(&mut self, buffer: &mut [u8]) -> Result<WatchLines, Lost> {
+    pub fn watch_lines(&mut self, buffer: &mut [u8]) -> Result<WatchLines, ReceiveError> {
         let bytes = self.read(buffer)?;
         let ends = memmem::find_iter(bytes, END).count() as u64;
         let changes = (memchr_iter(b'\n', bytes).count() as u64).saturating_sub(ends);
         Ok(WatchLines { changes, ends })
     }
 
-    fn read<'a>(&mut self, buffer: &'a mut [u8]) -> Result<&'a [u8], Lost> {
+    fn read<'a>(&mut self, buffer: &'a mut [u8]) -> Result<&'a [u8], ReceiveError> {
         match self.stream.read(buffer) {
-            Ok(0) => Err(Lost::Closed),
+            Ok(0) => Err(ReceiveError::Closed),
             read => Ok(&buffer[..read.or_else(|error| nothing_yet(&error))?]),
         }
     }
@@ -130,7 +130,7 @@ impl Counting {
     }
 }
 
-impl AsFd for Counting {
+impl AsFd for CountingConnection {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.stream.as_fd()
     }

@@ -11,8 +11,8 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::timeout_at;
 
-use crate::config::{Config, Local};
-use crate::raw::{Clock, Connection, Deadline, Lost, Transport, open_any};
+use crate::config::{Config, LocalTransport};
+use crate::raw::{Clock, Connection, Deadline, ReceiveError, Transport, open_any};
 
 /// The lines and frames that a node sends.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub struct Lines {
 impl Lines {
     /// Connects to the first socket that has a daemon, starting `at` that index.
     pub fn open(config: &Config, at: &mut usize) -> Result<(Self, OwnedWriteHalf), Error> {
-        let local = Local(config.clone());
+        let local = LocalTransport(config.clone());
         // A Unix socket connects at once, unless the queue of its listener is full.
         let opened = open_any(config.sockets(), at, |socket| local.open(socket, Instant::now()));
         let stream = opened.map_err(|error| match error.code() {
@@ -56,9 +56,9 @@ impl Lines {
     }
 
     /// The next line or frame, without its newline. It is cancel safe.
-    pub async fn next(&mut self) -> Result<Vec<u8>, Lost> {
+    pub async fn next(&mut self) -> Result<Vec<u8>, ReceiveError> {
         let start = match self.line.is_empty() {
-            true => self.reader.fill_buf().await.map_err(|_| Lost::Closed)?,
+            true => self.reader.fill_buf().await.map_err(|_| ReceiveError::Closed)?,
             false => self.line.as_slice(),
         };
         if frame::is_frame(start) {
@@ -71,26 +71,26 @@ impl Lines {
                 Ok(std::mem::take(&mut self.line))
             }
             Ok(_) if self.line.len() >= Connection::LINE_BYTES_MAX => {
-                Err(Lost::Endless(Connection::LINE_BYTES_MAX))
+                Err(ReceiveError::Endless(Connection::LINE_BYTES_MAX))
             }
-            Ok(_) | Err(_) => Err(Lost::Closed),
+            Ok(_) | Err(_) => Err(ReceiveError::Closed),
         }
     }
 
-    async fn next_frame(&mut self) -> Result<Vec<u8>, Lost> {
+    async fn next_frame(&mut self) -> Result<Vec<u8>, ReceiveError> {
         self.fill(frame::HEAD_BYTES).await?;
         let length = frame::length(&self.line).filter(|it| *it < Connection::LINE_BYTES_MAX);
-        self.fill(length.ok_or(Lost::Endless(Connection::LINE_BYTES_MAX))? + 1).await?;
-        self.line.pop_if(|last| *last == b'\n').ok_or(Lost::Closed)?;
+        self.fill(length.ok_or(ReceiveError::Endless(Connection::LINE_BYTES_MAX))? + 1).await?;
+        self.line.pop_if(|last| *last == b'\n').ok_or(ReceiveError::Closed)?;
         Ok(std::mem::take(&mut self.line))
     }
 
     /// Reads until so many bytes of a frame have come. Long reads bypass the reader's buffer.
-    async fn fill(&mut self, bytes: usize) -> Result<(), Lost> {
+    async fn fill(&mut self, bytes: usize) -> Result<(), ReceiveError> {
         while let missing @ 1.. = bytes.saturating_sub(self.line.len()) {
             self.line.reserve_exact(missing);
             let read = (&mut self.reader).take(missing as u64).read_buf(&mut self.line).await;
-            read.ok().filter(|read| *read > 0).ok_or(Lost::Closed)?;
+            read.ok().filter(|read| *read > 0).ok_or(ReceiveError::Closed)?;
         }
         Ok(())
     }
@@ -139,7 +139,7 @@ impl Link {
                 }
                 None => match self.receive(machine.wake_at().map(|at| clock.instant(at))).await {
                     Ok(line) => machine.on_line(clock.now(), &line)?,
-                    Err(Lost::TimedOut) => machine.on_idle(clock.now())?,
+                    Err(ReceiveError::TimedOut) => machine.on_idle(clock.now())?,
                     Err(lost) => machine.on_error(clock.now(), self.lose(lost))?,
                 },
             }
@@ -158,25 +158,25 @@ impl Link {
                 Ok(Ok(written)) if written < line.len() => drop(line.drain(..written)),
                 // A node that turns clients away says why before it closes the connection.
                 Ok(_) => self.unsent = None,
-                Err(_) => return Err(self.lose(Lost::TimedOut)),
+                Err(_) => return Err(self.lose(ReceiveError::TimedOut)),
             }
         }
         Ok(())
     }
 
-    async fn receive(&mut self, until: Option<Instant>) -> Result<Vec<u8>, Lost> {
+    async fn receive(&mut self, until: Option<Instant>) -> Result<Vec<u8>, ReceiveError> {
         let until = until.unwrap_or_else(|| Deadline::after(Duration::MAX).node);
         let line = async {
             match &mut self.connection {
                 Some((lines, _)) => lines.next().await,
-                None if until <= Instant::now() => Err(Lost::TimedOut),
+                None if until <= Instant::now() => Err(ReceiveError::TimedOut),
                 None => std::future::pending().await,
             }
         };
-        timeout_at(until.into(), line).await.unwrap_or(Err(Lost::TimedOut))
+        timeout_at(until.into(), line).await.unwrap_or(Err(ReceiveError::TimedOut))
     }
 
-    fn lose(&mut self, lost: Lost) -> Error {
+    fn lose(&mut self, lost: ReceiveError) -> Error {
         (self.connection, self.unsent) = (None, None);
         let path = self.config.sockets().get(self.at).map_or(Path::new(""), PathBuf::as_path);
         lost.error(path, self.config.timeout)

@@ -14,7 +14,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::timeout_at;
 
-use crate::raw::{Deadline, Lost};
+use crate::raw::{Deadline, ReceiveError};
 use crate::shared_methods::lock;
 use crate::tokio::link::Lines;
 
@@ -45,7 +45,7 @@ struct MultiplexerState {
     waiting: BTreeMap<u64, (oneshot::Sender<Vec<u8>>, OwnedSemaphorePermit)>,
     unsent: Vec<u8>,
     /// Why the connection has ended.
-    lost: Option<Lost>,
+    lost: Option<ReceiveError>,
     /// The reason that the node gave for closing it.
     refusal: Option<Failure>,
     /// Since when requests have been waiting without any answer.
@@ -86,17 +86,19 @@ impl Multiplexer {
         id: u64,
         line: Vec<u8>,
         deadline: Deadline,
-    ) -> Result<Vec<u8>, (Lost, Applied)> {
+    ) -> Result<Vec<u8>, (ReceiveError, Applied)> {
         let mut applied = Applied::No;
         let answer = async {
-            let permit =
-                Arc::clone(&self.permits).acquire_owned().await.map_err(|_| Lost::Closed)?;
+            let permit = Arc::clone(&self.permits)
+                .acquire_owned()
+                .await
+                .map_err(|_| ReceiveError::Closed)?;
             let answer = self.shared.enqueue(id, line, permit)?;
             applied = Applied::Unknown;
-            answer.await.map_err(|_| lock(&self.shared.state).lost.unwrap_or(Lost::Closed))
+            answer.await.map_err(|_| lock(&self.shared.state).lost.unwrap_or(ReceiveError::Closed))
         };
         let answer = timeout_at(deadline.ours().into(), answer).await;
-        answer.unwrap_or(Err(Lost::TimedOut)).map_err(|lost| (lost, applied))
+        answer.unwrap_or(Err(ReceiveError::TimedOut)).map_err(|lost| (lost, applied))
     }
 }
 
@@ -112,7 +114,7 @@ impl MultiplexerShared {
         id: u64,
         line: Vec<u8>,
         permit: OwnedSemaphorePermit,
-    ) -> Result<oneshot::Receiver<Vec<u8>>, Lost> {
+    ) -> Result<oneshot::Receiver<Vec<u8>>, ReceiveError> {
         let mut state = lock(&self.state);
         if let Some(lost) = state.lost {
             return Err(lost);
@@ -142,7 +144,7 @@ impl ConnectionTask {
         lock(&self.0.state).lost = Some(lost);
     }
 
-    async fn write(&self, mut writer: OwnedWriteHalf) -> Lost {
+    async fn write(&self, mut writer: OwnedWriteHalf) -> ReceiveError {
         loop {
             self.0.has_unsent.notified().await;
             let unsent = std::mem::take(&mut lock(&self.0.state).unsent);
@@ -153,7 +155,7 @@ impl ConnectionTask {
         }
     }
 
-    async fn read(&self, mut lines: Lines) -> Lost {
+    async fn read(&self, mut lines: Lines) -> ReceiveError {
         loop {
             let line = match lines.next().await {
                 Ok(line) => line,
@@ -162,7 +164,7 @@ impl ConnectionTask {
             let mut state = lock(&self.0.state);
             let Some(id) = id_of(&line) else {
                 state.refusal = refusal_in(&line);
-                return Lost::Closed;
+                return ReceiveError::Closed;
             };
             if let Some((sender, _)) = state.waiting.remove(&id) {
                 let _ = sender.send(line); // Its caller may be gone.
@@ -175,7 +177,7 @@ impl ConnectionTask {
 impl Drop for ConnectionTask {
     fn drop(&mut self) {
         let mut state = lock(&self.0.state);
-        state.lost.get_or_insert(Lost::Closed);
+        state.lost.get_or_insert(ReceiveError::Closed);
         (state.waiting, state.unsent) = Default::default();
     }
 }

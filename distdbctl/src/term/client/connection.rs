@@ -13,7 +13,7 @@ use common::client::{Error, ErrorKind};
 use common::ops::Id;
 use common::ops::failure::Applied;
 use common::ops::request::Call;
-use distdb_client::raw::{self, Channel, Lost, OpenError};
+use distdb_client::raw::{self, Channel, OpenError, ReceiveError};
 
 use crate::term::client::connection::probe::SshLivenessProbe;
 use crate::term::client::connection::remote::SshProcess;
@@ -88,7 +88,7 @@ impl NodeConnection {
         self.probe.as_ref().is_some_and(SshLivenessProbe::has_given_up)
     }
 
-    fn read_line(&mut self) -> Result<Option<Vec<u8>>, Lost> {
+    fn read_line(&mut self) -> Result<Option<Vec<u8>>, ReceiveError> {
         let before = self.inner.partial_bytes();
         let (line, has_given_up) = (self.inner.receive_ready(), self.has_given_up());
         let Some(ssh) = &mut self.ssh else { return line };
@@ -97,7 +97,7 @@ impl NodeConnection {
             self.probe.iter().for_each(|probe| probe.lock().silent_ticks = 0);
         }
         ssh.is_suspect = self.probe.as_ref().is_some_and(SshLivenessProbe::is_unanswered);
-        if line == Err(Lost::Closed) && has_given_up {
+        if line == Err(ReceiveError::Closed) && has_given_up {
             ssh.on_dead();
         }
         line
@@ -109,13 +109,13 @@ impl Channel for NodeConnection {
         &self.inner
     }
 
-    fn send(&mut self, line: &[u8], deadline: Instant) -> Result<(), (Lost, Applied)> {
+    fn send(&mut self, line: &[u8], deadline: Instant) -> Result<(), (ReceiveError, Applied)> {
         let _not_probed = self.probe.as_ref().map(SshLivenessProbe::lock);
         self.ssh.iter_mut().for_each(SshProcess::on_sent);
         self.inner.send(line, deadline)
     }
 
-    fn send_call(&mut self, call: &Call, deadline: Instant) -> Result<(), (Lost, Applied)> {
+    fn send_call(&mut self, call: &Call, deadline: Instant) -> Result<(), (ReceiveError, Applied)> {
         if let Some(interrupter) = self.write_interrupter.filter(|_| call.request.may_change()) {
             self.interrupt_by(interrupter);
         }
@@ -129,7 +129,7 @@ impl Channel for NodeConnection {
         self.send(&call.to_line(), deadline)
     }
 
-    fn receive_ready(&mut self) -> Result<Option<Vec<u8>>, Lost> {
+    fn receive_ready(&mut self) -> Result<Option<Vec<u8>>, ReceiveError> {
         loop {
             match self.read_line()? {
                 Some(line) if self.probe.is_some() && SshLivenessProbe::is_answer(&line) => {}
@@ -138,9 +138,9 @@ impl Channel for NodeConnection {
         }
     }
 
-    fn error(&self, lost: Lost, timeout: Duration) -> Error {
+    fn error(&self, lost: ReceiveError, timeout: Duration) -> Error {
         let path = self.inner.path();
-        if lost == Lost::Closed && self.has_given_up() {
+        if lost == ReceiveError::Closed && self.has_given_up() {
             let message = format!("{} has stopped responding", path.display());
             return Error::new(ErrorKind::Disconnected, message);
         }

@@ -7,7 +7,7 @@ use common::ops::failure::Failure;
 use common::ops::range_watch::{Progressed, RangeEvent};
 use tokio::sync::Notify;
 
-use crate::metrics::{Held, QUEUED_BYTES};
+use crate::metrics::{GaugePermit, QUEUED_BYTES};
 
 /// A stream may fall this far behind without needing the history. The daemon allows a watch as much.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -68,7 +68,7 @@ struct InboxEntry {
     ticket: FeedRequestId,
     update: WatchUpdate,
     bytes: usize,
-    _counted: Option<Held>,
+    _counted: Option<GaugePermit>,
 }
 
 impl WatchInbox {

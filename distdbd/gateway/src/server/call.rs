@@ -8,7 +8,7 @@ use hyper::body::Incoming;
 use tokio::sync::mpsc;
 
 use crate::api::auth::{self, AccessRule};
-use crate::metrics::{self, Held};
+use crate::metrics::{self, GaugePermit};
 use crate::node::caller::CallPrincipal;
 use crate::node::{CallContext, Leadership, NodeHandle, TIMEOUT};
 use crate::proto::chunked::ChunkedEncode;
@@ -44,7 +44,7 @@ struct CallRecorder {
     code: Code,
     /// `None` for a stream.
     began: Option<Instant>,
-    _counted: Held,
+    _counted: GaugePermit,
 }
 
 impl AdmittedCall {

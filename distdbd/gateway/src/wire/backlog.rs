@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::metrics::Number;
+use crate::metrics::AtomicMetric;
 
 /// With this much unsent, a stream waits. The kernel buffers more behind it.
 pub(crate) const ACCOUNT_BYTES_MAX: usize = 64 * 1024;
@@ -45,10 +45,10 @@ struct ResponseGroup {
 /// What all responses of one kind have not sent.
 #[derive(Debug)]
 pub(crate) struct SendBacklog {
-    bytes: &'static Number,
+    bytes: &'static AtomicMetric,
     bytes_max: usize,
     /// What accounts have beyond [`SHARE_BYTES`] each.
-    beyond_shares: Number,
+    beyond_shares: AtomicMetric,
     accounts: Mutex<BTreeMap<u64, Weak<BacklogShare>>>,
     last_id: AtomicU64,
     filled: Notify,
@@ -58,14 +58,14 @@ pub(crate) struct SendBacklog {
 impl SendBacklog {
     /// Starts the task that disconnects clients which read too little within `stall_timeout`.
     pub(crate) fn spawn(
-        bytes: &'static Number,
+        bytes: &'static AtomicMetric,
         bytes_max: usize,
         stall_timeout: Duration,
     ) -> Arc<Self> {
         let backlog = Arc::new(Self {
             bytes,
             bytes_max,
-            beyond_shares: Number::new(),
+            beyond_shares: AtomicMetric::new(),
             accounts: Mutex::default(),
             last_id: AtomicU64::default(),
             filled: Notify::new(),
@@ -80,8 +80,8 @@ impl SendBacklog {
         let account = Arc::new(BacklogShare {
             backlog: Arc::clone(self),
             id: self.last_id.fetch_add(1, Ordering::Relaxed),
-            unsent: Number::new(),
-            sent: Number::new(),
+            unsent: AtomicMetric::new(),
+            sent: AtomicMetric::new(),
             is_stalled: AtomicBool::new(false),
             freed: Notify::new(),
             evicted,
@@ -160,8 +160,8 @@ impl SendBacklog {
 pub(crate) struct BacklogShare {
     backlog: Arc<SendBacklog>,
     id: u64,
-    unsent: Number,
-    sent: Number,
+    unsent: AtomicMetric,
+    sent: AtomicMetric,
     /// From a wait in vain until the client reads again.
     is_stalled: AtomicBool,
     freed: Notify,
@@ -281,7 +281,7 @@ mod tests {
 
     #[tokio::test]
     async fn one_long_message_holds_up_no_other_stream() {
-        static BYTES: Number = Number::new();
+        static BYTES: AtomicMetric = AtomicMetric::new();
         let backlog = SendBacklog::spawn(&BYTES, 2 * SHARE_BYTES, Duration::from_hours(1));
         let [first, second, quick] = [(); 3].map(|()| backlog.open(Arc::default()));
         let unread = [(); 3].map(|()| first.charge(vec![0; SHARE_BYTES - 1]));
@@ -294,7 +294,7 @@ mod tests {
 
     #[tokio::test]
     async fn responses_may_wait_for_others_of_their_connection_up_to_a_limit() {
-        static BYTES: Number = Number::new();
+        static BYTES: AtomicMetric = AtomicMetric::new();
         let backlog = SendBacklog::spawn(&BYTES, READ_BYTES_MIN, Duration::from_hours(1));
         for (count, is_evicted) in [(OVERRUN_FACTOR - 1, false), (OVERRUN_FACTOR, true)] {
             let evicted = Arc::<CancellationToken>::default();
@@ -309,7 +309,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_full_backlog_disconnects_the_client_that_does_not_read_and_no_other() {
-        static BYTES: Number = Number::new();
+        static BYTES: AtomicMetric = AtomicMetric::new();
         let backlog = SendBacklog::spawn(&BYTES, 1_000, Duration::from_millis(1));
         let [slow, quick] = [(); 2].map(|()| backlog.open(Arc::default()));
         let unread = slow.charge(vec![0; 1_000]);

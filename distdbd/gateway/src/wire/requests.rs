@@ -10,7 +10,7 @@ use flate2::bufread::MultiGzDecoder;
 use hyper::body::{Body, Incoming};
 use tokio::time::timeout;
 
-use crate::metrics::{self, Held};
+use crate::metrics::{self, GaugePermit};
 use crate::proto::{Json, Message};
 use crate::status::{Code, Status};
 use crate::wire::response::{PREFIX_BYTES, WireFormat};
@@ -38,9 +38,9 @@ pub(crate) struct RequestReader {
     format: WireFormat,
     buffer: BytesMut,
     outline: JsonScanner,
-    held: Vec<Held>,
+    held: Vec<GaugePermit>,
     /// For the last message, if it was compressed.
-    expanded: Option<Held>,
+    expanded: Option<GaugePermit>,
 }
 
 impl RequestReader {
@@ -142,7 +142,7 @@ fn check_length(length: usize, max: usize) -> Result<(), Status> {
     Err(Status::new(Code::ResourceExhausted, message))
 }
 
-fn hold(bytes: usize) -> Result<Held, Status> {
+fn hold(bytes: usize) -> Result<GaugePermit, Status> {
     metrics::REQUEST_BYTES.hold(bytes, LONG_BYTES_MAX).ok_or(Status::TOO_MANY_REQUESTS)
 }
 

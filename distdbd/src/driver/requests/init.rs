@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use common::cluster::forming::{Intent, SECRETS_VERSION};
+use common::cluster::forming::{BootstrapIntent, SECRETS_VERSION};
 use common::ops::cluster::Fact;
 use common::ops::failure::{Applied, ErrorCode, Failure};
 use common::ops::forming::{Init, Initialized};
@@ -33,7 +33,7 @@ impl Driver {
             Failure::new(ErrorCode::ConditionFailed, "this node is joining a cluster with a token")
                 .with_hint("to create one, start distdbd with --secret-file instead")
         })?;
-        let intent = if params.force { Intent::ForcedInit } else { Intent::Init };
+        let intent = if params.force { BootstrapIntent::ForcedInit } else { BootstrapIntent::Init };
         let ((answer, answered), answers) = (oneshot::channel(), self.answers.clone());
         discovery.try_send(InitRequest { intent, since: Instant::now(), answer }).map_err(
             |_| {

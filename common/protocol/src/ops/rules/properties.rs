@@ -9,7 +9,7 @@ use crate::ops::acks::Acks;
 use crate::ops::keys::{Delete, Get, Put, Read, Selection};
 use crate::ops::request::{Kind, Request};
 use crate::ops::span::Span;
-use crate::ops::view::{Action, Answer, Effect, KeyAccess, Keys, Server};
+use crate::ops::view::{Action, Effect, KeyAccess, Keys, ReplyShape, Server};
 use crate::sizes::VALUE_BYTES_MAX;
 use crate::value::Value;
 
@@ -41,12 +41,12 @@ impl Request {
 
     /// Whether it begins a watch, with or without a filter.
     pub fn is_watch(&self) -> bool {
-        self.kind() == Kind::Own && self.answer() == Answer::Events
+        self.kind() == Kind::Own && self.answer() == ReplyShape::Events
     }
 
     /// Whether it may take any amount of time.
     pub fn is_long(&self) -> bool {
-        self.answer() >= Answer::Awaited
+        self.answer() >= ReplyShape::Awaited
     }
 
     /// Whether it needs more space. Requests that free space are accepted even on a full disk.
@@ -57,15 +57,15 @@ impl Request {
     /// Whether the answer may be long, and comes soon. A client gets only a few of these until it
     /// has read them.
     pub fn tells(&self) -> bool {
-        matches!(self.answer(), Answer::Long | Answer::List)
+        matches!(self.answer(), ReplyShape::Long | ReplyShape::List)
     }
 
     /// Whether the answer may be a long list.
     pub fn lists(&self) -> bool {
-        self.answer() == Answer::List
+        self.answer() == ReplyShape::List
     }
 
-    fn answer(&self) -> Answer {
+    fn answer(&self) -> ReplyShape {
         self.view().answer()
     }
 

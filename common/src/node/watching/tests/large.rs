@@ -33,7 +33,12 @@ impl WatchedNode {
 
     /// Returns how many there were.
     fn run_jobs(&mut self) -> usize {
-        let count = self.node.take_jobs(1_000).into_iter().map(crate::raft_mode::Job::run).count();
+        let count = self
+            .node
+            .take_jobs(1_000)
+            .into_iter()
+            .map(crate::raft_mode::BackgroundJob::run)
+            .count();
         self.step(Input::Tick);
         count
     }

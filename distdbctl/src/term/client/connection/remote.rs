@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use common::ops::failure::{ErrorCode, Failure};
-use distdb_client::raw::{Channel, Connection, Lost};
+use distdb_client::raw::{Channel, Connection, ReceiveError};
 use serde::{Deserialize, Serialize};
 
 use crate::term::error::{CliError, LocalErrorCode};
@@ -98,13 +98,16 @@ pub(super) fn open(
         match connection.receive(Some(deadline)).map(|line| serde_json::from_slice(&line)) {
             Ok(Ok(greeting)) => break Ok(greeting),
             Ok(Err(_)) if Instant::now() < deadline => {}
-            Ok(Err(_)) => break Err(Lost::TimedOut),
+            Ok(Err(_)) => break Err(ReceiveError::TimedOut),
             Err(lost) => break Err(lost),
         }
     };
     let has_worked = logins.lock().has_worked;
     logins.lock().has_worked |= greeting.is_ok();
-    if has_worked && matches!(greeting, Err(Lost::TimedOut)) && begun.elapsed() < LOGIN_TIME_MAX {
+    if has_worked
+        && matches!(greeting, Err(ReceiveError::TimedOut))
+        && begun.elapsed() < LOGIN_TIME_MAX
+    {
         logins.lock().pending = Some((connection, ssh, begun));
         return Err(CliError::new(
             LocalErrorCode::NoDaemon,
@@ -124,7 +127,7 @@ pub(super) fn open(
         Err(lost) => {
             let code =
                 if has_worked { LocalErrorCode::NoDaemon } else { LocalErrorCode::Ambiguous };
-            let late = if lost == Lost::TimedOut { " within --timeout" } else { "" };
+            let late = if lost == ReceiveError::TimedOut { " within --timeout" } else { "" };
             CliError::new(code, format!("can't reach distdbctl on {host}{late}"))
                 .with_hint(format!("try: ssh {host} distdbctl version"))
         }

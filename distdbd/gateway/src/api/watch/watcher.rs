@@ -6,7 +6,7 @@ use common::ops::watching::{EventKind, WatchEvent};
 
 use crate::api::keys::{self, ZERO};
 use crate::api::paged_scan::ANSWER_BYTES_MAX;
-use crate::metrics::{self, Held};
+use crate::metrics::{self, GaugePermit};
 use crate::node::NodeHandle;
 use crate::node::watch_inbox::FeedRequestId;
 use crate::proto::{Event, EventType, FilterType, KeyValue, Message};
@@ -37,7 +37,7 @@ pub(super) struct Watcher {
     /// The ticks since its last events.
     quiet_ticks: u32,
     is_due: bool,
-    _counted: Held,
+    _counted: GaugePermit,
 }
 
 impl Watcher {
