@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use common::identity::InvitationId;
+use common::identity::{InvitationId, NodeName};
 use common::invitation::token::Token;
 use common::ops::agents::{InvitationList, ListedInvitation};
 use common::ops::request::Request;
@@ -64,13 +64,10 @@ pub(crate) fn rotate_keys(
     all: bool,
     output: &mut Output,
 ) -> Result<Exit, CliError> {
-    let Members { members } = client.call(&Request::Members)?;
-    let (absent, up): (Vec<_>, Vec<_>) =
-        members.into_iter().partition(|it| it.state == PeerState::Down);
-    let up = up.iter().map(|it| Some(it.name.to_string()));
-    let names = if all { up.collect() } else { vec![member] };
-    let begin_rotation = |member| client.call(&Request::MemberRotateKey(RotateKey { member }));
-    let begun: Vec<Rotating> = names.into_iter().map(begin_rotation).collect::<Result<_, _>>()?;
+    let (begun, absent) = match all {
+        true => begin_all_rotations(client)?,
+        false => (vec![client.call(&Request::MemberRotateKey(RotateKey { member }))?], Vec::new()),
+    };
     let has_new_key = |it: &MemberStatus, is_any_down: bool| {
         let is_announced = it.next_key.is_some() && is_any_down;
         begun.iter().any(|old| old.member == it.name && (old.key != it.key || is_announced))
@@ -101,7 +98,7 @@ pub(crate) fn rotate_keys(
             "{name} is down and keeps its old key; old keys stay valid until it is back or removed"
         ));
     }
-    for MemberStatus { name, .. } in absent.iter().filter(|it| all && !down.contains(&it.name)) {
+    for name in absent.iter().filter(|name| !down.contains(name)) {
         output.note(&format!("{name} was down and keeps its old key; run the command again"));
     }
     let line = |it: &MemberStatus| {
@@ -115,4 +112,25 @@ pub(crate) fn rotate_keys(
         answer: Box::new(printed),
         stands_alone: false,
     })
+}
+
+/// Returns the rotations that have begun, and the members that are down.
+fn begin_all_rotations(client: &mut Client) -> Result<(Vec<Rotating>, Vec<NodeName>), CliError> {
+    let Members { members } = client.call(&Request::Members)?;
+    let (mut begun, mut absent) = (Vec::new(), Vec::new());
+    for MemberStatus { name, state, .. } in members {
+        let request = Request::MemberRotateKey(RotateKey { member: Some(name.to_string()) });
+        match (state != PeerState::Down).then(|| client.call(&request)) {
+            Some(Ok(rotating)) => begun.push(rotating),
+            // A member may have gone down since it was listed.
+            Some(Err(error)) if !is_down(client, &name)? => return Err(error),
+            Some(Err(_)) | None => absent.push(name),
+        }
+    }
+    Ok((begun, absent))
+}
+
+fn is_down(client: &mut Client, name: &NodeName) -> Result<bool, CliError> {
+    let Members { members } = client.call(&Request::Members)?;
+    Ok(members.iter().any(|it| it.name == *name && it.state == PeerState::Down))
 }
