@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks what no compiler does: the lengths of files and functions, leftover markers, missing
-# comments, tests that sleep, and unexpected top-level entries. It prints each offence, and exits
-# with 1 if there is any.
+# comments, tests that sleep, retired names, and unexpected top-level entries. It prints each
+# offence, and exits with 1 if there is any.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -15,6 +15,16 @@ FUNCTION_LINES_MAX=70
 TOP='Cargo.lock|Cargo.toml|Makefile|README.md|common|distdbctl|distdbd|spec|tests'
 # Neither is in the repository.
 TOP_IGNORED='target|run'
+
+# Metaphors, and words that several types shared. Public items that a release has frozen keep them.
+RETIRED_TYPES='Alarm|Answer|Appetite|Ask|Asked|Ballast|Card|Charge|Chores|Crowd|Deed|Doubt|Duty|Ending'
+RETIRED_TYPES+='|Fate|Gathering|Gift|Giver|Guess|Guesses|Habit|Harm|Heard|Keeper|Loss|Mistake|News'
+RETIRED_TYPES+='|Obstacle|Outlet|Outline|Parcel|Patience|Problem|Prospect|Pulse|Remark|Roster|Said'
+RETIRED_TYPES+='|Seeker|Sighting|Teller|Thrift|Told|Touch|Trial|Visit|Voice|Way|Wish|Word'
+RETIRED_FILES='ask|ballast|charge|chores|crowd|doubt|doubts|ending|gathering|guess|guesses|habits'
+RETIRED_FILES+='|handing|hold|holding|joining|knowledge|look|loss|news|obstacle|outlet|problem|prospect'
+RETIRED_FILES+='|pulse|seats|seeker|thrift|told|touch|trials|word'
+RELEASED_FILES='common/src/(broadcast/doubt|cluster/joining)\.rs'
 
 offences=$(mktemp)
 trap 'rm -f "$offences"' EXIT
@@ -107,13 +117,24 @@ printing_past_output() {
         cut -d: -f 1,2 | report ': print through Output, which escapes for a terminal'
 }
 
+retired_names() {
+    local advice=': use the usual term for it, which a newcomer would search for'
+    local private='(pub\([^)]*\) )?'
+    # An indented `type` belongs to a trait, which may be public.
+    sources -name '*.rs' |
+        xargs grep -nE "^( *$private(struct|enum|trait)|${private}type) ($RETIRED_TYPES)\b" |
+        cut -d: -f 1,2 | report "$advice"
+    sources -name '*.rs' | grep -E "/($RETIRED_FILES)(/|\.rs$)" | grep -vxE "$RELEASED_FILES" |
+        report "$advice"
+}
+
 strangers_at_the_top() {
     find . -mindepth 1 -maxdepth 1 -not -name '.*' -printf '%f\n' |
         { grep -vxE "$TOP|$TOP_IGNORED" || true; } | report ': not one of the entries at the top'
 }
 
 for check in long_files long_functions leftovers undocumented trailing_space sleeping_tests \
-    tests_that_never_run printing_past_output strangers_at_the_top; do
+    tests_that_never_run printing_past_output retired_names strangers_at_the_top; do
     # A grep that finds nothing is what is hoped for.
     "$check" || true
 done
