@@ -44,7 +44,7 @@ use std::io::{self, Write};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::backup::format::{
-    Counts, Head, KeysFingerprint, SectionDetail, SectionItem, SectionWriter,
+    BackupSectionItem, BackupSectionMetadata, BackupSectionWriter, Counts, Head, KeysFingerprint,
 };
 use crate::identity::{ClusterId, NodeName};
 use crate::key::Key;
@@ -118,18 +118,18 @@ impl Contents {
     fn write_full(
         &self,
         has_history: bool,
-        detail: &SectionDetail,
+        detail: &BackupSectionMetadata,
         out: impl Write,
     ) -> io::Result<()> {
         let mut head = self.head(None, true);
         if !has_history {
             (head.history.0, head.counts.changes) = (head.revision + 1, 0);
         }
-        let mut writer = SectionWriter::begin(&head, detail, out)?;
+        let mut writer = BackupSectionWriter::begin(&head, detail, out)?;
         let keys = self.state.store.iter().map(|(key, item)| Part::Key(key.clone(), item.clone()));
         let history = has_history.then(|| self.state.history.kept().map(Part::Change));
-        writer.add(keys.chain(history.into_iter().flatten()).map(SectionItem::Part))?;
-        writer.add(self.state.tables().map(SectionItem::Part))?;
+        writer.add(keys.chain(history.into_iter().flatten()).map(BackupSectionItem::Part))?;
+        writer.add(self.state.tables().map(BackupSectionItem::Part))?;
         self.write_other_modes(None, &mut writer)?;
         writer.end()
     }
@@ -154,24 +154,24 @@ impl Contents {
     fn write_other_modes(
         &self,
         then: Option<&Self>,
-        writer: &mut SectionWriter<impl Write>,
+        writer: &mut BackupSectionWriter<impl Write>,
     ) -> io::Result<()> {
         let Some(then) = then else {
             writer.add(self.causal.store.iter().flat_map(|(key, _)| self.versions(key)))?;
             let keys = self.broadcast.entries_after(None);
             return writer.add(keys.filter_map(|(key, _)| self.entry(key)));
         };
-        let anew = |key: &Key| std::iter::once(SectionItem::Unset(key.clone()));
+        let anew = |key: &Key| std::iter::once(BackupSectionItem::Unset(key.clone()));
         let causal = self.causal.store.changed_since(&then.causal.store);
         writer.add(causal.flat_map(|key| anew(key).chain(self.versions(key))))?;
         writer.add(self.broadcast.changed_since(&then.broadcast).filter_map(|key| self.entry(key)))
     }
 
     /// The details of a full section.
-    fn detail(&self) -> SectionDetail {
+    fn detail(&self) -> BackupSectionMetadata {
         let State { store, history, revision, .. } = &self.state;
         let others = postcard::to_stdvec(&(self.other_hashes(), &self.causal.clock));
-        SectionDetail {
+        BackupSectionMetadata {
             end: KeysFingerprint { keys: store.hash(), changed_ms: history.time_at(*revision) },
             start: None,
             tables: self.tables_hash(),
@@ -182,13 +182,17 @@ impl Contents {
         }
     }
 
-    fn versions(&self, key: &Key) -> impl Iterator<Item = SectionItem> {
-        self.causal.store.get(key).iter().map(|it| SectionItem::Version(key.clone(), it.clone()))
+    fn versions(&self, key: &Key) -> impl Iterator<Item = BackupSectionItem> {
+        self.causal
+            .store
+            .get(key)
+            .iter()
+            .map(|it| BackupSectionItem::Version(key.clone(), it.clone()))
     }
 
-    fn entry(&self, key: &Key) -> Option<SectionItem> {
+    fn entry(&self, key: &Key) -> Option<BackupSectionItem> {
         let entry = self.broadcast.entry(key)?.clone();
-        Some(SectionItem::Broadcast(broadcast::store::Write { key: key.clone(), entry }))
+        Some(BackupSectionItem::Broadcast(broadcast::store::Write { key: key.clone(), entry }))
     }
 
     /// What a section says of itself.

@@ -82,9 +82,9 @@ pub(crate) use with_membership::ReplicaWithMembership;
 use std::time::Duration;
 
 use crate::broadcast::peer_links::{BroadcastPeer, BroadcastPeers};
-use crate::broadcast::prefix_deletion::BroadcastDeletions;
+use crate::broadcast::prefix_deletion::BroadcastPrefixDeletions;
 use crate::broadcast::store::Store;
-use crate::broadcast::sync::SyncProgress;
+use crate::broadcast::sync::BroadcastSyncProgress;
 use crate::cluster::hello::Hello;
 use crate::cluster::membership::{MembersView, Membership, MembershipEvent};
 use crate::config::Config;
@@ -93,7 +93,7 @@ use crate::modes::Mode;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::{Header, Served};
 use crate::ops::request::{Kind, Request, unknown};
-use crate::ops::served::BroadcastOp;
+use crate::ops::served::BroadcastModeRequest;
 use crate::protocol::{Answer, RequestId};
 use crate::time::{Time, Timers};
 
@@ -102,7 +102,7 @@ pub const FOUND_PATIENCE: u32 = 10;
 
 /// The state of a node in broadcast mode: its copy of the keys, and what it knows of its peers.
 #[derive(Debug)]
-pub(crate) struct Replica {
+pub(crate) struct BroadcastReplica {
     config: Config,
     incarnation: Incarnation,
     roster: MembersView,
@@ -113,8 +113,8 @@ pub(crate) struct Replica {
     number: u64,
     links: BroadcastPeers,
     ready: bool,
-    sync: SyncProgress,
-    deletions: BroadcastDeletions,
+    sync: BroadcastSyncProgress,
+    deletions: BroadcastPrefixDeletions,
     timers: Timers<BroadcastTimer>,
     /// See [`message::Heartbeat::mesh`].
     mesh: u64,
@@ -136,7 +136,7 @@ enum BroadcastTimer {
 
 type Effects = crate::protocol::Effects<Broadcast>;
 
-impl Replica {
+impl BroadcastReplica {
     /// An empty copy for a node with these members.
     pub(crate) fn new(config: Config, membership: &Membership) -> Self {
         Self {
@@ -148,8 +148,8 @@ impl Replica {
             number: 0,
             links: BroadcastPeers::default(),
             ready: false,
-            sync: SyncProgress::default(),
-            deletions: BroadcastDeletions::default(),
+            sync: BroadcastSyncProgress::default(),
+            deletions: BroadcastPrefixDeletions::default(),
             timers: Timers::default(),
             disk_full: false,
             mesh: 0,
@@ -242,15 +242,15 @@ impl Replica {
 
     fn on_request(&mut self, now: Time, id: RequestId, request: Request, effects: &mut Effects) {
         let (is_read, name) = (request.kind() == Kind::Read, request.name());
-        let Some(op) = BroadcastOp::of(request) else {
+        let Some(op) = BroadcastModeRequest::of(request) else {
             return effects.answer(id, Answer::Reply(self.header(), Err(unknown(name))));
         };
         let outcome = match op {
-            BroadcastOp::Put(put) => Some(self.put(put.key, put.value, effects)),
-            BroadcastOp::Delete(delete) => self.delete(now, id, delete.selection, effects),
-            BroadcastOp::Get(get) => Some(self.get(&get.key)),
-            BroadcastOp::List(range) => Some(self.list(&range)),
-            BroadcastOp::Sync(_) => self.repair(now, id, effects),
+            BroadcastModeRequest::Put(put) => Some(self.put(put.key, put.value, effects)),
+            BroadcastModeRequest::Delete(delete) => self.delete(now, id, delete.selection, effects),
+            BroadcastModeRequest::Get(get) => Some(self.get(&get.key)),
+            BroadcastModeRequest::List(range) => Some(self.list(&range)),
+            BroadcastModeRequest::Sync(_) => self.repair(now, id, effects),
         };
         let Some(outcome) = outcome else { return }; // Answered when it is done.
         let served = is_read.then_some(Served::Local);

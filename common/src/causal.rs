@@ -106,18 +106,18 @@ use rand_chacha::ChaCha8Rng;
 use crate::causal::acks::AckWaiters;
 use crate::causal::antientropy::IncomingTransfer;
 use crate::causal::delivery::DeliveryBuffer;
-use crate::causal::durability::{RecordEndState, SyncingRecord};
+use crate::causal::durability::{ClocksAtWalRecordEnd, WalRecordAwaitingFsync};
 use crate::causal::hybrid::HybridClock;
 use crate::causal::log::Log;
 use crate::causal::message::Message;
 use crate::causal::peer::CausalPeer;
-use crate::causal::persistence::{SnapshotSchedule, UnsavedSteps};
-use crate::causal::prefix_deletion::CausalDeletions;
-use crate::causal::probe_heartbeats::ProbedHeartbeats;
+use crate::causal::persistence::{SnapshotSchedule, UnsavedWalSteps};
+use crate::causal::prefix_deletion::CausalPrefixDeletions;
+use crate::causal::probe_heartbeats::AnnouncedHeartbeatState;
 use crate::causal::record::{Record, Step};
 use crate::causal::store::Store;
 use crate::causal::trace_events::TracedChanges;
-use crate::causal::transfer_donor::PinnedState;
+use crate::causal::transfer_donor::PinnedTransferSnapshot;
 use crate::causal::waiting_requests::ParkedRequests;
 use crate::clock::VectorClock;
 use crate::cluster::detector::{Detector, Transition};
@@ -128,7 +128,7 @@ use crate::kv::session::Sessions;
 use crate::modes::ModeTable;
 use crate::observe::CausalEvent;
 use crate::ops::failure::DiskFullPeriod;
-use crate::protocol::held_effects::{AwaitedSync, SaveMode};
+use crate::protocol::held_effects::{AwaitedSyncGroup, FlushSaveMode};
 use crate::protocol::{Input, Protocol};
 use crate::storage::FreeSpace;
 use crate::storage::snapshot::Kind;
@@ -164,9 +164,9 @@ pub struct Causal {
     /// When this process began, and the log's clock at that time.
     log_begun: (Time, u64),
     /// The steps for the next record.
-    steps: UnsavedSteps,
-    syncing: Option<SyncingRecord>,
-    durable: RecordEndState,
+    steps: UnsavedWalSteps,
+    syncing: Option<WalRecordAwaitingFsync>,
+    durable: ClocksAtWalRecordEnd,
     /// The clock at this node's last write.
     last_write_clock: VectorClock,
     incoming: DeliveryBuffer,
@@ -179,9 +179,9 @@ pub struct Causal {
     deaf: BTreeSet<NodeId>,
     acks: AckWaiters,
     parked: ParkedRequests,
-    deletions: CausalDeletions,
+    deletions: CausalPrefixDeletions,
     pull: Option<IncomingTransfer>,
-    pinned_states: BTreeMap<NodeId, PinnedState>,
+    pinned_states: BTreeMap<NodeId, PinnedTransferSnapshot>,
     /// For each peer, the last session in which it asked for this node's state on its connection.
     pinned: BTreeMap<NodeId, u64>,
     sessions_begun: u64,
@@ -199,7 +199,7 @@ pub struct Causal {
     /// The last one that has left. Like acknowledgements, they wait for the disk.
     beats_sent: u64,
     /// `None` while heartbeats go to all peers at each interval.
-    probed: Option<ProbedHeartbeats>,
+    probed: Option<AnnouncedHeartbeatState>,
     /// When writes were last sent.
     pumped: Time,
     /// Whether there may be writes to send.
@@ -279,7 +279,7 @@ impl Protocol for Causal {
 
     fn flush(&mut self, now: Time, effects: &mut Effects) {
         self.trace_members(effects);
-        let is_postponed = effects.saving == SaveMode::Postponed;
+        let is_postponed = effects.saving == FlushSaveMode::Postponed;
         if !is_postponed || self.steps.have_space() {
             self.do_the_rest(now, effects);
         }
@@ -292,7 +292,7 @@ impl Protocol for Causal {
             self.save(effects);
             self.take_snapshot(effects);
         }
-        if self.wait() == AwaitedSync::Over {
+        if self.wait() == AwaitedSyncGroup::Over {
             self.beats_sent = self.beats;
         }
         self.trace_state(effects);

@@ -8,7 +8,7 @@
 
 mod summary;
 
-pub(crate) use summary::{KeyBounds, SubtreeSummary, Summarized};
+pub(crate) use summary::{KeyBounds, KeyMapSubtreeSummary, SummarizedMapValue};
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,25 +28,25 @@ const SEARCH_STEP: usize = 4;
 /// Values by their keys, in the order of bytes. A clone takes no time.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyMap<V> {
-    root: Arc<TreeNode<V>>,
+    root: Arc<KeyMapNode<V>>,
 }
 
 #[derive(Debug, Clone)]
-struct TreeNode<V> {
+struct KeyMapNode<V> {
     /// Of all values below it.
-    summary: SubtreeSummary,
-    rows: NodeRows<V>,
+    summary: KeyMapSubtreeSummary,
+    rows: KeyMapNodeRows<V>,
 }
 
 /// Invariants: only a leaf at the root may be empty. A child has the keys from that of its row up
 /// to that of the next; the first child also has all smaller ones.
 #[derive(Debug, Clone)]
-enum NodeRows<V> {
+enum KeyMapNodeRows<V> {
     Leaf(Vec<(Key, V)>),
-    Branch(Vec<(Key, Arc<TreeNode<V>>)>),
+    Branch(Vec<(Key, Arc<KeyMapNode<V>>)>),
 }
 
-impl<V: Summarized> KeyMap<V> {
+impl<V: SummarizedMapValue> KeyMap<V> {
     pub(crate) fn len(&self) -> usize {
         self.root.summary.len
     }
@@ -63,12 +63,12 @@ impl<V: Summarized> KeyMap<V> {
         next: impl FnOnce(Option<&V>) -> Option<V>,
     ) -> Option<V> {
         let root = Arc::make_mut(&mut self.root);
-        let before = root.set(key, next, &mut SubtreeSummary::default());
+        let before = root.set(key, next, &mut KeyMapSubtreeSummary::default());
         if let Some(right) = root.split() {
             let left = (key.clone(), Arc::clone(&self.root));
-            self.root = Arc::new(TreeNode::of(NodeRows::Branch(vec![left, right])));
+            self.root = Arc::new(KeyMapNode::of(KeyMapNodeRows::Branch(vec![left, right])));
         }
-        while let NodeRows::Branch(rows) = &self.root.rows
+        while let KeyMapNodeRows::Branch(rows) = &self.root.rows
             && let [(_, only)] = rows.as_slice()
         {
             self.root = Arc::clone(only);
@@ -97,8 +97,8 @@ impl<V: Summarized> KeyMap<V> {
         let (mut node, mut next) = (&*self.root, None);
         loop {
             match &node.rows {
-                NodeRows::Leaf(rows) => return (rows, next),
-                NodeRows::Branch(rows) => {
+                KeyMapNodeRows::Leaf(rows) => return (rows, next),
+                KeyMapNodeRows::Branch(rows) => {
                     let at = child(rows, key);
                     (node, next) = (&rows[at].1, rows.get(at + 1).map(|(key, _)| key).or(next));
                 }
@@ -112,21 +112,21 @@ impl<V: PartialEq> KeyMap<V> {
     /// skipped, so between clones it takes as long as there are changes.
     pub(crate) fn differing<'a>(&'a self, other: &'a Self) -> BTreeSet<&'a Key> {
         let mut sides = [vec![&*self.root], vec![&*other.root]];
-        while sides.iter().flatten().any(|node| matches!(node.rows, NodeRows::Branch(_))) {
-            let below = |node: &'a TreeNode<V>| match &node.rows {
-                NodeRows::Leaf(_) => vec![node],
-                NodeRows::Branch(rows) => rows.iter().map(|(_, child)| &**child).collect(),
+        while sides.iter().flatten().any(|node| matches!(node.rows, KeyMapNodeRows::Branch(_))) {
+            let below = |node: &'a KeyMapNode<V>| match &node.rows {
+                KeyMapNodeRows::Leaf(_) => vec![node],
+                KeyMapNodeRows::Branch(rows) => rows.iter().map(|(_, child)| &**child).collect(),
             };
             sides = sides.map(|side| side.into_iter().flat_map(below).collect());
-            let [ours, theirs]: [BTreeSet<*const TreeNode<V>>; 2] = sides
+            let [ours, theirs]: [BTreeSet<*const KeyMapNode<V>>; 2] = sides
                 .each_ref()
                 .map(|side| side.iter().map(|it| std::ptr::from_ref(*it)).collect());
             let is_shared = |node| ours.contains(&node) && theirs.contains(&node);
             sides.iter_mut().for_each(|side| side.retain(|it| !is_shared(std::ptr::from_ref(*it))));
         }
-        let rows = |node: &'a TreeNode<V>| match &node.rows {
-            NodeRows::Leaf(rows) => rows.as_slice(),
-            NodeRows::Branch(_) => &[],
+        let rows = |node: &'a KeyMapNode<V>| match &node.rows {
+            KeyMapNodeRows::Leaf(rows) => rows.as_slice(),
+            KeyMapNodeRows::Branch(_) => &[],
         };
         let [ours, theirs]: [BTreeMap<&Key, &V>; 2] =
             sides.map(|side| side.into_iter().flat_map(rows).map(|(key, it)| (key, it)).collect());
@@ -138,29 +138,29 @@ impl<V: PartialEq> KeyMap<V> {
 impl<V> Default for KeyMap<V> {
     fn default() -> Self {
         Self {
-            root: Arc::new(TreeNode {
-                summary: SubtreeSummary::default(),
-                rows: NodeRows::Leaf(Vec::new()),
+            root: Arc::new(KeyMapNode {
+                summary: KeyMapSubtreeSummary::default(),
+                rows: KeyMapNodeRows::Leaf(Vec::new()),
             }),
         }
     }
 }
 
-impl<V: Summarized + PartialEq> PartialEq for KeyMap<V> {
+impl<V: SummarizedMapValue + PartialEq> PartialEq for KeyMap<V> {
     fn eq(&self, other: &Self) -> bool {
         self.range("", None).eq(other.range("", None))
     }
 }
 
-impl<V: Summarized + Eq> Eq for KeyMap<V> {}
+impl<V: SummarizedMapValue + Eq> Eq for KeyMap<V> {}
 
-impl<V: Summarized> TreeNode<V> {
-    fn of(rows: NodeRows<V>) -> Self {
+impl<V: SummarizedMapValue> KeyMapNode<V> {
+    fn of(rows: KeyMapNodeRows<V>) -> Self {
         let summary = match &rows {
-            NodeRows::Leaf(rows) => {
-                rows.iter().map(|(key, value)| SubtreeSummary::of(key, value)).sum()
+            KeyMapNodeRows::Leaf(rows) => {
+                rows.iter().map(|(key, value)| KeyMapSubtreeSummary::of(key, value)).sum()
             }
-            NodeRows::Branch(rows) => rows.iter().map(|(_, child)| child.summary).sum(),
+            KeyMapNodeRows::Branch(rows) => rows.iter().map(|(_, child)| child.summary).sum(),
         };
         Self { summary, rows }
     }
@@ -170,13 +170,14 @@ impl<V: Summarized> TreeNode<V> {
         &mut self,
         key: &Key,
         next: impl FnOnce(Option<&V>) -> Option<V>,
-        added: &mut SubtreeSummary,
+        added: &mut KeyMapSubtreeSummary,
     ) -> Option<V> {
         let before = match &mut self.rows {
-            NodeRows::Leaf(rows) => {
+            KeyMapNodeRows::Leaf(rows) => {
                 let found = find(rows, key.as_bytes());
                 let after = next(found.ok().map(|at| &rows[at].1));
-                match (found, after.inspect(|after| *added = SubtreeSummary::of(key, after))) {
+                match (found, after.inspect(|after| *added = KeyMapSubtreeSummary::of(key, after)))
+                {
                     (Ok(at), Some(after)) => Some(std::mem::replace(&mut rows[at].1, after)),
                     (Ok(at), None) => Some(remove(rows, at)),
                     (Err(at), after) => {
@@ -185,7 +186,7 @@ impl<V: Summarized> TreeNode<V> {
                     }
                 }
             }
-            NodeRows::Branch(rows) => {
+            KeyMapNodeRows::Branch(rows) => {
                 let at = child(rows, key.as_bytes());
                 let child = Arc::make_mut(&mut rows[at].1);
                 let before = child.set(key, next, added);
@@ -197,7 +198,8 @@ impl<V: Summarized> TreeNode<V> {
                 before
             }
         };
-        let removed = before.as_ref().map(|it| SubtreeSummary::of(key, it)).unwrap_or_default();
+        let removed =
+            before.as_ref().map(|it| KeyMapSubtreeSummary::of(key, it)).unwrap_or_default();
         self.summary = self.summary.with(*added).without(removed);
         before
     }
@@ -214,8 +216,8 @@ impl<V: Summarized> TreeNode<V> {
             Some((right[0].0.clone(), kind(right)))
         }
         let (first, right) = match &mut self.rows {
-            NodeRows::Leaf(rows) => half(rows, NodeRows::Leaf),
-            NodeRows::Branch(rows) => half(rows, NodeRows::Branch),
+            KeyMapNodeRows::Leaf(rows) => half(rows, KeyMapNodeRows::Leaf),
+            KeyMapNodeRows::Branch(rows) => half(rows, KeyMapNodeRows::Branch),
         }?;
         let right = Self::of(right);
         self.summary = self.summary.without(right.summary);
@@ -280,12 +282,12 @@ mod tests {
 
     use super::*;
 
-    impl Summarized for u8 {
-        fn summary(&self) -> SubtreeSummary {
-            SubtreeSummary {
+    impl SummarizedMapValue for u8 {
+        fn summary(&self) -> KeyMapSubtreeSummary {
+            KeyMapSubtreeSummary {
                 bytes: u64::from(*self),
                 modified: u64::from(*self),
-                ..SubtreeSummary::ONE
+                ..KeyMapSubtreeSummary::ONE
             }
         }
     }

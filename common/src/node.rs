@@ -21,7 +21,6 @@ mod group_commit;
 mod host_facts;
 mod member_admission;
 mod member_survey;
-mod mode_mismatch;
 mod multi_mode_lists;
 mod probing;
 mod readiness;
@@ -32,6 +31,7 @@ mod routing;
 mod secret_bootstrap;
 mod subprotocols;
 mod syncing;
+mod unsupported_in_mode;
 mod wait;
 mod watching;
 mod zones;
@@ -46,7 +46,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::broadcast::store::Store;
-use crate::broadcast::{self, Replica};
+use crate::broadcast::{self, BroadcastReplica};
 use crate::causal::{self, Causal};
 use crate::cluster;
 use crate::cluster::members::Member;
@@ -55,14 +55,14 @@ use crate::config::{Config, Policy};
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::kv::watch::Watches;
 use crate::modes::Mode;
-use crate::node::access_control::AccessGuard;
-use crate::node::probing::ProbeDriver;
+use crate::node::access_control::OpenReadAccessTracker;
+use crate::node::probing::PeerProbeDriver;
 use crate::node::syncing::DiskSyncState;
-use crate::node::wait::ConditionWaits;
+use crate::node::wait::ClientWaitConditions;
 use crate::ops::backup::LastBackup;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::Header;
-use crate::protocol::held_effects::SyncNeed;
+use crate::protocol::held_effects::DurabilityRequirement;
 use crate::protocol::{self, Answer, Delegated, Effects, Protocol};
 use crate::raft::{self, Raft};
 use crate::raft_mode::{self, RaftMode};
@@ -179,8 +179,8 @@ pub struct Node {
     replace_after: Duration,
     membership: Membership,
     /// `None` while all pairs exchange heartbeats.
-    probing: Option<ProbeDriver>,
-    broadcast: Replica,
+    probing: Option<PeerProbeDriver>,
+    broadcast: BroadcastReplica,
     /// `None` in a cluster created in broadcast mode, or before the node has joined one.
     raft_mode: Option<RaftMode>,
     /// Only if there is `raft`, which decides on members and modes.
@@ -192,12 +192,12 @@ pub struct Node {
     watches: Watches,
     /// The digest of the mode table when the watches were last compared with it.
     modes_watched: u64,
-    waits: ConditionWaits,
+    waits: ClientWaitConditions,
     /// See [`Self::delegate_replies`].
     delegates: bool,
     /// The replies for the driver since the last commit.
-    delegated: Vec<(SyncNeed, Delegated)>,
-    guard: AccessGuard,
+    delegated: Vec<(DurabilityRequirement, Delegated)>,
+    guard: OpenReadAccessTracker,
     /// Lamport's: counts steps, and is above that of every message received.
     clock: u64,
     /// The free disk space that was last reported to the protocols.
@@ -222,7 +222,7 @@ impl Protocol for Node {
 
     fn step(&mut self, now: Time, input: Input, effects: &mut Effects<Self>) {
         self.tick_clock(&input, effects);
-        effects.needing(SyncNeed::Visible, |effects| {
+        effects.needing(DurabilityRequirement::Visible, |effects| {
             self.on_input(now, input, effects);
             self.answer_waits(now, effects);
         });
@@ -230,7 +230,7 @@ impl Protocol for Node {
 
     fn flush(&mut self, now: Time, effects: &mut Effects<Self>) {
         self.tick_clock(&Input::Tick, effects);
-        effects.needing(SyncNeed::Visible, |effects| {
+        effects.needing(DurabilityRequirement::Visible, |effects| {
             self.send_probes(now, effects);
             // The node's identity must precede its log.
             self.with_broadcast(effects, |broadcast, inner| broadcast.flush(now, inner));
@@ -255,7 +255,8 @@ impl Protocol for Node {
         let causal = self.causal.as_ref().and_then(Causal::deadline);
         let own =
             [self.watches.deadline(), self.waits.deadline(), self.syncing.group_commit.deadline()];
-        let links = self.probing.as_ref().map(ProbeDriver::deadline).or(self.membership.deadline());
+        let links =
+            self.probing.as_ref().map(PeerProbeDriver::deadline).or(self.membership.deadline());
         own.into_iter().chain([raft_mode, causal, links, self.broadcast.deadline()]).flatten().min()
     }
 }
@@ -295,7 +296,7 @@ impl Node {
             }
             Input::Receiving(peer) if !self.is_connected(peer) => {}
             Input::Receiving(peer) => {
-                self.hear_traffic(now, peer, cluster::probing::TrafficKind::Bulk);
+                self.hear_traffic(now, peer, cluster::probing::InboundPeerTrafficKind::Bulk);
                 self.step_all(now, &input, effects);
             }
             Input::Knocked(peer) => self.on_knocked(now, peer),
@@ -343,7 +344,7 @@ impl Node {
         let founder = identity.as_ref().is_some_and(|identity| identity.founder);
         let record = identity.map(|identity| identity.broadcast);
         let membership = Membership::recover(config.clone(), record);
-        let mut broadcast = Replica::new(config.clone(), &membership);
+        let mut broadcast = BroadcastReplica::new(config.clone(), &membership);
         broadcast.restore(keys);
         let (watches, waits, delegated) = Default::default();
         let (wall, modes_watched, clock) = Default::default();
@@ -363,7 +364,7 @@ impl Node {
             waits,
             delegates: false,
             delegated,
-            guard: AccessGuard::default(),
+            guard: OpenReadAccessTracker::default(),
             clock,
             free_space: FreeSpace::Free,
             lacked: 0,

@@ -29,8 +29,8 @@ use crate::ops::failure::Failure;
 use crate::ops::reply::{Header, Reply};
 use crate::ops::watching::EventKind;
 use crate::ops::watching::WatchLine;
-use crate::protocol::allowance::LogAllowance;
-use crate::protocol::held_effects::{SaveMode, SyncNeed};
+use crate::protocol::allowance::BatchLogSpaceBudget;
+use crate::protocol::held_effects::{DurabilityRequirement, FlushSaveMode};
 use crate::storage::Save;
 use crate::storage::snapshot::Kind;
 use crate::time::Time;
@@ -156,20 +156,20 @@ pub struct Change {
 pub struct Effects<P: Protocol> {
     records: Vec<P::Record>,
     early: Outbox<P>,
-    tasks: Vec<(SyncNeed, Task<P::Snapshot>)>,
-    messages: Vec<(SyncNeed, Envelope<P::Message>)>,
-    disconnects: Vec<(SyncNeed, NodeId)>,
+    tasks: Vec<(DurabilityRequirement, Task<P::Snapshot>)>,
+    messages: Vec<(DurabilityRequirement, Envelope<P::Message>)>,
+    disconnects: Vec<(DurabilityRequirement, NodeId)>,
     answers: Vec<(RequestId, Answer)>,
     /// One for each of `answers`. Kept apart, so that watch lines can leave without a copy.
-    answer_needs: Vec<SyncNeed>,
+    answer_needs: Vec<DurabilityRequirement>,
     changes: Vec<Change>,
     events: Vec<Observed>,
     /// The Lamport clock of the current step.
     clock: u64,
-    pub(crate) allowance: LogAllowance,
+    pub(crate) allowance: BatchLogSpaceBudget,
     /// Of the effects that are added next.
-    needs: SyncNeed,
-    pub(crate) saving: SaveMode,
+    needs: DurabilityRequirement,
+    pub(crate) saving: FlushSaveMode,
 }
 
 impl<P: Protocol> Default for Effects<P> {
@@ -220,7 +220,11 @@ impl<P: Protocol> Effects<P> {
     }
 
     /// The effects that `add` adds wait only until this part of the state is durable.
-    pub(crate) fn needing<T>(&mut self, needs: SyncNeed, add: impl FnOnce(&mut Self) -> T) -> T {
+    pub(crate) fn needing<T>(
+        &mut self,
+        needs: DurabilityRequirement,
+        add: impl FnOnce(&mut Self) -> T,
+    ) -> T {
         let before = std::mem::replace(&mut self.needs, needs);
         let result = add(self);
         self.needs = before;
@@ -269,7 +273,8 @@ impl<P: Protocol> Effects<P> {
     /// Adds work for the driver.
     pub fn task(&mut self, task: Task<P::Snapshot>) {
         let only_reads = matches!(task, Task::SendSnapshot(_) | Task::Verify(..));
-        self.tasks.push((if only_reads { SyncNeed::Nothing } else { self.needs }, task));
+        self.tasks
+            .push((if only_reads { DurabilityRequirement::Nothing } else { self.needs }, task));
     }
 
     /// Sends `message` to a connected peer.
@@ -335,7 +340,7 @@ impl<P: Protocol> Effects<P> {
     }
 }
 
-fn all<T>(effects: Vec<(SyncNeed, T)>) -> Vec<T> {
+fn all<T>(effects: Vec<(DurabilityRequirement, T)>) -> Vec<T> {
     effects.into_iter().map(|(_, effect)| effect).collect()
 }
 

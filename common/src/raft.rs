@@ -112,7 +112,7 @@ pub(crate) use health::{ApplyStatus, HANG_TIME};
 pub use membership::NotNow;
 pub use observer_tree::FED_MAX;
 pub use read_index::Round;
-pub(crate) use recovery::LogReplay;
+pub(crate) use recovery::RaftLogReplay;
 pub use recovery::RecoverError;
 pub use state_comparison::Machine;
 
@@ -125,26 +125,26 @@ use rand_chacha::ChaCha8Rng;
 use crate::cluster::hello::Hello;
 use crate::config::{Config, Policy};
 use crate::identity::{NodeId, NodeName};
-use crate::protocol::held_effects::SaveMode;
+use crate::protocol::held_effects::FlushSaveMode;
 use crate::protocol::{Input, Protocol};
-use crate::raft::absent_members::AbsenceTracker;
-use crate::raft::append::PendingAck;
+use crate::raft::absent_members::MemberAbsenceTracker;
+use crate::raft::append::PendingAppendAck;
 use crate::raft::compaction::SnapshotTracker;
 use crate::raft::configuration::Configurations;
 use crate::raft::disk_latency::LeaderDiskLatency;
-use crate::raft::feeder_assignment::FeederAssignment;
+use crate::raft::feeder_assignment::ObserverFeederAssignment;
 use crate::raft::health::HealthMonitor;
 use crate::raft::heartbeat_relay::HeartbeatRelay;
 use crate::raft::leader_transfer::LeaderTransfer;
 use crate::raft::log::Log;
 use crate::raft::message::Message;
-use crate::raft::observer_feeding::ObserverFeeding;
-use crate::raft::persistence::{HardState, RunningSync, UnsavedChanges};
+use crate::raft::observer_feeding::ObserverReplicationState;
+use crate::raft::persistence::{HardState, RunningSync, UnsavedRaftChanges};
 use crate::raft::progress::FollowerProgress;
 use crate::raft::read_index::HeartbeatRounds;
 use crate::raft::record::Record;
-use crate::raft::state_comparison::{HashCheckpoints, HashComparison};
-use crate::raft::zones::ZoneTracker;
+use crate::raft::state_comparison::{StateHashCheckpoints, StateHashComparison};
+use crate::raft::zones::MemberZoneTracker;
 use crate::storage::FreeSpace;
 use crate::storage::snapshot::Kind;
 use crate::term::{Index, Term};
@@ -167,10 +167,10 @@ pub struct Raft {
     last_applied: Index,
     /// What is known of the state after the last applied entry.
     machine: Machine,
-    checkpoints: HashCheckpoints,
+    checkpoints: StateHashCheckpoints,
     configurations: Configurations,
     role: RaftRole,
-    unsaved: UnsavedChanges,
+    unsaved: UnsavedRaftChanges,
     /// Whether syncs run beside the node's steps.
     has_writer: bool,
     syncing: Option<RunningSync>,
@@ -183,7 +183,7 @@ pub struct Raft {
     /// The connected peers, and how long each may be silent when it leads.
     peers: BTreeMap<NodeId, Duration>,
     /// The acknowledgement that this node still owes the leader.
-    acknowledgement: Option<PendingAck>,
+    acknowledgement: Option<PendingAppendAck>,
     /// The highest round that was acknowledged in this term.
     round: u64,
     timers: Timers<RaftTimer>,
@@ -200,11 +200,11 @@ pub struct Raft {
     leader_heard_at: Time,
     /// The last removed member that the other protocols were notified of.
     last_removed_reported: Option<NodeId>,
-    feeding: ObserverFeeding,
+    feeding: ObserverReplicationState,
     relay: HeartbeatRelay,
     health: HealthMonitor,
-    absences: AbsenceTracker,
-    zones: ZoneTracker,
+    absences: MemberAbsenceTracker,
+    zones: MemberZoneTracker,
     /// The names of voters that are being replaced, and since when their seats are reserved.
     successors: BTreeMap<NodeName, Time>,
     /// The members that were found to lack entries that they had acknowledged, and when.
@@ -243,12 +243,12 @@ struct LeaderState {
     /// Whether to send all that was held back.
     is_notice_due: bool,
     /// Whether each member's state equals this node's, as last compared.
-    agreement: BTreeMap<NodeId, HashComparison>,
+    agreement: BTreeMap<NodeId, StateHashComparison>,
     since: Time,
     /// When the disks last had space for more keys.
     had_space: Time,
     disk: LeaderDiskLatency,
-    feeders: FeederAssignment,
+    feeders: ObserverFeederAssignment,
     /// Whether the zones called for other voters at the last heartbeat.
     is_unbalanced: bool,
     /// Until then, it does not try again to hand over for a zone or a swap.
@@ -315,14 +315,14 @@ impl Protocol for Raft {
 
     fn flush(&mut self, now: Time, effects: &mut Effects) {
         self.trim_log();
-        if effects.saving != SaveMode::Postponed {
+        if effects.saving != FlushSaveMode::Postponed {
             self.let_disk_log_go(effects);
         }
         self.begin_due_round();
         self.replicate(now, effects);
         self.feed(now, effects);
         self.save(now, effects);
-        let when = SendWhen::after_save(effects.saving);
+        let when = SendTiming::after_save(effects.saving);
         self.acknowledge(when, effects);
         self.advance_commit(now, effects, when);
         self.time_feeder(now);
@@ -342,16 +342,16 @@ impl Protocol for Raft {
 
 /// When a message or an answer leaves: at once, or after this batch's records are synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SendWhen {
+pub(crate) enum SendTiming {
     Now,
     AfterSync,
 }
 
-impl SendWhen {
+impl SendTiming {
     /// For what relies on the durable position after a save. A blocking save moves that position
     /// before its sync.
-    pub(crate) fn after_save(saving: SaveMode) -> Self {
-        if saving == SaveMode::Blocking { Self::AfterSync } else { Self::Now }
+    pub(crate) fn after_save(saving: FlushSaveMode) -> Self {
+        if saving == FlushSaveMode::Blocking { Self::AfterSync } else { Self::Now }
     }
 }
 

@@ -50,8 +50,8 @@ pub use RaftMode as Desk;
 #[doc(hidden)]
 pub use background_jobs::BackgroundJob;
 pub use failures::{awaits, has_keys};
-pub(crate) use log_replay::StateReplay;
-pub(crate) use partial_reply::{PartialReply, ReplyContent};
+pub(crate) use log_replay::RaftModeLogReplay;
+pub(crate) use partial_reply::{RaftReplyPart, RaftReplyPartContent};
 pub(crate) use refused_commands::refused;
 pub(crate) use state_reads::compacted;
 
@@ -76,13 +76,13 @@ use crate::ops::Id;
 use crate::ops::request::Call;
 use crate::protocol::{self, Input, Protocol, RequestId};
 use crate::raft::record::Record;
-use crate::raft::{self, Raft, RecoverError, SendWhen, Standing};
+use crate::raft::{self, Raft, RecoverError, SendTiming, Standing};
 use crate::raft_mode::clients::ClientRequests;
-use crate::raft_mode::leadership::{LeaderContext, Leadership, holds_all_writes};
+use crate::raft_mode::leadership::{LeaderStepContext, Leadership, holds_all_writes};
 use crate::raft_mode::message::{Answered, LeasePoll, LeaseQuestion, Message, Newcomer};
-use crate::raft_mode::partial_reply::ReplyForm;
+use crate::raft_mode::partial_reply::FullOrPartialReply;
 use crate::raft_mode::replica::Replica;
-use crate::raft_mode::responder::{Requester, Responder};
+use crate::raft_mode::responder::{LeaderRequestOrigin, SyncAwareResponder};
 use crate::raft_mode::snapshot::Snapshot;
 use crate::time::{Time, Timers};
 
@@ -131,7 +131,7 @@ impl Protocol for RaftMode {
         match input {
             Input::Message { from, message } => self.on_message(now, from, message, effects),
             Input::Request { id, call } => {
-                self.on_request(now, id, call, ReplyForm::Reply, effects);
+                self.on_request(now, id, call, FullOrPartialReply::Reply, effects);
             }
             Input::Abandoned(request) => self.clients.on_abandoned(request),
             Input::Wall(unix_ms) => self.replica.on_wall(now, unix_ms),
@@ -141,7 +141,7 @@ impl Protocol for RaftMode {
             }
             Input::Stop => {
                 self.leading(effects).await_successor();
-                self.clients.on_stop(&mut Responder::early(&self.replica, effects));
+                self.clients.on_stop(&mut SyncAwareResponder::early(&self.replica, effects));
             }
             Input::Start => {
                 self.step_raft(now, Input::Start, effects);
@@ -160,7 +160,8 @@ impl Protocol for RaftMode {
                 self.leadership.forget_peer(peer);
                 self.replica.on_peer_down(peer);
                 self.step_raft(now, Input::PeerDown(peer), effects);
-                self.clients.on_unreachable(peer, &mut Responder::early(&self.replica, effects));
+                self.clients
+                    .on_unreachable(peer, &mut SyncAwareResponder::early(&self.replica, effects));
                 self.dispatch(now, effects);
             }
             Input::PeerUp(hello) => {
@@ -183,7 +184,7 @@ impl Protocol for RaftMode {
             self.dispatch(now, effects);
         }
         self.leading(effects).begin_reads();
-        self.clients.forward_reads(&mut Responder::early(&self.replica, effects));
+        self.clients.forward_reads(&mut SyncAwareResponder::early(&self.replica, effects));
         self.leading(effects).maintain_if_urgent();
         self.leading(effects).maintain_leases();
         self.replica.release_history(now, |_| true);
@@ -194,13 +195,13 @@ impl Protocol for RaftMode {
         let is_over_quota = self.raft().leads() && self.leadership.is_over_quota(&self.replica);
         self.replica.raft_mut().note_quota(is_over_quota);
         self.replica.with_raft(effects, |raft, inner| raft.flush(now, inner));
-        self.follow_raft(now, SendWhen::after_save(effects.saving), effects);
+        self.follow_raft(now, SendTiming::after_save(effects.saving), effects);
         self.replica.note_contact(now);
         if self.leadership.has_work(now, self.raft()) {
             self.timers.set_by(RaftModeTimer::Continue, now);
         }
         if self.raft().lacking() > 0 && self.raft().may_lag(now) {
-            self.clients.on_lag(now, &mut Responder::early(&self.replica, effects));
+            self.clients.on_lag(now, &mut SyncAwareResponder::early(&self.replica, effects));
         }
         self.clients.reading.go_on(&mut self.replica, effects);
         self.replica.take_snapshot(effects);
@@ -295,11 +296,11 @@ impl RaftMode {
     ) {
         self.replica.begin_step(now);
         let before = effects.observed();
-        self.on_request(now, id, call, ReplyForm::Partial, effects);
+        self.on_request(now, id, call, FullOrPartialReply::Partial, effects);
         self.trace_state(before, effects);
     }
 
-    pub(crate) fn take_partial_replies(&mut self) -> Vec<PartialReply> {
+    pub(crate) fn take_partial_replies(&mut self) -> Vec<RaftReplyPart> {
         self.clients.reading.take_partial_replies()
     }
 
@@ -308,10 +309,15 @@ impl RaftMode {
         now: Time,
         id: RequestId,
         call: Call,
-        form: ReplyForm,
+        form: FullOrPartialReply,
         effects: &mut Effects,
     ) {
-        if self.clients.on_request(id, call, form, &mut Responder::early(&self.replica, effects)) {
+        if self.clients.on_request(
+            id,
+            call,
+            form,
+            &mut SyncAwareResponder::early(&self.replica, effects),
+        ) {
             self.route(now, id, effects);
         }
     }
@@ -354,12 +360,12 @@ impl RaftMode {
     pub(crate) fn submit_own(&mut self, command: &Command, effects: &mut Effects) {
         let command = command.encode(&Origin::default());
         if self.raft().leads() {
-            self.leading(effects).on_write(command, Requester::Itself);
+            self.leading(effects).on_write(command, LeaderRequestOrigin::Itself);
         } else if let Some(leader) = self.raft().leader() {
             self.clients.forward_own(
                 leader,
                 command,
-                &mut Responder::early(&self.replica, effects),
+                &mut SyncAwareResponder::early(&self.replica, effects),
             );
         }
     }
@@ -415,12 +421,12 @@ impl RaftMode {
                 self.clients.on_answer(
                     ask,
                     &outcome,
-                    &mut Responder::early(&self.replica, effects),
+                    &mut SyncAwareResponder::early(&self.replica, effects),
                 );
             }
             Message::AskClaim { name, token } => self.answer_claim(from, &name, token, effects),
             Message::ClaimDecided { token, is_granted, revision } => {
-                let out = &mut Responder::early(&self.replica, effects);
+                let out = &mut SyncAwareResponder::early(&self.replica, effects);
                 self.clients.on_claim_decided(token, is_granted, revision, out);
             }
             Message::LeasePoll(poll) => self.on_lease_poll(from, &poll, effects),
@@ -449,7 +455,7 @@ impl RaftMode {
         {
             let decided =
                 Message::ClaimDecided { token, is_granted, revision: self.state().revision };
-            Responder::early(&self.replica, effects).send(to, decided);
+            SyncAwareResponder::early(&self.replica, effects).send(to, decided);
         }
     }
 
@@ -459,16 +465,16 @@ impl RaftMode {
         }
         let Some(ages_ms) = self.replica.on_lease_poll(poll) else { return };
         let when = match poll.question {
-            LeaseQuestion::Remember => SendWhen::Now,
+            LeaseQuestion::Remember => SendTiming::Now,
             // The term must be on the disk, or a former leader could be heard after a restart.
-            LeaseQuestion::Recall { .. } => SendWhen::AfterSync,
+            LeaseQuestion::Recall { .. } => SendTiming::AfterSync,
         };
         let answer = Message::LeasePolled { term: poll.term, number: poll.number, ages_ms };
-        Responder::new(&self.replica, when, effects).send(from, answer);
+        SyncAwareResponder::new(&self.replica, when, effects).send(from, answer);
     }
 
     fn on_tick(&mut self, now: Time, effects: &mut Effects) {
-        while self.clients.expire(now, &mut Responder::early(&self.replica, effects)) {
+        while self.clients.expire(now, &mut SyncAwareResponder::early(&self.replica, effects)) {
             self.dispatch(now, effects);
         }
         while let Some(timer) = self.timers.take_due(now) {
@@ -497,8 +503,8 @@ impl RaftMode {
         let last = snapshot.last;
         if self.replica.install(now, snapshot, effects) {
             self.leading(effects).on_skipped(last);
-            self.clients.on_snapshot(&mut Responder::early(&self.replica, effects));
-            self.follow_raft(now, SendWhen::Now, effects);
+            self.clients.on_snapshot(&mut SyncAwareResponder::early(&self.replica, effects));
+            self.follow_raft(now, SendTiming::Now, effects);
         }
     }
 
@@ -509,12 +515,12 @@ impl RaftMode {
         effects: &mut Effects,
     ) {
         self.replica.with_raft(effects, |raft, inner| raft.step(now, input, inner));
-        self.follow_raft(now, SendWhen::Now, effects);
+        self.follow_raft(now, SendTiming::Now, effects);
     }
 
     /// Acts on what consensus has found: entries are committed, reads are confirmed, or another
     /// node leads.
-    fn follow_raft(&mut self, now: Time, when: SendWhen, effects: &mut Effects) {
+    fn follow_raft(&mut self, now: Time, when: SendTiming, effects: &mut Effects) {
         self.apply(when, effects);
         self.leading(effects).answer_reads(when);
         self.follow_leader(now, effects);
@@ -525,7 +531,7 @@ impl RaftMode {
     }
 
     /// Applies what is committed, and answers those who have waited for it.
-    fn apply(&mut self, when: SendWhen, effects: &mut Effects) {
+    fn apply(&mut self, when: SendTiming, effects: &mut Effects) {
         let before = self.raft().applied_index();
         let (now, held_writes, mut spent) = (self.replica.now(), self.replica.copies_much(), 0);
         while let Some((id, applied)) = self.replica.apply_next(&mut spent) {
@@ -547,7 +553,7 @@ impl RaftMode {
         if index != before {
             let hash = self.replica.describe_state();
             effects.observe(Event::Apply { index, hash });
-            self.clients.on_applied(&mut Responder::new(&self.replica, when, effects));
+            self.clients.on_applied(&mut SyncAwareResponder::new(&self.replica, when, effects));
         }
     }
 
@@ -594,7 +600,7 @@ impl RaftMode {
     }
 
     fn route(&mut self, now: Time, id: RequestId, effects: &mut Effects) {
-        let out = &mut Responder::early(&self.replica, effects);
+        let out = &mut SyncAwareResponder::early(&self.replica, effects);
         if let Some(task) = self.clients.route(id, holds_all_writes(self.replica.raft()), out) {
             let had_budget = !self.replica.copies_much();
             self.leading(effects).on_task(now, id, task);
@@ -604,7 +610,7 @@ impl RaftMode {
         }
     }
 
-    fn leading<'a>(&'a mut self, effects: &'a mut Effects) -> LeaderContext<'a> {
+    fn leading<'a>(&'a mut self, effects: &'a mut Effects) -> LeaderStepContext<'a> {
         self.leadership.over(&mut self.replica, &mut self.clients, effects)
     }
 

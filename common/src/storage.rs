@@ -125,13 +125,13 @@ impl StorageError {
 
 /// What is wrong with some bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum DataDefect {
+pub(crate) enum StorageCorruption {
     /// The bytes belong to another node, or a later version.
     Foreign(&'static str),
     Damaged(&'static str),
 }
 
-impl DataDefect {
+impl StorageCorruption {
     pub(crate) fn at(self, file: &str, offset: u64) -> StorageError {
         let file = file.to_owned();
         match self {

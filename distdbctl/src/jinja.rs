@@ -27,14 +27,14 @@ use common::text::CONVERT_HINT;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior};
 
-use crate::jinja::compiler::literals::ExtractedLiterals;
+use crate::jinja::compiler::literals::ExtractedJinjaLiterals;
 use crate::jinja::compiler::program::CompiledTemplate;
 use crate::jinja::compiler::{header, name_check};
 use crate::jinja::filters::maps;
 use crate::jinja::render_error::RenderError;
-use crate::support::key_snapshot::KeySnapshot;
+use crate::support::key_snapshot::LazyKeyValueSnapshot;
 use crate::term::error::CliError;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// Limits time and memory: a step is an instruction, or 64 bytes that are created. It is enough for
 /// a few lines for each of 100,000 keys. Unlike a timeout, it is the same on all machines.
@@ -48,7 +48,7 @@ const TEXT_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub(crate) struct JinjaTemplate {
     name: String,
     syntax: SyntaxConfig,
-    literals: ExtractedLiterals,
+    literals: ExtractedJinjaLiterals,
     /// 1 if a header was removed from the text.
     lines_skipped: usize,
     /// Prefixes that look like a mistake, with the message. They count if they have no keys.
@@ -69,7 +69,11 @@ impl From<Error> for TemplateError {
 }
 
 impl JinjaTemplate {
-    pub(crate) fn parse(name: &str, text: Vec<u8>, output: &Output) -> Result<Self, CliError> {
+    pub(crate) fn parse(
+        name: &str,
+        text: Vec<u8>,
+        output: &CliOutputStreams,
+    ) -> Result<Self, CliError> {
         let source = String::from_utf8(text).map_err(|error| {
             let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
             let line = valid.split(|byte| *byte == b'\n').count();
@@ -81,7 +85,7 @@ impl JinjaTemplate {
         let locate =
             |it: TemplateError| format!("{name}, line {}: {}", it.line + lines_skipped, it.why);
         let refuse = |mistake| Failure::bad_request(locate(mistake));
-        let literals = ExtractedLiterals::extract(body, &syntax).map_err(refuse)?;
+        let literals = ExtractedJinjaLiterals::extract(body, &syntax).map_err(refuse)?;
         let program = CompiledTemplate::compile(&literals, &syntax).map_err(refuse)?;
         let findings = name_check::check(&program, &literals, &environment()).map_err(refuse)?;
         for warning in findings.warnings {
@@ -95,9 +99,9 @@ impl JinjaTemplate {
     /// The text, and the snapshot with what was read for it.
     pub(crate) fn fill(
         &mut self,
-        snapshot: KeySnapshot,
+        snapshot: LazyKeyValueSnapshot,
         node: &NodeName,
-    ) -> (Result<Vec<u8>, RenderError>, KeySnapshot) {
+    ) -> (Result<Vec<u8>, RenderError>, LazyKeyValueSnapshot) {
         let shared = Arc::new(Mutex::new(snapshot));
         let filled = self.evaluate(&shared, node);
         let snapshot = Arc::into_inner(shared).expect("the functions hold it only weakly");
@@ -108,7 +112,10 @@ impl JinjaTemplate {
     }
 
     /// A prefix that has had keys is meant as it is written, and is not checked again.
-    fn check_suspect_prefixes(&mut self, snapshot: &KeySnapshot) -> Result<(), RenderError> {
+    fn check_suspect_prefixes(
+        &mut self,
+        snapshot: &LazyKeyValueSnapshot,
+    ) -> Result<(), RenderError> {
         self.suspect_prefixes.retain(|(prefix, _)| snapshot.below(prefix).next().is_none());
         let was_read = |prefix: &String| snapshot.covers(&Selection::Prefix(prefix.clone()));
         match self.suspect_prefixes.iter().find(|(prefix, _)| was_read(prefix)) {
@@ -119,7 +126,7 @@ impl JinjaTemplate {
 
     fn evaluate(
         &self,
-        snapshot: &Arc<Mutex<KeySnapshot>>,
+        snapshot: &Arc<Mutex<LazyKeyValueSnapshot>>,
         node: &NodeName,
     ) -> Result<Vec<u8>, Error> {
         let mut environment = environment();

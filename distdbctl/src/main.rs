@@ -34,7 +34,7 @@ use crate::cli::{args, dispatch, help};
 use crate::process::{helper, signals};
 use crate::term::error::{CliErrorCode, LocalErrorCode};
 use crate::term::interrupt;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 fn main() -> ExitCode {
     let mut words: Vec<_> = std::env::args_os().collect();
@@ -54,7 +54,7 @@ fn main() -> ExitCode {
         term::output::never_block();
     }
     let logins = args.globals.logins.clone();
-    let mut output = Output::new(&args.globals);
+    let mut output = CliOutputStreams::new(&args.globals);
     let usage_warnings = UsageWarnings::new(&args, &words, &output);
     usage_warnings.warn_before(&output);
     args.warnings.iter().for_each(|warning| output.note(&format!("warning: {warning}")));

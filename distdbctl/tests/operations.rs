@@ -16,7 +16,7 @@ fn generated_operations_are_up_to_date() {
         + &read(&common.join("access.rs"));
     let objects =
         ["Header", "Failure", "WatchEvent", "RangeEvent", "Assign"].map(str::to_owned).to_vec();
-    let mut reader = Reader { source: &source, objects };
+    let mut reader = OperationsSourceReader { source: &source, objects };
     let mut page = "<!-- `make manual` writes this from common/protocol/src/ops. -->\n".to_owned();
     page += "\n## Operations\n";
     let rows = items(reader.body("\noperations! {", "\n}").expect("the table"));
@@ -67,38 +67,38 @@ fn read(path: &Path) -> String {
 
 /// A field, a variant or a row, with what stands above it.
 #[derive(Default)]
-struct Item<'a> {
+struct ParsedSourceItem<'a> {
     comment: String,
     attribute: &'a str,
     line: &'a str,
 }
 
-fn items(body: &str) -> Vec<Item<'_>> {
-    let (mut items, mut item) = (Vec::new(), Item::default());
+fn items(body: &str) -> Vec<ParsedSourceItem<'_>> {
+    let (mut items, mut item) = (Vec::new(), ParsedSourceItem::default());
     for line in body.lines().map(str::trim) {
         if let Some(comment) = line.strip_prefix("///") {
             item.comment = (item.comment + comment).trim().to_owned();
         } else if line.starts_with("#[") {
             item.attribute = line;
         } else if let Some(line) = line.strip_suffix(',') {
-            items.push(Item { line, ..std::mem::take(&mut item) });
+            items.push(ParsedSourceItem { line, ..std::mem::take(&mut item) });
         }
     }
     items
 }
 
-struct Reader<'a> {
+struct OperationsSourceReader<'a> {
     source: &'a str,
     /// The structs that were named so far; each gets a section.
     objects: Vec<String>,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> OperationsSourceReader<'a> {
     fn body(&self, begin: &str, end: &str) -> Option<&'a str> {
         between(self.source, begin, end)
     }
 
-    fn operation(&mut self, row: &Item<'_>) -> String {
+    fn operation(&mut self, row: &ParsedSourceItem<'_>) -> String {
         let name = between(row.line, "\"", "\"").expect("a name");
         let (about, example) = row.comment.rsplit_once(" `{").expect("an example");
         let answer = self.kind(between(row.line, "::", ":").expect("an answer"));
@@ -108,7 +108,7 @@ impl<'a> Reader<'a> {
         let members = members.map(|rows| rows + &filter.unwrap_or_default());
         let members = members.map_or(String::new(), |rows| format!("{TABLE}{rows}"));
         let needs = items(self.body("pub enum Need {", "\n}").expect("the needs"));
-        let is_its = |need: &&Item<'_>| row.line.rsplit(' ').next() == Some(need.line);
+        let is_its = |need: &&ParsedSourceItem<'_>| row.line.rsplit(' ').next() == Some(need.line);
         let need = &needs.iter().find(is_its).expect("its need").comment;
         let example = format!("```json\n{{{}\n```", example.trim_end_matches('`'));
         format!(
@@ -127,21 +127,25 @@ impl<'a> Reader<'a> {
         let inline = required.split(", ").filter(|line| !line.is_empty());
         let required = match required.contains('\n') {
             true => items(required),
-            false => inline.map(|line| Item { line, ..Item::default() }).collect(),
+            false => inline
+                .map(|line| ParsedSourceItem { line, ..ParsedSourceItem::default() })
+                .collect(),
         };
         let required = required.into_iter();
-        let required =
-            required.map(|it| Item { comment: format!("Required. {}", it.comment), ..it });
+        let required = required
+            .map(|it| ParsedSourceItem { comment: format!("Required. {}", it.comment), ..it });
         let optional = items(optional).into_iter().filter(|it| it.attribute != "#[doc(hidden)]");
-        let rows = required.chain(optional).map(|Item { mut comment, line, .. }| {
-            let (field, rest) = line.split_once(": ").expect("a field");
-            let (kind, default) = rest.split_once(" = ").unwrap_or((rest, ""));
-            if default.parse::<i64>().is_ok() {
-                comment += &format!(" Default: {default}.");
-            }
-            let field = between(field, "\"", "\"").unwrap_or(field);
-            self.request(unwrapped(kind)).unwrap_or_else(|| row(field, &self.kind(kind), &comment))
-        });
+        let rows =
+            required.chain(optional).map(|ParsedSourceItem { mut comment, line, .. }| {
+                let (field, rest) = line.split_once(": ").expect("a field");
+                let (kind, default) = rest.split_once(" = ").unwrap_or((rest, ""));
+                if default.parse::<i64>().is_ok() {
+                    comment += &format!(" Default: {default}.");
+                }
+                let field = between(field, "\"", "\"").unwrap_or(field);
+                self.request(unwrapped(kind))
+                    .unwrap_or_else(|| row(field, &self.kind(kind), &comment))
+            });
         Some(rows.collect())
     }
 
@@ -163,7 +167,7 @@ impl<'a> Reader<'a> {
     /// The rows of a struct that serde writes.
     fn answer(&mut self, name: &str) -> String {
         let fields = items(self.body(&format!("pub struct {name} {{"), "\n}").expect(name));
-        let rows = fields.iter().map(|Item { comment, attribute, line }| {
+        let rows = fields.iter().map(|ParsedSourceItem { comment, attribute, line }| {
             let (field, kind) = line.trim_start_matches("pub ").split_once(": ").expect("a field");
             if attribute.contains("flatten") {
                 return self.answer(unwrapped(kind));

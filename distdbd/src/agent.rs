@@ -28,11 +28,11 @@ use anyhow::{Context, anyhow, ensure};
 use common::kv::agents::ABSENCE_MS_MAX;
 use common::time::millis;
 use distdb_process::probes;
-use distdb_process::server::EndSignals;
+use distdb_process::server::ShutdownSignals;
 use tokio::sync::watch;
 
-use crate::agent::clients::AgentListener;
-use crate::agent::handshake::{AgentIdentity, StoredEnrolment};
+use crate::agent::clients::AgentClientListener;
+use crate::agent::handshake::{AgentCredentials, StoredAgentEnrolment};
 use crate::agent::link_state::UplinkState;
 use crate::agent::uplink::AgentUplink;
 use crate::args::{DaemonArgs, switch};
@@ -78,11 +78,11 @@ pub(crate) fn run(
     }
     let (directory, key) = AgentDir::open(data_dir).map_err(DaemonError::at_start)?;
     let (name, absence_ms) = (args.node.clone(), args.forget_after.map_or(ABSENCE_MS_MAX, millis));
-    let applicant = AgentIdentity { name, key, token: seeds.token, enrolled, absence_ms };
+    let applicant = AgentCredentials { name, key, token: seeds.token, enrolled, absence_ms };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.context("can't start the runtime").map_err(DaemonError::Broken)?;
     let outcome = runtime.block_on(async {
-        let signals = EndSignals::listen().context("can't handle signals");
+        let signals = ShutdownSignals::listen().context("can't handle signals");
         let mut signals = signals.map_err(DaemonError::Broken)?;
         let socket_dir = SocketDir::open(socket_dir.to_owned()).map_err(DaemonError::at_start)?;
         let port = metrics_port::listen(args.metrics).await.map_err(DaemonError::at_start)?;
@@ -90,7 +90,9 @@ pub(crate) fn run(
             ControlSocket::bind(socket_dir, access).map_err(DaemonError::at_start)?;
         let (uplink, state) =
             AgentUplink::new(applicant, seeds.addresses, directory, args.election_timeout);
-        tokio::spawn(AgentListener::new(args, descriptors.clients, state.clone()).accept(listener));
+        tokio::spawn(
+            AgentClientListener::new(args, descriptors.clients, state.clone()).accept(listener),
+        );
         if let Some(port) = port {
             let state = state.clone();
             let answer_scrape = move |probe| std::future::ready(state.borrow().answer_probe(probe));
@@ -112,7 +114,7 @@ pub(crate) fn run(
 fn read(
     args: &DaemonArgs,
     data_dir: &Path,
-) -> anyhow::Result<(JoinSeeds, Option<StoredEnrolment>)> {
+) -> anyhow::Result<(JoinSeeds, Option<StoredAgentEnrolment>)> {
     ensure!(
         !args.bootstrap && args.restore.is_none(),
         "an agent stores no data, so --agent can't be combined with --bootstrap or --restore"
@@ -122,7 +124,7 @@ fn read(
         "the cluster's secret admits members, so keep it off agents; replace --secret-file with \
          a token from distdbctl member invite --agent ROLE"
     );
-    let Some(enrolled) = agent_dir::read::<StoredEnrolment>(data_dir)? else {
+    let Some(enrolled) = agent_dir::read::<StoredAgentEnrolment>(data_dir)? else {
         let seeds = seeds::read_seeds(args)?;
         ensure!(
             seeds.token.is_some(),
@@ -147,7 +149,7 @@ fn check(data_dir: &Path, socket_dir: &Path, access: &SocketPermissions) -> anyh
 async fn supervise(
     mut socket: ControlSocket,
     mut state: watch::Receiver<UplinkState>,
-    signals: &mut EndSignals,
+    signals: &mut ShutdownSignals,
 ) {
     let mut supervisor = SystemdNotifier::default();
     supervisor.ready();

@@ -133,8 +133,8 @@ pub(crate) struct DaemonArgs {
     pub(crate) runtime_dir: Option<PathBuf>,
 
     /// The default mode of keys in a new cluster; joining nodes ignore it
-    #[arg(long, env = "DISTDB_MODE", value_enum, default_value_t = ModeArg::Raft)]
-    pub(crate) mode: ModeArg,
+    #[arg(long, env = "DISTDB_MODE", value_enum, default_value_t = ReplicationModeArg::Raft)]
+    pub(crate) mode: ReplicationModeArg,
 
     /// The number of voters in a new cluster; 'distdbctl member seats' changes it later
     #[arg(long, env = "DISTDB_SEATS", value_name = "N", default_value = "3", value_parser = clap::value_parser!(u8).range(1..=64))]
@@ -242,7 +242,7 @@ pub(crate) struct DaemonArgs {
 
 /// How keys are replicated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum ModeArg {
+pub(crate) enum ReplicationModeArg {
     /// Stored on this node, and sent to all connected peers without acknowledgement
     Broadcast,
     /// Acknowledged when it is on this node's disk, then sent to all others; concurrent writes are
@@ -252,12 +252,12 @@ pub(crate) enum ModeArg {
     Raft,
 }
 
-impl From<ModeArg> for Mode {
-    fn from(arg: ModeArg) -> Self {
+impl From<ReplicationModeArg> for Mode {
+    fn from(arg: ReplicationModeArg) -> Self {
         match arg {
-            ModeArg::Broadcast => Self::Broadcast,
-            ModeArg::Causal => Self::Causal,
-            ModeArg::Raft => Self::Raft,
+            ReplicationModeArg::Broadcast => Self::Broadcast,
+            ReplicationModeArg::Causal => Self::Causal,
+            ReplicationModeArg::Raft => Self::Raft,
         }
     }
 }

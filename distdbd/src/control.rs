@@ -35,7 +35,7 @@ use crate::control::clients::ClientConnection;
 use crate::control::limits::flow_control::ClientFlowControl;
 use crate::control::limits::memory_budget::{ClientMemoryBudget, RequestPermits};
 use crate::control::socket::ControlListener;
-use crate::control::user_lookup::ClientCredentials;
+use crate::control::user_lookup::UnixPeerCredentials;
 
 /// The most requests that wait for the driver. While there are so many, connections are not read.
 pub(crate) const INPUTS_MAX: usize = 1_024;
@@ -103,7 +103,7 @@ impl ClientAcceptor {
 
     /// Serves a client as the user that the kernel reports, if that user has a permit left.
     fn admit(&self, stream: UnixStream, connection: u64) -> io::Result<()> {
-        let peer = ClientCredentials::of(&stream)?;
+        let peer = UnixPeerCredentials::of(&stream)?;
         let Some(flow) = ClientFlowControl::new(&self.budget, peer.credentials.uid) else {
             return stream.into_std()?.write_all(&too_many(&self.budget, self.node.clone()));
         };

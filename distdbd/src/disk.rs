@@ -33,10 +33,10 @@ use nix::errno::Errno;
 use nix::sys::statvfs::statvfs;
 
 use crate::directories;
-use crate::disk::integrity::read_back::ReadBackCheck;
+use crate::disk::integrity::read_back::DiskReadBackCheck;
 use crate::disk::integrity::truncation::{FileLength, KnownFileLengths};
 use crate::disk::integrity::{copy_detection, old_format};
-use crate::disk::open_file::OpenFile;
+use crate::disk::open_file::InPlaceWriteFile;
 use crate::disk::segments::preallocation;
 use crate::disk::temp_file::TempFile;
 use crate::process::DaemonError;
@@ -48,9 +48,9 @@ pub(crate) struct DataDir {
     /// False with `--fsync never`.
     sync: bool,
     /// The file that was written last.
-    open: Option<OpenFile>,
+    open: Option<InPlaceWriteFile>,
     lengths: KnownFileLengths,
-    read_back: ReadBackCheck,
+    read_back: DiskReadBackCheck,
     /// Holds the lock. The kernel releases it when the process ends, for whatever reason.
     lock: File,
 }
@@ -122,9 +122,9 @@ impl DataDir {
     }
 
     /// Opens a file for writing.
-    fn handle(&mut self, file: &str) -> io::Result<&mut OpenFile> {
+    fn handle(&mut self, file: &str) -> io::Result<&mut InPlaceWriteFile> {
         if self.open.as_ref().is_none_or(|open| open.name != file) {
-            self.open = Some(OpenFile::open(&self.path, file, self.sync)?);
+            self.open = Some(InPlaceWriteFile::open(&self.path, file, self.sync)?);
         }
         Ok(self.open.as_mut().expect("just opened"))
     }

@@ -26,7 +26,7 @@ use common::raft::Raft;
 use common::sizes::{ENTRY_BYTES_MAX, RAFT_RECORD_BYTES_MAX};
 use common::storage::snapshot::Kind;
 use common::time::{Time, millis};
-use distdb_process::server::EndSignals;
+use distdb_process::server::ShutdownSignals;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -37,17 +37,17 @@ use crate::control::ClientInput;
 use crate::control::clients::ConnectedClients;
 use crate::control::socket::ControlSocket;
 use crate::disk::keyring::Keyring;
-use crate::disk::log_writer::SyncOutcome;
+use crate::disk::log_writer::DiskSyncOutcome;
 use crate::disk::snapshot_writer::{SnapshotWriteResult, SnapshotWriter};
-use crate::disk::write_queue::QueuedDisk;
+use crate::disk::write_queue::BackgroundWriteDisk;
 use crate::driver::requests::backup::BackupStreams;
-use crate::driver::requests::explain::PendingExplains;
+use crate::driver::requests::explain::PendingExplainRequests;
 use crate::driver::requests::{invite, login_throttle};
-use crate::driver::wakeup::{LoopWaitState, WakeReason};
+use crate::driver::wakeup::{EventLoopWaitState, EventLoopWakeReason};
 use crate::fault::FaultInjector;
-use crate::join::discovery::InitRequest;
-use crate::observe::event_sink::EventSink;
-use crate::peers::{ClusterView, JoinReplySender, PeerInput, PeerLinks};
+use crate::join::discovery::PendingClusterInit;
+use crate::observe::event_sink::DiagnosticEventSink;
+use crate::peers::{JoinReplySender, PeerInput, PeerLinkClusterView, PeerLinks};
 use crate::process::{SystemdNotifier, watchdog};
 
 /// The most inputs of one commit: enough to share its costs, but not so many that clients wait
@@ -74,8 +74,8 @@ const FED_MAX: usize = 4;
 /// Everything that the loop owns.
 pub(crate) struct Driver {
     pub(crate) node: Node,
-    pub(crate) storage: Storage<QueuedDisk>,
-    pub(crate) synced: mpsc::Receiver<SyncOutcome>,
+    pub(crate) storage: Storage<BackgroundWriteDisk>,
+    pub(crate) synced: mpsc::Receiver<DiskSyncOutcome>,
     pub(crate) keyring: Keyring,
     /// When a full disk was last checked; `None` if it was not full.
     pub(crate) full_since: Option<Instant>,
@@ -92,7 +92,7 @@ pub(crate) struct Driver {
     /// takes a tenth of their time.
     pub(crate) spare_answers: Vec<(RequestId, Answer)>,
     pub(crate) backups: BackupStreams,
-    pub(crate) pending_explains: PendingExplains,
+    pub(crate) pending_explains: PendingExplainRequests,
     pub(crate) login_throttle: login_throttle::LoginThrottle,
     /// The last connection whose watches were sent missing changes.
     pub(crate) fed: u64,
@@ -109,9 +109,9 @@ pub(crate) struct Driver {
     /// The secrets of the invitations that are being made.
     pub(crate) secrets: BTreeMap<RequestId, [u8; 32]>,
     /// Where `init` goes, if an empty node would join with a cluster secret.
-    pub(crate) discovery: Option<mpsc::Sender<InitRequest>>,
+    pub(crate) discovery: Option<mpsc::Sender<PendingClusterInit>>,
     pub(crate) drained: Arc<Notify>,
-    pub(crate) view: watch::Sender<ClusterView>,
+    pub(crate) view: watch::Sender<PeerLinkClusterView>,
     /// Whether the view has an older hello than the node, whose own is not durable yet.
     pub(crate) is_view_behind: bool,
     pub(crate) registry: watch::Sender<AgentRegistry>,
@@ -119,7 +119,7 @@ pub(crate) struct Driver {
     pub(crate) socket: ControlSocket,
     pub(crate) client_writers: TaskTracker,
     pub(crate) supervisor: SystemdNotifier,
-    pub(crate) event_sink: EventSink,
+    pub(crate) event_sink: DiagnosticEventSink,
     /// The flags, for bug reports.
     pub(crate) settings: Vec<String>,
     /// `None` until the shutdown begins.
@@ -132,7 +132,7 @@ impl Driver {
     /// # Errors
     ///
     /// The disk or the trace file has failed: the node must not go on.
-    pub(crate) async fn run(mut self, mut signals: EndSignals) -> io::Result<()> {
+    pub(crate) async fn run(mut self, mut signals: ShutdownSignals) -> io::Result<()> {
         let mut effects = Effects::default();
         self.send_wall_clock(&mut effects);
         self.node.step(self.now(), Input::Start, &mut effects);
@@ -144,7 +144,7 @@ impl Driver {
         self.report();
         self.storage.disk_mut().wait();
         self.supervisor.ready();
-        let mut waiting = LoopWaitState::new(watchdog::start());
+        let mut waiting = EventLoopWaitState::new(watchdog::start());
         loop {
             watchdog::round();
             if std::mem::take(&mut self.must_yield) || self.clients.has_more() {
@@ -157,22 +157,26 @@ impl Driver {
             self.look_for_files(&mut effects);
             self.check_free_space(bytes, &mut effects)?;
             match wake {
-                WakeReason::Signal(name) if self.shutdown.is_some() => {
+                EventLoopWakeReason::Signal(name) if self.shutdown.is_some() => {
                     tracing::warn!(signal = name, "exiting immediately");
                     return Ok(());
                 }
-                WakeReason::Signal(name) => self.on_signal(name),
-                WakeReason::Peer(input) => self.on_peer(input, &mut effects)?,
-                WakeReason::Synced(synced) => self.on_synced(synced, &mut effects)?,
-                WakeReason::Client(input) => {
+                EventLoopWakeReason::Signal(name) => self.on_signal(name),
+                EventLoopWakeReason::Peer(input) => self.on_peer(input, &mut effects)?,
+                EventLoopWakeReason::Synced(synced) => self.on_synced(synced, &mut effects)?,
+                EventLoopWakeReason::Client(input) => {
                     self.admit(input).into_iter().for_each(|it| self.on_client(it, &mut effects));
                 }
-                WakeReason::Written(outcome) => self.on_snapshot_written(outcome, &mut effects)?,
-                WakeReason::Worked(Err(error)) => std::panic::resume_unwind(error.into_panic()),
-                WakeReason::Worked(Ok(()))
-                | WakeReason::Deadline
-                | WakeReason::Drained
-                | WakeReason::Writable => {}
+                EventLoopWakeReason::Written(outcome) => {
+                    self.on_snapshot_written(outcome, &mut effects)?
+                }
+                EventLoopWakeReason::Worked(Err(error)) => {
+                    std::panic::resume_unwind(error.into_panic())
+                }
+                EventLoopWakeReason::Worked(Ok(()))
+                | EventLoopWakeReason::Deadline
+                | EventLoopWakeReason::Drained
+                | EventLoopWakeReason::Writable => {}
             }
             self.drain(bytes, &mut effects).await?;
             if let Ok(synced) = self.synced.try_recv() {
@@ -392,7 +396,7 @@ impl Driver {
         if let Some(leader) = self.node.raft().and_then(Raft::leader) {
             self.clients.meter.see_leader(leader);
         }
-        let mut current = ClusterView::of(&self.node, &self.keyring.used);
+        let mut current = PeerLinkClusterView::of(&self.node, &self.keyring.used);
         self.log_progress(current.hello.node);
         self.view.send_if_modified(|view| {
             if self.is_view_behind {

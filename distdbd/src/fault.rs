@@ -64,13 +64,13 @@ pub(crate) enum FrameDirection {
 
 /// What happens to a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct FrameDelivery {
+pub(crate) struct FrameFaultOutcome {
     /// How often it is delivered; 0 if it is lost.
     pub(crate) copies: u32,
     pub(crate) delay: Duration,
 }
 
-impl FrameDelivery {
+impl FrameFaultOutcome {
     pub(crate) const NORMAL: Self = Self { copies: 1, delay: Duration::ZERO };
 }
 
@@ -128,9 +128,9 @@ impl FaultInjector {
         &self,
         peer: &NodeName,
         frame_direction: FrameDirection,
-    ) -> FrameDelivery {
+    ) -> FrameFaultOutcome {
         let throw = |active: &mut InjectedFaults| {
-            let mut delivery = FrameDelivery::NORMAL;
+            let mut delivery = FrameFaultOutcome::NORMAL;
             for rule in active
                 .rules
                 .iter()
@@ -148,7 +148,7 @@ impl FaultInjector {
             }
             delivery
         };
-        self.with_active(throw).unwrap_or(FrameDelivery::NORMAL)
+        self.with_active(throw).unwrap_or(FrameFaultOutcome::NORMAL)
     }
 
     /// Changes the faults as requested, and returns all active ones.

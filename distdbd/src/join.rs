@@ -31,7 +31,7 @@ use tokio::time::Instant;
 
 use crate::join::seeds::JoinSeeds;
 use crate::peers::handshake::{HandshakeError, TlsChannel};
-use crate::peers::{ClusterView, PeerInput, SharedPeerState, address, member_survey};
+use crate::peers::{PeerInput, PeerLinkClusterView, SharedPeerState, address, member_survey};
 
 /// The pause before the next request. It grows with the wait: members are admitted one at a time,
 /// each request takes a handshake, and hundreds of nodes may start together.
@@ -108,7 +108,7 @@ pub(super) async fn request_any(
 /// Removes the first address that accepts a connection, or all if none does.
 async fn take_reachable(
     left: &mut Vec<SocketAddr>,
-    ours: &ClusterView,
+    ours: &PeerLinkClusterView,
 ) -> Result<SocketAddr, HandshakeError> {
     let all = std::mem::take(left);
     if let [only] = all[..] {
@@ -168,7 +168,7 @@ pub(super) async fn request(
         if is_welcome {
             // The hello to the next address must name this cluster.
             let (mut views, has_joined) =
-                (shared.views(), |it: &ClusterView| it.hello.cluster.is_some());
+                (shared.views(), |it: &PeerLinkClusterView| it.hello.cluster.is_some());
             let _ = tokio::time::timeout(SAVING_TIME_MAX, views.wait_for(has_joined)).await;
         }
         return Ok(());
@@ -189,7 +189,7 @@ fn with_others(reception: Reception, others: Vec<Member>) -> Vec<Reception> {
 async fn check_introduction(
     address: &str,
     seeds: &JoinSeeds,
-    ours: &ClusterView,
+    ours: &PeerLinkClusterView,
 ) -> Result<(), HandshakeError> {
     // A first generation has left nobody behind.
     let generation = ours.generation.filter(|it| it.has_left_behind(Generation::default()));
@@ -217,7 +217,7 @@ async fn check_introduction(
 async fn apply(
     address: &str,
     seeds: &JoinSeeds,
-    ours: &ClusterView,
+    ours: &PeerLinkClusterView,
 ) -> Result<(Reception, Vec<Member>), HandshakeError> {
     let mut channel = TlsChannel::connect(address, ours).await?;
     let binding = channel.tls.binding(ours.key.public)?;
@@ -257,7 +257,7 @@ async fn apply(
 pub(super) async fn receive(
     mut channel: TlsChannel,
     Application { hello, claim }: Application,
-    ours: &ClusterView,
+    ours: &PeerLinkClusterView,
     shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
     // Whoever can't even name the cluster does not get as far as the core.

@@ -52,13 +52,13 @@ use anyhow::{Context, anyhow};
 use clap::CommandFactory;
 use common::node::{Identity, Node};
 use distdb_process::logging;
-use distdb_process::server::{self, EndSignals};
+use distdb_process::server::{self, ShutdownSignals};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
-use crate::agent::member_side::AgentServer;
+use crate::agent::member_side::MemberSideAgentServer;
 use crate::args::{DaemonArgs, FsyncMode, ParsedCommandLine};
 use crate::connect::accept;
 use crate::connect::dial::PeerDialler;
@@ -70,7 +70,7 @@ use crate::control::socket::{self, ControlListener, ControlSocket, SocketPermiss
 use crate::control::{ClientAcceptor, ClientInput, metrics_port};
 use crate::directories::SocketDir;
 use crate::disk::snapshot_writer::{SnapshotDir, SnapshotWriter};
-use crate::disk::write_queue::QueuedDisk;
+use crate::disk::write_queue::BackgroundWriteDisk;
 use crate::driver::Driver;
 use crate::driver::housekeeping::HousekeepingSchedule;
 use crate::driver::requests::backup::BackupStreams;
@@ -78,10 +78,10 @@ use crate::driver::requests::bug_report;
 use crate::fault::FaultInjector;
 use crate::join::seeds::{self, JoinSeeds};
 use crate::join::{discovery, own_address};
-use crate::observe::event_sink::EventSink;
+use crate::observe::event_sink::DiagnosticEventSink;
 use crate::observe::request_metrics::RequestMetrics;
-use crate::peers::formation::FormationState;
-use crate::peers::{ClusterView, PeerLinks, SharedPeerState, address};
+use crate::peers::formation::ClusterFormationState;
+use crate::peers::{PeerLinkClusterView, PeerLinks, SharedPeerState, address};
 use crate::process::descriptors::DescriptorLimits;
 use crate::process::{DaemonError, SystemdNotifier};
 use crate::startup::recover::RecoverArgs;
@@ -147,7 +147,7 @@ fn conclude<A>(
         }
     };
     let args = args_of(&parsed);
-    logging::start_with_copy(args.log, args.log_level, || bug_report::LogTail);
+    logging::start_with_copy(args.log, args.log_level, || bug_report::RecentLogLines);
     // They concern what was just typed, so no log level hides them.
     match tracing::enabled!(tracing::Level::WARN) {
         true => warnings.iter().for_each(|warning| tracing::warn!("{warning}")),
@@ -274,12 +274,12 @@ async fn serve(
     let mut node = startup::core(args, found, &storage, &keyring, disk_bytes, peer_port.address)?;
     let event_sink = open_event_sink(args, &mut node)?;
     let faults = FaultInjector::new(args.enable_faults);
-    let (view, view_receiver) = watch::channel(ClusterView::of(&node, &keyring.used));
+    let (view, view_receiver) = watch::channel(PeerLinkClusterView::of(&node, &keyring.used));
     let files = snapshot_dir(args, storage.disk().path());
-    let queued = storage.through(QueuedDisk::start).context("can't start the log writer");
+    let queued = storage.through(BackgroundWriteDisk::start).context("can't start the log writer");
     let (storage, synced) = queued.map_err(DaemonError::Broken)?;
     let (snapshot_writer, written) = SnapshotWriter::start(files.clone());
-    let formation = FormationState::new(seeds.verifier(), args.initial_members.clone());
+    let formation = ClusterFormationState::new(seeds.verifier(), args.initial_members.clone());
     let (shared, peer_inputs, dial_events) =
         SharedPeerState::new(view_receiver, faults.clone(), files, descriptors.probes, formation);
     let discovery = discovery::start(&seeds, &shared);
@@ -287,7 +287,7 @@ async fn serve(
     let (inputs, client_inputs) = mpsc::channel(control::INPUTS_MAX);
     tokio::spawn(metrics_port::serve(scrapes, inputs.downgrade(), descriptors.scrapes));
     let (clients, relayed) = serve_clients(args, listener, &inputs, descriptors.clients);
-    let (host, registry) = AgentServer::new(relayed.clone(), shared.clone());
+    let (host, registry) = MemberSideAgentServer::new(relayed.clone(), shared.clone());
     tokio::spawn(accept::accept(peer_port.listening, host, descriptors));
     let driver = Driver {
         node,
@@ -331,8 +331,8 @@ async fn serve(
     drive(driver, dialler, signals).await
 }
 
-fn listen_for_signals() -> Result<EndSignals, DaemonError> {
-    EndSignals::listen().context("can't handle signals").map_err(DaemonError::Broken)
+fn listen_for_signals() -> Result<ShutdownSignals, DaemonError> {
+    ShutdownSignals::listen().context("can't handle signals").map_err(DaemonError::Broken)
 }
 
 fn snapshot_dir(args: &DaemonArgs, path: &Path) -> SnapshotDir {
@@ -340,10 +340,11 @@ fn snapshot_dir(args: &DaemonArgs, path: &Path) -> SnapshotDir {
 }
 
 /// The node's clock continues after the last event in the trace.
-fn open_event_sink(args: &DaemonArgs, node: &mut Node) -> Result<EventSink, DaemonError> {
-    let event_sink = EventSink::new(args.node.clone(), node.hello().node, args.trace.as_deref())
-        .context("can't open the trace file of --trace")
-        .map_err(DaemonError::at_start)?;
+fn open_event_sink(args: &DaemonArgs, node: &mut Node) -> Result<DiagnosticEventSink, DaemonError> {
+    let event_sink =
+        DiagnosticEventSink::new(args.node.clone(), node.hello().node, args.trace.as_deref())
+            .context("can't open the trace file of --trace")
+            .map_err(DaemonError::at_start)?;
     node.hear(event_sink.clock());
     Ok(event_sink)
 }
@@ -379,7 +380,7 @@ fn serve_clients(
 async fn drive(
     driver: Driver,
     dialler: PeerDialler,
-    signals: EndSignals,
+    signals: ShutdownSignals,
 ) -> Result<(), DaemonError> {
     // As a normal task, the driver runs after the tasks of connections that have input, so that
     // their requests share a commit. The future that the runtime blocks on has no such order.

@@ -26,13 +26,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use common::cluster::forming::Step;
 use common::cluster::generation::Generation;
-use common::cluster::greeting::{Greeting, ProcessId};
+use common::cluster::greeting::{DaemonIncarnationId, Greeting};
 use common::cluster::hello::{Hello, HelloError, Purpose, Relation};
 use common::cluster::joining::Reception;
 use common::cluster::members::Member;
 use common::identity::{NodeId, NodeName, PublicKey};
 use common::invitation::{Invitations, Ticket};
-use common::kv::agents::EnrolRequest;
+use common::kv::agents::AgentEnrolRequest;
 use common::node::{Message, Node};
 use common::ops::backup::LastBackup;
 use common::ops::cluster::Report;
@@ -52,14 +52,14 @@ use crate::disk::integrity::twin_mark;
 use crate::disk::snapshot_writer::SnapshotDir;
 use crate::fault::FaultInjector;
 use crate::peers::dial_event::DialEvent;
-use crate::peers::formation::FormationState;
+use crate::peers::formation::ClusterFormationState;
 use crate::peers::link::backlog::MessageLane;
-use crate::peers::link::round_trip::PeerTiming;
+use crate::peers::link::round_trip::PeerLinkTimings;
 use crate::peers::link::{EncodedPeerMessage, PeerLink};
-use crate::peers::member_survey::SurveyedExplain;
-use crate::peers::twin_detection::TwinVerdict;
-use crate::peers::unknown_nodes::UnknownNodes;
-use crate::tls::NodeKey;
+use crate::peers::member_survey::SurveyedExplainRequest;
+use crate::peers::twin_detection::DuplicateNodeVerdict;
+use crate::peers::unknown_nodes::RecentUnknownDiallers;
+use crate::tls::NodeTlsIdentity;
 
 /// The serial of inputs that come from another connection of a peer. They count for its current
 /// link.
@@ -78,11 +78,15 @@ pub(crate) enum PeerInput {
     /// A peer has passed the handshake.
     Up { hello: Box<Hello>, link: PeerLink },
     /// A peer has sent messages, with this total size.
-    Messages { from: NodeId, serial: u64, messages: StampedMessages, bytes: usize },
+    Messages { from: NodeId, serial: u64, messages: LamportStampedMessages, bytes: usize },
     /// A long message, or a snapshot, is still arriving.
     Receiving { from: NodeId, serial: u64 },
     /// A peer has dialled this node, so it has no link at its end, or it has a twin.
-    Knocked { from: NodeId, process: Option<ProcessId>, answer: oneshot::Sender<TwinVerdict> },
+    Knocked {
+        from: NodeId,
+        process: Option<DaemonIncarnationId>,
+        answer: oneshot::Sender<DuplicateNodeVerdict>,
+    },
     /// A member has proven that this node has a twin.
     Excluded,
     /// A peer's connection has ended.
@@ -100,9 +104,9 @@ pub(crate) enum PeerInput {
     /// A member asks only for this node's knowledge.
     Queried(oneshot::Sender<Report>),
     /// The members were asked for an `explain`.
-    Surveyed(Box<SurveyedExplain>),
+    Surveyed(Box<SurveyedExplainRequest>),
     /// An agent should be enrolled, or its enrolment renewed.
-    Enrol(Box<EnrolRequest>),
+    Enrol(Box<AgentEnrolRequest>),
     /// A new key of this node is on the disk.
     KeyMade(PublicKey),
     /// Whether a node can be reached at its address; if not, why.
@@ -116,7 +120,7 @@ pub(crate) enum PeerInput {
 
 /// Messages with the sender's Lamport clock.
 #[derive(Debug, Default)]
-pub(crate) struct StampedMessages {
+pub(crate) struct LamportStampedMessages {
     pub(crate) messages: Vec<Message>,
     pub(crate) clock: u64,
     pub(crate) backup: Option<LastBackup>,
@@ -154,16 +158,16 @@ impl PeerInput {
 /// The part of the node's state that the tasks of links need. Published again when it changes.
 /// Each attempt to connect takes a copy, so the tables are shared.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct ClusterView {
+pub(crate) struct PeerLinkClusterView {
     /// How this node introduces itself.
     pub(crate) hello: Hello,
     /// The members to be connected with.
-    pub(crate) members: Arc<BTreeMap<NodeId, MemberView>>,
+    pub(crate) members: Arc<BTreeMap<NodeId, PeerLinkMemberView>>,
     /// What other nodes are to this one. Strangers are not in it.
     pub(crate) relations: Arc<BTreeMap<NodeId, Relation>>,
     pub(crate) leader: Option<NodeId>,
     pub(crate) generation: Option<Generation>,
-    pub(crate) key: NodeKey,
+    pub(crate) key: NodeTlsIdentity,
     pub(crate) invitations: Invitations,
     /// Whether it is still joining.
     pub(crate) is_new: bool,
@@ -171,7 +175,7 @@ pub(crate) struct ClusterView {
 
 /// What these tasks need to know of another member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct MemberView {
+pub(crate) struct PeerLinkMemberView {
     pub(crate) name: NodeName,
     pub(crate) address: String,
     /// If it is connected: the address at which it says it can be dialled.
@@ -179,10 +183,10 @@ pub(crate) struct MemberView {
     pub(crate) votes: bool,
 }
 
-impl ClusterView {
+impl PeerLinkClusterView {
     /// The current view of `node`.
-    pub(crate) fn of(node: &Node, key: &NodeKey) -> Self {
-        let member_view = |member: &Member| MemberView {
+    pub(crate) fn of(node: &Node, key: &NodeTlsIdentity) -> Self {
+        let member_view = |member: &Member| PeerLinkMemberView {
             name: member.name.clone(),
             address: member.address.clone(),
             linked_at: node.address_of(member.id).map(str::to_owned),
@@ -253,11 +257,11 @@ pub(crate) fn member_of(hello: &Hello) -> Member {
 
 /// Why members are not connected.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct LinkErrors {
+pub(crate) struct PeerConnectErrors {
     by_member: Arc<Mutex<BTreeMap<NodeId, String>>>,
 }
 
-impl LinkErrors {
+impl PeerConnectErrors {
     pub(crate) fn set(&self, member: NodeId, trouble: String) {
         self.lock().insert(member, trouble);
     }
@@ -282,19 +286,19 @@ impl LinkErrors {
 /// State that all tasks of links share.
 #[derive(Debug, Clone)]
 pub(crate) struct SharedPeerState {
-    pub(crate) view: watch::Receiver<ClusterView>,
+    pub(crate) view: watch::Receiver<PeerLinkClusterView>,
     /// The node's Lamport clock, as last set by the driver.
     clock: Arc<AtomicU64>,
     pub(crate) inputs: mpsc::Sender<PeerInput>,
     pub(crate) dial: mpsc::UnboundedSender<DialEvent>,
     pub(crate) faults: FaultInjector,
-    pub(crate) link_errors: LinkErrors,
-    pub(crate) formation: FormationState,
-    pub(crate) strangers: UnknownNodes,
+    pub(crate) link_errors: PeerConnectErrors,
+    pub(crate) formation: ClusterFormationState,
+    pub(crate) strangers: RecentUnknownDiallers,
     /// The strangers from before a recovery.
-    pub(crate) left_behind: UnknownNodes,
+    pub(crate) left_behind: RecentUnknownDiallers,
     /// The processes that stay out because they are twins, and still run.
-    pub(crate) twins: UnknownNodes,
+    pub(crate) twins: RecentUnknownDiallers,
     pub(crate) files: SnapshotDir,
     /// Cancelled if this node has a twin. It then makes no links.
     pub(crate) excluded: CancellationToken,
@@ -315,11 +319,11 @@ pub(crate) struct SharedPeerState {
 
 impl SharedPeerState {
     pub(crate) fn new(
-        view: watch::Receiver<ClusterView>,
+        view: watch::Receiver<PeerLinkClusterView>,
         faults: FaultInjector,
         files: SnapshotDir,
         probes_max: usize,
-        formation: FormationState,
+        formation: ClusterFormationState,
     ) -> (Self, mpsc::Receiver<PeerInput>, mpsc::UnboundedReceiver<DialEvent>) {
         let (inputs, inputs_receiver) = mpsc::channel(INPUTS_MAX);
         let (dial, dial_receiver) = mpsc::unbounded_channel();
@@ -333,11 +337,11 @@ impl SharedPeerState {
             inputs,
             dial,
             faults,
-            link_errors: LinkErrors::default(),
+            link_errors: PeerConnectErrors::default(),
             formation,
-            strangers: UnknownNodes::default(),
-            left_behind: UnknownNodes::default(),
-            twins: UnknownNodes::default(),
+            strangers: RecentUnknownDiallers::default(),
+            left_behind: RecentUnknownDiallers::default(),
+            twins: RecentUnknownDiallers::default(),
             files,
             excluded,
             joining: Arc::default(),
@@ -352,18 +356,18 @@ impl SharedPeerState {
     }
 
     /// The last published view, with the current Lamport clock.
-    pub(crate) fn view(&self) -> ClusterView {
+    pub(crate) fn view(&self) -> PeerLinkClusterView {
         let mut view = self.view.borrow().clone();
         view.hello.clock = self.clock.load(Ordering::Relaxed);
         view
     }
 
-    pub(crate) fn key(&self) -> NodeKey {
+    pub(crate) fn key(&self) -> NodeTlsIdentity {
         self.view.borrow().key.clone()
     }
 
     /// A receiver that is notified when the view changes.
-    pub(crate) fn views(&self) -> watch::Receiver<ClusterView> {
+    pub(crate) fn views(&self) -> watch::Receiver<PeerLinkClusterView> {
         self.view.clone()
     }
 }
@@ -461,15 +465,22 @@ impl PeerLinks {
     }
 
     /// Whether a process that has dialled as `peer` is a twin of the connected one.
-    pub(crate) fn judge(&mut self, peer: NodeId, caller: Option<ProcessId>) -> TwinVerdict {
+    pub(crate) fn judge(
+        &mut self,
+        peer: NodeId,
+        caller: Option<DaemonIncarnationId>,
+    ) -> DuplicateNodeVerdict {
         // A caller without an id would not understand the proof.
-        self.links.get_mut(&peer).zip(caller).map_or(TwinVerdict::Alone, |(link, caller)| {
-            link.twin_detector.judge(Instant::now(), caller, &mut link.pulses)
-        })
+        self.links
+            .get_mut(&peer)
+            .zip(caller)
+            .map_or(DuplicateNodeVerdict::Alone, |(link, caller)| {
+                link.twin_detector.judge(Instant::now(), caller, &mut link.pulses)
+            })
     }
 
     /// What was measured of a peer; nothing if it is not connected.
-    pub(crate) fn timing(&self, peer: NodeId) -> PeerTiming {
+    pub(crate) fn timing(&self, peer: NodeId) -> PeerLinkTimings {
         self.links.get(&peer).map(PeerLink::timing).unwrap_or_default()
     }
 

@@ -38,7 +38,7 @@ fn public_key(raw: &[u8]) -> Result<PublicKey, Error> {
 /// The protocol that an agent offers (RFC 7301). A member sees it before the handshake.
 const AGENT_PROTOCOL: &[u8] = b"distdb-agent";
 
-/// Whether these bytes are a complete first message from [`NodeKey::dial_as_agent`].
+/// Whether these bytes are a complete first message from [`NodeTlsIdentity::dial_as_agent`].
 pub(crate) fn is_hello_of_agent(mut bytes: &[u8]) -> bool {
     let mut acceptor = Acceptor::default();
     let (Ok(_), Ok(Some(accepted))) = (acceptor.read_tls(&mut bytes), acceptor.accept()) else {
@@ -49,19 +49,19 @@ pub(crate) fn is_hello_of_agent(mut bytes: &[u8]) -> bool {
 
 /// A node's key, ready to dial and to accept.
 #[derive(Debug, Clone)]
-pub(crate) struct NodeKey {
+pub(crate) struct NodeTlsIdentity {
     pub(crate) public: PublicKey,
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
 }
 
-impl PartialEq for NodeKey {
+impl PartialEq for NodeTlsIdentity {
     fn eq(&self, other: &Self) -> bool {
         self.public == other.public
     }
 }
 
-impl NodeKey {
+impl NodeTlsIdentity {
     /// A new private key, in PKCS #8.
     pub(crate) fn generate() -> io::Result<Vec<u8>> {
         // Any 32 random bytes are a key (RFC 8032 §5.1.5).
@@ -82,7 +82,7 @@ impl NodeKey {
             kx_groups: vec![kx_group::X25519],
             ..rustls::crypto::ring::default_provider()
         });
-        let verifier = Arc::new(AnyKeyVerifier(provider.signature_verification_algorithms));
+        let verifier = Arc::new(AnyPeerKeyVerifier(provider.signature_verification_algorithms));
         let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .dangerous()
@@ -191,7 +191,7 @@ impl TlsSession {
 
 /// Accepts any Ed25519 key that has signed the handshake.
 #[derive(Debug)]
-struct AnyKeyVerifier(WebPkiSupportedAlgorithms);
+struct AnyPeerKeyVerifier(WebPkiSupportedAlgorithms);
 
 /// What the two traits of rustls have in common.
 macro_rules! verifies_signatures {
@@ -225,7 +225,7 @@ macro_rules! verifies_signatures {
     };
 }
 
-impl ServerCertVerifier for AnyKeyVerifier {
+impl ServerCertVerifier for AnyPeerKeyVerifier {
     verifies_signatures!();
 
     fn verify_server_cert(
@@ -240,7 +240,7 @@ impl ServerCertVerifier for AnyKeyVerifier {
     }
 }
 
-impl ClientCertVerifier for AnyKeyVerifier {
+impl ClientCertVerifier for AnyPeerKeyVerifier {
     verifies_signatures!();
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
@@ -261,12 +261,15 @@ impl ClientCertVerifier for AnyKeyVerifier {
 pub(crate) mod tests {
     use super::*;
 
-    pub(crate) fn key() -> NodeKey {
-        NodeKey::read(&NodeKey::generate().expect("randomness")).expect("a key")
+    pub(crate) fn key() -> NodeTlsIdentity {
+        NodeTlsIdentity::read(&NodeTlsIdentity::generate().expect("randomness")).expect("a key")
     }
 
     /// Both ends after their handshake.
-    pub(crate) fn pair(client: &NodeKey, server: &NodeKey) -> io::Result<(TlsSession, TlsSession)> {
+    pub(crate) fn pair(
+        client: &NodeTlsIdentity,
+        server: &NodeTlsIdentity,
+    ) -> io::Result<(TlsSession, TlsSession)> {
         let (client, server) = (client.dial()?, server.accept()?);
         for (from, to) in [(&client, &server), (&server, &client), (&client, &server)] {
             to.open(&from.seal(&[]), &mut BytesMut::new())?;
@@ -306,7 +309,7 @@ pub(crate) mod tests {
     #[test]
     fn a_public_key_without_its_private_half_is_refused() {
         let stolen = [KEY_HEAD.as_slice(), &key().public.0].concat();
-        let signer = sign::any_eddsa_type(&NodeKey::generate().expect("randomness").into());
+        let signer = sign::any_eddsa_type(&NodeTlsIdentity::generate().expect("randomness").into());
         let forged = Arc::new(CertifiedKey::new(vec![stolen.into()], signer.expect("a key")));
         let mut thief = key();
         Arc::make_mut(&mut thief.client).client_auth_cert_resolver =

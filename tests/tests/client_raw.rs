@@ -6,7 +6,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 
 use common::client::retry::Awaits;
 use common::ops::request::{Call, Request};
-use distdb_client::raw::{CountingConnection, ReceiveError, WatchLines};
+use distdb_client::raw::{CountedWatchLines, ReceiveError, ReplyCountingConnection};
 use distdb_client::{Applied, Config, ErrorCode, ErrorKind};
 use tests::cluster::client::{key, text};
 
@@ -63,15 +63,15 @@ fn a_request_that_fills_the_socket_is_sent_in_parts() {
 #[test]
 fn the_end_of_a_watch_is_not_counted_as_a_change() {
     let (mut connection, node) = counting("{\"events\":[]}\n{\"end\":true}\n{\"events\":");
-    assert_eq!(connection.watch_lines(&mut [0; 99]), Ok(WatchLines { changes: 1, ends: 1 }));
+    assert_eq!(connection.watch_lines(&mut [0; 99]), Ok(CountedWatchLines { changes: 1, ends: 1 }));
     node.shutdown(std::net::Shutdown::Both).expect("it is open");
     assert_eq!(connection.watch_lines(&mut [0; 99]), Err(ReceiveError::Closed));
 }
 
 /// A connection, and its other end, which has sent `lines`.
-fn counting(lines: &str) -> (CountingConnection, UnixStream) {
+fn counting(lines: &str) -> (ReplyCountingConnection, UnixStream) {
     let (ours, mut node) = UnixStream::pair().expect("two descriptors are free");
     ours.set_nonblocking(true).and(node.set_nonblocking(true)).expect("they are sockets");
     node.write_all(lines.as_bytes()).expect("they fit");
-    (CountingConnection::new(ours), node)
+    (ReplyCountingConnection::new(ours), node)
 }

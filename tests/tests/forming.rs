@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use common::cluster::forming::{BootstrapIntent, Forming, ProbeResult, Round, Step, Verdict};
+use common::cluster::forming::{
+    BootstrapIntent, ClusterFormation, DiscoveryProbeResult, Round, Step, Verdict,
+};
 use common::cluster::hello::Hello;
 use common::cluster::joining::{Reception, Welcome};
 use common::cluster::members::Member;
@@ -52,7 +54,7 @@ fn machines_with_one_configuration_create_exactly_one_cluster() {
 
 struct Machine {
     host: Host,
-    forming: Forming,
+    forming: ClusterFormation,
     round: Option<Round>,
 }
 
@@ -75,7 +77,7 @@ impl Site {
         let names = (0..count).map(|at| format!("n{at}").parse::<NodeName>().expect("a name"));
         let machines = names.clone().enumerate().map(|(at, name)| Machine {
             host: Host::new(name, address(at), SETUP),
-            forming: Forming::default(),
+            forming: ClusterFormation::default(),
             round: None,
         });
         let mut site = Self {
@@ -112,7 +114,7 @@ impl Site {
 
     fn start(&mut self, machine: usize) {
         let Machine { host, forming, round } = &mut self.machines[machine];
-        (*forming, *round) = (Forming::new(self.initial.clone()), None);
+        (*forming, *round) = (ClusterFormation::new(self.initial.clone()), None);
         host.start(NodeId(self.dice.draw()), self.dice.draw()).expect("its disk is intact");
         self.step(machine, Input::Start);
     }
@@ -141,7 +143,7 @@ impl Site {
         self.machines[machine].round = Some(round);
     }
 
-    fn ask(&mut self, round: &Round, other: usize) -> Option<ProbeResult> {
+    fn ask(&mut self, round: &Round, other: usize) -> Option<DiscoveryProbeResult> {
         if self.dice.chance(self.loss) {
             return None;
         }
@@ -149,8 +151,11 @@ impl Site {
         let (card, contacts) =
             self.machines[other].forming.answer(&hello, Some(&secret), round.card())?;
         let is_itself = card.node == round.card().node;
-        let sighting =
-            if is_itself { ProbeResult::Itself } else { ProbeResult::Node(card, contacts) };
+        let sighting = if is_itself {
+            DiscoveryProbeResult::Itself
+        } else {
+            DiscoveryProbeResult::Node(card, contacts)
+        };
         (!self.dice.chance(self.loss)).then_some(sighting)
     }
 

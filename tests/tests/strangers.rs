@@ -27,9 +27,9 @@ use common::sizes::FRAME_BYTES_MAX;
 use tests::cluster::{LocalCluster, eventually};
 
 use kinds::STRANGER;
-use tls::{NodeKey, TlsSession};
+use tls::{NodeTlsIdentity, TlsSession};
 
-static KEY: LazyLock<NodeKey> = LazyLock::new(tls::tests::key);
+static KEY: LazyLock<NodeTlsIdentity> = LazyLock::new(tls::tests::key);
 
 fn hello(cluster: Option<ClusterId>, purpose: Purpose) -> Hello {
     Hello {
@@ -117,7 +117,7 @@ fn the_key_of_an_agent_does_not_pass_as_that_of_a_member() {
     let mut cluster = LocalCluster::start(1, Mode::Raft);
     let agent = cluster.add_agent("web");
     let key = std::fs::read(cluster.data_dir(agent).join("agent.key")).expect("it has one");
-    let (key, before) = (NodeKey::read(&key).expect("a key"), looks(&cluster, 0));
+    let (key, before) = (NodeTlsIdentity::read(&key).expect("a key"), looks(&cluster, 0));
     for purpose in [Purpose::Messages, Purpose::Snapshot, Purpose::Report, Purpose::Activity] {
         let (name, keys) = (cluster.name(agent).parse().expect("a name"), Keys::of(key.public));
         let hello = Hello { name, keys, ..hello(Some(cluster_id(&cluster)), purpose) };
@@ -187,7 +187,7 @@ fn nobody_stands_in_for_a_member_that_is_down() {
     let hashes: BTreeMap<String, [u8; 32]> = frame.json_of(Kind::Application).expect("only hashes");
     assert!(hashes.keys().eq(["cluster_hash", "name_hash"]), "they find a second cluster");
     assert_eq!(frame.length, heard.len(), "not even a hello");
-    for key in [KEY.public, NodeKey::read(&key).expect("a key").public] {
+    for key in [KEY.public, NodeTlsIdentity::read(&key).expect("a key").public] {
         let (name, keys) = (name.clone(), Keys::of(key));
         let twin = Hello { node: id, name, keys, ..hello(known, Purpose::Messages) };
         let answer = tell(&cluster.address(0), &json(Kind::Hello, &twin));

@@ -8,7 +8,7 @@ use common::identity::{InvitationId, LeaseId, NodeId, PublicKey};
 use common::invitation::{Invitation, Verifier};
 use common::key::Key;
 use common::kv::accounts::Row;
-use common::kv::agents::{self, EnrolRequest, Secret};
+use common::kv::agents::{self, AgentEnrolRequest, AgentSharedSecret};
 use common::kv::command::{Command, Origin, Proposal, Tag};
 use common::kv::outcome::{Distrust, OpOutcome, Outcome, Refused, Rows, StepOutcome};
 use common::kv::state::part::Part;
@@ -207,8 +207,9 @@ fn secrets_and_agents_keep_their_bytes() {
         assert_eq!(hex(&request), expected.replace(' ', ""), "{line}");
     }
     assert_command(Command::AdoptSecret(Verifier([1; 32])), &format!("09 {ones}"));
-    let (name, key, secret) = ("n".parse().expect("a name"), PublicKey([1; 32]), Secret([2; 32]));
-    let visit = EnrolRequest { name, key, invitation: None, secret, absence_ms: 300 };
+    let (name, key, secret) =
+        ("n".parse().expect("a name"), PublicKey([1; 32]), AgentSharedSecret([2; 32]));
+    let visit = AgentEnrolRequest { name, key, invitation: None, secret, absence_ms: 300 };
     assert_command(Command::Enrol(visit), &format!("0a 016e {ones} 00 {twos} ac02"));
 }
 
@@ -251,15 +252,16 @@ fn agents_keep_their_bytes_in_the_log_and_in_snapshots() {
     let mut invite = AgentInvite::new(name("r"));
     (invite.name, invite.uses, invite.ttl_ms) = (Some(name("a")), 2, 300);
     let made = invite.terms().made(9, Stamp { log_ms: 0, unix_ms: 1 });
-    let (key, secret, invitation) = (PublicKey([1; 32]), Secret([2; 32]), Some(InvitationId(7)));
-    let visit = EnrolRequest { name: name("a"), key, invitation, secret, absence_ms: 300 };
+    let (key, secret, invitation) =
+        (PublicKey([1; 32]), AgentSharedSecret([2; 32]), Some(InvitationId(7)));
+    let visit = AgentEnrolRequest { name: name("a"), key, invitation, secret, absence_ms: 300 };
     let invite = Command::Asked(Request::AgentInvite(invite));
     assert_command(invite, &format!("00 24 0172 010161 02 ac02 {zeros}"));
     assert_command(Command::Asked(Request::AgentRevoke(AgentRevoke::new(name("a")))), "00 25 0161");
     assert_command(Command::Enrol(visit), &format!("0a 0161 {ones} 0107 {twos} ac02"));
     assert_eq!(hex(&Outcome::AgentRevoked(true, invitation)), "16010107");
     let enrolment = serde_json::json!({
-        "role": "r", "key": key, "index": 9, "secrets": [secret, Secret([0; 32])],
+        "role": "r", "key": key, "index": 9, "secrets": [secret, AgentSharedSecret([0; 32])],
         "invitation": invitation, "renewed": { "log_ms": 3, "unix_ms": 4 }, "absence_ms": 300,
     });
     let agent =

@@ -2,7 +2,7 @@
 //! bytes may change only together with `hello::PROTOCOL` and the file formats.
 
 use bytes::Bytes;
-use common::cluster::forming::{BootstrapContact, NodeInfo};
+use common::cluster::forming::{BootstrapContact, DiscoveryNodeInfo};
 use common::cluster::joining::Refusal;
 use common::config::Profile;
 use common::identity::{InvitationId, LeaseId, NodeId, NodeName};
@@ -179,7 +179,7 @@ fn the_cards_of_empty_nodes_keep_their_names() {
             {"node": id, "name": "n1", "address": "h:1", "initial": 5, "standing": standing},
             {"node": id, "address": "h:1", "was_candidate": true},
         ]);
-        let read: (NodeInfo, BootstrapContact) =
+        let read: (DiscoveryNodeInfo, BootstrapContact) =
             serde_json::from_str(&sent.to_string()).expect("it is valid");
         assert_eq!(json!(read), sent);
     }

@@ -12,21 +12,21 @@ use clap::{Arg, Command};
 /// The variables that a command line uses: they are set, and their flags are not given.
 #[derive(Debug, Clone, Default)]
 pub struct Variables {
-    used: Vec<UsedVariable>,
+    used: Vec<UsedEnvVariable>,
     typos: Vec<String>,
 }
 
 #[derive(Debug, Clone)]
-struct UsedVariable {
+struct UsedEnvVariable {
     name: String,
     /// With its dashes.
     flag: String,
     value: String,
-    kind: VariableKind,
+    kind: EnvVariableKind,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum VariableKind {
+enum EnvVariableKind {
     /// Any bytes are valid, so it is never cleaned.
     Path,
     /// A name or an address, which messages repeat.
@@ -59,18 +59,23 @@ impl Variables {
                 arg.get_env()?.to_str()?,
                 arg.get_long()?,
                 arg.get_short(),
-                VariableKind::of(arg),
+                EnvVariableKind::of(arg),
             ))
         });
-        let others = others.iter().map(|(name, long)| (*name, *long, None, VariableKind::Path));
+        let others = others.iter().map(|(name, long)| (*name, *long, None, EnvVariableKind::Path));
         let (mut own, mut used) = (Vec::new(), Vec::new());
         for (name, long, short, kind) in of_flags.chain(others) {
             own.push(name);
             let Some((_, value)) = set.iter().find(|(it, _)| it == name) else { continue };
             let flag = format!("--{long}");
-            let is_blank = kind != VariableKind::Path && cleaned(value).is_empty();
+            let is_blank = kind != EnvVariableKind::Path && cleaned(value).is_empty();
             if !is_blank && !is_given(&flag, short, words) {
-                used.push(UsedVariable { name: name.to_owned(), flag, value: value.clone(), kind });
+                used.push(UsedEnvVariable {
+                    name: name.to_owned(),
+                    flag,
+                    value: value.clone(),
+                    kind,
+                });
             }
         }
         let set: Vec<_> = set.iter().map(|(name, _)| name.as_str()).collect();
@@ -82,7 +87,9 @@ impl Variables {
     pub fn apply(&self, command: Command) -> Command {
         command.mut_args(|arg| match self.of(&arg) {
             None => arg.env(None),
-            Some(used) if used.kind == VariableKind::Path || cleaned(&used.value) == used.value => {
+            Some(used)
+                if used.kind == EnvVariableKind::Path || cleaned(&used.value) == used.value =>
+            {
                 arg
             }
             Some(used) => {
@@ -105,9 +112,9 @@ impl Variables {
 
     /// Warnings about misspelt names, and about paths with the remains of a settings file.
     pub fn doubts(&self) -> Vec<String> {
-        let odd = self.used.iter().filter(|it| it.kind == VariableKind::Path);
+        let odd = self.used.iter().filter(|it| it.kind == EnvVariableKind::Path);
         let odd = odd.filter(|it| cleaned(&it.value) != it.value).map(
-            |UsedVariable { name, value, .. }| {
+            |UsedEnvVariable { name, value, .. }| {
                 format!(
                     "{name} is the path {value:?}, including its quotes, comment or white space; \
                  write {name}={} if that is not intended",
@@ -126,8 +133,8 @@ impl Variables {
         let flag = shown.split(' ').next().unwrap_or_default();
         let value = error.get(ContextKind::InvalidValue).map(ToString::to_string);
         let is_it =
-            |it: &&UsedVariable| it.flag == flag && Some(cleaned(&it.value)) == value.as_deref();
-        if let Some(UsedVariable { name, flag, .. }) = self.used.iter().find(is_it) {
+            |it: &&UsedEnvVariable| it.flag == flag && Some(cleaned(&it.value)) == value.as_deref();
+        if let Some(UsedEnvVariable { name, flag, .. }) = self.used.iter().find(is_it) {
             error.insert(ContextKind::InvalidArg, ContextValue::String(format!("{name} ({flag})")));
         }
         error
@@ -136,21 +143,21 @@ impl Variables {
     /// Names the variables behind the flags and values that a message mentions in its first line.
     pub fn sources(&self, message: &str) -> Option<String> {
         let line = message.lines().next()?;
-        let is_meant = |used: &&UsedVariable| {
+        let is_meant = |used: &&UsedEnvVariable| {
             let value = cleaned(&used.value);
             let is_distinctive =
-                used.kind != VariableKind::Setting && value.len() >= VALUE_BYTES_MIN;
+                used.kind != EnvVariableKind::Setting && value.len() >= VALUE_BYTES_MIN;
             // A node's name is a directory in the path of its socket.
             let is_in_path =
-                used.kind == VariableKind::Name && line.contains(&format!("/{value}/"));
+                used.kind == EnvVariableKind::Name && line.contains(&format!("/{value}/"));
             mentions(line, &used.flag) || (is_distinctive && mentions(line, value)) || is_in_path
         };
-        let source = |used: &UsedVariable| format!("{} comes from {}", used.flag, used.name);
+        let source = |used: &UsedEnvVariable| format!("{} comes from {}", used.flag, used.name);
         let sources: Vec<_> = self.used.iter().filter(is_meant).map(source).collect();
         (!sources.is_empty()).then(|| sources.join(", "))
     }
 
-    fn of(&self, arg: &Arg) -> Option<&UsedVariable> {
+    fn of(&self, arg: &Arg) -> Option<&UsedEnvVariable> {
         let long = arg.get_long()?;
         self.used.iter().find(|used| used.flag.strip_prefix("--") == Some(long))
     }
@@ -159,7 +166,7 @@ impl Variables {
 /// A shorter value would be found in a message by chance.
 const VALUE_BYTES_MIN: usize = 3;
 
-impl VariableKind {
+impl EnvVariableKind {
     fn of(arg: &Arg) -> Self {
         let parsed = arg.get_value_parser().type_id();
         if parsed == TypeId::of::<PathBuf>() || parsed == TypeId::of::<OsString>() {

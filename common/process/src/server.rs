@@ -10,7 +10,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::{signals, stderr};
 
 /// Runs the `main` of a server. Its start may take long: until this thread calls
-/// [`EndSignals::listen`], SIGHUP stays pending, and the other signals end it at once.
+/// [`ShutdownSignals::listen`], SIGHUP stays pending, and the other signals end it at once.
 pub fn run(main: impl FnOnce() -> ExitCode) -> ExitCode {
     SigSet::from(SIGHUP).thread_block().expect("the arguments are valid");
     signals::exit_as_process_one();
@@ -24,13 +24,13 @@ pub fn run(main: impl FnOnce() -> ExitCode) -> ExitCode {
 
 /// The signals that tell a server to stop.
 #[derive(Debug)]
-pub struct EndSignals {
+pub struct ShutdownSignals {
     terminate: Signal,
     interrupt: Signal,
     hangup: Signal,
 }
 
-impl EndSignals {
+impl ShutdownSignals {
     /// Installs the handlers.
     pub fn listen() -> io::Result<Self> {
         let terminate = signal(SignalKind::terminate())?;

@@ -7,13 +7,13 @@ use std::sync::{Arc, OnceLock};
 
 use nix::sys::signal::{SigSet, SigmaskHow};
 
-use crate::stderr::queue::LogQueue;
+use crate::stderr::queue::StderrLogQueue;
 
 /// Set once lines are queued.
 static REPORT: OnceLock<fn(u64)> = OnceLock::new();
 
 /// Started by the first line; `None` if there is no thread for it.
-static QUEUE: OnceLock<Option<Arc<LogQueue>>> = OnceLock::new();
+static QUEUE: OnceLock<Option<Arc<StderrLogQueue>>> = OnceLock::new();
 
 /// From now on, [`write()`] queues or drops the lines that a blocked standard error does not take.
 /// `report` gets the number of dropped lines. The program must call [`finish`] before it exits.
@@ -35,9 +35,9 @@ pub fn finish() {
 }
 
 /// The thread blocks all signals. Otherwise it would get those that the program blocks later.
-fn start(report: fn(u64)) -> Option<Arc<LogQueue>> {
+fn start(report: fn(u64)) -> Option<Arc<StderrLogQueue>> {
     let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK).ok()?;
-    let queue = LogQueue::start(write_now, report);
+    let queue = StderrLogQueue::start(write_now, report);
     mask.thread_set_mask().expect("it was the mask before");
     queue.ok()
 }

@@ -114,13 +114,13 @@ impl Id {
 // A derived reader would try the numbers first, and quote the whole text in an error for each.
 impl<'de> Deserialize<'de> for Id {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(IdVisitor)
+        deserializer.deserialize_any(RequestIdVisitor)
     }
 }
 
-struct IdVisitor;
+struct RequestIdVisitor;
 
-impl Visitor<'_> for IdVisitor {
+impl Visitor<'_> for RequestIdVisitor {
     type Value = Id;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -32,7 +32,7 @@ pub struct View<'a> {
 
 /// What a resolver needs of a version. The server's type for it is in a crate above this one.
 #[doc(hidden)]
-pub trait Resolvable {
+pub trait ResolvableSibling {
     /// The value.
     fn bytes(&self) -> &Arc<[u8]>;
 
@@ -49,7 +49,7 @@ impl Resolver {
     /// # Panics
     ///
     /// If there are no versions: the key does not exist then.
-    pub fn view(self, versions: &[impl Resolvable]) -> View<'_> {
+    pub fn view(self, versions: &[impl ResolvableSibling]) -> View<'_> {
         let winner = self.winner(versions);
         let elements = if self == Self::Set { elements(versions) } else { Vec::new() };
         let value = match self {
@@ -88,13 +88,13 @@ impl Resolver {
     }
 
     /// Whether readers see exactly the value of this version.
-    pub fn shows(self, versions: &[impl Resolvable], dot: Dot) -> bool {
+    pub fn shows(self, versions: &[impl ResolvableSibling], dot: Dot) -> bool {
         self.shows_values() && !versions.is_empty() && self.winner(versions).order().1 == dot
     }
 
     /// The version whose value wins. Versions that are not numbers lose against numbers; equal
     /// numbers, such as `1` and `1.0`, are ordered by rank.
-    fn winner<V: Resolvable>(self, versions: &[V]) -> &V {
+    fn winner<V: ResolvableSibling>(self, versions: &[V]) -> &V {
         let versions = versions.iter();
         let winner = match self {
             Self::Siblings | Self::Lww | Self::Counter | Self::Set => {
@@ -109,20 +109,20 @@ impl Resolver {
     }
 }
 
-fn shared(version: &impl Resolvable) -> Bytes {
+fn shared(version: &impl ResolvableSibling) -> Bytes {
     Bytes::from_owner(Arc::clone(version.bytes()))
 }
 
 /// The sum of all nodes' shares, limited to 64 bits. Versions that are not integers, from before
 /// the key was a counter, count as 0.
-fn sum(versions: &[impl Resolvable]) -> i64 {
+fn sum(versions: &[impl ResolvableSibling]) -> i64 {
     let counts = versions.iter().filter_map(|version| integer(version.bytes()));
     let sum: i128 = counts.map(i128::from).sum();
     let nearest = sum.clamp(i64::MIN.into(), i64::MAX.into());
     nearest.try_into().expect("it was clamped")
 }
 
-fn elements(versions: &[impl Resolvable]) -> Vec<&[u8]> {
+fn elements(versions: &[impl ResolvableSibling]) -> Vec<&[u8]> {
     let mut elements: Vec<&[u8]> = versions.iter().map(|version| &**version.bytes()).collect();
     elements.sort_unstable();
     elements.dedup();
@@ -180,13 +180,13 @@ mod tests {
     ];
 
     #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-    struct TestVersion {
+    struct FakeSiblingVersion {
         dot: Dot,
         time: u64,
         value: Arc<[u8]>,
     }
 
-    impl Resolvable for TestVersion {
+    impl ResolvableSibling for FakeSiblingVersion {
         fn bytes(&self) -> &Arc<[u8]> {
             &self.value
         }
@@ -200,8 +200,8 @@ mod tests {
         }
     }
 
-    fn version(node: u64, counter: u64, time: u64, value: &str) -> TestVersion {
-        TestVersion {
+    fn version(node: u64, counter: u64, time: u64, value: &str) -> FakeSiblingVersion {
+        FakeSiblingVersion {
             dot: Dot { node: NodeId(node), counter },
             time,
             value: value.as_bytes().into(),
@@ -209,7 +209,7 @@ mod tests {
     }
 
     /// Some versions with different dots. Times and values are often equal.
-    fn versions() -> impl Strategy<Value = Vec<TestVersion>> {
+    fn versions() -> impl Strategy<Value = Vec<FakeSiblingVersion>> {
         let value = prop_oneof!["-?[0-9]{1,2}(\\.5)?", "[ab]?", Just("9223372036854775807".into())];
         let each = (0_u64..4, 0_u64..3, 0_u64..3, value);
         let each =
@@ -218,7 +218,7 @@ mod tests {
     }
 
     /// The versions of a node that got both lists: each dot once, in order.
-    fn join(some: &[TestVersion], others: &[TestVersion]) -> Vec<TestVersion> {
+    fn join(some: &[FakeSiblingVersion], others: &[FakeSiblingVersion]) -> Vec<FakeSiblingVersion> {
         let both = others.iter().chain(some).cloned();
         both.map(|version| (version.dot, version))
             .collect::<BTreeMap<_, _>>()
@@ -246,7 +246,7 @@ mod tests {
         /// Views are homomorphisms: the view of a join is the join of the views.
         #[test]
         fn a_view_of_a_join_is_made_of_the_views(some in versions(), others in versions()) {
-            let is_new = |version: &TestVersion| some.iter().all(|other| other.dot != version.dot);
+            let is_new = |version: &FakeSiblingVersion| some.iter().all(|other| other.dot != version.dot);
             let others: Vec<_> = others.into_iter().filter(is_new).collect();
             prop_assume!(!others.is_empty());
             let both = join(&some, &others);

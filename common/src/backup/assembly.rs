@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 
-use crate::backup::format::{BackupError, Head, Reader, SavedKeyChange, SectionItem, Summary};
-use crate::backup::section::{IncrementalSection, RestoreStep};
+use crate::backup::format::{
+    BackedUpKeyChange, BackupError, BackupSectionItem, Head, Reader, Summary,
+};
+use crate::backup::section::{IncrementalBackupSection, RestoreStep};
 use crate::backup::seek::Doubt;
 use crate::backup::{Contents, hash_of, id_of};
 use crate::identity::LeaseId;
@@ -78,10 +80,10 @@ impl RestoreAssembler {
     /// Adds the first `count` steps of a section; if that is more than it has, all of it.
     pub(super) fn add_section(
         &mut self,
-        section: IncrementalSection,
+        section: IncrementalBackupSection,
         count: usize,
     ) -> Result<(), BackupError> {
-        let IncrementalSection { summary, first, steps, rest, .. } = section;
+        let IncrementalBackupSection { summary, first, steps, rest, .. } = section;
         let (is_marked, before) = (first.is_some(), self.summary.head.revision);
         self.is_partial = count <= steps.len();
         if let Some(first) = first {
@@ -90,8 +92,9 @@ impl RestoreAssembler {
         }
         let changed = self.add_steps(steps.into_iter().take(count));
         if self.is_partial && self.are_in_raft_mode(&changed) {
-            let lease =
-                |item| if let SectionItem::Part(Part::Lease(it)) = item { Some(it) } else { None };
+            let lease = |item| {
+                if let BackupSectionItem::Part(Part::Lease(it)) = item { Some(it) } else { None }
+            };
             self.later_leases = rest.into_iter().filter_map(lease).collect();
             return Ok(());
         }
@@ -125,7 +128,7 @@ impl RestoreAssembler {
             let head = &mut self.summary.head;
             (head.revision, head.unix_ms, head.log_ms) = (revision, unix_ms, log_ms);
             for item in items {
-                if let (SectionItem::Change(change), true) = (&item, self.is_partial) {
+                if let (BackupSectionItem::Change(change), true) = (&item, self.is_partial) {
                     changed.push(change.key.clone());
                 }
                 self.add(item);
@@ -151,36 +154,36 @@ impl RestoreAssembler {
         modes.is_none_or(|modes| keys.all(|key| modes.mode_of(key.as_str()) == Mode::Raft))
     }
 
-    fn add(&mut self, item: SectionItem) {
+    fn add(&mut self, item: BackupSectionItem) {
         match item {
-            SectionItem::Part(Part::Key(key, item)) if self.store.get(&key).is_none() => {
+            BackupSectionItem::Part(Part::Key(key, item)) if self.store.get(&key).is_none() => {
                 self.store.load(key, item);
             }
-            SectionItem::Part(Part::Change(kept)) => self.kept.push(kept),
-            SectionItem::Part(row) => {
+            BackupSectionItem::Part(Part::Change(kept)) => self.kept.push(kept),
+            BackupSectionItem::Part(row) => {
                 let id = id_of(&row);
                 self.tables_hash = self.tables_hash.wrapping_add(id);
                 self.is_sound &= self.tables.insert(id, row).is_none();
             }
-            SectionItem::Gone(id) => {
+            BackupSectionItem::Gone(id) => {
                 self.tables_hash = self.tables_hash.wrapping_sub(id);
                 self.is_sound &= self.tables.remove(&id).is_some();
             }
-            SectionItem::Change(change) => self.change(change),
-            SectionItem::Unset(key) => drop(self.causal.load(key, Vec::new())),
-            SectionItem::Version(key, version) => {
+            BackupSectionItem::Change(change) => self.change(change),
+            BackupSectionItem::Unset(key) => drop(self.causal.load(key, Vec::new())),
+            BackupSectionItem::Version(key, version) => {
                 self.is_sound &= version.is_plausible() && !key.is_binary();
                 let versions = self.causal.get(&key).iter().cloned().chain([version]).collect();
                 self.causal.load(key, versions);
             }
-            SectionItem::Broadcast(write) if write.key.is_binary() => self.is_sound = false,
-            SectionItem::Broadcast(write) => drop(self.broadcast.merge(write)),
+            BackupSectionItem::Broadcast(write) if write.key.is_binary() => self.is_sound = false,
+            BackupSectionItem::Broadcast(write) => drop(self.broadcast.merge(write)),
         }
     }
 
     fn change(
         &mut self,
-        SavedKeyChange { key, kind, revision, author, log_ms, after }: SavedKeyChange,
+        BackedUpKeyChange { key, kind, revision, author, log_ms, after }: BackedUpKeyChange,
     ) {
         let before = self.store.remove(&key);
         after.iter().for_each(|item| self.store.load(key.clone(), item.clone()));

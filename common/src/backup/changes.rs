@@ -13,10 +13,11 @@ use std::io::{self, Write};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::backup::format::{
-    KeysFingerprint, SavedKeyChange, SectionDetail, SectionItem, SectionWriter,
+    BackedUpKeyChange, BackupSectionItem, BackupSectionMetadata, BackupSectionWriter,
+    KeysFingerprint,
 };
 use crate::backup::{Contents, id_of};
-use crate::kv::journal::{Journal, JournalMark, JournalStep};
+use crate::kv::journal::{Journal, JournalEntryPosition, JournalRowDelta};
 use crate::kv::state::part::Part;
 use crate::ops::backup::Backup;
 use crate::ops::failure::{ErrorCode, Failure};
@@ -56,7 +57,7 @@ impl Source {
         let Self { contents, journal, now } = self;
         let is_stale = contents.mode.has_log() && !options.is_linearizable();
         let interval_ms = then.map(|then| millis(now.since(then.now)));
-        let detail = SectionDetail { is_stale, interval_ms, ..contents.detail() };
+        let detail = BackupSectionMetadata { is_stale, interval_ms, ..contents.detail() };
         match options.since {
             Some(since) => {
                 write(contents, Some(journal), since, then.map(|it| &it.contents), detail, out)
@@ -72,12 +73,13 @@ pub(super) fn write(
     journal: Option<&Journal>,
     since: u64,
     then: Option<&Contents>,
-    detail: SectionDetail,
+    detail: BackupSectionMetadata,
     out: impl Write,
 ) -> io::Result<()> {
     let looked = then.filter(|then| then.state.revision == since);
     let then = looked.filter(|then| now.broadcast.has_all_of(&then.broadcast));
-    let is_new = |it: &JournalMark| then.map_or(it.revision >= since, |then| it.index > then.index);
+    let is_new =
+        |it: &JournalEntryPosition| then.map_or(it.revision >= since, |then| it.index > then.index);
     let (origin, steps) = journal.map(|journal| journal.newest(is_new)).unzip();
     let steps = steps.unwrap_or_default();
     let head = now.head(Some(since), then.is_none());
@@ -85,23 +87,23 @@ pub(super) fn write(
         return Ok(());
     }
     let first = first_rows(now, &steps, then);
-    let origin = origin.map(|origin| JournalMark { items: first.len() as u64, ..origin });
-    let detail = SectionDetail {
+    let origin = origin.map(|origin| JournalEntryPosition { items: first.len() as u64, ..origin });
+    let detail = BackupSectionMetadata {
         start: looked.map(|then| then.detail().end).or_else(|| fingerprint_at(now, since)),
         interval_ms: detail.interval_ms.filter(|_| looked.is_some()),
         marks: origin.into_iter().chain(steps.iter().map(|step| step.mark)).collect(),
         ..detail
     };
-    let mut writer = SectionWriter::begin(&head, &detail, out)?;
+    let mut writer = BackupSectionWriter::begin(&head, &detail, out)?;
     writer.add(first.into_iter())?;
     let mut changes = changes_after(now, journal, since).peekable();
-    for JournalStep { mark, removed, added } in steps {
+    for JournalRowDelta { mark, removed, added } in steps {
         let earlier = std::iter::from_fn(|| changes.next_if(|it| it.revision <= mark.revision));
-        writer.add(earlier.map(SectionItem::Change))?;
-        writer.add(removed.iter().map(|row| SectionItem::Gone(xxh3_64(row))))?;
-        writer.add(added.iter().map(|row| SectionItem::Part(decode(row))))?;
+        writer.add(earlier.map(BackupSectionItem::Change))?;
+        writer.add(removed.iter().map(|row| BackupSectionItem::Gone(xxh3_64(row))))?;
+        writer.add(added.iter().map(|row| BackupSectionItem::Part(decode(row))))?;
     }
-    writer.add(changes.map(SectionItem::Change))?;
+    writer.add(changes.map(BackupSectionItem::Change))?;
     now.write_other_modes(then, &mut writer)?;
     writer.end()
 }
@@ -110,15 +112,19 @@ fn changes_after<'a>(
     now: &'a Contents,
     journal: Option<&'a Journal>,
     since: u64,
-) -> Box<dyn Iterator<Item = SavedKeyChange> + 'a> {
+) -> Box<dyn Iterator<Item = BackedUpKeyChange> + 'a> {
     match journal.and_then(|journal| journal.changes_after(since)) {
-        Some(changes) => Box::new(changes.map(SavedKeyChange::of)),
-        None => Box::new(now.state.history.since(since + 1).map(SavedKeyChange::of)),
+        Some(changes) => Box::new(changes.map(BackedUpKeyChange::of)),
+        None => Box::new(now.state.history.since(since + 1).map(BackedUpKeyChange::of)),
     }
 }
 
 /// The items that lead from the tables of `then`, or from none, to those before the first step.
-fn first_rows(now: &Contents, steps: &[&JournalStep], then: Option<&Contents>) -> Vec<SectionItem> {
+fn first_rows(
+    now: &Contents,
+    steps: &[&JournalRowDelta],
+    then: Option<&Contents>,
+) -> Vec<BackupSectionItem> {
     // For each row that a step touches: its bytes if it existed before the first step.
     let mut changed: BTreeMap<u64, Option<&[u8]>> = BTreeMap::new();
     for step in steps.iter().rev() {
@@ -130,9 +136,9 @@ fn first_rows(now: &Contents, steps: &[&JournalStep], then: Option<&Contents>) -
     let rows = rows.chain(changed.iter().filter_map(|(id, row)| Some((*id, decode((*row)?)))));
     let old = then.into_iter().flat_map(|then| then.state.tables());
     let mut old: BTreeSet<u64> = old.map(|row| id_of(&row)).collect();
-    let added = rows.filter(|(id, _)| !old.remove(id)).map(|(_, row)| SectionItem::Part(row));
+    let added = rows.filter(|(id, _)| !old.remove(id)).map(|(_, row)| BackupSectionItem::Part(row));
     let mut items: Vec<_> = added.collect();
-    items.extend(old.into_iter().map(SectionItem::Gone));
+    items.extend(old.into_iter().map(BackupSectionItem::Gone));
     items
 }
 

@@ -75,7 +75,7 @@ impl Chain {
         self.file("changes")
     }
 
-    /// The name of the follower's [`ChainProgress`].
+    /// The name of the follower's [`BackupChainProgress`].
     pub(super) fn note(self) -> String {
         self.file("followed")
     }
@@ -98,7 +98,7 @@ impl Chain {
 
 /// What the follower knew of a chain when it last looked: a line of JSON. Version 0.2.0 wrote none.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub(super) struct ChainProgress {
+pub(super) struct BackupChainProgress {
     /// The length of its changes.
     pub(super) bytes: u64,
     /// Nothing was changed from their end until this time.
@@ -110,7 +110,7 @@ pub(super) struct ChainProgress {
 /// A longer file is not a note.
 const NOTE_BYTES_MAX: u64 = 4_096;
 
-impl ChainProgress {
+impl BackupChainProgress {
     /// The note of a chain; an empty one if it has none that can be read.
     pub(super) fn of<R: Read>(chain: Chain, open: &impl Fn(&str) -> io::Result<R>) -> Self {
         let mut bytes = Vec::new();

@@ -8,7 +8,7 @@
 
 use std::io::{self, Read};
 
-use crate::backup::directory::{Chain, ChainProgress, Keep};
+use crate::backup::directory::{BackupChainProgress, Chain, Keep};
 use crate::backup::format::{BackupError, Reader, Summary};
 use crate::backup::restore::{may_succeed, restore};
 use crate::backup::timeline::{Damage, Scan, survey};
@@ -101,7 +101,7 @@ pub struct Follower<F> {
     options: Backup,
     keep: Keep,
     /// The newest chain, if it can be continued.
-    end: Option<ChainEnd>,
+    end: Option<BackupChainEnd>,
     /// Whether the cluster has left the history of the newest chain.
     is_replaced: bool,
     /// The cluster's time in the last section, and when that was asked for.
@@ -112,7 +112,7 @@ pub struct Follower<F> {
 }
 
 #[derive(Debug)]
-struct ChainEnd {
+struct BackupChainEnd {
     chain: Chain,
     began_ms: u64,
     last: Summary,
@@ -144,7 +144,8 @@ impl<F: Folder> Follower<F> {
                 follower.notices.push(Notice::Damaged(damage));
             }
             Some(Scan { chain, ends: Some((first, last)), bytes, .. }) => {
-                follower.end = Some(ChainEnd { chain, began_ms: first.head.unix_ms, last, bytes });
+                follower.end =
+                    Some(BackupChainEnd { chain, began_ms: first.head.unix_ms, last, bytes });
             }
             Some(_) | None => {}
         }
@@ -163,7 +164,7 @@ impl<F: Folder> Follower<F> {
     /// [`FollowError`]
     pub fn step<E>(&mut self, now: Time, send: Ask<'_, E>) -> Result<(), FollowError<E>> {
         self.started.1.get_or_insert(now);
-        let is_gone = |end: &mut ChainEnd| self.folder.open(&end.chain.full()).is_err();
+        let is_gone = |end: &mut BackupChainEnd| self.folder.open(&end.chain.full()).is_err();
         self.end.take_if(is_gone);
         if let Some(notice) = self.add_changes(now, send)? {
             self.is_replaced = matches!(notice, Notice::Replaced(_));
@@ -188,8 +189,8 @@ impl<F: Folder> Follower<F> {
     ///
     /// Those of the disk.
     pub fn confirm(&mut self, until_ms: u64) -> io::Result<()> {
-        let Some(ChainEnd { chain, bytes, .. }) = self.end else { return Ok(()) };
-        self.write_note(chain, ChainProgress { bytes, until_ms, is_replaced: false })
+        let Some(BackupChainEnd { chain, bytes, .. }) = self.end else { return Ok(()) };
+        self.write_note(chain, BackupChainProgress { bytes, until_ms, is_replaced: false })
     }
 
     /// Returns why the chain can't be continued, if so.
@@ -203,7 +204,7 @@ impl<F: Folder> Follower<F> {
         let options = Backup { since: Some(revision), cluster, ..self.options.clone() };
         let mut pieces = match send(Request::Backup(options)).map_err(FollowError::Node)? {
             Answer::Piece(piece) if piece.data_b64.as_bytes().is_empty() => return Ok(None),
-            Answer::Piece(piece) => SectionDownload::new(piece, send),
+            Answer::Piece(piece) => BackupSectionDownload::new(piece, send),
             Answer::Compacted => return Ok(Some(Notice::Compacted(revision))),
             Answer::Behind => return Ok(Some(Notice::Replaced(revision))),
         };
@@ -227,7 +228,7 @@ impl<F: Folder> Follower<F> {
         now: Time,
         send: Ask<'_, E>,
     ) -> Result<(), FollowError<E>> {
-        let mut pieces = SectionDownload::new(piece(send, request)?, send);
+        let mut pieces = BackupSectionDownload::new(piece(send, request)?, send);
         let stored = pieces.store(&mut self.folder, UNFINISHED, 0);
         // It must not keep a full disk full.
         stored.inspect_err(|_| drop(self.folder.remove(UNFINISHED)))?;
@@ -241,7 +242,7 @@ impl<F: Folder> Follower<F> {
         moved.inspect_err(|_| drop(self.folder.remove(UNFINISHED)))?;
         self.folder.rename(UNFINISHED, &chain.full())?;
         (self.end, self.clock) =
-            (Some(ChainEnd { chain, began_ms, last, bytes: 0 }), Some((now, began_ms)));
+            (Some(BackupChainEnd { chain, began_ms, last, bytes: 0 }), Some((now, began_ms)));
         self.is_replaced = false;
         // One clock that jumps ahead must not make backups look old.
         let own_ms = self.started.0 + millis(now.since(self.started.1.unwrap_or(now)));
@@ -287,10 +288,13 @@ impl<F: Folder> Follower<F> {
         let is_replaced = self.is_replaced || scan.note.is_replaced;
         let until_ms = if scan.note.bytes == scan.bytes { scan.note.until_ms } else { 0 };
         let until_ms = if scan.leads_to(next) { next.head.unix_ms } else { until_ms };
-        self.write_note(scan.chain, ChainProgress { bytes: scan.bytes, until_ms, is_replaced })
+        self.write_note(
+            scan.chain,
+            BackupChainProgress { bytes: scan.bytes, until_ms, is_replaced },
+        )
     }
 
-    fn write_note(&mut self, chain: Chain, note: ChainProgress) -> io::Result<()> {
+    fn write_note(&mut self, chain: Chain, note: BackupChainProgress) -> io::Result<()> {
         self.folder.write(UNFINISHED_NOTE, 0, &note.to_bytes())?;
         self.folder.sync()?;
         self.folder.rename(UNFINISHED_NOTE, &chain.note())
@@ -321,7 +325,7 @@ impl<F: Folder> Follower<F> {
 
 /// Whether a chain can be restored with one more section. That takes as much memory as a node, and
 /// is needed only if version 0.2.0 wrote one of them, or history has just been compacted.
-fn restores(folder: &impl Folder, end: &ChainEnd, section: &[u8]) -> io::Result<bool> {
+fn restores(folder: &impl Folder, end: &BackupChainEnd, section: &[u8]) -> io::Result<bool> {
     let changes = match end.bytes {
         0 => Box::new(io::empty()),
         _ => folder.open(&end.chain.changes())?,
@@ -340,14 +344,14 @@ fn piece<E>(send: Ask<'_, E>, request: Request) -> Result<BackupPiece, FollowErr
 }
 
 /// A section that is being fetched.
-struct SectionDownload<'a, E> {
+struct BackupSectionDownload<'a, E> {
     /// What has arrived, and was not passed on.
     bytes: Vec<u8>,
     has_more: bool,
     send: Ask<'a, E>,
 }
 
-impl<'a, E> SectionDownload<'a, E> {
+impl<'a, E> BackupSectionDownload<'a, E> {
     fn new(first: BackupPiece, send: Ask<'a, E>) -> Self {
         Self { bytes: first.data_b64.as_bytes().to_vec(), has_more: first.more, send }
     }

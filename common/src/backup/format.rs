@@ -26,7 +26,7 @@ use crate::clock::VectorClock;
 use crate::identity::{ClusterId, NodeName};
 use crate::key::Key;
 use crate::kv::history::{Author, Event};
-use crate::kv::journal::{JournalMark, STEPS_MAX};
+use crate::kv::journal::{JournalEntryPosition, STEPS_MAX};
 use crate::kv::state::part::Part;
 use crate::kv::store;
 use crate::modes::Mode;
@@ -114,12 +114,12 @@ pub struct Head {
 #[derive(Debug, Clone)]
 pub struct Summary {
     pub head: Head,
-    pub(super) detail: Option<SectionDetail>,
+    pub(super) detail: Option<BackupSectionMetadata>,
 }
 
 /// What follows a head. Add fields only behind it, in the same way.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct SectionDetail {
+pub(super) struct BackupSectionMetadata {
     /// The keys in raft mode at the end of the section; for changes, also at their start.
     pub(super) end: KeysFingerprint,
     pub(super) start: Option<KeysFingerprint>,
@@ -132,7 +132,7 @@ pub(super) struct SectionDetail {
     pub(super) is_stale: bool,
     /// The entries that the rows of tables belong to, in order. The first has the rows that were
     /// changed at an unknown time before it.
-    pub(super) marks: Vec<JournalMark>,
+    pub(super) marks: Vec<JournalEntryPosition>,
 }
 
 /// Identifies the keys in raft mode at a revision.
@@ -181,12 +181,12 @@ pub struct Counts {
 
 /// Add variants only at the end.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum SectionItem {
+pub(super) enum BackupSectionItem {
     /// A key in raft mode, a change in history, or a row of a table.
     Part(Part),
     /// The row with this id is gone.
     Gone(u64),
-    Change(SavedKeyChange),
+    Change(BackedUpKeyChange),
     /// The versions that a causal key had are gone.
     Unset(Key),
     Version(Key, Version),
@@ -195,7 +195,7 @@ pub(super) enum SectionItem {
 
 /// A change of a key in raft mode.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct SavedKeyChange {
+pub(super) struct BackedUpKeyChange {
     pub(super) key: Key,
     pub(super) kind: EventKind,
     pub(super) revision: u64,
@@ -204,7 +204,7 @@ pub(super) struct SavedKeyChange {
     pub(super) after: Option<store::Item>,
 }
 
-impl SavedKeyChange {
+impl BackedUpKeyChange {
     pub(super) fn of(event: &Event) -> Self {
         let Event { key, kind, revision, author, log_ms, after, .. } = event.clone();
         Self { key, kind, revision, author, log_ms, after }
@@ -212,14 +212,18 @@ impl SavedKeyChange {
 }
 
 /// Writes a section.
-pub(super) struct SectionWriter<W> {
+pub(super) struct BackupSectionWriter<W> {
     out: W,
     chunk: Vec<u8>,
     crc: u32,
 }
 
-impl<W: Write> SectionWriter<W> {
-    pub(super) fn begin(head: &Head, detail: &SectionDetail, mut out: W) -> io::Result<Self> {
+impl<W: Write> BackupSectionWriter<W> {
+    pub(super) fn begin(
+        head: &Head,
+        detail: &BackupSectionMetadata,
+        mut out: W,
+    ) -> io::Result<Self> {
         out.write_all(MAGIC)?;
         out.write_all(&FORMAT.to_le_bytes())?;
         let chunk = postcard::to_stdvec(&(head, detail)).expect("a head has no unsized part");
@@ -228,7 +232,7 @@ impl<W: Write> SectionWriter<W> {
         Ok(writer)
     }
 
-    pub(super) fn add(&mut self, items: impl Iterator<Item = SectionItem>) -> io::Result<()> {
+    pub(super) fn add(&mut self, items: impl Iterator<Item = BackupSectionItem>) -> io::Result<()> {
         for item in items {
             let chunk = postcard::to_io(&item, std::mem::take(&mut self.chunk));
             self.chunk = chunk.expect("an item has no unsized part");
@@ -312,7 +316,7 @@ impl<R: Read> Reader<R> {
     /// tail: a part of a section, followed by nothing or by zeros. Its items must not be used.
     pub(super) fn appended(
         &mut self,
-        each: impl FnMut(SectionItem),
+        each: impl FnMut(BackupSectionItem),
     ) -> Result<Option<Summary>, BackupError> {
         let start = self.offset;
         let read = self.summary().and_then(|summary| {
@@ -376,7 +380,10 @@ impl<R: Read> Reader<R> {
     }
 
     /// Reads the items after a head. After an error they must not be used.
-    pub(super) fn items(&mut self, mut each: impl FnMut(SectionItem)) -> Result<(), BackupError> {
+    pub(super) fn items(
+        &mut self,
+        mut each: impl FnMut(BackupSectionItem),
+    ) -> Result<(), BackupError> {
         while let Some(chunk) = self.chunk()? {
             let mut rest = chunk.as_slice();
             while !rest.is_empty() {

@@ -4,9 +4,9 @@ use std::io::{self, Read};
 
 use crate::backup::Contents;
 use crate::backup::assembly::RestoreAssembler;
-use crate::backup::directory::{Chain, ChainProgress};
+use crate::backup::directory::{BackupChainProgress, Chain};
 use crate::backup::format::{BackupError, Reader};
-use crate::backup::section::IncrementalSection;
+use crate::backup::section::IncrementalBackupSection;
 use crate::backup::seek::{Doubt, RestorePointSearch};
 use crate::backup::timeline::{ABSENT, Cover, Damage, RestorePointWalk, Scan, is_absent};
 use crate::identity::ClusterId;
@@ -165,7 +165,7 @@ fn replay_chain<R: Read>(
     let full = open(&chain.full()).map_err(|it| if is_absent(&it) { ABSENT } else { it.into() });
     let parts = full.and_then(|full| RestoreAssembler::read(Reader::new(full)));
     let parts = parts.map_err(|error| Damage { file: chain.full(), error })?;
-    let (written, mut length) = (ChainProgress::of(chain, open).bytes, 0);
+    let (written, mut length) = (BackupChainProgress::of(chain, open).bytes, 0);
     let replayed = match open(&chain.changes()) {
         Ok(changes) => {
             let mut counted = changes.take(u64::MAX);
@@ -189,7 +189,7 @@ fn replay(
     let (mut changes, mut left) = (Reader::new(changes), stop.map_or(usize::MAX, |it| it.0));
     while left > 0 {
         let good = parts.summary().head.revision;
-        let section = IncrementalSection::read(&mut changes, parts.summary());
+        let section = IncrementalBackupSection::read(&mut changes, parts.summary());
         let Some(section) = section.map_err(|error| good_up_to(good, error))? else {
             // The file was cut or deleted after the search.
             stop.map_or(Ok(()), |_| Err(BackupError::Truncated))?;

@@ -2,8 +2,8 @@
 
 use std::io::Read;
 
-use crate::backup::format::{BackupError, Reader, SectionItem, Summary};
-use crate::kv::journal::JournalMark;
+use crate::backup::format::{BackupError, BackupSectionItem, Reader, Summary};
+use crate::kv::journal::JournalEntryPosition;
 
 /// The longest time between two copies of the keys in causal and broadcast mode that still counts as
 /// continuous. A follower copies them twice a second.
@@ -40,14 +40,14 @@ impl Cover {
 
 /// A section of changes.
 #[derive(Debug)]
-pub(super) struct IncrementalSection {
+pub(super) struct IncrementalBackupSection {
     pub(super) summary: Summary,
     pub(super) cover: Cover,
     /// The rows of tables as they were at the start. `None` if the section does not say when its
     /// tables changed; their rows are then in `rest`.
-    pub(super) first: Option<Vec<SectionItem>>,
+    pub(super) first: Option<Vec<BackupSectionItem>>,
     pub(super) steps: Vec<RestoreStep>,
-    pub(super) rest: Vec<SectionItem>,
+    pub(super) rest: Vec<BackupSectionItem>,
 }
 
 /// The change of a key, or the rows that an entry has changed.
@@ -56,10 +56,10 @@ pub(super) struct RestoreStep {
     pub(super) revision: u64,
     pub(super) unix_ms: u64,
     pub(super) log_ms: u64,
-    pub(super) items: Vec<SectionItem>,
+    pub(super) items: Vec<BackupSectionItem>,
 }
 
-impl IncrementalSection {
+impl IncrementalBackupSection {
     /// Reads the section after `before`. `None` at the end of the file, and at a torn tail.
     pub(super) fn read(
         changes: &mut Reader<impl Read>,
@@ -71,14 +71,15 @@ impl IncrementalSection {
             return Err(BackupError::Damaged("its incremental changes are not consecutive"));
         }
         let marks = summary.detail.as_ref().map_or(&[][..], |detail| &detail.marks);
-        let is_past =
-            |it: &JournalMark| it.index <= before.head.index && it.revision <= before.head.revision;
+        let is_past = |it: &JournalEntryPosition| {
+            it.index <= before.head.index && it.revision <= before.head.revision
+        };
         let is_marked = marks.first().is_some_and(is_past);
         let mut marks = marks.iter().filter(|mark| is_marked && mark.items > 0).copied();
         let (mut first, mut steps, mut rest) = (Vec::new(), Vec::new(), Vec::new());
         let mut items = items.into_iter();
         while let Some(item) = items.next() {
-            if let SectionItem::Change(change) = &item {
+            if let BackupSectionItem::Change(change) = &item {
                 let (revision, unix_ms) = (change.revision, change.author.unix_ms);
                 steps.push(RestoreStep {
                     revision,
@@ -89,7 +90,7 @@ impl IncrementalSection {
             } else if let Some(mark) = marks.next() {
                 let more = items.by_ref().take(usize::try_from(mark.items - 1).unwrap_or(0));
                 let items: Vec<_> = std::iter::once(item).chain(more).collect();
-                let JournalMark { revision, unix_ms, log_ms, .. } = mark;
+                let JournalEntryPosition { revision, unix_ms, log_ms, .. } = mark;
                 match is_past(&mark) {
                     true => first.extend(items),
                     false => steps.push(RestoreStep { revision, unix_ms, log_ms, items }),

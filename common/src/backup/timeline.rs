@@ -10,9 +10,9 @@ use std::io::{self, Read};
 
 pub use crate::backup::section::Cover;
 
-use crate::backup::directory::{Chain, ChainProgress};
-use crate::backup::format::{BackupError, Head, Reader, SectionDetail, Summary};
-use crate::backup::section::IncrementalSection;
+use crate::backup::directory::{BackupChainProgress, Chain};
+use crate::backup::format::{BackupError, BackupSectionMetadata, Head, Reader, Summary};
+use crate::backup::section::IncrementalBackupSection;
 use crate::backup::time_spans::RestorableSpans;
 use crate::causal::hybrid::SKEW_MS_MAX;
 
@@ -36,7 +36,7 @@ pub struct Scan {
     pub damage: Option<Damage>,
     /// Whether a part of a section follows them.
     pub(super) is_torn: bool,
-    pub(super) note: ChainProgress,
+    pub(super) note: BackupChainProgress,
 }
 
 /// A revision and its time.
@@ -145,7 +145,7 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
     /// Reports the end of a section. If it is far before the last entry, the leader's clock was set
     /// back; but version 0.2.0 dated it by another clock.
     fn end(&mut self, Summary { head, detail }: &Summary, cover: Cover) {
-        let is_leaders = |it: &SectionDetail| head.since.is_none() || !it.marks.is_empty();
+        let is_leaders = |it: &BackupSectionMetadata| head.since.is_none() || !it.marks.is_empty();
         let went_back = detail.as_ref().is_some_and(is_leaders)
             && head.unix_ms < self.entry_ms.saturating_sub(SKEW_MS_MAX);
         self.stop(head.revision, head.unix_ms, went_back, cover);
@@ -160,7 +160,7 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
         let (chain, mut last) = (scan.chain, first.clone());
         let changes = open(&chain.changes()).map(|changes| self.changes(changes, &mut last, scan));
         // The note comes last, as a follower deletes it first.
-        scan.note = ChainProgress::of(chain, open);
+        scan.note = BackupChainProgress::of(chain, open);
         let outcome = match changes {
             Ok(outcome) => outcome,
             Err(error) if !is_absent(&error) => Err(error.into()),
@@ -168,7 +168,7 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
             Err(_) => Ok(()),
         };
         scan.damage = outcome.err().map(|error| Damage { file: chain.changes(), error });
-        let ChainProgress { bytes, until_ms, .. } = scan.note;
+        let BackupChainProgress { bytes, until_ms, .. } = scan.note;
         if bytes == scan.bytes && until_ms > last.head.unix_ms {
             self.stop(last.head.revision, until_ms, false, Cover::Exact);
         }
@@ -183,8 +183,8 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
         scan: &mut Scan,
     ) -> Result<(), BackupError> {
         let mut changes = Reader::new(changes);
-        while let Some(IncrementalSection { summary, cover, steps, .. }) =
-            IncrementalSection::read(&mut changes, last)?
+        while let Some(IncrementalBackupSection { summary, cover, steps, .. }) =
+            IncrementalBackupSection::read(&mut changes, last)?
         {
             self.is_stale = summary.is_stale();
             for step in steps {
@@ -228,7 +228,7 @@ impl Scan {
             bytes: 0,
             damage: None,
             is_torn: false,
-            note: ChainProgress::default(),
+            note: BackupChainProgress::default(),
         }
     }
 

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::broadcast::{Effects, Replica};
+use crate::broadcast::{BroadcastReplica, Effects};
 use crate::identity::{Incarnation, NodeId};
 use crate::time::Time;
 
@@ -24,7 +24,7 @@ pub struct Doubt {
     pub incarnation: Incarnation,
 }
 
-impl Replica {
+impl BroadcastReplica {
     pub(super) fn own_doubt(&self) -> Doubt {
         Doubt { node: self.config.node, incarnation: self.incarnation }
     }

@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::broadcast::message::{Heartbeat, Message};
-use crate::broadcast::{Effects, Replica};
+use crate::broadcast::{BroadcastReplica, Effects};
 use crate::identity::{Incarnation, NodeId};
 use crate::time::Time;
 
-impl Replica {
+impl BroadcastReplica {
     /// Sends a heartbeat to all connected peers.
     pub(super) fn send_heartbeat(&self, effects: &mut Effects) {
         self.send_heartbeat_to(self.links.all(), effects);

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use crate::broadcast::{BroadcastTimer, Effects, Replica};
+use crate::broadcast::{BroadcastReplica, BroadcastTimer, Effects};
 use crate::key::Key;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::reply::{Delete, Reply, Written};
@@ -15,12 +15,12 @@ const KEYS_MAX: usize = 5_000;
 
 /// The deletions that are under way; they are done one after another.
 #[derive(Debug, Default)]
-pub(super) struct BroadcastDeletions {
-    all: VecDeque<BroadcastDeletion>,
+pub(super) struct BroadcastPrefixDeletions {
+    all: VecDeque<BroadcastPrefixDeletion>,
 }
 
 #[derive(Debug)]
-struct BroadcastDeletion {
+struct BroadcastPrefixDeletion {
     request: RequestId,
     prefix: String,
     /// The clock at the time of the request: later writes stay.
@@ -30,7 +30,7 @@ struct BroadcastDeletion {
     deleted: u64,
 }
 
-impl Replica {
+impl BroadcastReplica {
     pub(super) fn begin_deletion(
         &mut self,
         now: Time,
@@ -39,7 +39,13 @@ impl Replica {
         effects: &mut Effects,
     ) {
         let (clock, start, deleted) = (self.clock, None, 0);
-        self.deletions.all.push_back(BroadcastDeletion { request, prefix, clock, start, deleted });
+        self.deletions.all.push_back(BroadcastPrefixDeletion {
+            request,
+            prefix,
+            clock,
+            start,
+            deleted,
+        });
         if self.deletions.all.len() == 1 {
             self.go_on_deleting(now, effects);
         }

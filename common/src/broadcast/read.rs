@@ -1,6 +1,6 @@
 //! Reads from the local replica.
 
-use crate::broadcast::Replica;
+use crate::broadcast::BroadcastReplica;
 use crate::broadcast::store::Entry;
 use crate::key::Key;
 use crate::kv::page::{Row, page};
@@ -11,7 +11,7 @@ use crate::ops::keys::Range;
 use crate::ops::reply::{Get, Item, List, Reply};
 use crate::value::Value;
 
-impl Replica {
+impl BroadcastReplica {
     pub(super) fn get(&self, key: &Key) -> Result<Reply, Failure> {
         self.check_ready()?;
         let item = self.store.live(key).map(|(entry, value)| Item::from(row(key, entry, value)));
@@ -39,7 +39,7 @@ impl Replica {
     }
 }
 
-impl Holder for Replica {
+impl Holder for BroadcastReplica {
     const MODE: Mode = Mode::Broadcast;
 
     fn held(&self, key: &Key) -> (Option<Value>, u64) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::broadcast::{Effects, Replica};
+use crate::broadcast::{BroadcastReplica, Effects};
 use crate::identity::{NodeId, NodeName};
 use crate::observe::Event;
 use crate::ops::failure::{ErrorCode, Failure};
@@ -20,7 +20,7 @@ pub(super) struct RepairProgress {
     pub(super) changed: u64,
 }
 
-impl Replica {
+impl BroadcastReplica {
     /// Begins to merge the states of all ready peers. Returns the outcome only if there is nothing
     /// to do; if not, it comes later.
     pub(super) fn repair(

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 
 use crate::broadcast::message::Message;
 use crate::broadcast::store::Store;
-use crate::broadcast::{Effects, Replica, ReplicaWithMembership};
+use crate::broadcast::{BroadcastReplica, Effects, ReplicaWithMembership};
 use crate::cluster::hello::Hello;
 use crate::cluster::joining::Welcome;
 use crate::cluster::members::Member;
@@ -28,7 +28,7 @@ use crate::value::Value;
 #[derive(Debug)]
 pub struct Broadcast {
     membership: Membership,
-    replica: Replica,
+    replica: BroadcastReplica,
 }
 
 impl Protocol for Broadcast {
@@ -53,7 +53,7 @@ impl Broadcast {
     /// Restores a node from its record; without one, the node has yet to join a cluster.
     pub fn recover(config: Config, record: Option<Record>) -> Self {
         let membership = Membership::recover(config.clone(), record);
-        Self { replica: Replica::new(config, &membership), membership }
+        Self { replica: BroadcastReplica::new(config, &membership), membership }
     }
 
     fn pair(&mut self) -> ReplicaWithMembership<'_> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::broadcast::Replica;
+use crate::broadcast::BroadcastReplica;
 use crate::cluster::members::Member;
 use crate::cluster::membership::Membership;
 use crate::identity::NodeId;
@@ -14,7 +14,7 @@ use crate::time::{Time, millis};
 /// Broadcast mode has no roles.
 const ROLE: &str = "none";
 
-impl Replica {
+impl BroadcastReplica {
     /// The state of this node and its peers.
     pub(crate) fn status(&self, now: Time, membership: &Membership) -> Status {
         let status_of = |it: &Member| self.peer_status(it, membership.silence(now, it.id));

@@ -5,7 +5,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::clock::version::Version;
 use crate::key::Key;
-use crate::key_map::{KeyMap, Summarized};
+use crate::key_map::{KeyMap, SummarizedMapValue};
 use crate::value::Value;
 
 /// A write of a key: what is stored, broadcast and synced.
@@ -51,7 +51,7 @@ pub struct Store {
     hash: u64,
 }
 
-impl Summarized for Entry {}
+impl SummarizedMapValue for Entry {}
 
 impl Store {
     /// The entry of a key, even if that is a deletion.
@@ -75,7 +75,8 @@ impl Store {
     pub fn merge(&mut self, write: Write) -> Merged {
         let Write { key, entry } = write;
         let key_bytes = key.as_str().len();
-        let of = |entry: &Entry| (entry_hash(&key, entry), StoreTotals::of(key_bytes, entry));
+        let of =
+            |entry: &Entry| (entry_hash(&key, entry), BroadcastStoreTotals::of(key_bytes, entry));
         let (version, added) = (entry.version, of(&entry));
         let is_later = |held: &&Entry| version <= held.version;
         let before =
@@ -89,7 +90,7 @@ impl Store {
         Merged::Won(before.and_then(|before| before.value))
     }
 
-    fn shift(&mut self, added: StoreTotals, removed: StoreTotals) {
+    fn shift(&mut self, added: BroadcastStoreTotals, removed: BroadcastStoreTotals) {
         self.keys = self.keys + added.keys - removed.keys;
         self.tombstones = self.tombstones + added.tombstones - removed.tombstones;
         self.bytes = self.bytes + added.bytes - removed.bytes;
@@ -148,13 +149,13 @@ impl Store {
 
 /// What an entry adds to the totals of a store.
 #[derive(Default)]
-struct StoreTotals {
+struct BroadcastStoreTotals {
     keys: u64,
     tombstones: u64,
     bytes: u64,
 }
 
-impl StoreTotals {
+impl BroadcastStoreTotals {
     fn of(key_bytes: usize, entry: &Entry) -> Self {
         let value_bytes = entry.value.as_ref().map_or(0, |value| value.as_bytes().len());
         Self {

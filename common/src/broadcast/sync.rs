@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::broadcast::doubt::Doubt;
 use crate::broadcast::message::{Heard, Message, SyncChunk};
 use crate::broadcast::repair::RepairProgress;
-use crate::broadcast::{BroadcastTimer, Effects, FOUND_PATIENCE, Replica};
+use crate::broadcast::{BroadcastReplica, BroadcastTimer, Effects, FOUND_PATIENCE};
 use crate::identity::{Incarnation, NodeId};
 use crate::key::Key;
 use crate::observe::{BroadcastEvent, Event, Readiness};
@@ -25,10 +25,10 @@ const BEHIND_MAX: u32 = 10;
 
 /// The progress of this node's syncs.
 #[derive(Debug, Default)]
-pub(super) struct SyncProgress {
+pub(super) struct BroadcastSyncProgress {
     /// Numbers the sessions, to recognise answers to old ones.
     sessions: u64,
-    session: Option<SyncSession>,
+    session: Option<BroadcastStateTransfer>,
     /// Donors that have failed since the last success.
     failed: BTreeSet<NodeId>,
     /// Until then, the node waits for members that are not connected.
@@ -42,7 +42,7 @@ pub(super) struct SyncProgress {
 
 /// The transfer of one donor's state, chunk by chunk.
 #[derive(Debug)]
-struct SyncSession {
+struct BroadcastStateTransfer {
     donor: NodeId,
     number: u64,
     chunk: u64,
@@ -66,7 +66,7 @@ struct SyncSession {
     won: u64,
 }
 
-impl SyncProgress {
+impl BroadcastSyncProgress {
     pub(super) fn is_under_way(&self) -> bool {
         self.session.is_some()
     }
@@ -77,7 +77,7 @@ impl SyncProgress {
     }
 }
 
-impl SyncSession {
+impl BroadcastStateTransfer {
     /// Whether the donor had all writes that this node will not get directly: those from before it
     /// was connected to the writer, and those that it has dropped since.
     fn is_covered_by(&self, first: &SyncChunk) -> bool {
@@ -99,13 +99,13 @@ impl SyncSession {
     }
 }
 
-impl SyncProgress {
+impl BroadcastSyncProgress {
     pub(super) fn take_request(&mut self) -> Option<RequestId> {
         self.repair.take().and_then(|repair| repair.request)
     }
 }
 
-impl Replica {
+impl BroadcastReplica {
     pub(super) fn begin_gathering(&mut self, now: Time) {
         self.sync.gather_until = now + self.gather_time();
         self.timers.set(BroadcastTimer::Gather, self.sync.gather_until);
@@ -182,7 +182,7 @@ impl Replica {
             // Earlier writes of peers come only from the donor: it must have heard `before`.
             self.store.clear();
         }
-        self.sync.session = Some(SyncSession {
+        self.sync.session = Some(BroadcastStateTransfer {
             donor,
             number: 0,
             chunk: 0,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::broadcast::message::{Heard, Message, SyncChunk};
 use crate::broadcast::store::Write;
-use crate::broadcast::{Effects, Replica};
+use crate::broadcast::{BroadcastReplica, Effects};
 use crate::identity::NodeId;
 use crate::key::Key;
 use crate::observe::{BroadcastEvent, Event};
@@ -20,7 +20,7 @@ const ENTRY_BYTES: usize = 80;
 const _: () =
     assert!(CHUNK_BYTES_MAX + ENTRY_BYTES + KEY_BYTES_MAX + VALUE_BYTES_MAX < FRAME_BYTES_MAX / 2);
 
-impl Replica {
+impl BroadcastReplica {
     /// Sends a chunk. The donor keeps no state of the session: it reads each chunk from the current
     /// store. That is enough, because the asker receives all newer writes directly. Spec:
     /// ServeSync.

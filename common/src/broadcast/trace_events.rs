@@ -1,11 +1,11 @@
 //! Additional events that only a traced node observes.
 
 use crate::broadcast::message::Heartbeat;
-use crate::broadcast::{Effects, Replica};
+use crate::broadcast::{BroadcastReplica, Effects};
 use crate::identity::NodeId;
 use crate::observe::BroadcastEvent;
 
-impl Replica {
+impl BroadcastReplica {
     pub(super) fn observe_heartbeat(&self, from: NodeId, beat: &Heartbeat, effects: &mut Effects) {
         let Heartbeat { number, clock, ready, mesh, .. } = *beat;
         effects.observe(BroadcastEvent::Hear { from, number, clock, ready, mesh });

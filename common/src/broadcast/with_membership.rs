@@ -5,12 +5,12 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use crate::broadcast::message::Message;
-use crate::broadcast::{Effects, Replica};
+use crate::broadcast::{BroadcastReplica, Effects};
 use crate::cluster::membership::{Membership, MembershipAction, MembershipGossip};
 use crate::identity::NodeId;
 use crate::ops::request::Request;
 use crate::ops::served::MembershipOp;
-use crate::protocol::held_effects::SaveMode;
+use crate::protocol::held_effects::FlushSaveMode;
 use crate::protocol::{Answer, Input, Recipients, RequestId, Task};
 use crate::storage::FreeSpace;
 use crate::time::Time;
@@ -22,7 +22,7 @@ const STILL_SAVING: Message = Message::SyncRefused { session: u64::MAX };
 /// Both parts, borrowed for a step.
 pub(crate) struct ReplicaWithMembership<'a> {
     pub(crate) membership: &'a mut Membership,
-    pub(crate) replica: &'a mut Replica,
+    pub(crate) replica: &'a mut BroadcastReplica,
 }
 
 impl ReplicaWithMembership<'_> {
@@ -86,8 +86,9 @@ impl ReplicaWithMembership<'_> {
     /// Saves the members if they have changed, at most once for each commit.
     pub(crate) fn flush(&mut self, now: Time, effects: &mut Effects) {
         self.act(effects, |it| it.on_flush(now));
-        if effects.saving != SaveMode::Postponed
-            && let Some(record) = self.membership.take_record(effects.saving == SaveMode::Begun)
+        if effects.saving != FlushSaveMode::Postponed
+            && let Some(record) =
+                self.membership.take_record(effects.saving == FlushSaveMode::Begun)
         {
             effects.persist(record);
         }

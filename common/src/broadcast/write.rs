@@ -2,7 +2,7 @@
 
 use crate::broadcast::message::Message;
 use crate::broadcast::store::{Entry, Merged, Write};
-use crate::broadcast::{Effects, Replica};
+use crate::broadcast::{BroadcastReplica, Effects};
 use crate::clock::version::{CLOCK_MAX, Version};
 use crate::identity::NodeId;
 use crate::key::Key;
@@ -16,7 +16,7 @@ use crate::protocol::RequestId;
 use crate::time::Time;
 use crate::value::Value;
 
-impl Replica {
+impl BroadcastReplica {
     pub(super) fn put(
         &mut self,
         key: Key,

@@ -12,7 +12,7 @@ use crate::observe::CausalDetail;
 use crate::ops::acks::Acks;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::reply::Header;
-use crate::protocol::held_effects::SyncNeed;
+use crate::protocol::held_effects::DurabilityRequirement;
 use crate::protocol::waiting_requests::WaitingRequests;
 use crate::protocol::{Answer, RequestId};
 use crate::time::Time;
@@ -37,12 +37,12 @@ struct AckWaiter {
     acks: Acks,
     /// The awaited write: of this node, or of another that has handled the same request.
     dot: Dot,
-    answer: DeferredReply,
+    answer: ReplyAwaitingAcks,
 }
 
 /// The answer to a client once enough members have its write.
 #[derive(Debug)]
-struct DeferredReply {
+struct ReplyAwaitingAcks {
     receipt: WriteReceipt,
     /// What the client has seen then. `None` means all that this node has, for a client that sent
     /// no context.
@@ -112,7 +112,7 @@ impl Causal {
                 seen.wait_for(&self.clock);
             }
         }
-        let answer = DeferredReply { receipt, seen };
+        let answer = ReplyAwaitingAcks { receipt, seen };
         let Some(dot) = dot.filter(|dot| self.holders(*dot).count() < self.needed(acks)) else {
             self.answer_awaited(request, (dot, acks), answer, effects);
             return;
@@ -187,7 +187,7 @@ impl Causal {
         &mut self,
         request: RequestId,
         (dot, acks): (Option<Dot>, Acks),
-        answer: DeferredReply,
+        answer: ReplyAwaitingAcks,
         effects: &mut Effects,
     ) {
         if let Some(dot) = dot {
@@ -210,8 +210,9 @@ impl Causal {
         }
         self.trace_durable(|clock| CausalDetail::AnswerDurable { clock }, effects);
         let header = Header { revision: Some(lamport), ..self.header(None) };
-        effects
-            .needing(SyncNeed::Nothing, |it| it.answer(request, Answer::Reply(header, Ok(reply))));
+        effects.needing(DurabilityRequirement::Nothing, |it| {
+            it.answer(request, Answer::Reply(header, Ok(reply)))
+        });
     }
 
     /// Tells clients at their deadline how many members have their write. It is still being sent to

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use crate::causal::message::{Message, SyncChunk};
 use crate::causal::record::Step;
-use crate::causal::staged_state::{MergedChunk, StagedState};
+use crate::causal::staged_state::{MergedTransferChunk, StagedTransferState};
 use crate::causal::trace_events::held_of;
 use crate::causal::write::Write;
 use crate::causal::{Causal, Effects};
@@ -66,7 +66,7 @@ pub(super) struct IncomingTransfer {
     /// How long to wait for an answer.
     pace: Duration,
     /// The merged state; `None` until the donor has answered.
-    staged: Option<Box<StagedState>>,
+    staged: Option<Box<StagedTransferState>>,
     /// The client's request, if it was started by one, and whether it is a dry run.
     manual: Option<ManualRepair>,
 }
@@ -189,7 +189,7 @@ impl Causal {
         let Some(pull) = pull else { return };
         let is_dry = pull.manual.as_ref().is_some_and(|manual| manual.dry_run);
         let own = (self.clock.clone(), self.store.clone());
-        let staged = StagedState::begin(own, (theirs.clone(), lamport));
+        let staged = StagedTransferState::begin(own, (theirs.clone(), lamport));
         self.pull.as_mut().expect("it was just seen").staged = Some(Box::new(staged));
         if !is_dry {
             let clock = theirs.clone();
@@ -251,7 +251,7 @@ impl Causal {
         };
         let taken = staged.take(chunk);
         let after = staged.cursor.clone();
-        let Some(MergedChunk { patch, changed, done }) = taken else {
+        let Some(MergedTransferChunk { patch, changed, done }) = taken else {
             self.give_up(effects, "the source node sent an invalid message");
             return;
         };
@@ -355,7 +355,7 @@ impl Causal {
     }
 
     /// The state that is being staged, if any.
-    pub(super) fn staged(&self) -> Option<&StagedState> {
+    pub(super) fn staged(&self) -> Option<&StagedTransferState> {
         self.pull.as_ref()?.staged.as_deref()
     }
 

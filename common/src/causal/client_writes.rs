@@ -80,7 +80,7 @@ pub(super) struct WriteRequest {
 }
 
 /// The request for which a write is made.
-pub(super) struct WriteOrigin<'a> {
+pub(super) struct WriteRequestContext<'a> {
     /// The tag of the request; only on its last write.
     pub(super) tag: Option<(Tag, u64)>,
     /// The number of keys that the request has deleted, this one included.
@@ -288,7 +288,7 @@ impl Causal {
         &mut self,
         now: Time,
         (key, dots): (Key, &[Dot]),
-        cause: &WriteOrigin,
+        cause: &WriteRequestContext,
         effects: &mut Effects,
     ) -> (Dot, u64) {
         let held = self.store.get(&key);
@@ -302,7 +302,7 @@ impl Causal {
         &mut self,
         now: Time,
         change: KeyChange,
-        cause: &WriteOrigin,
+        cause: &WriteRequestContext,
         effects: &mut Effects,
     ) -> (Dot, u64) {
         let KeyChange { key, replaces, value, basis, history: (created, writes) } = change;
@@ -355,8 +355,13 @@ impl Causal {
 }
 
 impl WriteRequest {
-    fn cause(&self, deleted: u64) -> WriteOrigin<'_> {
-        WriteOrigin { tag: self.tag, deleted, seen: self.seen.as_ref(), actor: self.actor.as_ref() }
+    fn cause(&self, deleted: u64) -> WriteRequestContext<'_> {
+        WriteRequestContext {
+            tag: self.tag,
+            deleted,
+            seen: self.seen.as_ref(),
+            actor: self.actor.as_ref(),
+        }
     }
 }
 

@@ -9,11 +9,11 @@ use crate::clock::VectorClock;
 use crate::clock::context::Context;
 use crate::key::Key;
 use crate::observe::CausalDetail;
-use crate::protocol::held_effects::AwaitedSync;
+use crate::protocol::held_effects::AwaitedSyncGroup;
 
 /// The state at the end of a record.
 #[derive(Debug, Clone, Default)]
-pub(super) struct RecordEndState {
+pub(super) struct ClocksAtWalRecordEnd {
     position: u64,
     pub(super) clock: VectorClock,
     pub(super) lamport: u64,
@@ -21,51 +21,56 @@ pub(super) struct RecordEndState {
 
 /// The record that is being synced.
 #[derive(Debug)]
-pub(super) struct SyncingRecord {
-    mark: RecordEndState,
+pub(super) struct WalRecordAwaitingFsync {
+    mark: ClocksAtWalRecordEnd,
     /// The last heartbeat that waits for it.
     beats: u64,
-    changes: RecordSideEffects,
+    changes: WalRecordSideEffects,
 }
 
 /// What the steps of a record do that the versions of a key do not show.
 #[derive(Debug, Default)]
-pub(super) struct RecordSideEffects {
+pub(super) struct WalRecordSideEffects {
     /// Whether any step may remove a version without adding one.
     removes: bool,
     /// The connections whose writes are among them.
     pub(super) writers: BTreeSet<u64>,
 }
 
-impl RecordSideEffects {
+impl WalRecordSideEffects {
     pub(super) fn note(&mut self, step: &Step) {
         self.removes |= !matches!(step, Step::Apply(write) if write.value.is_some());
     }
 }
 
 impl Causal {
-    pub(super) fn mark(&self) -> RecordEndState {
-        RecordEndState { position: self.position, clock: self.clock.clone(), lamport: self.lamport }
+    pub(super) fn mark(&self) -> ClocksAtWalRecordEnd {
+        ClocksAtWalRecordEnd {
+            position: self.position,
+            clock: self.clock.clone(),
+            lamport: self.lamport,
+        }
     }
 
     /// The steps so far were given to the disk.
-    pub(super) fn begin_sync_of(&mut self, changes: RecordSideEffects) {
-        self.syncing = Some(SyncingRecord { mark: self.mark(), beats: self.beats, changes });
+    pub(super) fn begin_sync_of(&mut self, changes: WalRecordSideEffects) {
+        self.syncing =
+            Some(WalRecordAwaitingFsync { mark: self.mark(), beats: self.beats, changes });
     }
 
     /// Spec: Sync.
     pub(super) fn on_durable(&mut self, effects: &mut Effects) {
-        let Some(SyncingRecord { mark, beats, .. }) = self.syncing.take() else { return };
+        let Some(WalRecordAwaitingFsync { mark, beats, .. }) = self.syncing.take() else { return };
         (self.durable, self.beats_sent) = (mark, beats);
         self.trace(effects, |causal| CausalDetail::Sync { position: causal.durable.position });
     }
 
     /// What an effect waits for that shows the state as it is.
-    pub(crate) fn wait(&self) -> AwaitedSync {
+    pub(crate) fn wait(&self) -> AwaitedSyncGroup {
         if !self.steps.is_empty() {
-            return AwaitedSync::Next;
+            return AwaitedSyncGroup::Next;
         }
-        if self.syncing.is_some() { AwaitedSync::Running } else { AwaitedSync::Over }
+        if self.syncing.is_some() { AwaitedSyncGroup::Running } else { AwaitedSyncGroup::Over }
     }
 
     /// The state after all steps so far, and that on the disk.
@@ -83,8 +88,8 @@ impl Causal {
     ) -> bool {
         let clock = &self.durable.clock;
         let running = self.syncing.as_ref().map(|syncing| &syncing.changes);
-        let is_apart = |it: &RecordSideEffects| !it.removes && !it.writers.contains(&connection);
-        self.wait() != AwaitedSync::Over
+        let is_apart = |it: &WalRecordSideEffects| !it.removes && !it.writers.contains(&connection);
+        self.wait() != AwaitedSyncGroup::Over
             && running.is_none_or(is_apart)
             && is_apart(&self.steps.changes)
             && seen.is_none_or(|seen| seen.is_covered_by(clock))

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[derive(Debug, Clone)]
-    enum ClockAction {
+    enum HybridClockTestAction {
         Wait(u64),
         SetWall(u64),
         Tick(Option<u64>),
@@ -187,15 +187,15 @@ mod tests {
         prop_oneof![TODAY_MS..TODAY_MS + 1_000, off, any::<u64>(), Just(u64::MAX), Just(0)]
     }
 
-    fn steps() -> impl Strategy<Value = Vec<ClockAction>> {
+    fn steps() -> impl Strategy<Value = Vec<HybridClockTestAction>> {
         let stamp = (walls(), 0_u64..1 << LOGICAL_BITS);
         let stamp = stamp.prop_map(|(ms, count)| Timestamp(Timestamp::of_ms(ms).0 | count));
         let step = prop_oneof![
-            (0_u64..2_000).prop_map(ClockAction::Wait),
-            walls().prop_map(ClockAction::SetWall),
-            prop::option::of(walls()).prop_map(ClockAction::Tick),
-            stamp.prop_map(ClockAction::See),
-            Just(ClockAction::Restart),
+            (0_u64..2_000).prop_map(HybridClockTestAction::Wait),
+            walls().prop_map(HybridClockTestAction::SetWall),
+            prop::option::of(walls()).prop_map(HybridClockTestAction::Tick),
+            stamp.prop_map(HybridClockTestAction::See),
+            Just(HybridClockTestAction::Restart),
         ];
         prop::collection::vec(step, 0..60)
     }
@@ -208,15 +208,15 @@ mod tests {
             let (mut clock, mut now, mut last) = (clock(TODAY_MS), 0, Timestamp::default());
             for step in steps {
                 match step {
-                    ClockAction::Wait(ms) => now += ms,
-                    ClockAction::SetWall(ms) => clock.set_wall(at(now), ms),
-                    ClockAction::See(remote) => clock.see(at(now), remote),
-                    ClockAction::Tick(limit_ms) => {
+                    HybridClockTestAction::Wait(ms) => now += ms,
+                    HybridClockTestAction::SetWall(ms) => clock.set_wall(at(now), ms),
+                    HybridClockTestAction::See(remote) => clock.see(at(now), remote),
+                    HybridClockTestAction::Tick(limit_ms) => {
                         let time = clock.tick(at(now), limit_ms, last);
                         prop_assert!(time > last && time.is_plausible(), "{time:?}, {last:?}");
                         last = time;
                     }
-                    ClockAction::Restart => {
+                    HybridClockTestAction::Restart => {
                         let wall_ms = clock.wall_ms(at(now));
                         (clock, now) = (HybridClock::default(), 0);
                         clock.set_wall(at(0), wall_ms);

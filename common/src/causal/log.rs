@@ -16,14 +16,14 @@ use crate::identity::NodeId;
 /// gap; together they take at most `bytes_max` (L3).
 #[derive(Debug, Clone)]
 pub struct Log {
-    writers: BTreeMap<NodeId, WriterLog>,
+    writers: BTreeMap<NodeId, RecentWritesOfWriter>,
     bytes: usize,
     bytes_max: usize,
 }
 
 /// The latest writes of one writer.
 #[derive(Debug, Clone, Default)]
-struct WriterLog {
+struct RecentWritesOfWriter {
     base: u64,
     /// Each write with the total size of this writer's writes up to it, since the log began.
     writes: VecDeque<(u64, Arc<Write>)>,
@@ -67,7 +67,9 @@ impl Log {
     fn keep(&mut self, bytes_max: usize) {
         while self.bytes > bytes_max {
             let longest = self.writers.values_mut().max_by_key(|kept| kept.writes.len());
-            let gone = longest.and_then(WriterLog::pop).expect("what is past the bound is there");
+            let gone = longest
+                .and_then(RecentWritesOfWriter::pop)
+                .expect("what is past the bound is there");
             self.bytes -= gone.weight();
         }
     }
@@ -87,7 +89,7 @@ impl Log {
     pub fn restart(&mut self, dot: Dot) {
         let kept = self.writers.entry(dot.node).or_default();
         self.bytes -= kept.writes.iter().map(|(_, write)| write.weight()).sum::<usize>();
-        *kept = WriterLog { base: dot.counter, ..WriterLog::default() };
+        *kept = RecentWritesOfWriter { base: dot.counter, ..RecentWritesOfWriter::default() };
     }
 
     /// The writes of `node` after `counter`, if all of them are still in the log.
@@ -127,7 +129,7 @@ impl Log {
     }
 }
 
-impl WriterLog {
+impl RecentWritesOfWriter {
     fn last(&self) -> u64 {
         self.base + self.writes.len() as u64
     }

@@ -1,6 +1,6 @@
 //! What causal mode writes to the disk: a record for each commit, and snapshots.
 
-use crate::causal::durability::RecordSideEffects;
+use crate::causal::durability::WalRecordSideEffects;
 use crate::causal::record::{Record, Step};
 use crate::causal::snapshot::Snapshot;
 use crate::causal::staged_state::JOIN_BYTES;
@@ -8,7 +8,7 @@ use crate::causal::write::{Tagged, WRITE_BYTES_MAX, Write};
 use crate::causal::{Causal, CausalTimer, Effects};
 use crate::observe::{CausalDetail, CausalEvent};
 use crate::protocol::Task;
-use crate::protocol::held_effects::SaveMode;
+use crate::protocol::held_effects::FlushSaveMode;
 use crate::sizes::{CAUSAL_COMMIT_BYTES, CAUSAL_RECORD_BYTES_MAX, FRAME_BYTES_MAX};
 use crate::storage::FreeSpace;
 use crate::storage::snapshot::{Kind, PASSED_MAX, is_due, is_passed};
@@ -30,12 +30,12 @@ pub(super) struct SnapshotSchedule {
 
 /// The steps for the next record.
 #[derive(Debug, Default)]
-pub(super) struct UnsavedSteps {
+pub(super) struct UnsavedWalSteps {
     all: Vec<Step>,
     bytes: usize,
     /// The log's clock, once a step has needed it: all steps of a commit use the same.
     log_ms: Option<u64>,
-    pub(super) changes: RecordSideEffects,
+    pub(super) changes: WalRecordSideEffects,
 }
 
 // Steps that may exceed the limit: one write each of a client, a deletion and a waiting request,
@@ -44,7 +44,7 @@ const _: () = assert!(
     CAUSAL_COMMIT_BYTES + 3 * WRITE_BYTES_MAX + 2 * FRAME_BYTES_MAX <= CAUSAL_RECORD_BYTES_MAX
 );
 
-impl UnsavedSteps {
+impl UnsavedWalSteps {
     pub(super) fn push(&mut self, step: Step) {
         self.bytes += step.weight();
         self.changes.note(&step);
@@ -140,7 +140,8 @@ impl Causal {
 
     /// Saves all changes, in one record.
     pub(super) fn save(&mut self, effects: &mut Effects) {
-        let UnsavedSteps { all: steps, bytes, log_ms, changes } = std::mem::take(&mut self.steps);
+        let UnsavedWalSteps { all: steps, bytes, log_ms, changes } =
+            std::mem::take(&mut self.steps);
         if steps.is_empty() {
             return;
         }
@@ -150,7 +151,7 @@ impl Causal {
         let log_ms = log_ms.unwrap_or(self.sessions.log_ms());
         effects.persist(Record { position: self.position, log_ms, steps });
         self.begin_sync_of(changes);
-        if effects.saving == SaveMode::Blocking {
+        if effects.saving == FlushSaveMode::Blocking {
             self.on_durable(effects);
         } else {
             self.trace(effects, |causal| CausalDetail::SaveRecord { position: causal.position });

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use crate::access::Actor;
-use crate::causal::client_writes::{WriteOrigin, WriteRequest};
+use crate::causal::client_writes::{WriteRequest, WriteRequestContext};
 use crate::causal::store::Store;
 use crate::causal::write::Write;
 use crate::causal::write_receipt::{WriteEffect, WriteReceipt};
@@ -26,12 +26,12 @@ pub(super) const DELETIONS_MAX: usize = 64;
 
 /// The deletions that are under way; they are done one after another.
 #[derive(Debug, Default)]
-pub(super) struct CausalDeletions {
-    all: VecDeque<CausalDeletion>,
+pub(super) struct CausalPrefixDeletions {
+    all: VecDeque<CausalPrefixDeletion>,
 }
 
 #[derive(Debug)]
-struct CausalDeletion {
+struct CausalPrefixDeletion {
     request: RequestId,
     actor: Option<Actor>,
     prefix: String,
@@ -48,7 +48,7 @@ struct CausalDeletion {
     last: Option<(Dot, u64)>,
 }
 
-impl CausalDeletions {
+impl CausalPrefixDeletions {
     pub(super) fn len(&self) -> usize {
         self.all.len()
     }
@@ -74,7 +74,7 @@ impl Causal {
         let (behind, deleted, last) = (None, 0, None);
         let store = self.store.clone();
         let all = &mut self.deletions.all;
-        all.push_back(CausalDeletion {
+        all.push_back(CausalPrefixDeletion {
             request: job.id,
             actor: job.actor.clone(),
             prefix,
@@ -108,7 +108,12 @@ impl Causal {
         }
     }
 
-    fn end_deletion(&self, deletion: &CausalDeletion, failure: Failure, effects: &mut Effects) {
+    fn end_deletion(
+        &self,
+        deletion: &CausalPrefixDeletion,
+        failure: Failure,
+        effects: &mut Effects,
+    ) {
         let applied = if deletion.deleted > 0 { Applied::Unknown } else { Applied::No };
         let failure = Failure { applied: Some(applied), ..failure };
         self.fail(deletion.request, failure, effects);
@@ -141,12 +146,14 @@ impl Causal {
                 deletion.deleted += 1;
                 let tag = deletion.tag.filter(|_| is_done && Some(position) == last);
                 let (deleted, seen) = (deletion.deleted, deletion.context.as_ref());
-                let cause = WriteOrigin { tag, deleted, seen, actor: deletion.actor.as_ref() };
+                let cause =
+                    WriteRequestContext { tag, deleted, seen, actor: deletion.actor.as_ref() };
                 deletion.last = Some(self.delete_versions(now, (key, &dots), &cause, effects));
             }
         }
         if is_done {
-            let CausalDeletion { request, prefix, acks, deleted, context, last, .. } = deletion;
+            let CausalPrefixDeletion { request, prefix, acks, deleted, context, last, .. } =
+                deletion;
             // If there was nothing to delete, the client has still read this node's state.
             let is_left = last.is_some() || self.keys(&prefix, "").next().is_some();
             let mut context = context.filter(|_| is_left);
@@ -167,7 +174,7 @@ impl Causal {
     }
 }
 
-impl CausalDeletion {
+impl CausalPrefixDeletion {
     /// The next keys and one more, each with the versions to delete.
     fn next_keys(&self, causal: &Causal) -> Vec<(Key, Vec<Dot>)> {
         let keys = self.store.range(&self.prefix, self.behind.as_ref());

@@ -17,12 +17,12 @@ use crate::time::Time;
 
 /// The state that heartbeats announce, and the first heartbeat that has announced it.
 #[derive(Debug, Default)]
-pub(super) struct ProbedHeartbeats {
+pub(super) struct AnnouncedHeartbeatState {
     state: Option<(u64, bool)>,
     since_beat: u64,
 }
 
-impl ProbedHeartbeats {
+impl AnnouncedHeartbeatState {
     /// Whether a peer knows the state if this is the last heartbeat that it has received.
     pub(super) fn is_announced_by(&self, beat: Option<u64>) -> bool {
         beat.is_some_and(|beat| beat >= self.since_beat)
@@ -33,7 +33,7 @@ impl Causal {
     /// Ends the regular heartbeats for good.
     pub(crate) fn begin_probing(&mut self) {
         self.timers.cancel(CausalTimer::Beat);
-        self.probed = Some(ProbedHeartbeats::default());
+        self.probed = Some(AnnouncedHeartbeatState::default());
     }
 
     /// A value that changes whenever peers need a new heartbeat: clock, keys and readiness change
@@ -62,7 +62,7 @@ impl Causal {
     pub(crate) fn note_state(&mut self) {
         let state = Some(self.state());
         if let Some(probed) = self.probed.as_mut().filter(|probed| probed.state != state) {
-            *probed = ProbedHeartbeats { state, since_beat: self.beats + 1 };
+            *probed = AnnouncedHeartbeatState { state, since_beat: self.beats + 1 };
             self.peers.values_mut().for_each(|peer| peer.is_level = false);
         }
     }

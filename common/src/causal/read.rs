@@ -20,7 +20,7 @@ use crate::ops::keys::{self, Range, Read, at_most};
 use crate::ops::reply::{Get, Header, Item, List, Reply, Served};
 use crate::ops::request::{Request, unknown};
 use crate::ops::served::CausalRead;
-use crate::protocol::held_effects::SyncNeed;
+use crate::protocol::held_effects::DurabilityRequirement;
 use crate::protocol::{Answer, RequestId};
 use crate::sizes::{ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, VALUE_JSON_BYTES_MAX};
 use crate::time::Time;
@@ -103,7 +103,7 @@ impl Causal {
         let header = Header { revision: Some(self.durable.lamport), ..self.header(Some(served)) };
         let get = Get { context: Some(self.durable.clock.to_string()), ..get };
         let answer = Answer::Reply(header, Ok(Reply::Get(Box::new(get))));
-        effects.needing(SyncNeed::Nothing, |effects| effects.answer(id, answer));
+        effects.needing(DurabilityRequirement::Nothing, |effects| effects.answer(id, answer));
     }
 
     fn get(&self, key: &Key) -> Get {

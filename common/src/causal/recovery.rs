@@ -9,7 +9,7 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 use crate::causal::Causal;
 use crate::causal::hybrid::HybridClock;
 use crate::causal::log::Log;
-use crate::causal::persistence::{SnapshotSchedule, UnsavedSteps};
+use crate::causal::persistence::{SnapshotSchedule, UnsavedWalSteps};
 use crate::causal::record::{Record, Step};
 use crate::causal::snapshot::Snapshot;
 use crate::causal::store::Store;
@@ -135,7 +135,7 @@ impl Causal {
             log_begun: Default::default(),
             position: 0,
             ready: false,
-            steps: UnsavedSteps::default(),
+            steps: UnsavedWalSteps::default(),
             syncing: None,
             durable: Default::default(),
             incoming: super::delivery::DeliveryBuffer::default(),
@@ -145,7 +145,7 @@ impl Causal {
             deaf: BTreeSet::new(),
             acks: super::acks::AckWaiters::default(),
             parked: super::waiting_requests::ParkedRequests::default(),
-            deletions: super::prefix_deletion::CausalDeletions::default(),
+            deletions: super::prefix_deletion::CausalPrefixDeletions::default(),
             pull: None,
             pinned_states: BTreeMap::new(),
             pinned: BTreeMap::new(),

@@ -21,7 +21,7 @@ pub(super) const JOIN_BYTES: usize = 1024 * 1024;
 
 /// The merged state, as far as it is complete.
 #[derive(Debug)]
-pub(super) struct StagedState {
+pub(super) struct StagedTransferState {
     /// This node's clock when staging began.
     pub(super) ours: VectorClock,
     pub(super) theirs: VectorClock,
@@ -39,7 +39,7 @@ pub(super) struct StagedState {
 }
 
 /// The result of merging a chunk.
-pub(super) struct MergedChunk {
+pub(super) struct MergedTransferChunk {
     pub(super) patch: Patch,
     /// The keys that have changed and had not changed by an earlier chunk.
     pub(super) changed: Vec<Key>,
@@ -71,7 +71,7 @@ impl Causal {
     }
 }
 
-impl StagedState {
+impl StagedTransferState {
     /// Begins with this node's clock and store, and the donor's vector clock and Lamport clock.
     pub(super) fn begin(
         (ours, store): (VectorClock, Store),
@@ -91,7 +91,7 @@ impl StagedState {
     }
 
     /// Merges the requested chunk. `None` if a correct node can't have sent it.
-    pub(super) fn take(&mut self, chunk: SyncChunk) -> Option<MergedChunk> {
+    pub(super) fn take(&mut self, chunk: SyncChunk) -> Option<MergedTransferChunk> {
         let SyncChunk { mut entries, mut last, .. } = chunk;
         let has_moved = last.is_none() || last > self.cursor;
         let is_behind = |cursor: &Option<Cursor>, key: &Key, version: &Version| {
@@ -116,7 +116,7 @@ impl StagedState {
         self.changed.extend_from_slice(&changed);
         let done = last.is_none();
         self.cursor = last;
-        Some(MergedChunk { patch, changed, done })
+        Some(MergedTransferChunk { patch, changed, done })
     }
 
     /// This node's versions up to `last` that were not merged yet.

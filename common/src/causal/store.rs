@@ -15,7 +15,7 @@ use crate::causal::tree::{Bucket, HashTree};
 use crate::causal::version::Version;
 use crate::causal::write::Write;
 use crate::key::Key;
-use crate::key_map::{KeyMap, Summarized};
+use crate::key_map::{KeyMap, SummarizedMapValue};
 
 /// The most bytes that a version takes in a snapshot beyond its value: its dot, times, counts and
 /// lengths.
@@ -57,7 +57,7 @@ pub struct Changed {
     pub after: Option<Versions>,
 }
 
-impl Summarized for KeyVersions {}
+impl SummarizedMapValue for KeyVersions {}
 
 impl Store {
     /// The versions of a key; empty if it does not exist.

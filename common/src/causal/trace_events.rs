@@ -12,7 +12,7 @@ use crate::clock::context::Context;
 use crate::clock::{Dot, VectorClock};
 use crate::key::Key;
 use crate::observe::{Basis, CausalDetail, CausalEvent, KeyDots, Made, Redone};
-use crate::protocol::held_effects::AwaitedSync;
+use crate::protocol::held_effects::AwaitedSyncGroup;
 
 /// The changes to report at the end of a commit.
 #[derive(Debug, Default)]
@@ -161,7 +161,7 @@ impl Causal {
             true => held(&self.store),
             false => changed.into_iter().map(one).collect(),
         };
-        if self.wait() != AwaitedSync::Over {
+        if self.wait() != AwaitedSyncGroup::Over {
             effects.observe(CausalDetail::Unsynced);
         }
         effects.observe(CausalDetail::CausalState {

@@ -28,7 +28,7 @@ const PINNED_STATES_MAX: usize = 8;
 
 /// A state that is kept for a transfer.
 #[derive(Debug)]
-pub(super) struct PinnedState {
+pub(super) struct PinnedTransferSnapshot {
     session: u64,
     clock: VectorClock,
     lamport: u64,
@@ -69,7 +69,7 @@ impl Causal {
         }
         let (clock, lamport, store) = (self.clock.clone(), self.lamport, self.store.clone());
         let buckets = BucketSet::default();
-        let pinned = PinnedState {
+        let pinned = PinnedTransferSnapshot {
             session,
             clock,
             lamport,
@@ -108,7 +108,7 @@ impl Causal {
         from: NodeId,
         session: u64,
         effects: &mut Effects,
-    ) -> Option<&mut PinnedState> {
+    ) -> Option<&mut PinnedTransferSnapshot> {
         let pinned = self.pinned_states.get_mut(&from).filter(|pinned| pinned.session == session);
         match pinned {
             Some(pinned) => {
@@ -160,7 +160,7 @@ fn is_later(session: u64, other: u64) -> bool {
     (1..=u64::MAX / 2).contains(&session.wrapping_sub(other))
 }
 
-impl PinnedState {
+impl PinnedTransferSnapshot {
     fn tree(&self) -> Message {
         let (session, clock, lamport) = (self.session, self.clock.clone(), self.lamport);
         Message::SyncTree { session, clock, lamport, tops: self.store.tree().tops() }

@@ -38,7 +38,7 @@ pub use explain::{Explanation, OperationRow};
 
 use explain::explain;
 use reduction::ReducedHistory;
-use search::{SearchResult, search};
+use search::{LinearizationResult, search};
 
 /// More than enough steps for a key: an order usually takes hardly more steps than there are
 /// operations, and a run has thousands.
@@ -61,12 +61,12 @@ pub fn check(history: &History, steps_max: u64) -> Verdict {
     for (key, operations) in history.by_key() {
         let believed = vec![true; operations.len()];
         match judge(&operations, &believed, Duration::ZERO, &mut steps_max.clone()) {
-            SearchResult::Order => {}
-            SearchResult::NoOrder => {
+            LinearizationResult::Order => {}
+            LinearizationResult::NoOrder => {
                 let explanation = explain(key, &operations, steps_max);
                 return Verdict::Violated(Box::new(explanation));
             }
-            SearchResult::OutOfSteps => inconclusive.push(key.to_owned()),
+            LinearizationResult::OutOfSteps => inconclusive.push(key.to_owned()),
         }
     }
     if inconclusive.is_empty() {
@@ -83,7 +83,7 @@ fn judge(
     believed: &[bool],
     from: Duration,
     steps_left: &mut u64,
-) -> SearchResult {
+) -> LinearizationResult {
     let reduced = ReducedHistory::of(operations, believed, from);
-    reduced.map_or(SearchResult::NoOrder, |reduced| search(&reduced, steps_left))
+    reduced.map_or(LinearizationResult::NoOrder, |reduced| search(&reduced, steps_left))
 }

@@ -31,7 +31,7 @@ use crate::history::{History, Observed, Operation, Outcome};
 /// The first contradiction found.
 pub fn check(history: &History) -> Result<(), Violation> {
     let judge = || {
-        let order = RevisionOrder::of(history)?;
+        let order = HistoryByRevision::of(history)?;
         order.replay()?;
         order.compare_with_real_time()
     };
@@ -54,14 +54,14 @@ struct PossiblePut<'a> {
 
 /// What is known of the order.
 #[derive(Debug, Default)]
-struct RevisionOrder<'a> {
+struct HistoryByRevision<'a> {
     writes: BTreeMap<u64, &'a Operation>,
     gets: Vec<OperationAtRevision<'a>>,
     /// By key and value.
     puts: BTreeMap<(&'a str, &'a str), PossiblePut<'a>>,
 }
 
-impl<'a> RevisionOrder<'a> {
+impl<'a> HistoryByRevision<'a> {
     fn of(history: &'a History) -> Result<Self, String> {
         let mut order = Self::default();
         for operation in history.operations() {

@@ -1,10 +1,10 @@
 //! How empty nodes with the same secret find their cluster, or agree on who creates it.
 //!
-//! An empty node asks all its seeds for their [`NodeInfo`]s, round after round. It joins if they have
+//! An empty node asks all its seeds for their [`DiscoveryNodeInfo`]s, round after round. It joins if they have
 //! one cluster. To create one, for `init` or as the first of the initial members, it follows these
-//! rules. Spec: `Forming.tla`.
+//! rules. Spec: `ClusterFormation.tla`.
 //!
-//! 1. It becomes a *candidate*, and says so in its `NodeInfo` from then on.
+//! 1. It becomes a *candidate*, and says so in its `DiscoveryNodeInfo` from then on.
 //! 2. It begins a new round. Each node that it asks remembers it, and names the earlier candidates,
 //!    which it asks as well.
 //! 3. It creates the cluster only if that round has found no cluster and no other candidate.
@@ -31,8 +31,8 @@
 mod discovery_round;
 mod wait_reason;
 
-pub use discovery_round::{ProbeResult, Round};
-pub use wait_reason::WaitReason;
+pub use discovery_round::{DiscoveryProbeResult, Round};
+pub use wait_reason::BootstrapWaitReason;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -53,9 +53,9 @@ pub const SECRETS_VERSION: u32 = 3;
 
 /// A node's part in the creation of a cluster.
 #[derive(Debug, Default)]
-pub struct Forming {
+pub struct ClusterFormation {
     initial: BTreeSet<NodeName>,
-    standing: FormingState,
+    standing: ClusterFormationPhase,
     /// Whether the last round has found another candidate.
     has_rival: bool,
     /// At most [`MEMBERS_MAX`].
@@ -64,18 +64,18 @@ pub struct Forming {
 
 /// What a node says about itself to those that know the secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeInfo {
+pub struct DiscoveryNodeInfo {
     pub node: NodeId,
     name: NodeName,
     address: String,
     /// The hash of its initial members, if it is one of them.
     initial: Option<u64>,
-    standing: FormingState,
+    standing: ClusterFormationPhase,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum FormingState {
+enum ClusterFormationPhase {
     #[default]
     Empty,
     Candidate,
@@ -118,7 +118,7 @@ pub enum Verdict {
     Join(ClusterId, Vec<String>),
     /// A candidate is at work, so the next round should begin soon.
     Repeat,
-    Wait(WaitReason),
+    Wait(BootstrapWaitReason),
 }
 
 /// An instruction from the driver to its node.
@@ -132,7 +132,7 @@ pub enum Step {
     Offer(Verifier),
 }
 
-impl Forming {
+impl ClusterFormation {
     /// With the names of `--initial-members`, if any.
     pub fn new(initial: BTreeSet<NodeName>) -> Self {
         Self { initial, ..Self::default() }
@@ -142,7 +142,7 @@ impl Forming {
     pub fn begin(&mut self, own: &Hello, intent: BootstrapIntent) -> Round {
         // It would wait twice for the same unreachable seeds.
         if intent == BootstrapIntent::ForcedInit && !self.has_rival {
-            self.standing = FormingState::Candidate;
+            self.standing = ClusterFormationPhase::Candidate;
         }
         Round::new(self.node_info(own), intent, self.contacts.values())
     }
@@ -153,19 +153,19 @@ impl Forming {
         &mut self,
         own: &Hello,
         secret: Option<&Invitation>,
-        caller: &NodeInfo,
-    ) -> Option<(NodeInfo, Vec<BootstrapContact>)> {
+        caller: &DiscoveryNodeInfo,
+    ) -> Option<(DiscoveryNodeInfo, Vec<BootstrapContact>)> {
         if let Some(cluster) = own.cluster {
             let acceptance = secret.map_or(SecretAcceptance::Unknown, |it| match it.is_withdrawn {
                 true => SecretAcceptance::Removed,
                 false => SecretAcceptance::Accepted,
             });
-            let standing = FormingState::Member(cluster, acceptance);
-            return Some((NodeInfo { standing, ..self.node_info(own) }, Vec::new()));
+            let standing = ClusterFormationPhase::Member(cluster, acceptance);
+            return Some((DiscoveryNodeInfo { standing, ..self.node_info(own) }, Vec::new()));
         }
         let (node, known) = (caller.node, self.contacts.get(&caller.node));
-        let was_candidate =
-            caller.standing == FormingState::Candidate || known.is_some_and(|it| it.was_candidate);
+        let was_candidate = caller.standing == ClusterFormationPhase::Candidate
+            || known.is_some_and(|it| it.was_candidate);
         let fits = known.is_some() || self.contacts.len() < MEMBERS_MAX;
         if fits && is_address(&caller.address) && (was_candidate || caller.initial.is_some()) {
             let address = caller.address.clone();
@@ -179,67 +179,69 @@ impl Forming {
     /// Ends the latest round. Spec: Stand, Create, Withdraw.
     pub fn decide(&mut self, round: &Round) -> Verdict {
         let own = round.card();
-        let rivals = round.node_infos().filter(|(_, it)| it.standing == FormingState::Candidate);
+        let rivals =
+            round.node_infos().filter(|(_, it)| it.standing == ClusterFormationPhase::Candidate);
         let rival = rivals.map(|(_, it)| (&it.name, it.node)).min();
-        (self.standing, self.has_rival) = (FormingState::Empty, rival.is_some());
+        (self.standing, self.has_rival) = (ClusterFormationPhase::Empty, rival.is_some());
         if let Some(verdict) = round.about_clusters() {
-            self.standing = FormingState::Joining;
+            self.standing = ClusterFormationPhase::Joining;
             return verdict;
         }
-        let (was_candidate, allowed) = (own.standing == FormingState::Candidate, self.check(round));
+        let (was_candidate, allowed) =
+            (own.standing == ClusterFormationPhase::Candidate, self.check(round));
         if let Some(rival) = rival {
             if was_candidate && allowed.is_ok() && (&own.name, own.node) < rival {
-                self.standing = FormingState::Candidate;
+                self.standing = ClusterFormationPhase::Candidate;
             }
             return Verdict::Repeat;
         }
         if let Err(reason) = allowed {
             return Verdict::Wait(reason);
         }
-        self.standing = FormingState::Candidate;
+        self.standing = ClusterFormationPhase::Candidate;
         if was_candidate { Verdict::Create } else { Verdict::Repeat }
     }
 
     /// Checks that this node may create a cluster, after a round that has found none.
-    fn check(&self, round: &Round) -> Result<(), WaitReason> {
+    fn check(&self, round: &Round) -> Result<(), BootstrapWaitReason> {
         if let Some((_, info)) =
-            round.node_infos().find(|(_, it)| it.standing == FormingState::Joining)
+            round.node_infos().find(|(_, it)| it.standing == ClusterFormationPhase::Joining)
         {
-            return Err(WaitReason::Joining(info.name.clone()));
+            return Err(BootstrapWaitReason::Joining(info.name.clone()));
         }
         match round.intent() {
             BootstrapIntent::ForcedInit => Ok(()),
             BootstrapIntent::Init => {
-                round.silent_seed().map_or(Ok(()), |it| Err(WaitReason::Unreachable(it)))
+                round.silent_seed().map_or(Ok(()), |it| Err(BootstrapWaitReason::Unreachable(it)))
             }
             BootstrapIntent::Unattended => self.check_initial(round),
         }
     }
 
-    fn check_initial(&self, round: &Round) -> Result<(), WaitReason> {
+    fn check_initial(&self, round: &Round) -> Result<(), BootstrapWaitReason> {
         let first = self.initial.iter().min_by_key(|name| name.as_str().to_ascii_lowercase());
         let (own, first) =
-            (round.card(), first.ok_or_else(|| WaitReason::Init(round.silent_seed()))?);
+            (round.card(), first.ok_or_else(|| BootstrapWaitReason::Init(round.silent_seed()))?);
         let node_infos = || round.node_infos().map(|(_, info)| info).chain([own]);
         let hash = Some(self.initial_hash());
         if let Some(info) =
             node_infos().find(|it| self.initial.contains(&it.name) && it.initial != hash)
         {
-            return Err(WaitReason::OtherList(info.name.clone()));
+            return Err(BootstrapWaitReason::OtherList(info.name.clone()));
         }
         let missing = self.initial.iter().filter(|name| node_infos().all(|it| it.name != **name));
         let missing: Vec<_> = missing.map(NodeName::as_str).collect();
         if !missing.is_empty() {
-            return Err(WaitReason::Missing(missing.join(", "), round.silent_seed()));
+            return Err(BootstrapWaitReason::Missing(missing.join(", "), round.silent_seed()));
         }
         if own.name != *first {
-            return Err(WaitReason::First(first.clone()));
+            return Err(BootstrapWaitReason::First(first.clone()));
         }
-        round.silent_candidate().map_or(Ok(()), |it| Err(WaitReason::Unreachable(it)))
+        round.silent_candidate().map_or(Ok(()), |it| Err(BootstrapWaitReason::Unreachable(it)))
     }
 
-    fn node_info(&self, own: &Hello) -> NodeInfo {
-        NodeInfo {
+    fn node_info(&self, own: &Hello) -> DiscoveryNodeInfo {
+        DiscoveryNodeInfo {
             node: own.node,
             name: own.name.clone(),
             address: own.address.clone(),

@@ -9,7 +9,7 @@ use crate::cluster::hello::Hello;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 #[doc(hidden)]
-pub struct ProcessId(pub u64);
+pub struct DaemonIncarnationId(pub u64);
 
 /// A hello with its optional fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ pub struct Greeting {
     /// The sender's process; `None` before version 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
-    pub process: Option<ProcessId>,
+    pub process: Option<DaemonIncarnationId>,
     /// Whether the sender only reports that it stays out, because it has a twin.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
@@ -95,7 +95,7 @@ mod tests {
             hello,
             generation: Generation::of(Index(u64::MAX)),
             asks_knowledge: true,
-            process: Some(ProcessId(u64::MAX)),
+            process: Some(DaemonIncarnationId(u64::MAX)),
             is_excluded: true,
         }
     }

@@ -56,7 +56,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::probing::link::{PendingSend, ProbedLink, SuspicionSpread};
+use crate::cluster::probing::link::{PendingProbeMessage, ProbedLink, SuspicionSpread};
 use crate::config::Config;
 use crate::identity::NodeId;
 use crate::time::{Time, millis};
@@ -123,7 +123,7 @@ impl Probe {
 
 /// What has arrived from a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum TrafficKind {
+pub(crate) enum InboundPeerTrafficKind {
     /// A probe, or a heartbeat that goes with one.
     Control,
     /// A message of a protocol that answers by itself.
@@ -226,11 +226,11 @@ impl Prober {
     }
 
     /// Records a sign of life.
-    pub(crate) fn hear(&mut self, now: Time, from: NodeId, traffic: TrafficKind) {
+    pub(crate) fn hear(&mut self, now: Time, from: NodeId, traffic: InboundPeerTrafficKind) {
         let Some(link) = self.links.get_mut(&from) else { return };
         link.hear(now, traffic);
-        if traffic == TrafficKind::Bulk {
-            link.owe(PendingSend::Sign);
+        if traffic == InboundPeerTrafficKind::Bulk {
+            link.owe(PendingProbeMessage::Sign);
             self.hurry(now);
         }
     }

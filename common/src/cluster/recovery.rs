@@ -23,7 +23,7 @@ use std::str::FromStr;
 use crate::cluster::members::Member;
 #[doc(hidden)]
 pub use crate::cluster::recovery::election_forecast::History;
-use crate::cluster::recovery::election_forecast::{ElectionForecast, ElectionView};
+use crate::cluster::recovery::election_forecast::{ElectionForecast, NodeElectionKnowledge};
 use crate::cluster::survey::{Knowledge, Response, Survey, listed};
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::term::{EntryId, Index, Term};
@@ -180,7 +180,7 @@ impl Plan {
     /// The plan as the node that knows `own` sees it. The caller has checked that the summaries are
     /// of its cluster. It assumes that any majority can elect a leader.
     pub fn new(own: &Knowledge, survey: &Survey, summaries: &[LogSummary]) -> Self {
-        Self::of(&RecoveryEvidence::new(own, None, survey, summaries), !summaries.is_empty())
+        Self::of(&QuorumRecoveryEvidence::new(own, None, survey, summaries), !summaries.is_empty())
     }
 
     /// Like [`Self::new`], but considers what the nodes with older logs have missed.
@@ -192,13 +192,13 @@ impl Plan {
         summaries: &[LogSummary],
     ) -> Self {
         Self::of(
-            &RecoveryEvidence::new(own, Some(history), survey, summaries),
+            &QuorumRecoveryEvidence::new(own, Some(history), survey, summaries),
             !summaries.is_empty(),
         )
     }
 
-    fn of(evidence: &RecoveryEvidence<'_>, has_summaries: bool) -> Self {
-        let RecoveryEvidence { own, survey, newest, .. } = *evidence;
+    fn of(evidence: &QuorumRecoveryEvidence<'_>, has_summaries: bool) -> Self {
+        let QuorumRecoveryEvidence { own, survey, newest, .. } = *evidence;
         let (survivor, last) = evidence.survivor();
         let (_, gone) = evidence.voters_left_and_gone();
         let members = newest.names().map(|(_, name)| name).chain(evidence.running.values());
@@ -284,7 +284,7 @@ impl fmt::Display for Plan {
 }
 
 /// All that is known of the nodes that are left.
-struct RecoveryEvidence<'a> {
+struct QuorumRecoveryEvidence<'a> {
     own: &'a Knowledge,
     history: Option<&'a History>,
     survey: &'a Survey,
@@ -294,7 +294,7 @@ struct RecoveryEvidence<'a> {
     given: BTreeMap<&'a NodeName, EntryId>,
 }
 
-impl<'a> RecoveryEvidence<'a> {
+impl<'a> QuorumRecoveryEvidence<'a> {
     fn new(
         own: &'a Knowledge,
         history: Option<&'a History>,
@@ -346,21 +346,22 @@ impl<'a> RecoveryEvidence<'a> {
     }
 
     /// The nodes that are left, each by the best evidence that there is of it.
-    fn electors(&self, history: &History) -> BTreeMap<NodeId, ElectionView> {
-        let running = self.running.keys().map(|id| (*id, ElectionView::knowing(self.newest)));
+    fn electors(&self, history: &History) -> BTreeMap<NodeId, NodeElectionKnowledge> {
+        let running =
+            self.running.keys().map(|id| (*id, NodeElectionKnowledge::knowing(self.newest)));
         let mut all: BTreeMap<_, _> = running.collect();
         let unacquainted = self.survey.responding(Response::Unacquainted);
-        all.extend(unacquainted.map(|member| (member.id, ElectionView::default())));
+        all.extend(unacquainted.map(|member| (member.id, NodeElectionKnowledge::default())));
         for (name, last) in self.given.iter().filter(|(name, _)| ***name != self.own.name) {
             let elector = match history.at(*last) {
-                Some(configuration) => ElectionView::with_log(*last, configuration),
-                None if *last == self.newest.last => ElectionView::knowing(self.newest),
-                None => ElectionView::default(),
+                Some(configuration) => NodeElectionKnowledge::with_log(*last, configuration),
+                None if *last == self.newest.last => NodeElectionKnowledge::knowing(self.newest),
+                None => NodeElectionKnowledge::default(),
             };
             all.extend(self.id_of_given(name).map(|id| (id, elector)));
         }
         let answered = self.survey.knowledge().chain([self.own]);
-        all.extend(answered.map(|it| (it.node, ElectionView::knowing(it))));
+        all.extend(answered.map(|it| (it.node, NodeElectionKnowledge::knowing(it))));
         all
     }
 

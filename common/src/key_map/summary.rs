@@ -4,12 +4,12 @@
 use std::iter::Sum;
 use std::sync::Arc;
 
-use super::{KeyMap, NodeRows, TreeNode, child, find};
+use super::{KeyMap, KeyMapNode, KeyMapNodeRows, child, find};
 use crate::key::Key;
 
 /// What is known of some values together.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct SubtreeSummary {
+pub(crate) struct KeyMapSubtreeSummary {
     pub(crate) len: usize,
     /// How many of them have a binary key.
     pub(crate) binary: usize,
@@ -21,10 +21,10 @@ pub(crate) struct SubtreeSummary {
 }
 
 /// A value of a [`KeyMap`].
-pub(crate) trait Summarized: Clone {
+pub(crate) trait SummarizedMapValue: Clone {
     /// By default, values are only counted.
-    fn summary(&self) -> SubtreeSummary {
-        SubtreeSummary::ONE
+    fn summary(&self) -> KeyMapSubtreeSummary {
+        KeyMapSubtreeSummary::ONE
     }
 }
 
@@ -37,11 +37,11 @@ pub(crate) struct KeyBounds<'a> {
     pub(crate) is_text_only: bool,
 }
 
-impl SubtreeSummary {
+impl KeyMapSubtreeSummary {
     pub(crate) const ONE: Self = Self { len: 1, binary: 0, bytes: 0, modified: 0, created: 0 };
 
     /// The summary of one row. Only a binary key can be so long that its bytes matter.
-    pub(super) fn of(key: &Key, value: &impl Summarized) -> Self {
+    pub(super) fn of(key: &Key, value: &impl SummarizedMapValue) -> Self {
         let its = value.summary();
         if !key.is_binary() {
             return its;
@@ -69,18 +69,18 @@ impl SubtreeSummary {
     }
 }
 
-impl Sum for SubtreeSummary {
+impl Sum for KeyMapSubtreeSummary {
     fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
         all.fold(Self::default(), Self::with)
     }
 }
 
-impl<V: Summarized> KeyMap<V> {
+impl<V: SummarizedMapValue> KeyMap<V> {
     /// If binary keys are left out, its `bytes` and its revisions are only upper limits.
-    pub(crate) fn summary(&self, bounds: KeyBounds<'_>) -> SubtreeSummary {
+    pub(crate) fn summary(&self, bounds: KeyBounds<'_>) -> KeyMapSubtreeSummary {
         let all = self.root.summary_of(bounds);
         if bounds.is_text_only {
-            SubtreeSummary { len: all.len - all.binary, binary: 0, ..all }
+            KeyMapSubtreeSummary { len: all.len - all.binary, binary: 0, ..all }
         } else {
             all
         }
@@ -100,9 +100,9 @@ impl<V: Summarized> KeyMap<V> {
         &'a self,
         bounds: KeyBounds<'a>,
         descending: bool,
-        is_wanted: impl Fn(SubtreeSummary) -> bool + Copy + 'a,
+        is_wanted: impl Fn(KeyMapSubtreeSummary) -> bool + Copy + 'a,
     ) -> impl Iterator<Item = (&'a Key, &'a V)> {
-        let is_wanted = move |it: SubtreeSummary| {
+        let is_wanted = move |it: KeyMapSubtreeSummary| {
             is_wanted(it) && !(bounds.is_text_only && it.binary == it.len)
         };
         let mut stack = vec![(&*self.root, bounds)];
@@ -111,28 +111,30 @@ impl<V: Summarized> KeyMap<V> {
                 let (node, bounds) = stack.pop()?;
                 match &node.rows {
                     _ if !is_wanted(node.summary) => {}
-                    NodeRows::Leaf(rows) => return Some(bounds.rows(rows).iter()),
-                    NodeRows::Branch(rows) if descending => stack.extend(bounds.children(rows)),
-                    NodeRows::Branch(rows) => stack.extend(bounds.children(rows).rev()),
+                    KeyMapNodeRows::Leaf(rows) => return Some(bounds.rows(rows).iter()),
+                    KeyMapNodeRows::Branch(rows) if descending => {
+                        stack.extend(bounds.children(rows))
+                    }
+                    KeyMapNodeRows::Branch(rows) => stack.extend(bounds.children(rows).rev()),
                 }
             }
         });
         let rows = leaves.flat_map(move |mut rows| {
             std::iter::from_fn(move || if descending { rows.next_back() } else { rows.next() })
         });
-        rows.filter(move |(key, value)| is_wanted(SubtreeSummary::of(key, value)))
+        rows.filter(move |(key, value)| is_wanted(KeyMapSubtreeSummary::of(key, value)))
             .map(|(key, value)| (key, value))
     }
 }
 
-impl<V: Summarized> TreeNode<V> {
-    fn summary_of(&self, bounds: KeyBounds<'_>) -> SubtreeSummary {
+impl<V: SummarizedMapValue> KeyMapNode<V> {
+    fn summary_of(&self, bounds: KeyBounds<'_>) -> KeyMapSubtreeSummary {
         match &self.rows {
             _ if bounds.start.or(bounds.end).is_none() => self.summary,
-            NodeRows::Leaf(rows) => {
-                bounds.rows(rows).iter().map(|(key, it)| SubtreeSummary::of(key, it)).sum()
+            KeyMapNodeRows::Leaf(rows) => {
+                bounds.rows(rows).iter().map(|(key, it)| KeyMapSubtreeSummary::of(key, it)).sum()
             }
-            NodeRows::Branch(rows) => {
+            KeyMapNodeRows::Branch(rows) => {
                 bounds.children(rows).map(|(it, its)| it.summary_of(its)).sum()
             }
         }
@@ -151,8 +153,8 @@ impl KeyBounds<'_> {
     /// The children that may have such keys, each with the bounds that cut through it.
     fn children<V>(
         self,
-        rows: &[(Key, Arc<TreeNode<V>>)],
-    ) -> impl DoubleEndedIterator<Item = (&TreeNode<V>, Self)> {
+        rows: &[(Key, Arc<KeyMapNode<V>>)],
+    ) -> impl DoubleEndedIterator<Item = (&KeyMapNode<V>, Self)> {
         let first = self.start.map_or(0, |key| child(rows, key));
         let last = self.end.map_or(rows.len() - 1, |key| child(rows, key));
         (first..=last).map(move |at| {

@@ -12,7 +12,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::kv::accounts::role::EtcdRole;
-pub(crate) use crate::kv::accounts::role::RangeEnd;
+pub(crate) use crate::kv::accounts::role::PermissionRangeEnd;
 use crate::kv::map_diff::difference;
 use crate::ops::etcd_auth::{AuthChange, AuthFacts, AuthQuestion, AuthRefusal, Binary};
 use crate::ops::etcd_auth::{EtcdAccess, EtcdPermission, EtcdUser};
@@ -33,7 +33,7 @@ const ROW_BYTES: usize = 128;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Accounts {
     switch: AuthSwitch,
-    users: OrdMap<String, Arc<Account>>,
+    users: OrdMap<String, Arc<EtcdUserAccount>>,
     roles: OrdMap<String, Arc<EtcdRole>>,
     bytes: usize,
 }
@@ -49,7 +49,7 @@ pub struct AuthSwitch {
 
 /// A user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Account {
+pub struct EtcdUserAccount {
     /// Of the password, with bcrypt.
     hash: Option<String>,
     /// The number of changes up to that of the password.
@@ -63,7 +63,7 @@ pub struct Account {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Row {
     Switch(AuthSwitch),
-    User(String, Arc<Account>),
+    User(String, Arc<EtcdUserAccount>),
     Role(String, Vec<EtcdPermission>),
 }
 
@@ -136,7 +136,10 @@ impl Accounts {
     }
 
     /// The account of a client; `None` for a certificate whose name is no user.
-    pub(crate) fn identify(&self, user: &EtcdUser) -> Result<Option<&Account>, AuthRefusal> {
+    pub(crate) fn identify(
+        &self,
+        user: &EtcdUser,
+    ) -> Result<Option<&EtcdUserAccount>, AuthRefusal> {
         let account = self.user(&user.name).ok();
         match user.credential {
             None if user.name.is_empty() => Err(AuthRefusal::Anonymous),
@@ -150,10 +153,10 @@ impl Accounts {
     /// How far from `key` on one of a user's roles gives this access; `None` if none has the key.
     pub(crate) fn reach(
         &self,
-        user: &Account,
+        user: &EtcdUserAccount,
         access: EtcdAccess,
         key: &[u8],
-    ) -> Option<&RangeEnd> {
+    ) -> Option<&PermissionRangeEnd> {
         user.roles.iter().filter_map(|name| self.roles.get(name)?.reach(access, key)).max()
     }
 
@@ -220,7 +223,10 @@ impl Accounts {
     fn add_user(&mut self, name: &str, hash: Option<&str>) -> Result<(), AuthRefusal> {
         check_new(name, &self.users, AuthRefusal::Anonymous, AuthRefusal::UserExists)?;
         let (hash, since, roles) = (checked(hash)?, self.revision(), BTreeSet::new());
-        self.set_user(name, Some(Account { is_passwordless: hash.is_none(), hash, since, roles }));
+        self.set_user(
+            name,
+            Some(EtcdUserAccount { is_passwordless: hash.is_none(), hash, since, roles }),
+        );
         Ok(())
     }
 
@@ -268,7 +274,7 @@ impl Accounts {
         if harms_root && self.is_enabled() { Err(AuthRefusal::Invalid) } else { Ok(()) }
     }
 
-    fn user(&self, name: &str) -> Result<&Account, AuthRefusal> {
+    fn user(&self, name: &str) -> Result<&EtcdUserAccount, AuthRefusal> {
         self.users.get(name).map(Arc::as_ref).ok_or(AuthRefusal::NoUser)
     }
 
@@ -276,8 +282,8 @@ impl Accounts {
         self.roles.get(name).map(Arc::as_ref).ok_or(AuthRefusal::NoRole)
     }
 
-    fn set_user(&mut self, name: &str, user: Option<Account>) -> bool {
-        let size = |it: &Account| it.roles.iter().map(|role| ROW_BYTES + role.len()).sum();
+    fn set_user(&mut self, name: &str, user: Option<EtcdUserAccount>) -> bool {
+        let size = |it: &EtcdUserAccount| it.roles.iter().map(|role| ROW_BYTES + role.len()).sum();
         set(&mut self.users, name, user, &mut self.bytes, size)
     }
 
@@ -286,7 +292,7 @@ impl Accounts {
     }
 }
 
-impl Account {
+impl EtcdUserAccount {
     pub(crate) fn has(&self, role: &str) -> bool {
         self.roles.contains(role)
     }

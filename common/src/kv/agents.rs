@@ -40,9 +40,9 @@ const RENEWAL_MS_MAX: u64 = 3_600_000;
 /// Shared by one agent and the members. A member whose key the agent doesn't know proves with it
 /// that it is one. Each renewal replaces it, because removed members know it, too.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Secret(pub [u8; 32]);
+pub struct AgentSharedSecret(pub [u8; 32]);
 
-impl fmt::Debug for Secret {
+impl fmt::Debug for AgentSharedSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("..")
     }
@@ -50,19 +50,19 @@ impl fmt::Debug for Secret {
 
 /// What the cluster knows of an agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Enrolment {
+pub struct AgentEnrolment {
     pub role: NodeName,
     pub key: PublicKey,
     /// The log entry that made it.
     pub index: u64,
     /// The newest first. The agent may have missed that one.
-    pub secrets: [Secret; 2],
+    pub secrets: [AgentSharedSecret; 2],
     invitation: InvitationId,
     renewed: Stamp,
     absence_ms: u64,
 }
 
-impl Enrolment {
+impl AgentEnrolment {
     /// Whether it should be renewed, for an agent that wants to be kept for `absence_ms`.
     pub fn is_due(&self, now: Stamp, absence_ms: u64) -> bool {
         let is_same = self.absence_ms == absence_ms.min(ABSENCE_MS_MAX);
@@ -83,18 +83,18 @@ impl Enrolment {
 
 /// A member's report that an agent is connected. It renews the enrolment, or makes one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EnrolRequest {
+pub struct AgentEnrolRequest {
     pub name: NodeName,
     pub key: PublicKey,
     /// For a new agent: the invitation whose secret it has proven.
     pub invitation: Option<InvitationId>,
-    pub secret: Secret,
+    pub secret: AgentSharedSecret,
     pub absence_ms: u64,
 }
 
 /// Why an agent is not enrolled.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum EnrolRejection {
+pub enum AgentEnrolRejection {
     #[error(
         "this agent was revoked, was replaced, or has expired; restart it with a new token from \
          distdbctl member invite --agent ROLE"
@@ -115,14 +115,14 @@ pub enum EnrolRejection {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Row {
     Invitation(Invitation, NodeName),
-    Agent(NodeName, Box<Enrolment>),
+    Agent(NodeName, Box<AgentEnrolment>),
     Revocations(u64),
 }
 
 /// All agents, by name. Invariant: `roles` has exactly the ids of `invitations`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Agents {
-    enrolled: OrdMap<NodeName, Enrolment>,
+    enrolled: OrdMap<NodeName, AgentEnrolment>,
     invitations: Invitations,
     roles: BTreeMap<InvitationId, NodeName>,
     revocations: u64,
@@ -130,11 +130,11 @@ pub struct Agents {
 
 impl Agents {
     /// The enrolment of the agent with this name and key, unless it has expired.
-    pub fn get(&self, name: &NodeName, key: PublicKey, now: Stamp) -> Option<&Enrolment> {
+    pub fn get(&self, name: &NodeName, key: PublicKey, now: Stamp) -> Option<&AgentEnrolment> {
         self.named(name, now).filter(|it| it.key == key)
     }
 
-    pub(crate) fn named(&self, name: &NodeName, now: Stamp) -> Option<&Enrolment> {
+    pub(crate) fn named(&self, name: &NodeName, now: Stamp) -> Option<&AgentEnrolment> {
         self.enrolled.get(name).filter(|it| it.remaining_ms(now) > 0)
     }
 
@@ -155,15 +155,15 @@ impl Agents {
     /// Checks that a request would enrol a new agent. Returns its invitation.
     pub fn check(
         &self,
-        enrol_request: &EnrolRequest,
+        enrol_request: &AgentEnrolRequest,
         now: Stamp,
-    ) -> Result<InvitationId, EnrolRejection> {
-        let EnrolRequest { name, key, invitation, .. } = enrol_request;
-        let id = invitation.ok_or(EnrolRejection::Revoked)?;
+    ) -> Result<InvitationId, AgentEnrolRejection> {
+        let AgentEnrolRequest { name, key, invitation, .. } = enrol_request;
+        let id = invitation.ok_or(AgentEnrolRejection::Revoked)?;
         let invitation = self.invitations.get(id).ok_or(Denial::Unknown)?;
         // The token is still in the settings of a revoked agent.
         if invitation.used_by.contains(&user_of(*key)) {
-            return Err(EnrolRejection::Revoked);
+            return Err(AgentEnrolRejection::Revoked);
         }
         invitation.check(now, user_of(*key), name, false)?;
         let is_full = || {
@@ -171,8 +171,8 @@ impl Agents {
                 && self.enrolled.values().all(|it| it.remaining_ms(now) > 0)
         };
         match self.named(name, now) {
-            Some(_) if invitation.name.is_none() => Err(EnrolRejection::Name(name.clone())),
-            None if is_full() => Err(EnrolRejection::Full),
+            Some(_) if invitation.name.is_none() => Err(AgentEnrolRejection::Name(name.clone())),
+            None if is_full() => Err(AgentEnrolRejection::Full),
             Some(_) | None => Ok(id),
         }
     }
@@ -180,17 +180,17 @@ impl Agents {
     /// Applies the entry at `index`. Several members may report the same request.
     pub(super) fn on_enrol_request(
         &mut self,
-        enrol_request: &EnrolRequest,
+        enrol_request: &AgentEnrolRequest,
         index: u64,
         now: Stamp,
     ) {
-        let (&EnrolRequest { ref name, key, secret, absence_ms, .. }, renewed) =
+        let (&AgentEnrolRequest { ref name, key, secret, absence_ms, .. }, renewed) =
             (enrol_request, now);
         let absence_ms = absence_ms.min(ABSENCE_MS_MAX);
         if let Some(known) = self.get(name, key, now) {
             if known.is_due(now, absence_ms) {
                 let secrets = [secret, known.secrets[0]];
-                let next = Enrolment { secrets, renewed, absence_ms, ..known.clone() };
+                let next = AgentEnrolment { secrets, renewed, absence_ms, ..known.clone() };
                 self.enrolled.insert(name.clone(), next);
             }
         } else if let Ok(invitation) = self.check(enrol_request, now) {
@@ -199,7 +199,7 @@ impl Agents {
             }
             self.invitations.redeem(invitation, user_of(key));
             let (role, secrets) = (self.roles[&invitation].clone(), [secret; 2]);
-            let new = Enrolment { role, key, index, secrets, invitation, renewed, absence_ms };
+            let new = AgentEnrolment { role, key, index, secrets, invitation, renewed, absence_ms };
             self.revocations += u64::from(self.enrolled.insert(name.clone(), new).is_some());
         }
     }
@@ -318,11 +318,11 @@ mod tests {
         agents
     }
 
-    fn enrol_request(number: u16) -> EnrolRequest {
+    fn enrol_request(number: u16) -> AgentEnrolRequest {
         let name = format!("a{number}").parse().expect("a name");
         let key = PublicKey(std::array::from_fn(|at| number.to_le_bytes()[at % 2]));
-        let (invitation, secret) = (Some(InvitationId(0)), Secret([0; 32]));
-        EnrolRequest { name, key, invitation, secret, absence_ms: 60_000 }
+        let (invitation, secret) = (Some(InvitationId(0)), AgentSharedSecret([0; 32]));
+        AgentEnrolRequest { name, key, invitation, secret, absence_ms: 60_000 }
     }
 
     fn at(log_ms: u64) -> Stamp {

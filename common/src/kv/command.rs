@@ -12,7 +12,7 @@ use crate::access::Actor;
 use crate::identity::{InvitationId, LeaseId, NodeId, PublicKey};
 use crate::invitation::Verifier;
 use crate::key::Key;
-use crate::kv::agents::EnrolRequest;
+use crate::kv::agents::AgentEnrolRequest;
 use crate::ops::etcd_auth::EtcdUser;
 use crate::ops::request::{OnceId, Request, RequestTag};
 
@@ -56,7 +56,7 @@ pub enum Command {
     AdoptSecret(Verifier),
     /// Enrols an agent, or renews its enrolment. From version 3 on.
     #[doc(hidden)]
-    Enrol(EnrolRequest),
+    Enrol(AgentEnrolRequest),
     /// The request of a gateway's client. From version 3 on.
     #[doc(hidden)]
     AskedBy(EtcdUser, Request),

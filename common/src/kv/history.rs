@@ -31,8 +31,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::access::Actor;
 use crate::key::Key;
-use crate::key_map::{KeyMap, SubtreeSummary, Summarized};
-use crate::kv::history::index::{ChangeLocation, KeyIndex, SEARCHED_MAX, is_landmark};
+use crate::key_map::{KeyMap, KeyMapSubtreeSummary, SummarizedMapValue};
+use crate::kv::history::index::{
+    HistoryChangeLocation, HistoryKeyIndex, SEARCHED_MAX, is_landmark,
+};
 use crate::kv::store::{Item, Store};
 use crate::ops::watching::EventKind;
 
@@ -67,16 +69,16 @@ pub struct Event {
     pub after: Option<Item>,
     /// The revision of the key's previous change; 0 if unknown.
     previous: u64,
-    location: ChangeLocation,
+    location: HistoryChangeLocation,
 }
 
 /// The revision at which a key was removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct DeletionRevision(u64);
 
-impl Summarized for DeletionRevision {
-    fn summary(&self) -> SubtreeSummary {
-        SubtreeSummary { modified: self.0, ..SubtreeSummary::ONE }
+impl SummarizedMapValue for DeletionRevision {
+    fn summary(&self) -> KeyMapSubtreeSummary {
+        KeyMapSubtreeSummary { modified: self.0, ..KeyMapSubtreeSummary::ONE }
     }
 }
 
@@ -89,7 +91,7 @@ impl Summarized for DeletionRevision {
 pub struct History {
     events: Vector<Event>,
     deleted: KeyMap<DeletionRevision>,
-    index: KeyIndex,
+    index: HistoryKeyIndex,
     /// Times of the leaders' clocks, each with the last revision that is not later. Both increase.
     /// The newest revision may be missing, with those before it that are not earlier.
     times: Vector<(u64, u64)>,
@@ -433,7 +435,7 @@ impl History {
 
 impl Event {
     /// Adds it to the index if it belongs there.
-    fn enter(&mut self, index: &mut KeyIndex) {
+    fn enter(&mut self, index: &mut HistoryKeyIndex) {
         let [before, after] =
             [&self.before, &self.after].map(|it| it.as_ref().map(|it| it.version));
         if self.location.is_hard_to_find() || self.previous != 0 && is_landmark(before, after) {

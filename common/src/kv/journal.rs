@@ -38,18 +38,18 @@ pub(crate) const STEPS_MAX: usize = STEPS_BYTES_MAX / BASE_BYTES;
 /// `bytes` is their size.
 #[derive(Debug, Clone)]
 pub struct Journal {
-    origin: JournalMark,
-    steps: Vector<Arc<JournalStep>>,
+    origin: JournalEntryPosition,
+    steps: Vector<Arc<JournalRowDelta>>,
     bytes: usize,
-    tables: TableCopies,
+    tables: JournalTableCopies,
     /// The revision after the last entry.
     revision: u64,
-    backlog: Option<ChangeBacklog>,
+    backlog: Option<JournalKeyChanges>,
 }
 
 /// An entry of the log, with the revision after it, and its number of items.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct JournalMark {
+pub(crate) struct JournalEntryPosition {
     pub(crate) index: u64,
     pub(crate) revision: u64,
     pub(crate) unix_ms: u64,
@@ -59,15 +59,15 @@ pub(crate) struct JournalMark {
 
 /// The rows that an entry has removed and added, in postcard.
 #[derive(Debug)]
-pub(crate) struct JournalStep {
-    pub(crate) mark: JournalMark,
+pub(crate) struct JournalRowDelta {
+    pub(crate) mark: JournalEntryPosition,
     pub(crate) removed: Vec<Box<[u8]>>,
     pub(crate) added: Vec<Box<[u8]>>,
 }
 
 /// Copies of the tables, except the leases, which report their changes themselves.
 #[derive(Debug, Clone)]
-struct TableCopies {
+struct JournalTableCopies {
     locks: Locks,
     once: Once,
     modes: ModeTable,
@@ -77,7 +77,7 @@ struct TableCopies {
 
 /// All changes of keys after a revision, without the values before them.
 #[derive(Debug, Clone)]
-struct ChangeBacklog {
+struct JournalKeyChanges {
     after: u64,
     changes: Vector<Event>,
     bytes: usize,
@@ -88,10 +88,10 @@ impl Journal {
     pub fn new(index: u64, state: &State) -> Self {
         let State { locks, once, modes, rules, accounts, revision, log_ms, .. } = state.clone();
         Self {
-            origin: JournalMark { index, revision, unix_ms: 0, log_ms, items: 0 },
+            origin: JournalEntryPosition { index, revision, unix_ms: 0, log_ms, items: 0 },
             steps: Vector::new(),
             bytes: 0,
-            tables: TableCopies { locks, once, modes, rules, accounts },
+            tables: JournalTableCopies { locks, once, modes, rules, accounts },
             revision,
             backlog: None,
         }
@@ -99,7 +99,7 @@ impl Journal {
 
     /// Begins again with the state of a snapshot.
     pub fn skip_to(&mut self, index: u64, state: &State) {
-        let backlog = self.backlog.as_ref().map(|_| ChangeBacklog::after(state.revision));
+        let backlog = self.backlog.as_ref().map(|_| JournalKeyChanges::after(state.revision));
         *self = Self { backlog, ..Self::new(index, state) };
     }
 
@@ -119,21 +119,21 @@ impl Journal {
         });
         let items = (removed.len() + added.len()) as u64;
         if items > 0 {
-            let mark = JournalMark {
+            let mark = JournalEntryPosition {
                 index,
                 revision: self.revision,
                 unix_ms,
                 log_ms: state.log_ms,
                 items,
             };
-            self.add(JournalStep { mark, removed, added });
+            self.add(JournalRowDelta { mark, removed, added });
         }
     }
 
     /// Keeps the changes of keys after a revision, from now on; `None` keeps none.
     pub fn keep_after(&mut self, revision: Option<u64>) {
         let Some(revision) = revision else { return self.backlog = None };
-        let backlog = self.backlog.get_or_insert_with(|| ChangeBacklog::after(self.revision));
+        let backlog = self.backlog.get_or_insert_with(|| JournalKeyChanges::after(self.revision));
         while backlog.changes.front().is_some_and(|first| first.revision <= revision) {
             backlog.forget_first();
         }
@@ -155,8 +155,8 @@ impl Journal {
     /// journal knows.
     pub(crate) fn newest(
         &self,
-        is_wanted: impl Fn(&JournalMark) -> bool,
-    ) -> (JournalMark, Vec<&JournalStep>) {
+        is_wanted: impl Fn(&JournalEntryPosition) -> bool,
+    ) -> (JournalEntryPosition, Vec<&JournalRowDelta>) {
         let newest = self.steps.iter().rev().map(|step| &**step);
         let mut steps: Vec<_> = newest.take_while(|step| is_wanted(&step.mark)).collect();
         steps.reverse();
@@ -164,7 +164,7 @@ impl Journal {
         (before.map_or(self.origin, |at| self.steps[at].mark), steps)
     }
 
-    fn add(&mut self, step: JournalStep) {
+    fn add(&mut self, step: JournalRowDelta) {
         self.bytes += step.bytes();
         self.steps.push_back(Arc::new(step));
         while self.bytes > STEPS_BYTES_MAX
@@ -176,14 +176,14 @@ impl Journal {
     }
 }
 
-impl JournalStep {
+impl JournalRowDelta {
     fn bytes(&self) -> usize {
         let rows = self.removed.iter().chain(&self.added);
         BASE_BYTES + rows.map(|row| size_of_val(row) + row.len()).sum::<usize>()
     }
 }
 
-impl TableCopies {
+impl JournalTableCopies {
     /// Becomes equal to the tables of `state`, and reports each row that differs, before and after.
     fn catch_up(&mut self, state: &State, mut each: impl FnMut(Option<Part>, Option<Part>)) {
         for (old, new) in state.leases.changes() {
@@ -228,7 +228,7 @@ fn compare<R: PartialEq>(
     old.into_iter().for_each(|row| each(Some(part(row)), None));
 }
 
-impl ChangeBacklog {
+impl JournalKeyChanges {
     fn after(revision: u64) -> Self {
         Self { after: revision, changes: Vector::new(), bytes: 0 }
     }

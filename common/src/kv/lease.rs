@@ -66,20 +66,20 @@ pub struct Leases {
     all: OrdMap<LeaseId, Lease>,
     by_end: OrdSet<(u64, LeaseId)>,
     members: u64,
-    replaced: ReplacedLeases,
+    replaced: ReplacedLeaseRows,
 }
 
 /// The rows that the last entry has replaced. They are not part of the state.
 #[derive(Debug, Clone, Default)]
-struct ReplacedLeases(BTreeMap<LeaseId, Option<Row>>);
+struct ReplacedLeaseRows(BTreeMap<LeaseId, Option<Row>>);
 
-impl PartialEq for ReplacedLeases {
+impl PartialEq for ReplacedLeaseRows {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for ReplacedLeases {}
+impl Eq for ReplacedLeaseRows {}
 
 /// A lease in a snapshot. Its keys and claims name it themselves.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -22,7 +22,7 @@ mod trust;
 mod txn;
 mod write;
 
-pub(crate) use scan::SortedScan;
+pub(crate) use scan::CachedSortedScan;
 
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ use crate::ops::admin::ModeSet;
 use crate::ops::keys::Compact;
 use crate::ops::locks::{NamedLease, Unlock};
 use crate::ops::request::{OnceId, Request};
-use crate::ops::served::LogOp;
+use crate::ops::served::RaftLoggedRequest;
 use crate::term::Stamp;
 
 /// The most clients, and values in answers, that a command made for this removes, so that no commit
@@ -98,7 +98,7 @@ pub struct Applied {
 }
 
 /// The entry that is being applied.
-struct EntryExecution<'a> {
+struct EntryApplyContext<'a> {
     index: u64,
     author: Author,
     /// The Unix user, who owns the leases that it grants.
@@ -237,7 +237,7 @@ impl State {
         }
         let author = Author { actor: self.author_of(owner, etcd_user), ..author };
         let mut step =
-            EntryExecution { index, author, owner, turns, outcome_max: OUTCOME_BYTES_MAX };
+            EntryApplyContext { index, author, owner, turns, outcome_max: OUTCOME_BYTES_MAX };
         match &origin.once {
             None => (self.run(command, &mut step), false),
             Some(id) => self.run_once(id, bytes, command, &mut step),
@@ -252,7 +252,7 @@ impl State {
         id: &OnceId,
         bytes: &[u8],
         command: &Command,
-        step: &mut EntryExecution<'_>,
+        step: &mut EntryApplyContext<'_>,
     ) -> (Outcome, bool) {
         let hash = xxh3_64(bytes);
         match self.once.look_up(id, hash) {
@@ -278,7 +278,7 @@ impl State {
         (outcome, false)
     }
 
-    fn run(&mut self, command: &Command, step: &mut EntryExecution<'_>) -> Outcome {
+    fn run(&mut self, command: &Command, step: &mut EntryApplyContext<'_>) -> Outcome {
         let outcome = match command {
             Command::Asked(request) | Command::AskedBy(_, request) => {
                 self.execute_request(request, step)
@@ -320,41 +320,46 @@ impl State {
     fn execute_request(
         &mut self,
         request: &Request,
-        step: &mut EntryExecution<'_>,
+        step: &mut EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
-        match LogOp::of(request).ok_or(Refused::Unreadable)? {
-            LogOp::Put(put) => self.put(put, step),
-            LogOp::PutMany(many) => self.put_many(many, step),
-            LogOp::Delete(delete) => self.delete(delete, step),
-            LogOp::Incr(incr) => self.incr(&incr.key, incr.delta, step),
-            LogOp::Txn(txn) => self.txn(txn, step),
-            LogOp::Transact(transaction) => self.transact(transaction, step),
-            LogOp::TransactFenced(fenced) => self.transact_fenced(fenced, step),
-            LogOp::DeleteRange(delete) => self.delete_range(delete, step),
-            LogOp::EtcdAuthChange(it) => {
+        match RaftLoggedRequest::of(request).ok_or(Refused::Unreadable)? {
+            RaftLoggedRequest::Put(put) => self.put(put, step),
+            RaftLoggedRequest::PutMany(many) => self.put_many(many, step),
+            RaftLoggedRequest::Delete(delete) => self.delete(delete, step),
+            RaftLoggedRequest::Incr(incr) => self.incr(&incr.key, incr.delta, step),
+            RaftLoggedRequest::Txn(txn) => self.txn(txn, step),
+            RaftLoggedRequest::Transact(transaction) => self.transact(transaction, step),
+            RaftLoggedRequest::TransactFenced(fenced) => self.transact_fenced(fenced, step),
+            RaftLoggedRequest::DeleteRange(delete) => self.delete_range(delete, step),
+            RaftLoggedRequest::EtcdAuthChange(it) => {
                 self.accounts.change(it).map(Outcome::AuthChanged).map_err(Refused::Auth)
             }
-            LogOp::MemberUrls(it) => self.set_urls(it),
-            LogOp::Compact(Compact::To(floor)) => self.compact(*floor),
-            LogOp::Compact(Compact::Older(ms)) => self.compact(self.first_within(self.log_ms, *ms)),
-            LogOp::LeaseGrant(grant) => self.grant(grant, false, step),
-            LogOp::LeaseGrantUnlogged(grant) => self.grant(grant, true, step),
-            LogOp::LeaseRevoke(NamedLease { lease }) => self.revoke(*lease, step),
-            LogOp::LeaseKeepAlive(it) => self.keep_alive(it.lease, false, step),
-            LogOp::LeaseKeepAliveUnlogged(it) => self.keep_alive(it.lease, true, step),
-            LogOp::Lock(lock) | LogOp::Elect(lock) => self.lock(lock, step),
-            LogOp::Unlock(Unlock { name, by }) | LogOp::Resign(Unlock { name, by }) => {
-                Ok(self.unlock(name, *by, step))
+            RaftLoggedRequest::MemberUrls(it) => self.set_urls(it),
+            RaftLoggedRequest::Compact(Compact::To(floor)) => self.compact(*floor),
+            RaftLoggedRequest::Compact(Compact::Older(ms)) => {
+                self.compact(self.first_within(self.log_ms, *ms))
             }
-            LogOp::ModeSet(ModeSet { prefix, rule, .. }) => self.set_mode(prefix, *rule, step),
-            LogOp::AgentInvite(invite) => self.invite_agents(invite, step),
-            LogOp::AgentRevoke(it) => Ok(self.revoke_agent(&it.name, step)),
-            LogOp::MemberInvite(invite) => self.invite(invite, step),
-            LogOp::Secrets(it) => self.change_secrets(it, step),
-            LogOp::MemberWithdraw(it) => self.close_invitation(it.invitation),
-            LogOp::AccessAllow(allow) => self.allow(allow),
-            LogOp::AccessRemove(it) => self.disallow(it),
-            LogOp::BackupDone => Ok(Outcome::BackedUp(*self.backup_ms.insert(step.author.unix_ms))),
+            RaftLoggedRequest::LeaseGrant(grant) => self.grant(grant, false, step),
+            RaftLoggedRequest::LeaseGrantUnlogged(grant) => self.grant(grant, true, step),
+            RaftLoggedRequest::LeaseRevoke(NamedLease { lease }) => self.revoke(*lease, step),
+            RaftLoggedRequest::LeaseKeepAlive(it) => self.keep_alive(it.lease, false, step),
+            RaftLoggedRequest::LeaseKeepAliveUnlogged(it) => self.keep_alive(it.lease, true, step),
+            RaftLoggedRequest::Lock(lock) | RaftLoggedRequest::Elect(lock) => self.lock(lock, step),
+            RaftLoggedRequest::Unlock(Unlock { name, by })
+            | RaftLoggedRequest::Resign(Unlock { name, by }) => Ok(self.unlock(name, *by, step)),
+            RaftLoggedRequest::ModeSet(ModeSet { prefix, rule, .. }) => {
+                self.set_mode(prefix, *rule, step)
+            }
+            RaftLoggedRequest::AgentInvite(invite) => self.invite_agents(invite, step),
+            RaftLoggedRequest::AgentRevoke(it) => Ok(self.revoke_agent(&it.name, step)),
+            RaftLoggedRequest::MemberInvite(invite) => self.invite(invite, step),
+            RaftLoggedRequest::Secrets(it) => self.change_secrets(it, step),
+            RaftLoggedRequest::MemberWithdraw(it) => self.close_invitation(it.invitation),
+            RaftLoggedRequest::AccessAllow(allow) => self.allow(allow),
+            RaftLoggedRequest::AccessRemove(it) => self.disallow(it),
+            RaftLoggedRequest::BackupDone => {
+                Ok(Outcome::BackedUp(*self.backup_ms.insert(step.author.unix_ms)))
+            }
         }
     }
 

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::identity::LeaseId;
 use crate::key::Key;
-use crate::key_map::{KeyMap, SubtreeSummary, Summarized};
+use crate::key_map::{KeyMap, KeyMapSubtreeSummary, SummarizedMapValue};
 use crate::kv::bytes_shared;
 use crate::kv::page::Row;
 use crate::ops::range_watch::KeyMeta;
@@ -165,14 +165,14 @@ impl Item {
     }
 }
 
-impl Summarized for Item {
-    fn summary(&self) -> SubtreeSummary {
+impl SummarizedMapValue for Item {
+    fn summary(&self) -> KeyMapSubtreeSummary {
         let (modified, created) = (self.mod_revision, self.create_revision);
-        SubtreeSummary {
+        KeyMapSubtreeSummary {
             bytes: self.bytes().len() as u64,
             modified,
             created,
-            ..SubtreeSummary::ONE
+            ..KeyMapSubtreeSummary::ONE
         }
     }
 }

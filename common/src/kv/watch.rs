@@ -26,10 +26,10 @@ use std::time::Duration;
 
 use crate::kv::history::{Event, History};
 use crate::kv::store::Item;
-use crate::kv::watch::catch_up_plan::{CatchUpPlan, HistoryPosition};
+use crate::kv::watch::catch_up_plan::{HistoryPosition, WatchCatchUpPlan};
 pub use crate::kv::watch::groups::LIVE_BYTES_MAX;
 use crate::kv::watch::groups::{WatchFanOut, WatchFilter, WatchGroups};
-use crate::kv::watch::newest::{ChangedKeyQueue, UnreadOutput};
+use crate::kv::watch::newest::{UnreadWatchOutput, UnsentWatchKeyQueue};
 use crate::modes::Mode;
 use crate::ops::Id;
 use crate::ops::access::By;
@@ -61,9 +61,9 @@ struct OpenWatch {
     filter: WatchFilter,
     /// In raft mode, while it is catching up: where it continues.
     next: Option<HistoryPosition>,
-    plan: Option<Box<CatchUpPlan>>,
+    plan: Option<Box<WatchCatchUpPlan>>,
     /// In the other modes: what was sent since the client last read.
-    unread: UnreadOutput,
+    unread: UnreadWatchOutput,
 }
 
 /// All watches of a node.
@@ -74,7 +74,7 @@ pub struct Watches {
     live: BTreeMap<Mode, WatchGroups>,
     catching_up: BTreeSet<RequestId>,
     /// Only for modes without history.
-    notes: BTreeMap<Mode, ChangedKeyQueue>,
+    notes: BTreeMap<Mode, UnsentWatchKeyQueue>,
     /// The watches that must know whether their clients read.
     awaiting_read: BTreeSet<RequestId>,
     /// When their next progress line is due.
@@ -111,8 +111,13 @@ impl Watches {
         }
         self.ranges += usize::from(span.is_some());
         let filter = WatchFilter { previous: watch.previous, kinds, span };
-        let open =
-            OpenWatch { watch, filter, next: None, plan: None, unread: UnreadOutput::default() };
+        let open = OpenWatch {
+            watch,
+            filter,
+            next: None,
+            plan: None,
+            unread: UnreadWatchOutput::default(),
+        };
         for mode in &open.watch.modes {
             self.live.entry(*mode).or_default().add(request, &open);
         }

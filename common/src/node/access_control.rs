@@ -22,8 +22,8 @@ use crate::raft_mode::{RaftMode, refused};
 
 /// The open reads of users that rules may limit, now or later.
 #[derive(Debug, Default)]
-pub(super) struct AccessGuard {
-    open: BTreeMap<RequestId, OpenRead>,
+pub(super) struct OpenReadAccessTracker {
+    open: BTreeMap<RequestId, AccessCheckedRead>,
     /// The rules by which the watches were last judged.
     judged_by: Arc<Rules>,
     /// Requests that end with this commit, which may still have answers to them.
@@ -31,10 +31,10 @@ pub(super) struct AccessGuard {
 }
 
 #[derive(Debug)]
-struct OpenRead {
+struct AccessCheckedRead {
     user: Arc<User>,
     request: Request,
-    /// What [`OpenRead::judge`] says by the present rules.
+    /// What [`AccessCheckedRead::judge`] says by the present rules.
     verdict: Option<Result<Option<Visible>, Failure>>,
     /// For a watch: the modes in which the client waits for a line without `more`.
     unfinished: BTreeSet<Option<Mode>>,
@@ -58,7 +58,7 @@ impl VisibleEventCache {
     }
 }
 
-impl AccessGuard {
+impl OpenReadAccessTracker {
     pub(super) fn forget(&mut self, request: RequestId) {
         self.ended.extend(self.open.contains_key(&request).then_some(request));
     }
@@ -156,9 +156,10 @@ impl Node {
             && !matches!(request, Request::Wait(Condition::Stopping))
         {
             let (user, request) = (Arc::clone(user), request.clone());
-            self.guard
-                .open
-                .insert(id, OpenRead { user, request, verdict: None, unfinished: BTreeSet::new() });
+            self.guard.open.insert(
+                id,
+                AccessCheckedRead { user, request, verdict: None, unfinished: BTreeSet::new() },
+            );
         }
     }
 
@@ -181,7 +182,7 @@ impl Node {
                 self.end_watch(watch, Some(failure), effects);
             }
         }
-        let AccessGuard { open, ended, .. } = &mut self.guard;
+        let OpenReadAccessTracker { open, ended, .. } = &mut self.guard;
         self.delegated.retain(|(needs, Delegated { request, header, .. })| {
             let verdict = open.remove(request).map(|mut read| read.judge(&rules));
             let Some(Err(failure)) = verdict else { return true };
@@ -226,7 +227,7 @@ impl Node {
     }
 }
 
-impl OpenRead {
+impl AccessCheckedRead {
     /// The keys that the user may see; `None` if the rules don't limit the user.
     fn judge(&mut self, rules: &Rules) -> Result<Option<Visible>, Failure> {
         let Self { user, request, verdict, .. } = self;

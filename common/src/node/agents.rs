@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::kv::agents::{Agents, EnrolRequest};
+use crate::kv::agents::{AgentEnrolRequest, Agents};
 use crate::kv::command::Command;
 use crate::node::{HostFacts, Node};
 use crate::protocol::Effects;
@@ -25,7 +25,11 @@ impl Node {
 
     /// Proposes an enrolment, if there is a leader. Only the state shows the outcome.
     #[doc(hidden)]
-    pub fn on_enrol_request(&mut self, enrol_request: EnrolRequest, effects: &mut Effects<Self>) {
+    pub fn on_enrol_request(
+        &mut self,
+        enrol_request: AgentEnrolRequest,
+        effects: &mut Effects<Self>,
+    ) {
         self.with_raft_mode(effects, |it, inner| {
             it.submit_own(&Command::Enrol(enrol_request), inner);
         });

@@ -5,10 +5,10 @@ use crate::modes::Mode;
 use crate::node::Node;
 use crate::ops::reply::Reply;
 use crate::ops::request::Request;
-use crate::protocol::held_effects::SyncNeed;
+use crate::protocol::held_effects::DurabilityRequirement;
 use crate::protocol::{Answer, Delegated, Effects, ReplyFacts, RequestId};
-use crate::raft::SendWhen;
-use crate::raft_mode::{BackgroundJob, PartialReply, ReplyContent};
+use crate::raft::SendTiming;
+use crate::raft_mode::{BackgroundJob, RaftReplyPart, RaftReplyPartContent};
 
 impl Node {
     /// Leaves the successful replies to `member_invite` and `backup` to the driver, which must use
@@ -38,26 +38,32 @@ impl Node {
             )
     }
 
-    pub(super) fn on_partial_reply(&mut self, partial: PartialReply, effects: &mut Effects<Self>) {
-        let PartialReply { request, header, when, content } = partial;
-        let needs = if when == SendWhen::Now { SyncNeed::Nothing } else { SyncNeed::Raft };
+    pub(super) fn on_partial_reply(&mut self, partial: RaftReplyPart, effects: &mut Effects<Self>) {
+        let RaftReplyPart { request, header, when, content } = partial;
+        let needs = if when == SendTiming::Now {
+            DurabilityRequirement::Nothing
+        } else {
+            DurabilityRequirement::Raft
+        };
         match content {
-            ReplyContent::Facts(facts) => {
+            RaftReplyPartContent::Facts(facts) => {
                 self.delegated.push((needs, Delegated { request, header, facts }));
             }
             // All its keys are still in raft mode.
-            ReplyContent::Page(range, page)
+            RaftReplyPartContent::Page(range, page)
                 if self.mode_of_all(&range.prefix) == Ok(Mode::Raft) =>
             {
                 let answer = Answer::Reply(header, Ok(Reply::List(page)));
                 match when {
-                    SendWhen::Now => effects.answer_early(request, answer),
-                    SendWhen::AfterSync => effects.needing(needs, |it| it.answer(request, answer)),
+                    SendTiming::Now => effects.answer_early(request, answer),
+                    SendTiming::AfterSync => {
+                        effects.needing(needs, |it| it.answer(request, answer))
+                    }
                 }
             }
-            ReplyContent::Page(range, page) => {
+            RaftReplyPartContent::Page(range, page) => {
                 let answer = self.mixed_list(header, &range, page);
-                effects.needing(SyncNeed::Visible, |it| it.answer(request, answer));
+                effects.needing(DurabilityRequirement::Visible, |it| it.answer(request, answer));
             }
         }
     }
@@ -67,8 +73,10 @@ impl Node {
         if !self.delegates {
             return Some(facts.into_bare_reply());
         }
-        self.delegated
-            .push((SyncNeed::Visible, Delegated { request, header: self.header(), facts }));
+        self.delegated.push((
+            DurabilityRequirement::Visible,
+            Delegated { request, header: self.header(), facts },
+        ));
         None
     }
 }

@@ -12,7 +12,7 @@ use crate::ops::admin::{self, Purpose};
 use crate::ops::cluster::{Explain, Fact};
 use crate::ops::status::{MemberProgress, PeerState, PeerStatus, Status, Suspicion};
 use crate::raft::Standing;
-use crate::raft::message::WriteBlocker;
+use crate::raft::message::WriteStallCause;
 use crate::raft_mode::RaftMode;
 use crate::time::Time;
 
@@ -304,7 +304,7 @@ fn next_step(
     if !advice.quorum().ok {
         return advice.without_quorum(status);
     }
-    if raft_mode.raft().write_blocker() == Some(WriteBlocker::Quota) {
+    if raft_mode.raft().write_blocker() == Some(WriteStallCause::Quota) {
         let how = "delete keys, or raise the leader's --quota, which a quarter of its disk limits";
         return Some(format!("{how}; distdbctl member transfer lets another member lead"));
     }

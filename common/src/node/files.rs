@@ -55,7 +55,7 @@ pub const RECORD: &str = "node";
 
 /// The content of the record's file.
 #[derive(Debug, Serialize, Deserialize)]
-struct IdentityRecord {
+struct NodeIdentityRecord {
     identity: Identity,
     has_log: bool,
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::causal::Causal;
 use crate::node::Node;
 use crate::node::files::Storage;
-use crate::protocol::allowance::LogAllowance;
+use crate::protocol::allowance::BatchLogSpaceBudget;
 use crate::protocol::{Effects, Input, Protocol};
 use crate::raft::Raft;
 use crate::raft_mode::RaftMode;
@@ -43,7 +43,7 @@ impl Node {
             // Inputs accepted before the disk was full need their space, too.
             FreeSpace::Reserve(left) => FreeSpace::Reserve(left.saturating_sub(unsaved)),
         };
-        effects.allowance = LogAllowance::of(storage.reserved_bytes().saturating_sub(taken));
+        effects.allowance = BatchLogSpaceBudget::of(storage.reserved_bytes().saturating_sub(taken));
         if free_space != self.free_space {
             self.free_space = free_space;
             self.step(now, Input::Disk(free_space), effects);

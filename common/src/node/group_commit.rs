@@ -22,14 +22,14 @@ const SKIPS: u32 = 16;
 /// Decides when the next sync of Raft's log begins.
 #[derive(Debug, Default)]
 pub(super) struct GroupCommitDelay {
-    pause: Option<SyncPause>,
+    pause: Option<GroupCommitPause>,
     /// The most uncommitted entries since the last sync ended.
     in_flight: u64,
     skips: u32,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct SyncPause {
+struct GroupCommitPause {
     until: Time,
     entries: u64,
 }
@@ -45,7 +45,7 @@ impl GroupCommitDelay {
         if self.skips > 0 {
             self.skips -= 1;
         } else if took >= SYNC_TIME_MIN && entries > 1 {
-            self.pause = Some(SyncPause { until: now + PAUSE_MAX.min(took / 2), entries });
+            self.pause = Some(GroupCommitPause { until: now + PAUSE_MAX.min(took / 2), entries });
         }
     }
 

@@ -13,7 +13,7 @@ use crate::identity::{Keys, NodeId, NodeName};
 use crate::invitation::{Denial, Ticket};
 use crate::node::Node;
 use crate::observe::Event;
-use crate::protocol::held_effects::SyncNeed;
+use crate::protocol::held_effects::DurabilityRequirement;
 use crate::protocol::{Effects, Input, Task};
 use crate::raft_mode::RaftMode;
 use crate::raft_mode::message::Newcomer;
@@ -90,7 +90,7 @@ impl Node {
         let node = hello.node;
         let reception = self.receive(now, hello, ticket, effects);
         let task = Task::Receive(node, reception.unwrap_or_else(Reception::Refused));
-        effects.needing(SyncNeed::Identity, |effects| effects.task(task));
+        effects.needing(DurabilityRequirement::Identity, |effects| effects.task(task));
     }
 
     fn receive(

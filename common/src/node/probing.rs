@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::causal::Causal;
 use crate::cluster::hello::Hello;
 use crate::cluster::probing::{
-    HEARTBEAT_MEMBERS_MAX, OutgoingProbe, Probe, Prober, TrafficKind, VERSION,
+    HEARTBEAT_MEMBERS_MAX, InboundPeerTrafficKind, OutgoingProbe, Probe, Prober, VERSION,
 };
 use crate::identity::NodeId;
 use crate::node::{Message, Node};
@@ -25,23 +25,23 @@ const SLOW_SYNC: Duration = Duration::from_millis(100);
 const SLOW_REPORT_TIMEOUTS: u32 = 3;
 
 #[derive(Debug)]
-pub(super) struct ProbeDriver {
+pub(super) struct PeerProbeDriver {
     prober: Prober,
     /// The modes' states at the last flush.
-    state: Option<HeartbeatState>,
+    state: Option<LastHeartbeatModeState>,
     /// Whether a slow disk was last reported to peers, and when the next report may be sent.
     slow: (bool, Time),
 }
 
 /// The states of broadcast mode and causal mode, and whether a client of causal mode waits.
 #[derive(Debug, PartialEq, Eq)]
-struct HeartbeatState {
+struct LastHeartbeatModeState {
     broadcast: (u64, u64),
     causal: Option<(u64, bool)>,
     is_waiting: bool,
 }
 
-impl ProbeDriver {
+impl PeerProbeDriver {
     pub(super) fn deadline(&self) -> Time {
         self.prober.deadline()
     }
@@ -55,33 +55,38 @@ impl Node {
                 prober.on_peer_up(now, peer, pace);
             }
             self.causal.iter_mut().for_each(Causal::begin_probing);
-            ProbeDriver { prober, state: None, slow: (false, now) }
+            PeerProbeDriver { prober, state: None, slow: (false, now) }
         });
         &mut probing.prober
     }
 
     pub(super) fn probe_new(&mut self, now: Time, hello: &Hello) {
-        if let Some(ProbeDriver { prober, .. }) = &mut self.probing {
+        if let Some(PeerProbeDriver { prober, .. }) = &mut self.probing {
             prober.on_peer_up(now, hello.node, self.membership.pace_of(hello));
         }
     }
 
     pub(super) fn forget_links(&mut self, now: Time) {
-        if let Some(ProbeDriver { prober, .. }) = &mut self.probing {
+        if let Some(PeerProbeDriver { prober, .. }) = &mut self.probing {
             let membership = &self.membership;
             prober.retain(|it| membership.is_connected(it), |it| membership.member(it).is_some());
             prober.hurry(now);
         }
     }
 
-    pub(super) fn hear_traffic(&mut self, now: Time, from: NodeId, traffic: TrafficKind) {
-        if let Some(ProbeDriver { prober, .. }) = &mut self.probing {
+    pub(super) fn hear_traffic(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        traffic: InboundPeerTrafficKind,
+    ) {
+        if let Some(PeerProbeDriver { prober, .. }) = &mut self.probing {
             prober.hear(now, from, traffic);
         }
     }
 
     pub(super) fn on_knocked(&mut self, now: Time, peer: NodeId) {
-        if let Some(ProbeDriver { prober, .. }) = &mut self.probing {
+        if let Some(PeerProbeDriver { prober, .. }) = &mut self.probing {
             prober.check(now, peer);
         }
     }
@@ -142,7 +147,7 @@ impl Node {
         {
             self.begin_probing(now);
         }
-        let Some(ProbeDriver { prober, .. }) = &mut self.probing else { return };
+        let Some(PeerProbeDriver { prober, .. }) = &mut self.probing else { return };
         let mut with_state = Vec::new();
         for OutgoingProbe { to, probe, has_state } in prober.take_outgoing(now) {
             // After a finalization that was not committed, an older program may connect again.
@@ -162,7 +167,7 @@ impl Node {
     /// Plans a round if peers have to hear of a change.
     pub(super) fn note_state(&mut self, now: Time) {
         let Some(probing) = &mut self.probing else { return };
-        let state = Some(HeartbeatState {
+        let state = Some(LastHeartbeatModeState {
             broadcast: self.broadcast.state(),
             causal: self.causal.as_ref().map(Causal::state),
             is_waiting: self.causal.as_ref().is_some_and(Causal::is_waiting),
@@ -174,13 +179,13 @@ impl Node {
     }
 }
 
-pub(super) fn traffic_of(message: &Message) -> TrafficKind {
+pub(super) fn traffic_of(message: &Message) -> InboundPeerTrafficKind {
     match message {
         Message::Probe(_)
         | Message::Raft(raft_mode::message::Message::Raft(raft::message::Message::Health(_)))
         | Message::Broadcast(broadcast::message::Message::Heartbeat(_))
-        | Message::Causal(causal::message::Message::Beat(_)) => TrafficKind::Control,
-        Message::Raft(_) => TrafficKind::Answered,
-        Message::Broadcast(_) | Message::Causal(_) => TrafficKind::Bulk,
+        | Message::Causal(causal::message::Message::Beat(_)) => InboundPeerTrafficKind::Control,
+        Message::Raft(_) => InboundPeerTrafficKind::Answered,
+        Message::Broadcast(_) | Message::Causal(_) => InboundPeerTrafficKind::Bulk,
     }
 }

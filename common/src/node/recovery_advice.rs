@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::members::Member;
-use crate::cluster::recovery::election_forecast::{ElectionForecast, ElectionView};
+use crate::cluster::recovery::election_forecast::{ElectionForecast, NodeElectionKnowledge};
 use crate::cluster::survey::{Knowledge, Response, Survey, listed};
 use crate::identity::{NodeId, NodeName};
 use crate::node::host_facts::HostFacts;
@@ -222,7 +222,7 @@ impl<'a> RecoveryAdvice<'a> {
     fn is_deadlocked(&self) -> bool {
         let answered = || self.findings.survey.knowledge().chain([&self.own]);
         let all: BTreeMap<_, _> =
-            answered().map(|it| (it.node, ElectionView::knowing(it))).collect();
+            answered().map(|it| (it.node, NodeElectionKnowledge::knowing(it))).collect();
         answered().all(|it| it.leader.is_none() && !it.is_estimate)
             && self.running.keys().all(|id| all.contains_key(id))
             && ElectionForecast::of(&all) == ElectionForecast::Deadlocked

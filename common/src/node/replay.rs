@@ -42,7 +42,7 @@ impl Node {
         // A trace shows the whole log at a restart.
         let keeps_log = config.is_traced || is_log_needed(known, storage)?;
         let mut raft_mode =
-            raft_mode::StateReplay::new(config.clone(), known.founder, snapshot, keeps_log);
+            raft_mode::RaftModeLogReplay::new(config.clone(), known.founder, snapshot, keeps_log);
         let mut causal = causal::CausalLogReplay::new(config.clone(), causal_snapshot);
         storage.read_records(|of_raft, of_causal| {
             of_raft.into_iter().for_each(|record| raft_mode.add(record));

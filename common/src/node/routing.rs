@@ -5,16 +5,16 @@ use crate::causal::Causal;
 use crate::modes::{Mode, Rule};
 use crate::node::Node;
 use crate::node::host_facts::HostFacts;
-use crate::node::mode_mismatch::{check_once, check_short, check_text};
+use crate::node::unsupported_in_mode::{check_once, check_short, check_text};
 use crate::ops::access::{Allow, Disallow};
 use crate::ops::admin::Cancel;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Element, Range, Resolve, Selection};
 use crate::ops::reply::Reply;
 use crate::ops::request::{Call, Request, unknown};
-use crate::ops::served::NodeOp;
+use crate::ops::served::NodeLocalRequest;
 use crate::ops::watching::EventKinds;
-use crate::protocol::held_effects::SyncNeed;
+use crate::protocol::held_effects::DurabilityRequirement;
 use crate::protocol::{Answer, Effects, Input, ReplyFacts, RequestId};
 use crate::raft_mode::{self, RaftMode};
 use crate::time::Time;
@@ -274,38 +274,42 @@ impl Node {
             return Some(Err(failure));
         }
         let name = call.request.name();
-        let Some(op) = NodeOp::of(call.request) else { return Some(Err(unknown(name))) };
+        let Some(op) = NodeLocalRequest::of(call.request) else { return Some(Err(unknown(name))) };
         Some(match op {
-            NodeOp::Hello => Ok(Reply::Hello(Box::new(self.greet(false, None)))),
-            NodeOp::MemberInvite(invite) => {
+            NodeLocalRequest::Hello => Ok(Reply::Hello(Box::new(self.greet(false, None)))),
+            NodeLocalRequest::MemberInvite(invite) => {
                 self.invite(now, &invite, effects).map(|it| self.reply_from(id, it)).transpose()?
             }
-            NodeOp::MemberWithdraw(withdraw) => self.withdraw(withdraw, effects),
-            NodeOp::Secrets(args) => self.change_secrets(now, &args, effects),
-            NodeOp::Invitations => Ok(self.open_invitations(now)),
-            NodeOp::AccessCheck(inquiry) => self.inquire(&inquiry),
-            NodeOp::Backup(args) => Ok(self.reply_from(id, ReplyFacts::BackupAllowed(args))?),
-            NodeOp::BackupDone => self.check_joined().map(|()| self.note_backup(now)),
-            NodeOp::Live => Ok(self.live(now)),
-            NodeOp::Cancel(Cancel { target }) => {
+            NodeLocalRequest::MemberWithdraw(withdraw) => self.withdraw(withdraw, effects),
+            NodeLocalRequest::Secrets(args) => self.change_secrets(now, &args, effects),
+            NodeLocalRequest::Invitations => Ok(self.open_invitations(now)),
+            NodeLocalRequest::AccessCheck(inquiry) => self.inquire(&inquiry),
+            NodeLocalRequest::Backup(args) => {
+                Ok(self.reply_from(id, ReplyFacts::BackupAllowed(args))?)
+            }
+            NodeLocalRequest::BackupDone => self.check_joined().map(|()| self.note_backup(now)),
+            NodeLocalRequest::Live => Ok(self.live(now)),
+            NodeLocalRequest::Cancel(Cancel { target }) => {
                 Ok(self.cancel(now, id.connection, &target, effects))
             }
-            NodeOp::Watch(watch) => {
+            NodeLocalRequest::Watch(watch) => {
                 self.watch(now, id, call.id, watch, (EventKinds::ALL, None), false)
             }
-            NodeOp::FilteredWatch(it) => {
+            NodeLocalRequest::FilteredWatch(it) => {
                 self.watch(now, id, call.id, it.watch, (it.events, None), false)
             }
-            NodeOp::WatchRange(it) => self.watch_range(now, id, call.id, it),
-            NodeOp::Progress(it) => self.progress(now, id.connection, &it),
-            NodeOp::Wait(condition) => {
+            NodeLocalRequest::WatchRange(it) => self.watch_range(now, id, call.id, it),
+            NodeLocalRequest::Progress(it) => self.progress(now, id.connection, &it),
+            NodeLocalRequest::Wait(condition) => {
                 return self.wait(now, id, call.id, condition, call.timeout, effects);
             }
-            NodeOp::Status => Ok(Reply::Status(Box::new(self.status(now)))),
-            NodeOp::Members => Ok(self.member_list()),
-            NodeOp::Ready => Ok(Reply::Check(self.ready(now, &HostFacts::default()))),
-            NodeOp::Health => Ok(Reply::Health(self.health_with(now, &HostFacts::default()))),
-            NodeOp::Explain(it) => {
+            NodeLocalRequest::Status => Ok(Reply::Status(Box::new(self.status(now)))),
+            NodeLocalRequest::Members => Ok(self.member_list()),
+            NodeLocalRequest::Ready => Ok(Reply::Check(self.ready(now, &HostFacts::default()))),
+            NodeLocalRequest::Health => {
+                Ok(Reply::Health(self.health_with(now, &HostFacts::default())))
+            }
+            NodeLocalRequest::Explain(it) => {
                 Ok(Reply::Explain(Box::new(self.explain(now, &it, HostFacts::default()))))
             }
         })
@@ -313,12 +317,12 @@ impl Node {
 }
 
 /// What the node's own answer waits for. Reports must come when the disk hangs, too.
-fn needs_of(request: &Request) -> SyncNeed {
+fn needs_of(request: &Request) -> DurabilityRequirement {
     let is_report = matches!(request, Request::Status | Request::Members | Request::Explain(_));
     let is_check = matches!(request, Request::Ready | Request::Health | Request::Live);
     if is_report || is_check || matches!(request, Request::Hello | Request::Progress(_)) {
-        SyncNeed::Nothing
+        DurabilityRequirement::Nothing
     } else {
-        SyncNeed::Visible
+        DurabilityRequirement::Visible
     }
 }

@@ -9,7 +9,7 @@ use crate::identity::NodeId;
 use crate::kv::watch::newest::Holder;
 use crate::modes::Mode;
 use crate::node::{Identity, Message, Node, Record, Snapshot, probing};
-use crate::protocol::held_effects::SyncNeed;
+use crate::protocol::held_effects::DurabilityRequirement;
 use crate::protocol::{Change, Effects, Input, Protocol};
 use crate::raft_mode::{self, RaftMode};
 use crate::term::Term;
@@ -113,9 +113,9 @@ impl Node {
             Message::Broadcast,
             record,
             |none| match none {},
-            |inner| inner.needing(SyncNeed::Identity, |inner| step(&mut pair, inner)),
+            |inner| inner.needing(DurabilityRequirement::Identity, |inner| step(&mut pair, inner)),
         );
-        effects.needing(SyncNeed::Identity, |effects| {
+        effects.needing(DurabilityRequirement::Identity, |effects| {
             self.publish(Mode::Broadcast, &changes, effects);
         });
         result
@@ -137,8 +137,9 @@ impl Node {
         step: impl FnOnce(&mut RaftMode, &mut Effects<RaftMode>) -> T,
     ) -> Option<T> {
         let raft_mode = self.raft_mode.as_mut()?;
-        let step =
-            |inner: &mut Effects<RaftMode>| inner.needing(SyncNeed::Raft, |it| step(raft_mode, it));
+        let step = |inner: &mut Effects<RaftMode>| {
+            inner.needing(DurabilityRequirement::Raft, |it| step(raft_mode, it))
+        };
         let (result, _) = effects.nested(Message::Raft, Record::Raft, Snapshot::Raft, step);
         let (removed, partial_replies) =
             (raft_mode.take_removed(), raft_mode.take_partial_replies());
@@ -150,7 +151,7 @@ impl Node {
         let (state, sent_up_to) = (raft_mode.state(), self.watches.position());
         self.waits.on_advance(sent_up_to, state);
         // A majority has these changes.
-        effects.needing(SyncNeed::Nothing, |effects| {
+        effects.needing(DurabilityRequirement::Nothing, |effects| {
             let send = |to, answer| effects.answer(to, answer);
             self.watches.advance(state.revision, &state.history, send);
         });
@@ -178,8 +179,9 @@ impl Node {
     ) {
         let Some(causal) = &mut self.causal else { return };
         causal.set_watched(!self.watches.is_empty() || self.waits.has_keys());
-        let step =
-            |inner: &mut Effects<Causal>| inner.needing(SyncNeed::Causal, |it| step(causal, it));
+        let step = |inner: &mut Effects<Causal>| {
+            inner.needing(DurabilityRequirement::Causal, |it| step(causal, it))
+        };
         let ((), changes) = effects.nested(Message::Causal, Record::Causal, Snapshot::Causal, step);
         let taken_over = causal.take_jump();
         self.publish(Mode::Causal, &changes, effects);

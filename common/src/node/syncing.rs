@@ -24,7 +24,9 @@ use crate::node::group_commit::GroupCommitDelay;
 use crate::node::{Node, Record};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::status::Check;
-use crate::protocol::held_effects::{AwaitedSync, HeldEffects, SaveMode, SyncNeed};
+use crate::protocol::held_effects::{
+    AwaitedSyncGroup, DurabilityRequirement, EffectsAwaitingSync, FlushSaveMode,
+};
 use crate::protocol::{Delegated, Effects, Group, Input, Outbox, Protocol};
 use crate::raft::{HANG_TIME, Raft};
 use crate::storage::Save;
@@ -50,7 +52,7 @@ pub struct Submitted {
 /// The group that is being synced, and what waits for it.
 #[derive(Debug, Default)]
 pub(super) struct DiskSyncState {
-    pub(super) held: HeldEffects<Node>,
+    pub(super) held: EffectsAwaitingSync<Node>,
     pub(super) group_commit: GroupCommitDelay,
     running: Option<RunningSync>,
     /// The number of groups so far.
@@ -81,12 +83,12 @@ impl Node {
     ) -> io::Result<Submitted> {
         let is_gathering = self.is_gathering(now);
         let mut is_busy = is_gathering || self.syncing.running.is_some();
-        effects.saving = if is_busy { SaveMode::Postponed } else { SaveMode::Begun };
+        effects.saving = if is_busy { FlushSaveMode::Postponed } else { FlushSaveMode::Begun };
         self.end_held_watches(&mut effects);
         self.flush(now, &mut effects);
         if is_gathering && !self.is_gathering(now) {
             // The flush has added what ends the pause.
-            (is_busy, effects.saving) = (false, SaveMode::Begun);
+            (is_busy, effects.saving) = (false, FlushSaveMode::Begun);
             self.flush(now, &mut effects);
         }
         self.syncing.group_commit.on_uncommitted(self.raft().map_or(0, Raft::uncommitted_entries));
@@ -103,15 +105,15 @@ impl Node {
             group = Some(Group(self.syncing.groups));
             self.syncing.running = group.map(|group| RunningSync { group, since: now });
         }
-        let identity = AwaitedSync::of(&self.membership);
-        let raft = self.raft().map_or(AwaitedSync::Over, |raft| raft.wait(is_busy));
-        let causal = self.causal.as_ref().map_or(AwaitedSync::Over, Causal::wait);
+        let identity = AwaitedSyncGroup::of(&self.membership);
+        let raft = self.raft().map_or(AwaitedSyncGroup::Over, |raft| raft.wait(is_busy));
+        let causal = self.causal.as_ref().map_or(AwaitedSyncGroup::Over, Causal::wait);
         let wait = |needs| match needs {
-            SyncNeed::Nothing => AwaitedSync::Over,
-            SyncNeed::Identity => identity,
-            SyncNeed::Raft => raft,
-            SyncNeed::Causal => causal,
-            SyncNeed::Visible => identity.max(causal),
+            DurabilityRequirement::Nothing => AwaitedSyncGroup::Over,
+            DurabilityRequirement::Identity => identity,
+            DurabilityRequirement::Raft => raft,
+            DurabilityRequirement::Causal => causal,
+            DurabilityRequirement::Visible => identity.max(causal),
         };
         let outbox = self.syncing.held.pass(effects, wait);
         let delegated = self.syncing.held.pass_delegated(std::mem::take(&mut self.delegated), wait);
@@ -120,9 +122,9 @@ impl Node {
 
     /// Whether the next sync waits for more entries of Raft's log. Nothing else waits for company.
     fn is_gathering(&mut self, now: Time) -> bool {
-        let causal = self.causal.as_ref().map_or(AwaitedSync::Over, Causal::wait);
-        let is_only_raft =
-            causal == AwaitedSync::Over && AwaitedSync::of(&self.membership) == AwaitedSync::Over;
+        let causal = self.causal.as_ref().map_or(AwaitedSyncGroup::Over, Causal::wait);
+        let is_only_raft = causal == AwaitedSyncGroup::Over
+            && AwaitedSyncGroup::of(&self.membership) == AwaitedSyncGroup::Over;
         let unsaved = self.raft().filter(|_| is_only_raft).and_then(Raft::unsaved_entries);
         self.syncing.group_commit.goes_on(now, unsaved)
     }
@@ -143,7 +145,7 @@ impl Node {
             return;
         }
         for watch in self.watches.requests() {
-            if self.syncing.held.wait_of(watch.connection) != AwaitedSync::Over {
+            if self.syncing.held.wait_of(watch.connection) != AwaitedSyncGroup::Over {
                 let message =
                     "the node's disk is too slow: too many changes are waiting to be synced";
                 let failure = Failure::new(ErrorCode::Overloaded, message);
@@ -182,7 +184,7 @@ impl Node {
 
     /// Whether [`Self::hello`] has only what is on the disk. If not, peers must not hear it yet.
     pub fn is_identity_durable(&self) -> bool {
-        AwaitedSync::of(&self.membership) == AwaitedSync::Over
+        AwaitedSyncGroup::of(&self.membership) == AwaitedSyncGroup::Over
     }
 }
 

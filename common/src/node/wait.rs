@@ -26,40 +26,40 @@ use crate::time::Time;
 
 /// The waiting clients and their conditions.
 #[derive(Debug, Default)]
-pub(super) struct ConditionWaits {
-    all: WaitingRequests<WaitingClient>,
+pub(super) struct ClientWaitConditions {
+    all: WaitingRequests<ConditionWaiter>,
     /// The waiting clients, by condition.
     waiting: BTreeMap<Condition, BTreeSet<RequestId>>,
     /// Awaited keys that have changed since they were last checked.
     changed: BTreeSet<Key>,
     /// What the visibility of keys depended on when all were last checked.
-    checked_under: Option<KeyVisibility>,
+    checked_under: Option<KeyVisibilityInputs>,
 }
 
 /// A waiting client.
 #[derive(Debug)]
-struct WaitingClient {
+struct ConditionWaiter {
     id: Option<Id>,
     condition: Condition,
 }
 
 /// Whether a key is there depends on these, apart from its own changes.
 #[derive(Debug, PartialEq, Eq)]
-struct KeyVisibility {
+struct KeyVisibilityInputs {
     /// The digest of the mode table; `None` while it is not known.
     modes: Option<u64>,
     serves_broadcast: bool,
 }
 
-impl ConditionWaits {
-    fn add(&mut self, request: RequestId, wait: WaitingClient, deadline: Option<Time>) {
+impl ClientWaitConditions {
+    fn add(&mut self, request: RequestId, wait: ConditionWaiter, deadline: Option<Time>) {
         self.waiting.entry(wait.condition.clone()).or_default().insert(request);
         self.all.add(request, wait, deadline);
     }
 
     /// Removes a request. Returns its condition, if there was one.
     pub(super) fn forget(&mut self, request: RequestId) -> Option<Condition> {
-        let WaitingClient { condition, .. } = self.all.take(request)?;
+        let ConditionWaiter { condition, .. } = self.all.take(request)?;
         if let Some(requests) = self.waiting.get_mut(&condition) {
             requests.remove(&request);
             if requests.is_empty() {
@@ -168,7 +168,7 @@ impl Node {
             return None;
         }
         let deadline = timeout.map(|timeout| now + timeout);
-        self.waits.add(request, WaitingClient { id, condition }, deadline);
+        self.waits.add(request, ConditionWaiter { id, condition }, deadline);
         None
     }
 
@@ -256,7 +256,7 @@ impl Node {
     /// Checks all awaited keys if more than a single key has changed.
     fn recheck_if_visibility_changed(&mut self) {
         let raft_mode = self.raft_mode.as_ref().filter(|raft_mode| raft_mode.knows_modes());
-        let visibility = KeyVisibility {
+        let visibility = KeyVisibilityInputs {
             modes: raft_mode.map(|raft_mode| raft_mode.state().modes.digest()),
             serves_broadcast: self.broadcast.is_ready(),
         };

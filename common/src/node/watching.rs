@@ -10,7 +10,7 @@ use crate::ops::reply::{Cancelled, Reply};
 use crate::ops::span::Span;
 use crate::ops::watching::{EventKinds, WatchBegun};
 use crate::ops::{Id, admin};
-use crate::protocol::held_effects::{AwaitedSync, SyncNeed};
+use crate::protocol::held_effects::{AwaitedSyncGroup, DurabilityRequirement};
 use crate::protocol::{Answer, Effects, RequestId};
 use crate::raft_mode::{compacted, refused};
 use crate::time::Time;
@@ -136,7 +136,11 @@ impl Node {
             let revision = self.revision_of(mode);
             let may = mode != Mode::Raft || is_fresh;
             if may && let Some(line) = self.watches.progress(request, revision) {
-                let needs = if mode == Mode::Raft { SyncNeed::Nothing } else { SyncNeed::Visible };
+                let needs = if mode == Mode::Raft {
+                    DurabilityRequirement::Nothing
+                } else {
+                    DurabilityRequirement::Visible
+                };
                 effects.needing(needs, |effects| effects.answer(request, line));
             }
         }
@@ -146,8 +150,8 @@ impl Node {
     /// the disk.
     pub fn catching_up(&self) -> impl Iterator<Item = u64> + use<> {
         let all = self.watches.catching_up().into_iter();
-        let free =
-            all.filter(|connection| self.syncing.held.wait_of(*connection) == AwaitedSync::Over);
+        let free = all
+            .filter(|connection| self.syncing.held.wait_of(*connection) == AwaitedSyncGroup::Over);
         free.collect::<Vec<_>>().into_iter()
     }
 

@@ -11,20 +11,20 @@ use crate::protocol::{Effects, Protocol};
 
 /// How many bytes the node may still add on its own in this batch.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct LogAllowance {
+pub(crate) struct BatchLogSpaceBudget {
     left: usize,
     /// The longest piece that had to wait, in bytes.
     pub(crate) lacked: usize,
 }
 
-impl LogAllowance {
+impl BatchLogSpaceBudget {
     pub(crate) fn of(left: u64) -> Self {
         Self { left: usize::try_from(left).unwrap_or(usize::MAX), lacked: 0 }
     }
 }
 
 /// No limit, for drivers without a disk.
-impl Default for LogAllowance {
+impl Default for BatchLogSpaceBudget {
     fn default() -> Self {
         Self::of(u64::MAX)
     }

@@ -1,7 +1,7 @@
 //! Effects that wait for a sync while the node continues to work.
 //!
 //! Records are saved in groups, and one group is being synced at a time. So an effect waits for
-//! nothing, for that group, or for the next one. Effects with the same [`SyncNeed`] keep their
+//! nothing, for that group, or for the next one. Effects with the same [`DurabilityRequirement`] keep their
 //! order, and so do the answers to one connection.
 
 use std::collections::BTreeSet;
@@ -29,7 +29,7 @@ pub struct Group(pub(crate) u64);
 
 /// The part of a node's state that must be durable before an effect leaves.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum SyncNeed {
+pub(crate) enum DurabilityRequirement {
     #[default]
     Nothing,
     /// The node's identity and its members.
@@ -43,7 +43,7 @@ pub(crate) enum SyncNeed {
 
 /// What a flush does with unsaved changes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum SaveMode {
+pub(crate) enum FlushSaveMode {
     /// The changes are saved and durable before the next step: [`Effects::commit`].
     #[default]
     Blocking,
@@ -55,13 +55,13 @@ pub(crate) enum SaveMode {
 
 /// The group that an effect waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum AwaitedSync {
+pub(crate) enum AwaitedSyncGroup {
     Over,
     Running,
     Next,
 }
 
-impl AwaitedSync {
+impl AwaitedSyncGroup {
     /// What an effect waits for that shows this node's identity or its members.
     pub(crate) fn of(membership: &Membership) -> Self {
         match (membership.is_unsaved(), membership.is_syncing()) {
@@ -73,8 +73,8 @@ impl AwaitedSync {
 }
 
 /// The effects that have not left yet.
-pub(crate) struct HeldEffects<P: Protocol> {
-    /// By [`AwaitedSync`].
+pub(crate) struct EffectsAwaitingSync<P: Protocol> {
+    /// By [`AwaitedSyncGroup`].
     stages: [EffectQueue<P>; 3],
 }
 
@@ -87,14 +87,14 @@ struct EffectQueue<P: Protocol> {
     pages: BTreeSet<RequestId>,
 }
 
-impl<P: Protocol> fmt::Debug for HeldEffects<P> {
+impl<P: Protocol> fmt::Debug for EffectsAwaitingSync<P> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let counts = |it: &EffectQueue<P>| (it.outbox.messages.len(), it.outbox.answers.len());
         formatter.debug_list().entries(self.stages.iter().map(counts)).finish()
     }
 }
 
-impl<P: Protocol> Default for HeldEffects<P> {
+impl<P: Protocol> Default for EffectsAwaitingSync<P> {
     fn default() -> Self {
         let stage = |_| EffectQueue {
             outbox: Outbox::default(),
@@ -106,20 +106,20 @@ impl<P: Protocol> Default for HeldEffects<P> {
     }
 }
 
-impl<P: Protocol> HeldEffects<P> {
+impl<P: Protocol> EffectsAwaitingSync<P> {
     /// Keeps the effects that have to wait, and returns all that may leave.
     pub(crate) fn pass(
         &mut self,
         effects: Effects<P>,
-        wait: impl Fn(SyncNeed) -> AwaitedSync,
+        wait: impl Fn(DurabilityRequirement) -> AwaitedSyncGroup,
     ) -> Outbox<P> {
         let Effects { early, messages, disconnects, answers, answer_needs, tasks, events, .. } =
             effects;
-        self.outbox(AwaitedSync::Over).append(early);
-        self.outbox(AwaitedSync::Over).events.extend(events);
+        self.outbox(AwaitedSyncGroup::Over).append(early);
+        self.outbox(AwaitedSyncGroup::Over).events.extend(events);
         for (needs, envelope) in messages {
             let (wait, held) = (wait(needs), &mut self.outbox(wait(needs)).messages);
-            if wait == AwaitedSync::Over || held.len() < HELD_MAX {
+            if wait == AwaitedSyncGroup::Over || held.len() < HELD_MAX {
                 held.push(envelope);
             }
         }
@@ -130,32 +130,32 @@ impl<P: Protocol> HeldEffects<P> {
         for (needs, task) in tasks {
             self.outbox(wait(needs)).tasks.push(task);
         }
-        std::mem::take(self.outbox(AwaitedSync::Over))
+        std::mem::take(self.outbox(AwaitedSyncGroup::Over))
     }
 
     /// Like [`Self::pass`], for the replies that the driver builds.
     pub(crate) fn pass_delegated(
         &mut self,
-        delegated: Vec<(SyncNeed, Delegated)>,
-        wait: impl Fn(SyncNeed) -> AwaitedSync,
+        delegated: Vec<(DurabilityRequirement, Delegated)>,
+        wait: impl Fn(DurabilityRequirement) -> AwaitedSyncGroup,
     ) -> Vec<Delegated> {
         for (needs, it) in delegated {
             self.stages[wait(needs) as usize].delegated.push(it);
         }
-        std::mem::take(&mut self.stages[AwaitedSync::Over as usize].delegated)
+        std::mem::take(&mut self.stages[AwaitedSyncGroup::Over as usize].delegated)
     }
 
     fn pass_answers(
         &mut self,
         mut answers: Vec<(RequestId, Answer)>,
-        needs: &[SyncNeed],
-        wait: impl Fn(SyncNeed) -> AwaitedSync,
+        needs: &[DurabilityRequirement],
+        wait: impl Fn(DurabilityRequirement) -> AwaitedSyncGroup,
     ) {
         assert_eq!(answers.len(), needs.len(), "each answer has its needs");
         let is_none_held = self.stages.iter().all(|stage| stage.connections.is_empty());
-        if is_none_held && needs.iter().all(|needs| wait(*needs) == AwaitedSync::Over) {
+        if is_none_held && needs.iter().all(|needs| wait(*needs) == AwaitedSyncGroup::Over) {
             // The larger list keeps its memory, which may hold thousands of watch lines.
-            let earlier = &mut self.outbox(AwaitedSync::Over).answers;
+            let earlier = &mut self.outbox(AwaitedSyncGroup::Over).answers;
             if earlier.capacity() < answers.capacity() {
                 answers.splice(..0, earlier.drain(..));
                 *earlier = answers;
@@ -166,42 +166,45 @@ impl<P: Protocol> HeldEffects<P> {
         }
         for (needs, (request, mut answer)) in needs.iter().zip(answers) {
             let wait = wait(*needs).max(self.wait_of(request.connection));
-            if wait != AwaitedSync::Over {
+            if wait != AwaitedSyncGroup::Over {
                 self.stages[wait as usize].admit(request, &mut answer);
             }
             self.outbox(wait).answers.push((request, answer));
         }
     }
 
-    fn outbox(&mut self, wait: AwaitedSync) -> &mut Outbox<P> {
+    fn outbox(&mut self, wait: AwaitedSyncGroup) -> &mut Outbox<P> {
         &mut self.stages[wait as usize].outbox
     }
 
     /// What the last answer to a connection waits for.
-    pub(crate) fn wait_of(&self, connection: u64) -> AwaitedSync {
+    pub(crate) fn wait_of(&self, connection: u64) -> AwaitedSyncGroup {
         let has_it =
-            |wait: &AwaitedSync| self.stages[*wait as usize].connections.contains(&connection);
-        [AwaitedSync::Next, AwaitedSync::Running]
+            |wait: &AwaitedSyncGroup| self.stages[*wait as usize].connections.contains(&connection);
+        [AwaitedSyncGroup::Next, AwaitedSyncGroup::Running]
             .into_iter()
             .find(has_it)
-            .unwrap_or(AwaitedSync::Over)
+            .unwrap_or(AwaitedSyncGroup::Over)
     }
 
     /// The next group is being synced.
     pub(crate) fn begin(&mut self) {
-        assert!(self.stages[AwaitedSync::Running as usize].connections.is_empty(), "one at a time");
-        self.stages.swap(AwaitedSync::Running as usize, AwaitedSync::Next as usize);
+        assert!(
+            self.stages[AwaitedSyncGroup::Running as usize].connections.is_empty(),
+            "one at a time"
+        );
+        self.stages.swap(AwaitedSyncGroup::Running as usize, AwaitedSyncGroup::Next as usize);
     }
 
     /// The running group is durable.
     pub(crate) fn release(&mut self) {
-        let running = &mut self.stages[AwaitedSync::Running as usize];
+        let running = &mut self.stages[AwaitedSyncGroup::Running as usize];
         running.connections.clear();
         running.pages.clear();
         let delegated = std::mem::take(&mut running.delegated);
-        self.stages[AwaitedSync::Over as usize].delegated.extend(delegated);
-        let released = std::mem::take(self.outbox(AwaitedSync::Running));
-        self.outbox(AwaitedSync::Over).append(released);
+        self.stages[AwaitedSyncGroup::Over as usize].delegated.extend(delegated);
+        let released = std::mem::take(self.outbox(AwaitedSyncGroup::Running));
+        self.outbox(AwaitedSyncGroup::Over).append(released);
     }
 
     /// Nobody reads the answers to `request` any more.
@@ -235,8 +238,8 @@ impl<P: Protocol> HeldEffects<P> {
 
     /// Whether so many answers wait that watches must not add more.
     pub(crate) fn is_full(&self) -> bool {
-        self.stages[AwaitedSync::Next as usize].outbox.answers.len() > HELD_MAX
-            || self.stages[AwaitedSync::Running as usize].outbox.answers.len() > HELD_MAX
+        self.stages[AwaitedSyncGroup::Next as usize].outbox.answers.len() > HELD_MAX
+            || self.stages[AwaitedSyncGroup::Running as usize].outbox.answers.len() > HELD_MAX
     }
 }
 
@@ -283,10 +286,10 @@ mod tests {
     fn early_answers_leave_first_whichever_list_is_longer() {
         for early in 0..=5 {
             let mut effects = Effects::default();
-            (early..5).for_each(|number| add(&mut effects, SyncNeed::Raft, 1, number));
+            (early..5).for_each(|number| add(&mut effects, DurabilityRequirement::Raft, 1, number));
             (0..early).for_each(|number| effects.answer_early(request(1, number), line()));
             assert_eq!(
-                pass(&mut HeldEffects::default(), effects),
+                pass(&mut EffectsAwaitingSync::default(), effects),
                 [0, 1, 2, 3, 4],
                 "{early} are early"
             );
@@ -297,7 +300,8 @@ mod tests {
     fn a_reused_list_keeps_its_memory_and_none_of_its_answers() {
         let mut effects = Effects::<Node>::reusing(vec![(request(1, 9), line()); 1_000]);
         effects.answer_early(request(1, 0), line());
-        let answers = HeldEffects::default().pass(effects, |_| AwaitedSync::Over).answers;
+        let answers =
+            EffectsAwaitingSync::default().pass(effects, |_| AwaitedSyncGroup::Over).answers;
         assert_eq!(answers, [(request(1, 0), line())]);
         assert!(answers.capacity() >= 1_000);
     }
@@ -305,9 +309,9 @@ mod tests {
     #[test]
     fn an_answer_that_needs_nothing_stays_behind_a_held_one_of_its_connection() {
         let (mut held, mut first, mut second) = Default::default();
-        add(&mut first, SyncNeed::Causal, 1, 0);
-        add(&mut second, SyncNeed::Nothing, 1, 1);
-        add(&mut second, SyncNeed::Nothing, 2, 2);
+        add(&mut first, DurabilityRequirement::Causal, 1, 0);
+        add(&mut second, DurabilityRequirement::Nothing, 1, 1);
+        add(&mut second, DurabilityRequirement::Nothing, 2, 2);
         assert!(pass(&mut held, first).is_empty());
         assert_eq!(pass(&mut held, second), [2]);
         held.release();
@@ -317,25 +321,37 @@ mod tests {
     #[test]
     fn answers_keep_their_needs_when_others_are_dropped() {
         let mut effects = Effects::default();
-        let needs = [SyncNeed::Nothing, SyncNeed::Causal, SyncNeed::Nothing, SyncNeed::Nothing];
+        let needs = [
+            DurabilityRequirement::Nothing,
+            DurabilityRequirement::Causal,
+            DurabilityRequirement::Nothing,
+            DurabilityRequirement::Nothing,
+        ];
         (0..).zip(needs).for_each(|(number, needs)| add(&mut effects, needs, number, number));
         effects.answer_early(request(4, 4), line());
         effects.retain_answers(|to, _| to.sequence != 0);
-        let mut held = HeldEffects::default();
+        let mut held = EffectsAwaitingSync::default();
         assert_eq!(pass(&mut held, effects), [4, 2, 3]);
         held.release();
         assert_eq!(pass(&mut held, Effects::default()), [1]);
     }
 
     /// The sequence numbers of the answers that leave while a causal write is being synced.
-    fn pass(held: &mut HeldEffects<Node>, effects: Effects<Node>) -> Vec<u64> {
-        let waits = |needs| matches!(needs, SyncNeed::Causal | SyncNeed::Visible);
-        let outbox = held
-            .pass(effects, |it| if waits(it) { AwaitedSync::Running } else { AwaitedSync::Over });
+    fn pass(held: &mut EffectsAwaitingSync<Node>, effects: Effects<Node>) -> Vec<u64> {
+        let waits =
+            |needs| matches!(needs, DurabilityRequirement::Causal | DurabilityRequirement::Visible);
+        let outbox = held.pass(effects, |it| {
+            if waits(it) { AwaitedSyncGroup::Running } else { AwaitedSyncGroup::Over }
+        });
         outbox.answers.iter().map(|(to, _)| to.sequence).collect()
     }
 
-    fn add(effects: &mut Effects<Node>, needs: SyncNeed, connection: u64, sequence: u64) {
+    fn add(
+        effects: &mut Effects<Node>,
+        needs: DurabilityRequirement,
+        connection: u64,
+        sequence: u64,
+    ) {
         effects.needing(needs, |effects| effects.answer(request(connection, sequence), line()));
     }
 

@@ -16,8 +16,8 @@ use std::time::Duration;
 use crate::cluster::hello::Hello;
 use crate::identity::{Incarnation, NodeId};
 use crate::observe::Event;
-use crate::raft::message::{Absence, Message};
-use crate::raft::{Effects, Raft, RaftRole, SendWhen};
+use crate::raft::message::{MemberAbsence, Message};
+use crate::raft::{Effects, Raft, RaftRole, SendTiming};
 use crate::time::{Time, millis};
 
 /// A copy is void after so many election timeouts under a leader that has not repeated it.
@@ -41,9 +41,9 @@ const ARRIVAL_TIMEOUTS: u32 = 3;
 const JOINING_TIMEOUTS: u32 = 10;
 
 #[derive(Debug, Default)]
-pub(super) struct AbsenceTracker {
+pub(super) struct MemberAbsenceTracker {
     /// The leader's clocks of the members that do not work, or a copy of them.
-    clocks: BTreeMap<NodeId, Absence>,
+    clocks: BTreeMap<NodeId, MemberAbsence>,
     updated: Time,
     /// When the leader last sent them, and whether the voters' copies may list anybody.
     sent: (Time, bool),
@@ -55,9 +55,9 @@ pub(super) struct AbsenceTracker {
     unlinked: BTreeMap<NodeId, Time>,
 }
 
-impl AbsenceTracker {
+impl MemberAbsenceTracker {
     /// The clocks worth sending. A new leader has not heard anybody for a moment.
-    fn listed(&self, timeout: Duration) -> Vec<(NodeId, Absence)> {
+    fn listed(&self, timeout: Duration) -> Vec<(NodeId, MemberAbsence)> {
         let all = self.clocks.iter().map(|(node, it)| (*node, *it));
         all.filter(|(_, it)| !it.down.is_zero() || it.idle >= timeout).collect()
     }
@@ -69,7 +69,7 @@ impl Raft {
         self.absence_of(member).down
     }
 
-    pub(super) fn absence_of(&self, member: NodeId) -> Absence {
+    pub(super) fn absence_of(&self, member: NodeId) -> MemberAbsence {
         self.absences.clocks.get(&member).copied().unwrap_or_default()
     }
 
@@ -117,7 +117,7 @@ impl Raft {
 
     pub(super) fn send_at_version_3(&self, to: NodeId, message: Message, effects: &mut Effects) {
         if self.version() >= 3 && self.sends_reports(to) {
-            self.send_if_connected(to, message, SendWhen::Now, effects);
+            self.send_if_connected(to, message, SendTiming::Now, effects);
         }
     }
 
@@ -126,13 +126,16 @@ impl Raft {
     }
 
     pub(super) fn note_return(&mut self, hello: &Hello, effects: &mut Effects) {
-        let AbsenceTracker { clocks, stopping, incarnations, unlinked, .. } = &mut self.absences;
+        let MemberAbsenceTracker { clocks, stopping, incarnations, unlinked, .. } =
+            &mut self.absences;
         let peer = hello.node;
         if incarnations.insert(peer, hello.incarnation) != Some(hello.incarnation) {
             stopping.remove(&peer);
         }
         unlinked.remove(&peer);
-        clocks.entry(peer).and_modify(|it| *it = Absence { idle: it.idle, ..Absence::default() });
+        clocks
+            .entry(peer)
+            .and_modify(|it| *it = MemberAbsence { idle: it.idle, ..MemberAbsence::default() });
         if self.is_stopping(self.config.node) {
             self.send_at_version_3(peer, Message::Stopping, effects);
         }
@@ -162,7 +165,12 @@ impl Raft {
         }
     }
 
-    pub(super) fn on_absent(&mut self, now: Time, from: NodeId, listed: Vec<(NodeId, Absence)>) {
+    pub(super) fn on_absent(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        listed: Vec<(NodeId, MemberAbsence)>,
+    ) {
         if self.leader() == Some(from) {
             (self.absences.clocks, self.absences.updated) = (listed.into_iter().collect(), now);
             return;
@@ -191,7 +199,7 @@ impl Raft {
             let (before, is_down) = (self.absences.clocks.get(node), !self.is_connected(*node));
             let has_stopped = self.is_stopping(*node) || before.is_some_and(|it| it.has_stopped);
             let unnoticed = now.since(progress.last_working_at).min(timeout);
-            let absence = Absence {
+            let absence = MemberAbsence {
                 idle: before.map_or(unnoticed, |it| it.idle + passed),
                 down: before.filter(|_| is_down).map_or(Duration::ZERO, |it| it.down + passed),
                 has_stopped: is_down && has_stopped,

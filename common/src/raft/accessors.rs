@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::cluster::hello::PROTOCOL;
-use crate::cluster::recovery::election_forecast::ConfigurationMembers;
+use crate::cluster::recovery::election_forecast::RaftConfigMembers;
 use crate::identity::NodeId;
 use crate::raft::configuration::Configuration;
 use crate::raft::log::Log;
@@ -25,13 +25,12 @@ impl Raft {
     }
 
     /// The configuration at the start of the log, and the later ones with their entries.
-    pub(crate) fn configuration_history(&self) -> Vec<(EntryId, ConfigurationMembers)> {
+    pub(crate) fn configuration_history(&self) -> Vec<(EntryId, RaftConfigMembers)> {
         let base = self.log.base();
         let later = self.configurations.between(base.index, self.log.last().index).into_iter();
-        let later = later.filter_map(|(index, it)| {
-            Some((self.log.id_at(index)?, ConfigurationMembers::from(&it)))
-        });
-        [(base, ConfigurationMembers::from(self.configurations.at(base.index)))]
+        let later = later
+            .filter_map(|(index, it)| Some((self.log.id_at(index)?, RaftConfigMembers::from(&it))));
+        [(base, RaftConfigMembers::from(self.configurations.at(base.index)))]
             .into_iter()
             .chain(later)
             .collect()
@@ -223,7 +222,7 @@ impl Raft {
     }
 }
 
-impl From<&Configuration> for ConfigurationMembers {
+impl From<&Configuration> for RaftConfigMembers {
     fn from(configuration: &Configuration) -> Self {
         let members = configuration.members().map(|(id, it)| (it.name.clone(), id)).collect();
         Self { members, voters: configuration.voters().collect() }

@@ -6,13 +6,13 @@ use crate::raft::free_space::cost;
 use crate::raft::log::Payload;
 use crate::raft::message::{Append, Appended, Message};
 use crate::raft::replication::send;
-use crate::raft::{Effects, Raft, SendWhen};
+use crate::raft::{Effects, Raft, SendTiming};
 use crate::term::{EntryId, Index, Match, Term};
 use crate::time::Time;
 
 /// The acknowledgement that this node still owes the leader of the current term.
 #[derive(Debug)]
-pub(super) struct PendingAck {
+pub(super) struct PendingAppendAck {
     leader: NodeId,
     /// The logs match up to here. That is acknowledged as it becomes durable.
     matched: Index,
@@ -52,7 +52,7 @@ impl Raft {
         let count = entries.len();
         let outcome = match self.take(prev, entries, has_space) {
             Ok(outcome) => outcome,
-            Err(CommittedConflict) => {
+            Err(CommittedEntryConflict) => {
                 effects.observe(Event::Contradiction { from, index: prev.index.0 });
                 // The leader or this node was restored from an older copy, so this node's state is
                 // in doubt.
@@ -72,7 +72,7 @@ impl Raft {
         if let Match::Up(index) = outcome {
             // "set commitIndex = min(leaderCommit, index of last new entry)" (Figure 2; R7).
             // Entries after the last new one may come from another leader.
-            self.commit_up_to(now, commit.min(index), SendWhen::Now, effects);
+            self.commit_up_to(now, commit.min(index), SendTiming::Now, effects);
         }
         if count > 0 {
             self.set_feeder(now, None, effects);
@@ -95,7 +95,7 @@ impl Raft {
         prev: EntryId,
         entries: Vec<crate::raft::log::Entry>,
         has_space: bool,
-    ) -> Result<Match, CommittedConflict> {
+    ) -> Result<Match, CommittedEntryConflict> {
         let base = self.log.base();
         let end = Index(prev.index.0 + entries.len() as u64);
         let mut at = prev.index;
@@ -136,9 +136,9 @@ impl Raft {
         &mut self,
         index: Index,
         entry: crate::raft::log::Entry,
-    ) -> Result<(), CommittedConflict> {
+    ) -> Result<(), CommittedEntryConflict> {
         if entry.term < self.log.last().term {
-            return Err(CommittedConflict);
+            return Err(CommittedEntryConflict);
         }
         if let Payload::Configuration(configuration) = &entry.payload {
             // "a server always uses the latest configuration in its log" (thesis §4.1; M1).
@@ -148,9 +148,9 @@ impl Raft {
         Ok(())
     }
 
-    fn cut(&mut self, from: Index) -> Result<(), CommittedConflict> {
+    fn cut(&mut self, from: Index) -> Result<(), CommittedEntryConflict> {
         if from <= self.commit_index {
-            return Err(CommittedConflict);
+            return Err(CommittedEntryConflict);
         }
         self.log.truncate(from);
         self.configurations.truncate(from);
@@ -163,7 +163,7 @@ impl Raft {
         &mut self,
         now: Time,
         index: Index,
-        when: SendWhen,
+        when: SendTiming,
         effects: &mut Effects,
     ) {
         if index <= self.commit_index {
@@ -188,12 +188,12 @@ impl Raft {
         };
         let is_urgent = is_urgent || was_urgent;
         self.acknowledgement =
-            Some(PendingAck { leader, matched, reported, conflict, is_urgent, is_idle });
+            Some(PendingAppendAck { leader, matched, reported, conflict, is_urgent, is_idle });
     }
 
     /// Reports to the leader how much of its log is durable here, if that has changed or it waits
     /// for an answer.
-    pub(super) fn acknowledge(&mut self, when: SendWhen, effects: &mut Effects) {
+    pub(super) fn acknowledge(&mut self, when: SendTiming, effects: &mut Effects) {
         let is_term_durable = self.is_term_durable();
         let Some(owed) = self.acknowledgement.as_mut().filter(|_| is_term_durable) else { return };
         let stored = owed.matched.min(self.durable);
@@ -228,4 +228,4 @@ impl Raft {
 
 /// A leader contradicts committed entries: either it or this node is broken. Nothing was changed.
 #[derive(Debug)]
-pub(super) struct CommittedConflict;
+pub(super) struct CommittedEntryConflict;

@@ -11,7 +11,7 @@ use crate::raft::configuration::{Configuration, Configurations};
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::Message;
 use crate::raft::progress::{FollowerProgress, ReplicationPace};
-use crate::raft::{Effects, Raft, RaftRole, SendWhen};
+use crate::raft::{Effects, Raft, RaftRole, SendTiming};
 use crate::storage::snapshot::{Kind, is_due, is_passed};
 use crate::term::{EntryId, Index};
 use crate::time::Time;
@@ -198,7 +198,7 @@ impl Raft {
                 self.send_if_connected(
                     *member,
                     Message::Everywhere(self.everywhere),
-                    SendWhen::Now,
+                    SendTiming::Now,
                     effects,
                 );
             }

@@ -11,7 +11,9 @@ use crate::cluster::hello::PROTOCOL;
 use crate::cluster::members::REMOVED_MAX;
 use crate::config::Profile;
 use crate::identity::{NAME_BYTES_MAX, NodeId, NodeName, PublicKey};
-use crate::raft::configuration::placement::{PROFILE_BYTES, VersionAndPlacement, VoterPlacement};
+use crate::raft::configuration::placement::{
+    ConfigVersionAndPlacement, PROFILE_BYTES, VoterPlacement,
+};
 use crate::sizes::ITEM_BYTES_MAX;
 use crate::term::Index;
 
@@ -50,7 +52,7 @@ pub struct Member {
 /// The members of the cluster. Two consecutive configurations differ by at most one voter, so that
 /// their majorities overlap (thesis §4.1).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "EncodedConfiguration", into = "EncodedConfiguration")]
+#[serde(from = "EncodedRaftConfiguration", into = "EncodedRaftConfiguration")]
 pub struct Configuration {
     members: BTreeMap<NodeId, Member>,
     /// Former members, the latest last. They can never come back: an id belongs to one data
@@ -67,27 +69,27 @@ pub struct Configuration {
 
 /// The fields of a [`Configuration`] that are encoded.
 #[derive(Serialize, Deserialize)]
-struct EncodedConfiguration {
+struct EncodedRaftConfiguration {
     members: BTreeMap<NodeId, Member>,
     removed: Vec<NodeId>,
     seats: usize,
-    version: VersionAndPlacement,
+    version: ConfigVersionAndPlacement,
 }
 
-impl From<EncodedConfiguration> for Configuration {
+impl From<EncodedRaftConfiguration> for Configuration {
     fn from(
-        EncodedConfiguration { members, removed, seats, version }: EncodedConfiguration,
+        EncodedRaftConfiguration { members, removed, seats, version }: EncodedRaftConfiguration,
     ) -> Self {
-        let VersionAndPlacement(version, placement) = version;
+        let ConfigVersionAndPlacement(version, placement) = version;
         Self { members, removed, seats, version, placement, voters: Vec::new() }.recounted()
     }
 }
 
-impl From<Configuration> for EncodedConfiguration {
+impl From<Configuration> for EncodedRaftConfiguration {
     fn from(
         Configuration { members, removed, seats, version, placement, .. }: Configuration,
     ) -> Self {
-        Self { members, removed, seats, version: VersionAndPlacement(version, placement) }
+        Self { members, removed, seats, version: ConfigVersionAndPlacement(version, placement) }
     }
 }
 

@@ -10,13 +10,13 @@ use crate::identity::NodeId;
 use crate::observe::{Event, RaftEvent};
 use crate::protocol::Recipients;
 use crate::raft::disk_latency::LeaderDiskLatency;
-use crate::raft::feeder_assignment::FeederAssignment;
+use crate::raft::feeder_assignment::ObserverFeederAssignment;
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::Message;
 use crate::raft::progress::FollowerProgress;
 use crate::raft::read_index::HeartbeatRounds;
 use crate::raft::replication::send;
-use crate::raft::{Effects, LeaderState, Raft, RaftRole, RaftTimer, SendWhen, Standing};
+use crate::raft::{Effects, LeaderState, Raft, RaftRole, RaftTimer, SendTiming, Standing};
 use crate::term::{Ballot, EntryId, Index, Term};
 use crate::time::{Time, micros};
 
@@ -146,7 +146,7 @@ impl Raft {
             self.defer_to(from, last);
         }
         let term = if granted { term } else { self.term };
-        let when = if ballot == Ballot::Pre { SendWhen::Now } else { SendWhen::AfterSync };
+        let when = if ballot == Ballot::Pre { SendTiming::Now } else { SendTiming::AfterSync };
         send(from, Message::Vote { term, ballot, granted }, when, effects);
     }
 
@@ -262,7 +262,7 @@ impl Raft {
             since: now,
             had_space: now,
             disk: LeaderDiskLatency::default(),
-            feeders: FeederAssignment::default(),
+            feeders: ObserverFeederAssignment::default(),
             is_unbalanced: false,
             stays_until: now,
         }));

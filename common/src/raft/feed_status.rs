@@ -28,7 +28,7 @@ const CONGESTED_FACTOR: u32 = 4;
 const USUAL_GROWTH_MAX: Duration = Duration::from_micros(100);
 
 #[derive(Debug, Default)]
-pub(super) struct FeedStatus {
+pub(super) struct ObserverFeedStatus {
     /// `None` if the leader feeds it.
     pub(super) feeder: Option<NodeId>,
     /// Whether it is polled at the next heartbeat.
@@ -57,7 +57,7 @@ pub(super) struct FeedStatus {
     moved_at: Option<Index>,
 }
 
-impl FeedStatus {
+impl ObserverFeedStatus {
     /// The member has the log up to `matched`, and should have had `overdue` for a while. `timeout`
     /// is the election timeout.
     pub(super) fn on_position(

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::identity::NodeId;
 use crate::ops::status::MemberProgress;
 use crate::raft::message::{Append, Message, Relayed};
-use crate::raft::observer_tree::{self, FED_MAX, ObserverToPlace};
+use crate::raft::observer_tree::{self, FED_MAX, ObserverNeedingFeeder};
 use crate::raft::progress::{FollowerProgress, ReplicationPace};
 use crate::raft::replication::send;
 use crate::raft::{Effects, Raft, RaftRole, trace};
@@ -40,7 +40,7 @@ const CANDIDATES_MAX: usize = 2;
 const POLLS_MAX: usize = 2;
 
 #[derive(Debug, Default)]
-pub(super) struct FeederAssignment {
+pub(super) struct ObserverFeederAssignment {
     /// The commit index at the last [`LAG_BEATS`] heartbeats, the latest last.
     commits: VecDeque<Index>,
     /// The last observer that was polled in turn.
@@ -51,7 +51,7 @@ pub(super) struct FeederAssignment {
     excused_until: Time,
 }
 
-impl FeederAssignment {
+impl ObserverFeederAssignment {
     /// A member that lacks this entry lags.
     fn overdue(&self) -> Index {
         let oldest = self.commits.front().filter(|_| self.commits.len() == LAG_BEATS);
@@ -138,7 +138,12 @@ impl Raft {
     }
 
     /// The members that others may feed. A new one must have had the entry `committed`.
-    fn observers(&self, now: Time, roots: &[NodeId], committed: Index) -> Vec<ObserverToPlace<'_>> {
+    fn observers(
+        &self,
+        now: Time,
+        roots: &[NodeId],
+        committed: Index,
+    ) -> Vec<ObserverNeedingFeeder<'_>> {
         let RaftRole::Leader(leader) = &self.role else { return Vec::new() };
         let (members, candidates) = (self.configuration(), self.candidates(now));
         // While a seat is free, all observers count as learners.
@@ -151,13 +156,14 @@ impl Raft {
                 && !(roots.contains(*id) || candidates.contains(*id) || self.is_losing_vote(**id))
                 && !(it.free_space.is_full() || it.feed.needs_leader(now))
         };
-        let observers = leader.progress.iter().filter(may_be_fed).map(|(id, it)| ObserverToPlace {
-            node: *id,
-            feeder: it.feed.feeder,
-            is_fit: self.can_feed(now, *id, it),
-            avoided: it.feed.avoided(),
-            reachable: it.feed.reachable.as_ref(),
-        });
+        let observers =
+            leader.progress.iter().filter(may_be_fed).map(|(id, it)| ObserverNeedingFeeder {
+                node: *id,
+                feeder: it.feed.feeder,
+                is_fit: self.can_feed(now, *id, it),
+                avoided: it.feed.avoided(),
+                reachable: it.feed.reachable.as_ref(),
+            });
         observers.collect()
     }
 

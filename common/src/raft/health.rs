@@ -26,13 +26,13 @@ use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::ops::status::MemberProgress;
 use crate::protocol::Recipients;
-use crate::protocol::held_effects::SaveMode;
+use crate::protocol::held_effects::FlushSaveMode;
 use crate::raft::free_space::cost;
-use crate::raft::health::catch_up::{CatchUpGauge, ProgressSample};
+use crate::raft::health::catch_up::{ApplyProgressSample, FollowerLagGauge};
 use crate::raft::health::report_exchange::HealthReportExchange;
 use crate::raft::log::{Entry, Payload};
-use crate::raft::message::{HealthReport, Message, WriteBlocker};
-use crate::raft::{Effects, Raft, RaftRole, SendWhen};
+use crate::raft::message::{HealthReport, Message, WriteStallCause};
+use crate::raft::{Effects, Raft, RaftRole, SendTiming};
 use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::Time;
@@ -48,7 +48,7 @@ const SETTLING: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct HealthMonitor {
-    gauge: CatchUpGauge,
+    gauge: FollowerLagGauge,
     exchange: HealthReportExchange,
     reviewed: Time,
     /// Since when this node has known a leader.
@@ -58,7 +58,7 @@ pub(super) struct HealthMonitor {
     is_over_quota: bool,
     /// Whether raft mode is busy with committed entries. That is progress, however long it takes.
     is_applying: bool,
-    blocker: Option<WriteBlocker>,
+    blocker: Option<WriteStallCause>,
 }
 
 impl HealthMonitor {
@@ -126,7 +126,7 @@ impl Raft {
     }
 
     /// What keeps the leader from committing writes, by its own report.
-    pub(crate) fn write_blocker(&self) -> Option<WriteBlocker> {
+    pub(crate) fn write_blocker(&self) -> Option<WriteStallCause> {
         self.report_of(self.leader()?).obstacle
     }
 
@@ -175,14 +175,14 @@ impl Raft {
         if self.health.is_applying {
             self.health.gauge.on_receiving(now, self.free_space.is_full());
         }
-        let sample = ProgressSample {
+        let sample = ApplyProgressSample {
             led_in,
             committed: if self.leads() { committed } else { committed.max(self.leader_commit) },
             applied,
             applied_term: self.term_of(applied),
             stored: self.durable,
             is_disk_full: self.free_space.is_full(),
-            is_disk_busy: self.syncing.is_some() || effects.saving == SaveMode::Postponed,
+            is_disk_busy: self.syncing.is_some() || effects.saving == FlushSaveMode::Postponed,
         };
         let pause = now.since(self.health.reviewed);
         let decides_alone = || self.configuration().is_majority(|voter| voter == self.config.node);
@@ -203,15 +203,15 @@ impl Raft {
         }
     }
 
-    fn find_write_blocker(&mut self, now: Time) -> Option<WriteBlocker> {
+    fn find_write_blocker(&mut self, now: Time) -> Option<WriteStallCause> {
         let stores = |voter| self.is_heard(now, voter) && self.can_store(voter);
         let is_level = |voter| stores(voter) && self.progress_of(voter) == MemberProgress::CaughtUp;
         let is_short = self.leads() && !self.configuration().is_majority(is_level);
         let since = is_short.then(|| self.health.short_since.unwrap_or(now));
         let blocker = match since.filter(|since| now.since(*since) >= SETTLING) {
-            Some(_) if self.configuration().is_majority(stores) => Some(WriteBlocker::CatchUp),
-            Some(_) => Some(WriteBlocker::NoMajority),
-            None => (self.leads() && self.health.is_over_quota).then_some(WriteBlocker::Quota),
+            Some(_) if self.configuration().is_majority(stores) => Some(WriteStallCause::CatchUp),
+            Some(_) => Some(WriteStallCause::NoMajority),
+            None => (self.leads() && self.health.is_over_quota).then_some(WriteStallCause::Quota),
         };
         self.health.short_since = since;
         blocker
@@ -227,10 +227,10 @@ impl Raft {
         self.health.exchange.on_report(now, from, report);
         self.consider_promotion(now, from, effects);
         if self.leader() == Some(from)
-            && report.obstacle == Some(WriteBlocker::NoMajority)
+            && report.obstacle == Some(WriteStallCause::NoMajority)
             && self.could_take_over()
         {
-            self.send_if_connected(from, Message::Volunteer, SendWhen::Now, effects);
+            self.send_if_connected(from, Message::Volunteer, SendTiming::Now, effects);
         }
     }
 
@@ -242,7 +242,7 @@ impl Raft {
     }
 
     pub(super) fn on_volunteer(&mut self, now: Time, from: NodeId, effects: &mut Effects) {
-        if self.health.blocker == Some(WriteBlocker::NoMajority)
+        if self.health.blocker == Some(WriteStallCause::NoMajority)
             && self.configuration().is_voter(from)
         {
             self.begin_transfer(now, Some(from), effects);

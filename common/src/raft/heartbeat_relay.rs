@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use crate::identity::NodeId;
 use crate::raft::message::{Message, Relayed};
-use crate::raft::{Effects, Raft, SendWhen};
+use crate::raft::{Effects, Raft, SendTiming};
 use crate::term::Index;
 use crate::time::Time;
 
@@ -97,7 +97,7 @@ impl Raft {
     ) {
         let is_feeder = self.feeder() == Some(from);
         if !is_feeder && self.leader() != Some(from) {
-            return self.send_if_connected(from, Message::Sated, SendWhen::Now, effects);
+            return self.send_if_connected(from, Message::Sated, SendTiming::Now, effects);
         }
         if relayed.term != self.term {
             return;
@@ -113,7 +113,7 @@ impl Raft {
             self.send_if_connected(
                 observer,
                 Message::Relayed(relayed.passed_on()),
-                SendWhen::Now,
+                SendTiming::Now,
                 effects,
             );
         }
@@ -156,7 +156,7 @@ impl Raft {
             && let Some(leader) = self.relay.leader
         {
             self.relay.restart(now);
-            self.send_if_connected(leader, Message::Unfed(feeder), SendWhen::Now, effects);
+            self.send_if_connected(leader, Message::Unfed(feeder), SendTiming::Now, effects);
             self.request_entries(effects);
         }
     }

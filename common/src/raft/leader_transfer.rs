@@ -6,7 +6,7 @@ use crate::observe::Event;
 use crate::raft::disk_latency::{RETRY_TIMEOUTS, SLOW_TIME_MIN};
 use crate::raft::message::Message;
 use crate::raft::progress::FollowerProgress;
-use crate::raft::{Effects, Raft, RaftRole, SendWhen};
+use crate::raft::{Effects, Raft, RaftRole, SendTiming};
 use crate::storage::FreeSpace;
 use crate::term::{Ballot, Index, Term};
 use crate::time::Time;
@@ -103,7 +103,7 @@ impl Raft {
         {
             transfer.is_target_notified = true;
             let target = transfer.target;
-            self.send_if_connected(target, Message::TimeoutNow { term }, SendWhen::Now, effects);
+            self.send_if_connected(target, Message::TimeoutNow { term }, SendTiming::Now, effects);
         }
     }
 

@@ -64,11 +64,11 @@ pub struct Log {
     base: EntryId,
     /// The `end` of the base.
     start: u64,
-    entries: VecDeque<StoredEntry>,
+    entries: VecDeque<StoredRaftEntry>,
 }
 
 #[derive(Debug, Clone)]
-struct StoredEntry {
+struct StoredRaftEntry {
     entry: Entry,
     /// The size of this entry and all before it, dropped ones included.
     end: u64,
@@ -98,7 +98,7 @@ impl Log {
 
     /// The size of the entries after `index`, in bytes.
     pub fn bytes_behind(&self, index: Index) -> u64 {
-        let end = |stored: Option<&StoredEntry>| stored.map_or(self.start, |stored| stored.end);
+        let end = |stored: Option<&StoredRaftEntry>| stored.map_or(self.start, |stored| stored.end);
         let at = self.position(index.min(self.last().index)).map(|at| &self.entries[at]);
         end(self.entries.back()) - end(at)
     }
@@ -146,7 +146,7 @@ impl Log {
         assert!(entry.term >= self.last().term, "terms never fall in a log");
         let before = self.entries.back().map_or(self.start, |last| last.end);
         let end = before + entry.bytes() as u64;
-        self.entries.push_back(StoredEntry { entry, end });
+        self.entries.push_back(StoredRaftEntry { entry, end });
         self.last().index
     }
 

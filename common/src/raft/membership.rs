@@ -12,7 +12,7 @@ use crate::raft::free_space::cost;
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::Message;
 use crate::raft::progress::{FollowerProgress, ReplicationPace};
-use crate::raft::{Effects, Raft, RaftRole, RaftTimer, SendWhen, Standing};
+use crate::raft::{Effects, Raft, RaftRole, RaftTimer, SendTiming, Standing};
 use crate::storage::FreeSpace;
 use crate::term::{EntryId, Index};
 use crate::time::Time;
@@ -174,7 +174,7 @@ impl Raft {
         now: Time,
         index: Index,
         configuration: &Configuration,
-        when: SendWhen,
+        when: SendTiming,
         effects: &mut Effects,
     ) {
         effects.observe(Event::Members { index: index.0, voters: configuration.voters().count() });
@@ -208,7 +208,7 @@ impl Raft {
     pub(super) fn notify_if_removed(&self, node: NodeId, effects: &mut Effects) -> bool {
         let is_removed = self.has_removed(node);
         if is_removed {
-            self.send_if_connected(node, Message::Removed, SendWhen::Now, effects);
+            self.send_if_connected(node, Message::Removed, SendTiming::Now, effects);
         }
         is_removed
     }

@@ -84,7 +84,7 @@ pub enum Message {
     /// The sender is about to stop. This and the next two are sent from version 3 on.
     Stopping,
     /// The members that do not work: from the leader to the voters, or from one to a new leader.
-    Absent(Vec<(NodeId, Absence)>),
+    Absent(Vec<(NodeId, MemberAbsence)>),
     /// The sender asks the leader to record its settings.
     Profile(Profile),
 }
@@ -92,7 +92,7 @@ pub enum Message {
 /// For how long a member has been absent, by the leader's clock.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
-pub struct Absence {
+pub struct MemberAbsence {
     /// How long it has been down, silent or stalled.
     pub(super) idle: Duration,
     /// How long it has not been connected.
@@ -108,7 +108,7 @@ pub struct HealthReport {
     pub(super) progress: MemberProgress,
     pub(super) is_disk_full: bool,
     /// Only from a leader.
-    pub(super) obstacle: Option<WriteBlocker>,
+    pub(super) obstacle: Option<WriteStallCause>,
 }
 
 impl HealthReport {
@@ -119,7 +119,7 @@ impl HealthReport {
 
 /// What keeps a leader from committing writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum WriteBlocker {
+pub(crate) enum WriteStallCause {
     /// The leader reaches no majority that can store them.
     NoMajority,
     /// The majority that can store writes includes a voter which is catching up.

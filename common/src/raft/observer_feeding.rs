@@ -38,7 +38,7 @@ use crate::identity::NodeId;
 use crate::raft::free_space::APPEND_BYTES_MAX;
 use crate::raft::log::Entry;
 use crate::raft::message::{Append, Message};
-use crate::raft::{Effects, Raft, RaftTimer, SendWhen};
+use crate::raft::{Effects, Raft, RaftTimer, SendTiming};
 use crate::term::{EntryId, Index, Match};
 use crate::time::Time;
 
@@ -47,7 +47,7 @@ const FEED_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Both ends of feeding.
 #[derive(Debug, Default)]
-pub(super) struct ObserverFeeding {
+pub(super) struct ObserverReplicationState {
     /// At an observer: the member that feeds it.
     feeder: Option<NodeId>,
     /// When that last brought new entries.
@@ -77,7 +77,7 @@ struct ObserverProgress {
     sent: Index,
 }
 
-impl ObserverFeeding {
+impl ObserverReplicationState {
     pub(super) fn observers(&self) -> impl Iterator<Item = NodeId> {
         self.hungry.keys().copied()
     }
@@ -158,7 +158,7 @@ impl Raft {
             self.send_if_connected(
                 leader,
                 Message::Reaches(self.peers().collect()),
-                SendWhen::Now,
+                SendTiming::Now,
                 effects,
             );
         }
@@ -176,7 +176,7 @@ impl Raft {
             return false;
         }
         if let Some(before) = before.filter(|_| self.has_relay()) {
-            self.send_if_connected(before, Message::Sated, SendWhen::Now, effects);
+            self.send_if_connected(before, Message::Sated, SendTiming::Now, effects);
         }
         self.feeding.forget_gap();
         (self.feeding.owed, self.feeding.paused_until) = (None, now);
@@ -189,7 +189,7 @@ impl Raft {
     /// backlog is full.
     pub(super) fn request_entries(&self, effects: &mut Effects) {
         if let Some(feeder) = self.feeding.feeder {
-            let when = if self.is_backlog_full() { SendWhen::AfterSync } else { SendWhen::Now };
+            let when = if self.is_backlog_full() { SendTiming::AfterSync } else { SendTiming::Now };
             self.send_if_connected(feeder, Message::Hungry(self.commit_index), when, effects);
         }
     }
@@ -222,7 +222,7 @@ impl Raft {
         }
         progress.after = Some(after);
         if is_new && let Some(relayed) = self.relay.recent(now) {
-            self.send_if_connected(from, Message::Relayed(relayed), SendWhen::Now, effects);
+            self.send_if_connected(from, Message::Relayed(relayed), SendTiming::Now, effects);
         }
     }
 
@@ -273,7 +273,7 @@ impl Raft {
         match self.take(fed.prev, fed.entries, fed.has_room) {
             Ok(Match::Up(index)) => {
                 traced.into_iter().for_each(|event| effects.observe(event(index)));
-                self.commit_up_to(now, index, SendWhen::Now, effects);
+                self.commit_up_to(now, index, SendTiming::Now, effects);
             }
             Ok(Match::Conflict { .. }) => self.on_gap(now, from, effects),
             Err(_) => {} // The leader will find that, too.
@@ -309,7 +309,12 @@ impl Raft {
             return false;
         };
         (self.feeding.owed, self.feeding.paused_until) = (None, now + self.leader_timeout());
-        self.send_if_connected(leader, Message::Unfed(self.feeding.feeder), SendWhen::Now, effects);
+        self.send_if_connected(
+            leader,
+            Message::Unfed(self.feeding.feeder),
+            SendTiming::Now,
+            effects,
+        );
         true
     }
 
@@ -323,7 +328,7 @@ impl Raft {
         self.feeding.owed = None;
         if self.has_relay() && is_due {
             self.feeding.restarted_at = Some(now);
-            self.send_if_connected(feeder, Message::Sated, SendWhen::Now, effects);
+            self.send_if_connected(feeder, Message::Sated, SendTiming::Now, effects);
             self.request_entries(effects);
         }
     }

@@ -13,7 +13,7 @@ pub const FED_MAX: usize = 8;
 
 /// An observer that needs a feeder.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ObserverToPlace<'a> {
+pub(super) struct ObserverNeedingFeeder<'a> {
     pub(super) node: NodeId,
     /// The observer's feeder so far.
     pub(super) feeder: Option<NodeId>,
@@ -25,7 +25,7 @@ pub(super) struct ObserverToPlace<'a> {
     pub(super) reachable: Option<&'a BTreeSet<NodeId>>,
 }
 
-impl ObserverToPlace<'_> {
+impl ObserverNeedingFeeder<'_> {
     fn accepts(&self, feeder: &NodeId) -> bool {
         !self.avoided.contains(feeder) && self.reachable.is_none_or(|it| it.contains(feeder))
     }
@@ -34,11 +34,11 @@ impl ObserverToPlace<'_> {
 /// Returns the feeder of each observer. Those that no member can feed are left out.
 pub(super) fn arrange(
     roots: &[NodeId],
-    observers: &[ObserverToPlace<'_>],
+    observers: &[ObserverNeedingFeeder<'_>],
 ) -> BTreeMap<NodeId, NodeId> {
     let mut tree =
         ObserverTree { feeders: BTreeMap::new(), open: roots.iter().map(|it| (*it, 0)).collect() };
-    let (mut fit, unfit): (Vec<&ObserverToPlace<'_>>, Vec<_>) =
+    let (mut fit, unfit): (Vec<&ObserverNeedingFeeder<'_>>, Vec<_>) =
         observers.iter().partition(|it| it.is_fit);
     let able: BTreeSet<_> = fit.iter().map(|it| it.node).chain(roots.iter().copied()).collect();
     // Those that have to move anyway take the free positions first.
@@ -57,20 +57,20 @@ struct ObserverTree {
 
 impl ObserverTree {
     /// Gives the free positions to waiting observers. Returns whether it has attached any.
-    fn add_level(&mut self, waiting: &mut Vec<&ObserverToPlace<'_>>) -> bool {
+    fn add_level(&mut self, waiting: &mut Vec<&ObserverNeedingFeeder<'_>>) -> bool {
         let mut level: Vec<_> = waiting.extract_if(.., |it| self.attach(it, it.feeder)).collect();
         level.extend(waiting.extract_if(.., |it| self.attach(it, self.least_busy(it))));
         self.open.extend(level.iter().map(|it| (it.node, 0)));
         !level.is_empty()
     }
 
-    fn least_busy(&self, observer: &ObserverToPlace<'_>) -> Option<NodeId> {
+    fn least_busy(&self, observer: &ObserverNeedingFeeder<'_>) -> Option<NodeId> {
         let usable = self.open.iter().filter(|(feeder, _)| observer.accepts(feeder));
         usable.min_by_key(|(_, fed)| **fed).map(|(feeder, _)| *feeder)
     }
 
     /// Returns whether `feeder` takes the observer.
-    fn attach(&mut self, observer: &ObserverToPlace<'_>, feeder: Option<NodeId>) -> bool {
+    fn attach(&mut self, observer: &ObserverNeedingFeeder<'_>, feeder: Option<NodeId>) -> bool {
         let Some(feeder) = feeder.filter(|it| observer.accepts(it)) else { return false };
         let Some(fed) = self.open.get_mut(&feeder) else { return false };
         *fed += 1;
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn the_most_members_need_three_levels_and_a_failure_moves_few() {
-        let fresh = |n| ObserverToPlace {
+        let fresh = |n| ObserverNeedingFeeder {
             node: NodeId(n),
             feeder: None,
             is_fit: true,
@@ -117,7 +117,7 @@ mod tests {
         ) {
             let avoided: Vec<_> = inputs.iter().map(|it| [NodeId(it.2)]).collect();
             let mut observers: Vec<_> = (3..).zip(&inputs).zip(&avoided)
-                .map(|((node, (feeder, is_fit, _)), avoided)| ObserverToPlace {
+                .map(|((node, (feeder, is_fit, _)), avoided)| ObserverNeedingFeeder {
                     node: NodeId(node),
                     feeder: Some(NodeId(*feeder)),
                     is_fit: *is_fit,

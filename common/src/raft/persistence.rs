@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use crate::identity::NodeId;
 use crate::observe::RaftEvent;
-use crate::protocol::held_effects::{AwaitedSync, SaveMode};
+use crate::protocol::held_effects::{AwaitedSyncGroup, FlushSaveMode};
 use crate::raft::record::{Record, Tail};
-use crate::raft::{Effects, Raft, RaftRole, SendWhen, Standing};
+use crate::raft::{Effects, Raft, RaftRole, SendTiming, Standing};
 use crate::sizes::{RAFT_RECORD_BYTES_MAX, UNSYNCED_BYTES_MAX};
 use crate::term::{EntryId, Index, Term};
 use crate::time::Time;
@@ -16,7 +16,7 @@ const VOTING_TIMEOUTS_MAX: u32 = 5;
 
 /// Changes since the last frame.
 #[derive(Debug, Default)]
-pub(super) struct UnsavedChanges {
+pub(super) struct UnsavedRaftChanges {
     /// Whether a frame is needed even without entries: for term, vote or commit index.
     pub(super) vote: bool,
     /// The first changed entry of the log.
@@ -44,7 +44,7 @@ pub(super) struct RunningSync {
     since: Time,
 }
 
-impl UnsavedChanges {
+impl UnsavedRaftChanges {
     pub(super) fn log_from(&mut self, index: Index) {
         self.from = Some(self.from.map_or(index, |from| from.min(index)));
     }
@@ -112,24 +112,24 @@ impl Raft {
 
     /// What an effect waits for that promises the state after a flush. Changes that follow the
     /// save within a flush promise nothing.
-    pub(crate) fn wait(&self, is_postponed: bool) -> AwaitedSync {
+    pub(crate) fn wait(&self, is_postponed: bool) -> AwaitedSyncGroup {
         if is_postponed && !self.unsaved.is_empty() {
-            return AwaitedSync::Next;
+            return AwaitedSyncGroup::Next;
         }
-        if self.syncing.is_some() { AwaitedSync::Running } else { AwaitedSync::Over }
+        if self.syncing.is_some() { AwaitedSyncGroup::Running } else { AwaitedSyncGroup::Over }
     }
 
     /// Saves term, vote, commit index and new log entries, in one frame, or in several if they are
     /// long. A crash between two frames only loses entries that were not acknowledged yet.
     pub(super) fn save(&mut self, now: Time, effects: &mut Effects) {
-        self.has_writer = effects.saving != SaveMode::Blocking;
+        self.has_writer = effects.saving != FlushSaveMode::Blocking;
         let last = self.log.last();
         if let RaftRole::Leader(leader) = &mut self.role
             && self.durable < last.index
         {
             leader.disk.delay.on_sent(now, last.index);
         }
-        if self.unsaved.is_empty() || effects.saving == SaveMode::Postponed {
+        if self.unsaved.is_empty() || effects.saving == FlushSaveMode::Postponed {
             return;
         }
         let (term, voted_for, commit_index) = (self.term, self.voted_for, self.commit_index);
@@ -147,10 +147,10 @@ impl Raft {
                 break;
             }
         }
-        self.unsaved = UnsavedChanges { commit_index, ..UnsavedChanges::default() };
+        self.unsaved = UnsavedRaftChanges { commit_index, ..UnsavedRaftChanges::default() };
         let saved = HardState { term, voted_for, commit_index };
         self.syncing = Some(RunningSync { saved, last, kept: last.index, since: now });
-        if effects.saving == SaveMode::Blocking {
+        if effects.saving == FlushSaveMode::Blocking {
             self.end_sync(now, effects);
         } else {
             self.trace(effects, |_| RaftEvent::BeginSync);
@@ -178,7 +178,7 @@ impl Raft {
                 now + (took * 2).min(self.config.election_timeout * VOTING_TIMEOUTS_MAX),
             );
         }
-        self.advance_commit(now, effects, SendWhen::Now);
+        self.advance_commit(now, effects, SendTiming::Now);
     }
 
     /// Spec: Sync.

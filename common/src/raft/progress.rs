@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use crate::identity::NodeId;
 use crate::raft::disk_latency::AckLatency;
-use crate::raft::feed_status::FeedStatus;
+use crate::raft::feed_status::ObserverFeedStatus;
 use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::Time;
@@ -52,10 +52,10 @@ pub(super) struct FollowerProgress {
     /// The messages that it had to answer since the last heartbeat.
     pub(super) messages: u32,
     /// For a learner: whether it has caught up.
-    pub(super) catch_up: CatchUpRound,
+    pub(super) catch_up: LearnerCatchUpRound,
     /// The free space on its disk, by its last answer.
     pub(super) free_space: FreeSpace,
-    pub(super) feed: FeedStatus,
+    pub(super) feed: ObserverFeedStatus,
 }
 
 /// How fast a member is sent entries.
@@ -77,7 +77,7 @@ pub(super) enum ReplicationPace {
 /// Measures whether a learner has caught up: within one election timeout, it must get all entries
 /// that were in the log at the start of that time (thesis §4.2.1: rounds).
 #[derive(Debug, Clone, Copy)]
-pub(super) struct CatchUpRound {
+pub(super) struct LearnerCatchUpRound {
     target: Index,
     since: Time,
 }
@@ -102,9 +102,9 @@ impl FollowerProgress {
             round_sent: 0,
             commit_sent: Index(0),
             messages: 0,
-            catch_up: CatchUpRound { target: last, since: now },
+            catch_up: LearnerCatchUpRound { target: last, since: now },
             free_space: FreeSpace::Free,
-            feed: FeedStatus::default(),
+            feed: ObserverFeedStatus::default(),
         }
     }
 
@@ -250,7 +250,7 @@ impl FollowerProgress {
     }
 }
 
-impl CatchUpRound {
+impl LearnerCatchUpRound {
     /// Updates the measurement. Returns whether the learner has caught up. `last` is the end of the
     /// log.
     pub(super) fn is_over(
@@ -306,7 +306,7 @@ mod tests {
     fn a_slow_learner_is_not_caught_up() {
         let at = |seconds| Time(Duration::from_secs(seconds));
         let within = Duration::from_secs(1);
-        let mut catch_up = CatchUpRound { target: Index(100), since: at(0) };
+        let mut catch_up = LearnerCatchUpRound { target: Index(100), since: at(0) };
         assert!(!catch_up.is_over(at(0), Index(99), Index(200), within));
         assert!(!catch_up.is_over(at(9), Index(100), Index(200), within));
         assert!(catch_up.is_over(at(10), Index(200), Index(201), within));

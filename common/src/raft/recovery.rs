@@ -9,10 +9,10 @@ use crate::config::Config;
 use crate::raft::compaction::SnapshotTracker;
 use crate::raft::configuration::{Configuration, Configurations};
 use crate::raft::log::{Entry, Log, Payload};
-use crate::raft::observer_feeding::ObserverFeeding;
-use crate::raft::persistence::{HardState, UnsavedChanges};
+use crate::raft::observer_feeding::ObserverReplicationState;
+use crate::raft::persistence::{HardState, UnsavedRaftChanges};
 use crate::raft::record::Record;
-use crate::raft::state_comparison::{HashCheckpoints, Machine};
+use crate::raft::state_comparison::{Machine, StateHashCheckpoints};
 use crate::raft::{Raft, RaftRole, Standing};
 use crate::storage::FreeSpace;
 use crate::term::{EntryId, Index, Term};
@@ -39,7 +39,7 @@ pub enum RecoverError {
 ///
 /// Invariant: until the end, the member's log has only committed entries.
 #[derive(Debug, Default)]
-pub(crate) struct LogReplay {
+pub(crate) struct RaftLogReplay {
     /// The log as the records so far describe it, without what the member has. It need not continue
     /// the member's: a snapshot may have replaced it, or a later record may fill a gap.
     log: Log,
@@ -47,7 +47,7 @@ pub(crate) struct LogReplay {
     has_records: bool,
 }
 
-impl LogReplay {
+impl RaftLogReplay {
     /// Repeats the next record.
     pub(crate) fn add(&mut self, raft: &mut Raft, record: Record) {
         (raft.term, raft.voted_for) = (record.term, record.voted_for);
@@ -115,19 +115,19 @@ impl Raft {
         records: Vec<Record>,
     ) -> Result<Self, RecoverError> {
         let bootstraps = bootstraps && snapshot.is_none();
-        let (mut raft, mut replay) = (Self::blank(config, snapshot), LogReplay::default());
+        let (mut raft, mut replay) = (Self::blank(config, snapshot), RaftLogReplay::default());
         records.into_iter().for_each(|record| replay.add(&mut raft, record));
         replay.finish(&mut raft, bootstraps)?;
         Ok(raft)
     }
 
-    /// Drops applied entries during a [`LogReplay`], as a running member does once all members have
+    /// Drops applied entries during a [`RaftLogReplay`], as a running member does once all members have
     /// them. A member that lacks them gets a snapshot.
     pub(crate) fn drop_replayed(&mut self) {
         self.log.release(self.last_applied, self.config.keeping.log_memory_bytes);
     }
 
-    /// The member as of its snapshot, before a [`LogReplay`].
+    /// The member as of its snapshot, before a [`RaftLogReplay`].
     pub(crate) fn blank(config: Config, snapshot: Option<(EntryId, Configuration)>) -> Self {
         let (last, configuration) = snapshot.unwrap_or_default();
         Self {
@@ -139,10 +139,10 @@ impl Raft {
             commit_index: last.index,
             last_applied: last.index,
             machine: Machine::default(),
-            checkpoints: HashCheckpoints::default(),
+            checkpoints: StateHashCheckpoints::default(),
             configurations: Configurations::behind(last.index, configuration),
             role: RaftRole::Follower { leader: None },
-            unsaved: UnsavedChanges::default(),
+            unsaved: UnsavedRaftChanges::default(),
             has_writer: false,
             syncing: None,
             saved: HardState::default(),
@@ -166,7 +166,7 @@ impl Raft {
             policy: Default::default(),
             absences: Default::default(),
             zones: Default::default(),
-            feeding: ObserverFeeding::default(),
+            feeding: ObserverReplicationState::default(),
             successors: BTreeMap::new(),
             fell_back: BTreeMap::new(),
         }

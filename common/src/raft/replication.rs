@@ -8,13 +8,13 @@ use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::ops::status::MemberProgress;
 use crate::protocol::Recipients;
-use crate::protocol::held_effects::SaveMode;
+use crate::protocol::held_effects::FlushSaveMode;
 use crate::raft::free_space::{cost, entries_for};
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::{Append, Appended, Message};
 use crate::raft::progress::{FollowerProgress, ReplicationPace};
 use crate::raft::slow_link_liveness::STILL_RECEIVING;
-use crate::raft::{Effects, Raft, RaftRole, RaftTimer, SendWhen, trace};
+use crate::raft::{Effects, Raft, RaftRole, RaftTimer, SendTiming, trace};
 use crate::term::{EntryId, Index, Match, Stamp};
 use crate::time::Time;
 
@@ -58,7 +58,7 @@ impl Raft {
 
     /// Sends each member what it lacks: entries, the commit index, the round of reads.
     pub(super) fn replicate(&mut self, now: Time, effects: &mut Effects) {
-        if !self.is_term_durable() && effects.saving != SaveMode::Blocking {
+        if !self.is_term_durable() && effects.saving != FlushSaveMode::Blocking {
             return;
         }
         let has_space = self.check_disks(now).is_ok();
@@ -192,7 +192,7 @@ impl Raft {
                 }
                 effects.observe(handled(from, &appended, true, index));
                 if is_new {
-                    self.advance_commit(now, effects, SendWhen::Now);
+                    self.advance_commit(now, effects, SendTiming::Now);
                 }
             }
             STILL_RECEIVING => self.on_still_receiving(now, from),
@@ -228,7 +228,7 @@ impl Raft {
     /// Commits the entries that a majority has on disk. "Only log entries from the leader's current
     /// term are committed by counting replicas" (Raft §5.4.2, Figure 8; R2); earlier ones follow by
     /// Log Matching. Spec: AdvanceCommit.
-    pub(super) fn advance_commit(&mut self, now: Time, effects: &mut Effects, when: SendWhen) {
+    pub(super) fn advance_commit(&mut self, now: Time, effects: &mut Effects, when: SendTiming) {
         let RaftRole::Leader(leader) = &self.role else { return };
         let (node, durable) = (self.config.node, self.durable);
         let stored = |voter: NodeId| {
@@ -248,7 +248,7 @@ impl Raft {
         &self,
         to: NodeId,
         message: Message,
-        when: SendWhen,
+        when: SendTiming,
         effects: &mut Effects,
     ) {
         if self.peers.contains_key(&to) {
@@ -261,15 +261,15 @@ impl Raft {
         send(to, message, self.when_term_is_durable(), effects);
     }
 
-    pub(super) fn when_term_is_durable(&self) -> SendWhen {
-        if self.is_term_durable() { SendWhen::Now } else { SendWhen::AfterSync }
+    pub(super) fn when_term_is_durable(&self) -> SendTiming {
+        if self.is_term_durable() { SendTiming::Now } else { SendTiming::AfterSync }
     }
 }
 
-pub(super) fn send(to: NodeId, message: Message, when: SendWhen, effects: &mut Effects) {
+pub(super) fn send(to: NodeId, message: Message, when: SendTiming, effects: &mut Effects) {
     match when {
-        SendWhen::Now => effects.send_early(Recipients::One(to), message),
-        SendWhen::AfterSync => effects.send(to, message),
+        SendTiming::Now => effects.send_early(Recipients::One(to), message),
+        SendTiming::AfterSync => effects.send(to, message),
     }
 }
 

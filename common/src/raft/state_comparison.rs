@@ -8,7 +8,7 @@ use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::raft::log::Entry;
 use crate::raft::message::Message;
-use crate::raft::{Effects, Raft, RaftRole, SendWhen, Standing};
+use crate::raft::{Effects, Raft, RaftRole, SendTiming, Standing};
 use crate::term::{EntryId, Index};
 use crate::time::Time;
 
@@ -32,18 +32,18 @@ pub struct Machine {
 
 /// The result of comparing a member's state with the leader's.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct HashComparison {
+pub(super) struct StateHashComparison {
     index: Index,
     agrees: bool,
 }
 
 /// Hashes of the state at certain indexes, the latest last.
 #[derive(Debug, Default)]
-pub(super) struct HashCheckpoints {
+pub(super) struct StateHashCheckpoints {
     all: VecDeque<(Index, u64)>,
 }
 
-impl HashCheckpoints {
+impl StateHashCheckpoints {
     fn note(&mut self, index: Index, hash: u64) {
         if self.all.len() == CHECKPOINTS_MAX {
             self.all.pop_front();
@@ -115,7 +115,7 @@ impl Raft {
         let Some(ours) = ours else { return };
         let node = self.config.node;
         let RaftRole::Leader(leader) = &mut self.role else { return };
-        leader.agreement.insert(from, HashComparison { index, agrees: ours == theirs });
+        leader.agreement.insert(from, StateHashComparison { index, agrees: ours == theirs });
         let compared = &leader.agreement;
         let Some(first) = compared.values().filter(|c| !c.agrees).map(|c| c.index).min() else {
             return;
@@ -135,7 +135,7 @@ impl Raft {
                 self.send_if_connected(
                     member,
                     Message::Diverged { index: first },
-                    SendWhen::Now,
+                    SendTiming::Now,
                     effects,
                 );
             }

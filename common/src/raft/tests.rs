@@ -24,7 +24,7 @@ use crate::modes::Mode;
 use crate::node;
 use crate::observe::Event;
 use crate::peer::frame;
-use crate::protocol::allowance::LogAllowance;
+use crate::protocol::allowance::BatchLogSpaceBudget;
 use crate::protocol::{Answer, Outbox, RequestId, Task};
 use crate::raft::configuration::{Change, Configuration};
 use crate::raft::log::{Entry, Payload};
@@ -233,7 +233,7 @@ impl<P: TestMember<Message: Clone + From<Message>>> TestCluster<P> {
     ) -> [Outbox<P>; 2] {
         let raft = self.nodes.get_mut(&node).expect("it is up");
         let mut effects = crate::protocol::Effects::default();
-        effects.allowance = LogAllowance::of(self.free_bytes);
+        effects.allowance = BatchLogSpaceBudget::of(self.free_bytes);
         inputs.into_iter().for_each(|input| raft.step(self.now, input, &mut effects));
         if let Some(disk) = self.slow.get_mut(&node) {
             return [disk.submit(self.now, raft, effects), Outbox::default()];

@@ -22,7 +22,9 @@ use std::time::Duration;
 use crate::identity::{NodeId, NodeName};
 use crate::ops::status::MemberProgress;
 use crate::raft::configuration::{Change, Configuration, Member};
-use crate::raft::voter_selection::{VoterCandidate, VoterFitness, VoterRank, choose_voters};
+use crate::raft::voter_selection::{
+    VoterCandidate, VoterFitness, VoterTieBreakRank, choose_voters,
+};
 use crate::raft::{Effects, Raft, RaftRole};
 use crate::storage::FreeSpace;
 use crate::term::Index;
@@ -49,10 +51,10 @@ impl Raft {
         }
         let is_urgent = self.has_vacancy();
         let rank_of = |other| match (other == node, is_urgent) {
-            (true, true) => Some(VoterRank::Applicant),
-            (false, true) => self.is_fit(now, other).then_some(VoterRank::Observer),
-            (true, false) => self.is_steady(now, other).then_some(VoterRank::Applicant),
-            (false, false) => self.is_steady(now, other).then_some(VoterRank::Observer),
+            (true, true) => Some(VoterTieBreakRank::Applicant),
+            (false, true) => self.is_fit(now, other).then_some(VoterTieBreakRank::Observer),
+            (true, false) => self.is_steady(now, other).then_some(VoterTieBreakRank::Applicant),
+            (false, false) => self.is_steady(now, other).then_some(VoterTieBreakRank::Observer),
         };
         self.wanted_voters(members, rank_of).contains(&node)
     }
@@ -96,7 +98,7 @@ impl Raft {
         let (mut unfit, mut is_unbalanced) = (Vec::new(), false);
         if self.leads() && members.has_zones() {
             unfit.extend(members.members().map(|it| it.0).filter(|it| !self.is_fit(now, *it)));
-            let rank_of = |node| self.is_steady(now, node).then_some(VoterRank::Observer);
+            let rank_of = |node| self.is_steady(now, node).then_some(VoterTieBreakRank::Observer);
             is_unbalanced = !self.wanted_voters(members, rank_of).into_iter().eq(members.voters());
         }
         let RaftRole::Leader(leader) = &mut self.role else { return };
@@ -113,8 +115,9 @@ impl Raft {
         members: &Configuration,
         zone: Option<&str>,
     ) -> bool {
-        let wanted = self
-            .wanted_voters(members, |it| self.is_working(now, it).then_some(VoterRank::Observer));
+        let wanted = self.wanted_voters(members, |it| {
+            self.is_working(now, it).then_some(VoterTieBreakRank::Observer)
+        });
         wanted.iter().any(|node| !members.is_voter(*node) && members.zone_of(*node) == zone)
     }
 
@@ -122,7 +125,7 @@ impl Raft {
     fn wanted_voters(
         &self,
         members: &Configuration,
-        rank_of: impl Fn(NodeId) -> Option<VoterRank>,
+        rank_of: impl Fn(NodeId) -> Option<VoterTieBreakRank>,
     ) -> BTreeSet<NodeId> {
         let others = members.members().filter(|(_, it)| !it.votes && !it.is_observer);
         let others = others.filter_map(|(node, _)| {
@@ -147,9 +150,9 @@ impl Raft {
             (false, false) => VoterFitness::Fit,
         };
         let rank = match (node == self.config.node, self.progress_of(node)) {
-            (true, _) => VoterRank::Leader,
-            (false, MemberProgress::CaughtUp) => VoterRank::Voter,
-            (false, _) => VoterRank::LaggingVoter,
+            (true, _) => VoterTieBreakRank::Leader,
+            (false, MemberProgress::CaughtUp) => VoterTieBreakRank::Voter,
+            (false, _) => VoterTieBreakRank::LaggingVoter,
         };
         let (zone, idle) = (members.zone_of(node), self.absence_of(node).idle);
         VoterCandidate { node, zone, fitness, rank, idle }
@@ -200,7 +203,7 @@ impl Raft {
         let voters = members.voters().map(|node| {
             let it = self.incumbent(members, node);
             let works = self.is_working(now, node) && !self.is_stopping(node);
-            let fails = !works && it.rank != VoterRank::Leader;
+            let fails = !works && it.rank != VoterTieBreakRank::Leader;
             if fails {
                 VoterCandidate { fitness: it.fitness.max(VoterFitness::Failing), ..it }
             } else {

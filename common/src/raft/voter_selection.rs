@@ -14,7 +14,7 @@ pub(super) struct VoterCandidate<'a> {
     /// Members without a zone may all be in the same, so they count as one.
     pub(super) zone: Option<&'a str>,
     pub(super) fitness: VoterFitness,
-    pub(super) rank: VoterRank,
+    pub(super) rank: VoterTieBreakRank,
     /// How long it has not worked.
     pub(super) idle: Duration,
 }
@@ -33,7 +33,7 @@ pub(super) enum VoterFitness {
 
 /// What matters less than zones. Better is less.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum VoterRank {
+pub(super) enum VoterTieBreakRank {
     Leader,
     Voter,
     LaggingVoter,
@@ -104,7 +104,7 @@ mod tests {
                 let wanted = choose_voters(seats, preferred, candidates(&zones, &voters));
                 voters.extend(wanted.difference(&voters).next().copied());
                 let mut crowd = candidates(&zones, &voters);
-                crowd.retain(|it| it.rank == VoterRank::Voter);
+                crowd.retain(|it| it.rank == VoterTieBreakRank::Voter);
                 voters = choose_voters(seats, preferred, crowd);
             }
             prop_assert_eq!(choose_voters(seats, preferred, candidates(&zones, &voters)), voters);
@@ -119,7 +119,11 @@ mod tests {
             node,
             zone: Some(*zone),
             fitness: VoterFitness::Fit,
-            rank: if voters.contains(&node) { VoterRank::Voter } else { VoterRank::Observer },
+            rank: if voters.contains(&node) {
+                VoterTieBreakRank::Voter
+            } else {
+                VoterTieBreakRank::Observer
+            },
             idle: Duration::ZERO,
         });
         all.collect()

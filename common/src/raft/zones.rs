@@ -18,7 +18,7 @@ use crate::time::Time;
 const SLOW_DISK_PAUSE: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Default)]
-pub(super) struct ZoneTracker {
+pub(super) struct MemberZoneTracker {
     /// At the leader: the profiles that wait for the next change of the configuration.
     unrecorded: BTreeMap<NodeId, Profile>,
     /// When this node may next send its profile or volunteer.
@@ -26,7 +26,7 @@ pub(super) struct ZoneTracker {
     volunteers_from: Time,
 }
 
-impl ZoneTracker {
+impl MemberZoneTracker {
     pub(super) fn on_slow_disk(&mut self, now: Time) {
         self.volunteers_from = now + SLOW_DISK_PAUSE;
     }

@@ -12,11 +12,11 @@ pub struct BackgroundJob(AssertUnwindSafe<Box<dyn FnOnce() + Send + Sync>>);
 
 /// Where a job leaves its result.
 #[derive(Debug)]
-pub(super) struct JobHandle<T>(Arc<Mutex<Option<T>>>);
+pub(super) struct BackgroundJobResultSlot<T>(Arc<Mutex<Option<T>>>);
 
 /// The jobs that the driver has yet to take.
 #[derive(Debug, Default)]
-pub(super) struct JobQueue {
+pub(super) struct BackgroundJobQueue {
     /// `None` if the driver takes none.
     cost_max: Option<u64>,
     waiting: Vec<BackgroundJob>,
@@ -35,14 +35,14 @@ impl fmt::Debug for BackgroundJob {
     }
 }
 
-impl<T> JobHandle<T> {
+impl<T> BackgroundJobResultSlot<T> {
     /// The result, once, when the job has ended.
     pub(super) fn take(&self) -> Option<T> {
         self.0.lock().expect("no holder panics").take()
     }
 }
 
-impl JobQueue {
+impl BackgroundJobQueue {
     /// The most work that a step should do itself.
     pub(super) fn cost_max(&self) -> u64 {
         self.cost_max.unwrap_or(u64::MAX)
@@ -51,9 +51,9 @@ impl JobQueue {
     pub(super) fn begin<T: Send + 'static>(
         &mut self,
         work: impl FnOnce() -> T + Send + Sync + 'static,
-    ) -> JobHandle<T> {
+    ) -> BackgroundJobResultSlot<T> {
         let slot = Arc::new(Mutex::new(None));
-        let handle = JobHandle(Arc::clone(&slot));
+        let handle = BackgroundJobResultSlot(Arc::clone(&slot));
         self.waiting.push(BackgroundJob(AssertUnwindSafe(Box::new(move || {
             let result = work();
             *slot.lock().expect("no holder panics") = Some(result);

@@ -51,13 +51,13 @@ use crate::raft_mode::clients::permissions::{
 use crate::raft_mode::clients::waiting_reads::WaitingReads;
 use crate::raft_mode::failures::{RETRY_AFTER_MS, lost};
 use crate::raft_mode::message::{Answered, Ask, LeaseRange, Message};
-use crate::raft_mode::partial_reply::{PartialReply, ReplyContent, ReplyForm};
+use crate::raft_mode::partial_reply::{FullOrPartialReply, RaftReplyPart, RaftReplyPartContent};
 use crate::raft_mode::query::{StateQuery, check_reached};
 use crate::raft_mode::read_executor::ReadExecutor;
 use crate::raft_mode::refused_commands::{incomparable, refused};
 use crate::raft_mode::replica::Replica;
-use crate::raft_mode::request_action::{ReadFreshness, RequestAction};
-use crate::raft_mode::responder::Responder;
+use crate::raft_mode::request_action::{ReadFreshness, RequestDispatch};
+use crate::raft_mode::responder::SyncAwareResponder;
 use crate::time::Time;
 
 /// The timeout of a request that has none.
@@ -81,7 +81,7 @@ pub(super) struct ClientRequests {
 
 /// What this node has to do for a request, as the leader.
 #[expect(clippy::large_enum_variant, reason = "it is matched at once, and never stored")]
-pub(super) enum LeaderTask {
+pub(super) enum LeaderRequestWork {
     Write(Bytes),
     Read(Option<LeaseRange>),
     Lead(Request),
@@ -99,8 +99,8 @@ impl ClientRequests {
         &mut self,
         id: RequestId,
         call: Call,
-        form: ReplyForm,
-        out: &mut Responder<'_>,
+        form: FullOrPartialReply,
+        out: &mut SyncAwareResponder<'_>,
     ) -> bool {
         self.accept(id, call, form, out).unwrap_or_else(|failure| {
             out.answer(id, out.replica().header(None), Err(failure));
@@ -112,8 +112,8 @@ impl ClientRequests {
         &mut self,
         id: RequestId,
         mut call: Call,
-        form: ReplyForm,
-        out: &mut Responder<'_>,
+        form: FullOrPartialReply,
+        out: &mut SyncAwareResponder<'_>,
     ) -> Result<bool, Failure> {
         let replica = out.replica();
         replica.check_standing()?;
@@ -129,7 +129,7 @@ impl ClientRequests {
         let (name, feature) = (call.id.clone(), call.request.newest_feature());
         let rules = depends_on_rules(&call).then(|| replica.rules_digest());
         let (action, freshness) =
-            RequestAction::of(call, etcd_user.as_ref(), &replica.state().rules);
+            RequestDispatch::of(call, etcd_user.as_ref(), &replica.state().rules);
         action.check_size()?;
         let session = match freshness {
             ReadFreshness::Stale => {
@@ -164,11 +164,11 @@ impl ClientRequests {
         &mut self,
         id: RequestId,
         holds_writes: bool,
-        out: &mut Responder<'_>,
-    ) -> Option<LeaderTask> {
+        out: &mut SyncAwareResponder<'_>,
+    ) -> Option<LeaderRequestWork> {
         let (replica, pending) = (out.replica(), self.requests.get(id)?);
         let (term, own) = (replica.raft().term(), replica.config().node);
-        let is_write = matches!(pending.action, RequestAction::Write { .. });
+        let is_write = matches!(pending.action, RequestDispatch::Write { .. });
         let is_held = || holds_writes || replica.copies_much() && pending.copies();
         let may_go = |leader: &NodeId| {
             !is_write || self.requests.follows(id, term) && !(*leader == own && is_held())
@@ -184,15 +184,15 @@ impl ClientRequests {
             return None;
         }
         let task = match &pending.action {
-            RequestAction::Write { command, .. } => LeaderTask::Write(command.clone()),
-            RequestAction::Read(query) => LeaderTask::Read(query.leases(replica)),
-            RequestAction::Lead(request) => LeaderTask::Lead(request.clone()),
-            RequestAction::Await(_) => return None,
+            RequestDispatch::Write { command, .. } => LeaderRequestWork::Write(command.clone()),
+            RequestDispatch::Read(query) => LeaderRequestWork::Read(query.leases(replica)),
+            RequestDispatch::Lead(request) => LeaderRequestWork::Lead(request.clone()),
+            RequestDispatch::Await(_) => return None,
         };
         if leader == own {
             return Some(task);
         }
-        if matches!(task, LeaderTask::Lead(_))
+        if matches!(task, LeaderRequestWork::Lead(_))
             && let Err(failure) = check_rules(pending, replica)
         {
             self.fail_try(id, failure, out);
@@ -201,20 +201,20 @@ impl ClientRequests {
         let rules = rules_to_confirm(pending, replica, leader);
         self.requests.give(id, term);
         match task {
-            LeaderTask::Write(command) => {
+            LeaderRequestWork::Write(command) => {
                 let ask = match rules {
                     Some(rules) => Ask::ProposeUnder { rules, command },
                     None => Ask::Propose(command),
                 };
                 self.forwarding.send(leader, vec![id], ask, out);
             }
-            LeaderTask::Lead(it) => {
+            LeaderRequestWork::Lead(it) => {
                 self.forwarding.send(leader, vec![id], Ask::Lead(Box::new(it)), out);
             }
-            LeaderTask::Read(Some(it)) => {
+            LeaderRequestWork::Read(Some(it)) => {
                 self.forwarding.send(leader, vec![id], Ask::LeaseTimes(it), out);
             }
-            LeaderTask::Read(None) => self.forwarding.collect_read(id),
+            LeaderRequestWork::Read(None) => self.forwarding.collect_read(id),
         }
         None
     }
@@ -248,14 +248,16 @@ impl ClientRequests {
     /// The bytes that a request takes in the log.
     pub(super) fn log_bytes(&self, request: RequestId) -> usize {
         match self.requests.get(request).map(|pending| &pending.action) {
-            Some(RequestAction::Write { command, .. }) => Entry::OVERHEAD + command.len(),
-            Some(RequestAction::Read(_) | RequestAction::Lead(_) | RequestAction::Await(_))
+            Some(RequestDispatch::Write { command, .. }) => Entry::OVERHEAD + command.len(),
+            Some(
+                RequestDispatch::Read(_) | RequestDispatch::Lead(_) | RequestDispatch::Await(_),
+            )
             | None => 0,
         }
     }
 
     /// Forwards all reads that were collected, in one message.
-    pub(super) fn forward_reads(&mut self, out: &mut Responder<'_>) {
+    pub(super) fn forward_reads(&mut self, out: &mut SyncAwareResponder<'_>) {
         let (replica, reads) = (out.replica(), self.forwarding.take_reads());
         if reads.is_empty() {
             return;
@@ -267,7 +269,12 @@ impl ClientRequests {
     }
 
     /// Forwards a command of this node itself. No client waits for the answer.
-    pub(super) fn forward_own(&mut self, leader: NodeId, command: Bytes, out: &mut Responder<'_>) {
+    pub(super) fn forward_own(
+        &mut self,
+        leader: NodeId,
+        command: Bytes,
+        out: &mut SyncAwareResponder<'_>,
+    ) {
         self.forwarding.send(leader, Vec::new(), Ask::Propose(command), out);
     }
 
@@ -276,14 +283,24 @@ impl ClientRequests {
     }
 
     /// Another node has answered a forwarded request.
-    pub(super) fn on_answer(&mut self, ask: u64, outcome: &Answered, out: &mut Responder<'_>) {
+    pub(super) fn on_answer(
+        &mut self,
+        ask: u64,
+        outcome: &Answered,
+        out: &mut SyncAwareResponder<'_>,
+    ) {
         for id in self.forwarding.on_answer(ask) {
             self.on_outcome(id, outcome.clone(), out);
         }
     }
 
     /// The leader, which may be this node, has dealt with a request.
-    pub(super) fn on_outcome(&mut self, id: RequestId, outcome: Answered, out: &mut Responder<'_>) {
+    pub(super) fn on_outcome(
+        &mut self,
+        id: RequestId,
+        outcome: Answered,
+        out: &mut SyncAwareResponder<'_>,
+    ) {
         match outcome {
             Answered::Applied { outcome: Outcome::ModeSet, duplicate: false, revision } => {
                 self.requests.on_applied(id, revision);
@@ -330,14 +347,14 @@ impl ClientRequests {
         }
     }
 
-    pub(super) fn on_unreachable(&mut self, node: NodeId, out: &mut Responder<'_>) {
+    pub(super) fn on_unreachable(&mut self, node: NodeId, out: &mut SyncAwareResponder<'_>) {
         for id in self.forwarding.on_unreachable(node) {
             self.on_lost(id, out);
         }
     }
 
     /// The leader that had a request is gone. It is tried again if a repetition is harmless.
-    pub(super) fn on_lost(&mut self, id: RequestId, out: &mut Responder<'_>) {
+    pub(super) fn on_lost(&mut self, id: RequestId, out: &mut SyncAwareResponder<'_>) {
         if self.requests.get(id).is_some_and(|pending| pending.action.is_repeatable()) {
             self.requests.retry_uncertain(id);
         } else {
@@ -361,7 +378,7 @@ impl ClientRequests {
     }
 
     /// Entries were applied: answers the reads and the claims that have waited for them.
-    pub(super) fn on_applied(&mut self, out: &mut Responder<'_>) {
+    pub(super) fn on_applied(&mut self, out: &mut SyncAwareResponder<'_>) {
         self.serve_reached(out);
         for decision in self.grants.take_decisions() {
             for id in self.grants.of(decision.token) {
@@ -374,7 +391,7 @@ impl ClientRequests {
     }
 
     /// A snapshot has replaced the state: answers the reads and the claims that have waited.
-    pub(super) fn on_snapshot(&mut self, out: &mut Responder<'_>) {
+    pub(super) fn on_snapshot(&mut self, out: &mut SyncAwareResponder<'_>) {
         self.serve_reached(out);
         for (token, id) in self.grants.on_snapshot() {
             if let Some((name, _)) = self.requests.get(id).and_then(|it| it.lock.clone()) {
@@ -387,7 +404,7 @@ impl ClientRequests {
     }
 
     /// This node lacks committed entries, which may let a lock change hands.
-    pub(super) fn on_lag(&mut self, now: Time, out: &mut Responder<'_>) {
+    pub(super) fn on_lag(&mut self, now: Time, out: &mut SyncAwareResponder<'_>) {
         let raft = out.replica().raft();
         if let Some(leader) = raft.leader().filter(|leader| raft.sends_reports(*leader)) {
             for (token, id) in self.grants.take_due(now) {
@@ -414,7 +431,7 @@ impl ClientRequests {
         token: u64,
         is_granted: bool,
         revision: u64,
-        out: &mut Responder<'_>,
+        out: &mut SyncAwareResponder<'_>,
     ) {
         for id in self.grants.of(token) {
             self.requests.on_applied(id, revision);
@@ -428,7 +445,7 @@ impl ClientRequests {
 
     /// Answers the requests that have reached their deadline, until one is a waiting claim. Then it
     /// returns true: the write that withdraws the claim has to be routed.
-    pub(super) fn expire(&mut self, now: Time, out: &mut Responder<'_>) -> bool {
+    pub(super) fn expire(&mut self, now: Time, out: &mut SyncAwareResponder<'_>) -> bool {
         while let Some(id) = self.requests.next_late(now) {
             if let Some(token) = self.requests.withdraw(now, id) {
                 self.grants.forget(id, token);
@@ -453,7 +470,7 @@ impl ClientRequests {
         self.reading.forget(id);
     }
 
-    pub(super) fn on_stop(&mut self, out: &mut Responder<'_>) {
+    pub(super) fn on_stop(&mut self, out: &mut SyncAwareResponder<'_>) {
         self.reading.on_stop(out);
         for (id, pending) in self.requests.take_all() {
             let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
@@ -470,7 +487,7 @@ impl ClientRequests {
         id: RequestId,
         outcome: Outcome,
         duplicate: bool,
-        out: &mut Responder<'_>,
+        out: &mut SyncAwareResponder<'_>,
     ) {
         match outcome {
             // The commit index must be on the disk first.
@@ -482,7 +499,7 @@ impl ClientRequests {
             Outcome::Refused(why @ Refused::NotANumber) => {
                 let action = self.requests.get(id).map(|pending| &pending.action);
                 let named = match action {
-                    Some(RequestAction::Write { command, .. }) => incomparable(command),
+                    Some(RequestDispatch::Write { command, .. }) => incomparable(command),
                     _ => None,
                 };
                 let failure = named.unwrap_or_else(|| refused(why));
@@ -509,7 +526,7 @@ impl ClientRequests {
 
     /// Answers once this node has applied a change of modes or rules, so that it holds for the
     /// client's next request.
-    fn show(&mut self, id: RequestId, query: StateQuery, out: &mut Responder<'_>) {
+    fn show(&mut self, id: RequestId, query: StateQuery, out: &mut SyncAwareResponder<'_>) {
         if self.requests.get(id).is_none() {
             return;
         }
@@ -521,7 +538,7 @@ impl ClientRequests {
         }
     }
 
-    fn serve_reached(&mut self, out: &mut Responder<'_>) {
+    fn serve_reached(&mut self, out: &mut SyncAwareResponder<'_>) {
         while let Some(id) = self.reads.next_reached(out.replica()) {
             self.read_now(id, out);
         }
@@ -531,9 +548,10 @@ impl ClientRequests {
     }
 
     /// Answers a read for which the state is fresh enough.
-    fn read_now(&mut self, id: RequestId, out: &mut Responder<'_>) {
+    fn read_now(&mut self, id: RequestId, out: &mut SyncAwareResponder<'_>) {
         let replica = out.replica();
-        let Some(PendingRequest { action: RequestAction::Read(query), .. }) = self.requests.get(id)
+        let Some(PendingRequest { action: RequestDispatch::Read(query), .. }) =
+            self.requests.get(id)
         else {
             return;
         };
@@ -541,7 +559,7 @@ impl ClientRequests {
             return;
         }
         let Some(pending) = self.take(id) else { return };
-        let RequestAction::Read(query) = &pending.action else { return };
+        let RequestDispatch::Read(query) = &pending.action else { return };
         let seen = pending.session.unwrap_or(0);
         let served = if pending.session.is_some() { Served::Session } else { Served::Linearizable };
         let header = replica.header(Some(served));
@@ -560,13 +578,13 @@ impl ClientRequests {
     fn read_local(
         &mut self,
         id: RequestId,
-        action: &RequestAction,
+        action: &RequestDispatch,
         etcd_user: Option<EtcdUser>,
-        form: ReplyForm,
+        form: FullOrPartialReply,
         served: Served,
-        out: &mut Responder<'_>,
+        out: &mut SyncAwareResponder<'_>,
     ) {
-        let (replica, RequestAction::Read(query)) = (out.replica(), action) else { return };
+        let (replica, RequestDispatch::Read(query)) = (out.replica(), action) else { return };
         let header = replica.header(Some(served));
         if let Err(failure) = query.authorize(etcd_user.as_ref(), replica.state()) {
             out.answer(id, header, Err(failure));
@@ -577,19 +595,30 @@ impl ClientRequests {
         }
     }
 
-    fn on_facts(&mut self, request: RequestId, facts: ReplyFacts, out: &mut Responder<'_>) {
+    fn on_facts(
+        &mut self,
+        request: RequestId,
+        facts: ReplyFacts,
+        out: &mut SyncAwareResponder<'_>,
+    ) {
         let Some(pending) = self.take(request) else { return };
         let (header, when) = (header_of(&pending, out.replica()), out.when());
         match pending.form {
-            ReplyForm::Reply => out.answer(request, header, Ok(facts.into_bare_reply())),
-            ReplyForm::Partial => {
-                let content = ReplyContent::Facts(facts);
-                self.reading.queue_partial_reply(PartialReply { request, header, when, content });
+            FullOrPartialReply::Reply => out.answer(request, header, Ok(facts.into_bare_reply())),
+            FullOrPartialReply::Partial => {
+                let content = RaftReplyPartContent::Facts(facts);
+                self.reading.queue_partial_reply(RaftReplyPart { request, header, when, content });
             }
         }
     }
 
-    fn on_claimed(&mut self, id: RequestId, token: u64, is_granted: bool, out: &mut Responder<'_>) {
+    fn on_claimed(
+        &mut self,
+        id: RequestId,
+        token: u64,
+        is_granted: bool,
+        out: &mut SyncAwareResponder<'_>,
+    ) {
         if is_granted {
             self.decide(id, token, true, out);
         } else if let Some(name) = self.requests.await_grant(out.replica().now(), id, token) {
@@ -598,14 +627,26 @@ impl ClientRequests {
         }
     }
 
-    fn check_claim(&mut self, id: RequestId, name: &Key, token: u64, out: &mut Responder<'_>) {
+    fn check_claim(
+        &mut self,
+        id: RequestId,
+        name: &Key,
+        token: u64,
+        out: &mut SyncAwareResponder<'_>,
+    ) {
         if let Some(is_granted) = lock_waiters::is_granted(out.replica().state(), name, token) {
             self.decide(id, token, is_granted, out);
         }
     }
 
     /// Answers a claim that was granted, or has ended.
-    fn decide(&mut self, id: RequestId, token: u64, is_granted: bool, out: &mut Responder<'_>) {
+    fn decide(
+        &mut self,
+        id: RequestId,
+        token: u64,
+        is_granted: bool,
+        out: &mut SyncAwareResponder<'_>,
+    ) {
         if !is_granted {
             let message =
                 "the claim ended while waiting for the lock: its lease ended, or it was released";
@@ -616,7 +657,7 @@ impl ClientRequests {
     }
 
     /// A lock was released, or a claim withdrawn.
-    fn on_unlocked(&mut self, id: RequestId, reply: Reply, out: &mut Responder<'_>) {
+    fn on_unlocked(&mut self, id: RequestId, reply: Reply, out: &mut SyncAwareResponder<'_>) {
         if self.requests.get(id).is_some_and(|pending| pending.is_withdrawn) {
             let message = "gave up waiting for the lock, and left its queue";
             let failure = Failure::new(ErrorCode::Busy, message);
@@ -627,21 +668,31 @@ impl ClientRequests {
     }
 
     /// This attempt had no effect, but an earlier one through another leader may have had one.
-    pub(super) fn fail_try(&mut self, id: RequestId, failure: Failure, out: &mut Responder<'_>) {
+    pub(super) fn fail_try(
+        &mut self,
+        id: RequestId,
+        failure: Failure,
+        out: &mut SyncAwareResponder<'_>,
+    ) {
         let is_uncertain = self.requests.get(id).is_some_and(|p| p.is_uncertain);
         let applied = if is_uncertain { Some(Applied::Unknown) } else { failure.applied };
         self.fail(id, Failure { applied, ..failure }, out);
     }
 
-    fn fail(&mut self, id: RequestId, failure: Failure, out: &mut Responder<'_>) {
+    fn fail(&mut self, id: RequestId, failure: Failure, out: &mut SyncAwareResponder<'_>) {
         self.reply(id, Err(failure), out);
     }
 
-    fn succeed(&mut self, id: RequestId, reply: Reply, out: &mut Responder<'_>) {
+    fn succeed(&mut self, id: RequestId, reply: Reply, out: &mut SyncAwareResponder<'_>) {
         self.reply(id, Ok(reply), out);
     }
 
-    fn reply(&mut self, id: RequestId, outcome: Result<Reply, Failure>, out: &mut Responder<'_>) {
+    fn reply(
+        &mut self,
+        id: RequestId,
+        outcome: Result<Reply, Failure>,
+        out: &mut SyncAwareResponder<'_>,
+    ) {
         if let Some(pending) = self.take(id) {
             out.answer(id, header_of(&pending, out.replica()), outcome);
         }
@@ -650,7 +701,7 @@ impl ClientRequests {
     fn take(&mut self, id: RequestId) -> Option<PendingRequest> {
         let pending = self.requests.take(id)?;
         self.reads.forget(id, &pending);
-        if let RequestAction::Await(token) = pending.action {
+        if let RequestDispatch::Await(token) = pending.action {
             self.grants.forget(id, token);
         }
         Some(pending)

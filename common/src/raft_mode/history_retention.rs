@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::kv::state::State;
-use crate::raft_mode::background_jobs::JobQueue;
+use crate::raft_mode::background_jobs::BackgroundJobQueue;
 use crate::time::Time;
 
 /// A reader that is further behind a compaction does not keep up.
@@ -84,7 +84,7 @@ impl HistoryRetention {
         now: Time,
         extra_bytes: u64,
         is_needed: impl Fn(&Range<u64>) -> bool,
-        jobs: &mut JobQueue,
+        jobs: &mut BackgroundJobQueue,
     ) {
         let mut garbage = Vec::new();
         while let Some(first) = self.all.front() {

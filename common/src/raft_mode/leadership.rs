@@ -1,6 +1,6 @@
 //! What a node does as the leader, for its own clients and for those of other nodes.
 //!
-//! Each part below has its own state and one rule, and answers nobody. [`LeaderContext`] connects
+//! Each part below has its own state and one rule, and answers nobody. [`LeaderStepContext`] connects
 //! them with consensus, and sends each outcome to its requester.
 
 mod admission;
@@ -26,24 +26,24 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::request::Request;
 use crate::protocol::RequestId;
 use crate::raft::configuration::Configuration;
-use crate::raft::{Raft, SendWhen};
+use crate::raft::{Raft, SendTiming};
 use crate::raft_mode::Effects;
-use crate::raft_mode::clients::{ClientRequests, LeaderTask};
+use crate::raft_mode::clients::{ClientRequests, LeaderRequestWork};
 use crate::raft_mode::failures::lost;
 use crate::raft_mode::leadership::admission::WriteAdmission;
-use crate::raft_mode::leadership::handover::HandoverQueue;
+use crate::raft_mode::leadership::handover::LeaderHandoverQueue;
 use crate::raft_mode::leadership::join_requests::JoinRequests;
-use crate::raft_mode::leadership::leases::UnloggedLeases;
-use crate::raft_mode::leadership::maintenance::MaintenanceSchedule;
-use crate::raft_mode::leadership::members::MembershipPlan;
+use crate::raft_mode::leadership::leases::UnloggedLeaseTracker;
+use crate::raft_mode::leadership::maintenance::LeaderMaintenanceTimes;
+use crate::raft_mode::leadership::members::MembershipChangePlan;
 use crate::raft_mode::leadership::pending_voter_changes::{
     PendingVoterChange, PendingVoterChanges,
 };
 use crate::raft_mode::leadership::proposals::{PendingProposal, PendingProposals};
-use crate::raft_mode::leadership::read_rounds::{QueuedRead, ReadRounds};
+use crate::raft_mode::leadership::read_rounds::{QueuedRead, ReadIndexRounds};
 use crate::raft_mode::message::{Answered, Ask, Message, Newcomer};
 use crate::raft_mode::replica::Replica;
-use crate::raft_mode::responder::{Requester, Responder};
+use crate::raft_mode::responder::{LeaderRequestOrigin, SyncAwareResponder};
 use crate::storage::MAINTENANCE_BYTES;
 use crate::term::{EntryId, Index, Term};
 use crate::time::Time;
@@ -54,12 +54,12 @@ use crate::time::Time;
 pub(super) struct Leadership {
     admission: WriteAdmission,
     proposals: PendingProposals,
-    rounds: ReadRounds,
-    handover: HandoverQueue,
+    rounds: ReadIndexRounds,
+    handover: LeaderHandoverQueue,
     joining: JoinRequests,
     trials: PendingVoterChanges,
-    maintenance: MaintenanceSchedule,
-    leases: UnloggedLeases,
+    maintenance: LeaderMaintenanceTimes,
+    leases: UnloggedLeaseTracker,
     /// Each peer's last request: duplicates are ignored (R26), since connections keep the order.
     last_forwarded: BTreeMap<NodeId, u64>,
 }
@@ -71,13 +71,13 @@ impl Leadership {
         replica: &'a mut Replica,
         clients: &'a mut ClientRequests,
         effects: &'a mut Effects,
-    ) -> LeaderContext<'a> {
-        LeaderContext { parts: self, replica, clients, effects }
+    ) -> LeaderStepContext<'a> {
+        LeaderStepContext { parts: self, replica, clients, effects }
     }
 
     pub(super) fn on_elected(&mut self, now: Time, replica: &Replica) {
-        self.leases = UnloggedLeases::new(replica);
-        self.maintenance = MaintenanceSchedule::new(now);
+        self.leases = UnloggedLeaseTracker::new(replica);
+        self.maintenance = LeaderMaintenanceTimes::new(now);
         self.admission.on_elected();
     }
 
@@ -95,7 +95,7 @@ impl Leadership {
         self.proposals.has_forwarded()
     }
 
-    /// Whether [`LeaderContext::end_trials`] or [`LeaderContext::maintain_leases`] has work.
+    /// Whether [`LeaderStepContext::end_trials`] or [`LeaderStepContext::maintain_leases`] has work.
     pub(super) fn has_work(&self, now: Time, raft: &Raft) -> bool {
         self.trials.first_ended(now, raft).is_some() || self.leases.has_work(now, raft)
     }
@@ -122,24 +122,26 @@ pub(super) fn holds_all_writes(raft: &Raft) -> bool {
 }
 
 /// A leader during one step.
-pub(super) struct LeaderContext<'a> {
+pub(super) struct LeaderStepContext<'a> {
     parts: &'a mut Leadership,
     replica: &'a mut Replica,
     clients: &'a mut ClientRequests,
     effects: &'a mut Effects,
 }
 
-impl LeaderContext<'_> {
+impl LeaderStepContext<'_> {
     /// A client of this node needs the leader.
-    pub(super) fn on_task(&mut self, now: Time, id: RequestId, task: LeaderTask) {
-        let (requester, term) = (Requester::Client(id), self.replica.raft().term());
+    pub(super) fn on_task(&mut self, now: Time, id: RequestId, task: LeaderRequestWork) {
+        let (requester, term) = (LeaderRequestOrigin::Client(id), self.replica.raft().term());
         match task {
-            LeaderTask::Read(leases) => self.parts.rounds.queue(QueuedRead(requester, leases)),
-            LeaderTask::Lead(request) => {
+            LeaderRequestWork::Read(leases) => {
+                self.parts.rounds.queue(QueuedRead(requester, leases))
+            }
+            LeaderRequestWork::Lead(request) => {
                 self.clients.on_accepted(id, term);
                 self.lead(now, requester, request, None);
             }
-            LeaderTask::Write(command) => {
+            LeaderRequestWork::Write(command) => {
                 if self.parts.leases.renew(self.replica, &command, requester) {
                     return self.clients.on_accepted(id, term);
                 }
@@ -148,7 +150,7 @@ impl LeaderContext<'_> {
                     self.propose(command, requester);
                     return;
                 };
-                let out = &mut Responder::early(self.replica, self.effects);
+                let out = &mut SyncAwareResponder::early(self.replica, self.effects);
                 match self.replica.state().recall(&command) {
                     Some(outcome) => self.clients.complete(id, outcome, true, out),
                     None => self.clients.fail_try(id, failure, out),
@@ -171,9 +173,9 @@ impl LeaderContext<'_> {
             return;
         }
         *last = ask;
-        let requester = Requester::Peer { node, ask };
+        let requester = LeaderRequestOrigin::Peer { node, ask };
         if !self.replica.raft().leads() || term.0 != self.replica.raft().term() {
-            return self.respond(requester, Answered::NotLeader, SendWhen::Now);
+            return self.respond(requester, Answered::NotLeader, SendTiming::Now);
         }
         match what {
             Ask::ProposeUnder { rules, command } if rules != self.replica.rules_digest() => {
@@ -192,7 +194,7 @@ impl LeaderContext<'_> {
     }
 
     /// A write that is not from a client of this node. It may have to wait, like theirs.
-    pub(super) fn on_write(&mut self, command: Bytes, requester: Requester) {
+    pub(super) fn on_write(&mut self, command: Bytes, requester: LeaderRequestOrigin) {
         let holds_all = holds_all_writes(self.replica.raft());
         let copies =
             || admission::may_copy(&command).is_some_and(|it| it.view().any(|it| it.copies()));
@@ -213,7 +215,7 @@ impl LeaderContext<'_> {
     }
 
     /// A repetition of a write that was applied gets its outcome instead.
-    fn refuse_write(&mut self, command: &Bytes, requester: Requester, failure: Failure) {
+    fn refuse_write(&mut self, command: &Bytes, requester: LeaderRequestOrigin, failure: Failure) {
         let state = self.replica.state();
         let answered = match state.recall(command) {
             Some(outcome) => {
@@ -221,12 +223,12 @@ impl LeaderContext<'_> {
             }
             None => Answered::refused(failure),
         };
-        self.respond(requester, answered, SendWhen::Now);
+        self.respond(requester, answered, SendTiming::Now);
     }
 
     /// Proposes the maintenance that is due.
     pub(super) fn maintain(&mut self) {
-        self.parts.leases.repeat(&mut Responder::early(self.replica, self.effects));
+        self.parts.leases.repeat(&mut SyncAwareResponder::early(self.replica, self.effects));
         let Some(command) = self.parts.maintenance.due(self.replica) else { return };
         if let Some(index) = self.propose_own(&command, 0) {
             self.parts.maintenance.on_proposed(index);
@@ -242,7 +244,7 @@ impl LeaderContext<'_> {
 
     /// Polls the voters about unlogged leases, and ends those whose time is over.
     pub(super) fn maintain_leases(&mut self) {
-        self.parts.leases.poll(&mut Responder::early(self.replica, self.effects));
+        self.parts.leases.poll(&mut SyncAwareResponder::early(self.replica, self.effects));
         let Some(command) = self.parts.leases.due(self.replica) else { return };
         let mut proposed = self.propose_own(&command, MAINTENANCE_BYTES / 2);
         // A live lease would end, too: the disk has no space for logged renewals.
@@ -256,11 +258,11 @@ impl LeaderContext<'_> {
 
     pub(super) fn on_polled(&mut self, voter: NodeId, term: Term, number: u64, ages_ms: &[u64]) {
         self.parts.leases.on_polled(voter, term, number, ages_ms);
-        self.answer_leases(SendWhen::Now);
+        self.answer_leases(SendTiming::Now);
     }
 
     /// Answers the confirmed renewals, and the reads of remaining times.
-    pub(super) fn answer_leases(&mut self, when: SendWhen) {
+    pub(super) fn answer_leases(&mut self, when: SendTiming) {
         while let Some((requester, answered)) = self.parts.leases.next_answer(self.replica) {
             self.respond(requester, answered, when);
         }
@@ -271,7 +273,7 @@ impl LeaderContext<'_> {
         &mut self,
         id: EntryId,
         mut result: Option<(Outcome, bool)>,
-        when: SendWhen,
+        when: SendTiming,
     ) {
         self.parts.admission.on_applied(id.index);
         self.parts.leases.on_applied(self.replica, result.is_some());
@@ -298,13 +300,14 @@ impl LeaderContext<'_> {
         while let Some((_, PendingProposal { requester, .. })) =
             self.parts.proposals.take_up_to(last.index)
         {
-            if let Requester::Client(id) = requester {
-                self.clients.on_lost(id, &mut Responder::early(self.replica, self.effects));
+            if let LeaderRequestOrigin::Client(id) = requester {
+                self.clients
+                    .on_lost(id, &mut SyncAwareResponder::early(self.replica, self.effects));
             } else {
-                self.respond(requester, Answered::refused(lost()), SendWhen::Now);
+                self.respond(requester, Answered::refused(lost()), SendTiming::Now);
             }
         }
-        self.pass_back_outdated(last, SendWhen::Now);
+        self.pass_back_outdated(last, SendTiming::Now);
     }
 
     pub(super) fn begin_reads(&mut self) {
@@ -314,11 +317,11 @@ impl LeaderContext<'_> {
     }
 
     /// Answers the reads whose round was acknowledged by a majority.
-    pub(super) fn answer_reads(&mut self, when: SendWhen) {
+    pub(super) fn answer_reads(&mut self, when: SendTiming) {
         while let Some((round, readers)) = self.parts.rounds.next_confirmed(self.replica.raft()) {
             self.effects.observe(Event::ServeRead { round: round.number, index: round.index.0 });
             for QueuedRead(reader, leases) in readers {
-                if let Requester::Peer { node, .. } = reader {
+                if let LeaderRequestOrigin::Peer { node, .. } = reader {
                     // The node must first know that this much is committed.
                     self.replica.raft_mut().tell_commit(node);
                 }
@@ -335,7 +338,7 @@ impl LeaderContext<'_> {
     pub(super) fn resign(&mut self) {
         let readers = self.parts.rounds.take_all().map(|QueuedRead(reader, _)| reader);
         for requester in readers.chain(self.parts.leases.resign()) {
-            self.respond(requester, Answered::NotLeader, SendWhen::Now);
+            self.respond(requester, Answered::NotLeader, SendTiming::Now);
         }
         self.await_successor();
     }
@@ -345,7 +348,7 @@ impl LeaderContext<'_> {
         self.parts.handover.on_resigned();
         let held = self.parts.handover.take_held().into_iter().map(|(_, requester)| requester);
         for requester in held.chain(self.parts.trials.take_requesters()) {
-            self.respond(requester, Answered::NotLeader, SendWhen::Now);
+            self.respond(requester, Answered::NotLeader, SendTiming::Now);
         }
     }
 
@@ -354,7 +357,7 @@ impl LeaderContext<'_> {
         let Some(member) = self.replica.raft().configuration().get(leader) else { return };
         let name = member.name.clone();
         for requester in self.parts.handover.on_successor() {
-            self.respond(requester, Answered::Transferred(name.clone()), SendWhen::Now);
+            self.respond(requester, Answered::Transferred(name.clone()), SendTiming::Now);
         }
     }
 
@@ -368,7 +371,7 @@ impl LeaderContext<'_> {
         for requester in self.parts.handover.on_failed() {
             let message = "the other node did not take over within an election timeout";
             let outcome = Answered::refused(Failure::new(ErrorCode::Timeout, message));
-            self.respond(requester, outcome, SendWhen::Now);
+            self.respond(requester, outcome, SendTiming::Now);
         }
         if holds_writes(self.replica) {
             return false;
@@ -413,7 +416,7 @@ impl LeaderContext<'_> {
             Ok(Some(next)) => {
                 let invitation = newcomer.ticket.invitation;
                 let used = Command::Redeem { invitation, node, key: newcomer.key };
-                self.propose(used.encode(&Origin::default()), Requester::Itself);
+                self.propose(used.encode(&Origin::default()), LeaderRequestOrigin::Itself);
                 self.configure(now, next);
             }
             Ok(None) => {}
@@ -437,29 +440,35 @@ impl LeaderContext<'_> {
     }
 
     /// Handles a request that only the leader can do, for a client of any node.
-    fn lead(&mut self, now: Time, requester: Requester, request: Request, trial: Option<Index>) {
+    fn lead(
+        &mut self,
+        now: Time,
+        requester: LeaderRequestOrigin,
+        request: Request,
+        trial: Option<Index>,
+    ) {
         let plan = members::plan(self.replica, now, &request, trial);
         if let Err(failure) = plan.and_then(|plan| self.carry_out(now, requester, request, plan)) {
-            self.respond(requester, Answered::refused(failure), SendWhen::Now);
+            self.respond(requester, Answered::refused(failure), SendTiming::Now);
         }
     }
 
     fn carry_out(
         &mut self,
         now: Time,
-        requester: Requester,
+        requester: LeaderRequestOrigin,
         request: Request,
-        plan: MembershipPlan,
+        plan: MembershipChangePlan,
     ) -> Result<(), Failure> {
         match plan {
-            MembershipPlan::Answer(answered) => {
-                self.respond(requester, answered, SendWhen::AfterSync);
+            MembershipChangePlan::Answer(answered) => {
+                self.respond(requester, answered, SendTiming::AfterSync);
             }
-            MembershipPlan::Configure(next, answered) => {
+            MembershipChangePlan::Configure(next, answered) => {
                 let entry = self.configure(now, next);
                 self.parts.proposals.add(entry, requester, Some(answered));
             }
-            MembershipPlan::Try(next) => {
+            MembershipChangePlan::Try(next) => {
                 self.parts.trials.check_limit()?;
                 let entry = self.replica.with_raft(self.effects, Raft::append_trial);
                 self.parts.trials.add(PendingVoterChange {
@@ -470,7 +479,7 @@ impl LeaderContext<'_> {
                     since: now,
                 });
             }
-            MembershipPlan::Transfer(target) => {
+            MembershipChangePlan::Transfer(target) => {
                 let chosen = self.hand_over(now, target)?;
                 if target.is_some_and(|target| target != chosen) {
                     let message = "leadership is already being transferred to another node";
@@ -478,9 +487,9 @@ impl LeaderContext<'_> {
                 }
                 self.parts.handover.on_requested(requester);
             }
-            MembershipPlan::Leave => {
+            MembershipChangePlan::Leave => {
                 self.hand_over(now, None)?;
-                self.respond(requester, Answered::NotLeader, SendWhen::Now);
+                self.respond(requester, Answered::NotLeader, SendTiming::Now);
             }
         }
         Ok(())
@@ -506,7 +515,7 @@ impl LeaderContext<'_> {
     }
 
     /// The caller has checked that this node leads.
-    fn propose(&mut self, command: Bytes, requester: Requester) {
+    fn propose(&mut self, command: Bytes, requester: LeaderRequestOrigin) {
         let stamp = self.replica.stamp();
         let entry = self.replica.raft_mut().propose(stamp, command.clone());
         self.parts.admission.on_proposed(entry.index, &command);
@@ -521,7 +530,7 @@ impl LeaderContext<'_> {
     fn propose_own(&mut self, command: &Command, spare: u64) -> Option<Index> {
         let command = command.encode(&Origin::default());
         admission::check_free_space(self.replica, &command, spare).ok()?;
-        self.propose(command, Requester::Itself);
+        self.propose(command, LeaderRequestOrigin::Itself);
         Some(self.replica.raft().log().last().index)
     }
 
@@ -530,23 +539,25 @@ impl LeaderContext<'_> {
             .with_raft(self.effects, |raft, inner| raft.propose_configuration(now, next, inner))
     }
 
-    fn pass_back_outdated(&mut self, applied: EntryId, when: SendWhen) {
+    fn pass_back_outdated(&mut self, applied: EntryId, when: SendTiming) {
         for requester in self.parts.proposals.take_outdated(applied) {
             self.respond(requester, Answered::NotLeader, when);
         }
     }
 
     /// Sends the outcome of a request to where it came from.
-    fn respond(&mut self, requester: Requester, outcome: Answered, when: SendWhen) {
-        let out = &mut Responder::new(self.replica, when, self.effects);
+    fn respond(&mut self, requester: LeaderRequestOrigin, outcome: Answered, when: SendTiming) {
+        let out = &mut SyncAwareResponder::new(self.replica, when, self.effects);
         match requester {
-            Requester::Client(id) => self.clients.on_outcome(id, outcome, out),
-            Requester::Peer { node, ask } => out.send(node, Message::Answer { ask, outcome }),
-            Requester::Itself => {}
+            LeaderRequestOrigin::Client(id) => self.clients.on_outcome(id, outcome, out),
+            LeaderRequestOrigin::Peer { node, ask } => {
+                out.send(node, Message::Answer { ask, outcome })
+            }
+            LeaderRequestOrigin::Itself => {}
         }
     }
 
     fn send(&mut self, to: NodeId, message: Message) {
-        Responder::early(self.replica, self.effects).send(to, message);
+        SyncAwareResponder::early(self.replica, self.effects).send(to, message);
     }
 }

@@ -10,15 +10,15 @@ use crate::raft_mode::snapshot::Snapshot;
 
 /// A [`RaftMode`] that gets the records of its log one at a time. See [`RaftMode::recover`].
 #[derive(Debug)]
-pub(crate) struct StateReplay {
+pub(crate) struct RaftModeLogReplay {
     replica: Replica,
-    log: raft::LogReplay,
+    log: raft::RaftLogReplay,
     bootstraps: bool,
     /// Whether applied entries stay in memory.
     keeps_log: bool,
 }
 
-impl StateReplay {
+impl RaftModeLogReplay {
     pub(crate) fn new(
         config: Config,
         bootstraps: bool,
@@ -29,7 +29,7 @@ impl StateReplay {
         let (covered, state) = Snapshot::split(snapshot, config.mode);
         let raft = Raft::blank(config.clone(), covered);
         let replica = Replica::new(config, raft, state);
-        Self { replica, log: raft::LogReplay::default(), bootstraps, keeps_log }
+        Self { replica, log: raft::RaftLogReplay::default(), bootstraps, keeps_log }
     }
 
     /// Repeats the next record.

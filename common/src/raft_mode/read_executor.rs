@@ -7,21 +7,21 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::kv::state::{SortedScan, State};
+use crate::kv::state::{CachedSortedScan, State};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::{Header, Reply};
 use crate::ops::request::Request;
 use crate::protocol::{ReplyFacts, RequestId};
-use crate::raft::SendWhen;
+use crate::raft::SendTiming;
 use crate::raft_mode::Effects;
-use crate::raft_mode::background_jobs::JobHandle;
+use crate::raft_mode::background_jobs::BackgroundJobResultSlot;
 use crate::raft_mode::failures::RETRY_AFTER_MS;
-use crate::raft_mode::partial_reply::{PartialReply, ReplyContent, ReplyForm};
+use crate::raft_mode::partial_reply::{FullOrPartialReply, RaftReplyPart, RaftReplyPartContent};
 use crate::raft_mode::query::StateQuery;
 use crate::raft_mode::read_executor::pagination::{PaginationCache, is_cut};
 use crate::raft_mode::refused_commands::refused;
 use crate::raft_mode::replica::Replica;
-use crate::raft_mode::responder::Responder;
+use crate::raft_mode::responder::SyncAwareResponder;
 use crate::raft_mode::state_reads::{as_scan, look_up};
 use crate::term::Stamp;
 use crate::time::Time;
@@ -36,7 +36,7 @@ const WAITING_MAX: usize = 1_024;
 const READS_PER_STEP: u64 = 5;
 
 /// The answer, and the rows that were sorted for it.
-type ReadResult = (Result<Reply, Failure>, Option<Arc<SortedScan>>);
+type ReadResult = (Result<Reply, Failure>, Option<Arc<CachedSortedScan>>);
 
 #[derive(Debug, Default)]
 pub(super) struct ReadExecutor {
@@ -44,16 +44,16 @@ pub(super) struct ReadExecutor {
     running: Vec<RunningRead>,
     pages: PaginationCache,
     /// The node takes them after each step.
-    partial_replies: Vec<PartialReply>,
+    partial_replies: Vec<RaftReplyPart>,
 }
 
 /// Who gets the answer, and how.
 #[derive(Debug)]
 struct ReadRecipient {
     request: RequestId,
-    form: ReplyForm,
+    form: FullOrPartialReply,
     header: Header,
-    when: SendWhen,
+    when: SendTiming,
     /// The revision at which its further pages are read.
     revision: u64,
 }
@@ -62,7 +62,7 @@ struct ReadRecipient {
 struct RunningRead {
     reader: ReadRecipient,
     operation: Request,
-    found: JobHandle<ReadResult>,
+    found: BackgroundJobResultSlot<ReadResult>,
     is_abandoned: bool,
 }
 
@@ -71,9 +71,9 @@ impl ReadExecutor {
         &mut self,
         request: RequestId,
         query: &StateQuery,
-        form: ReplyForm,
+        form: FullOrPartialReply,
         header: Header,
-        out: &mut Responder<'_>,
+        out: &mut SyncAwareResponder<'_>,
     ) {
         let replica = out.replica();
         let StateQuery::Client(operation) = query else {
@@ -116,7 +116,7 @@ impl ReadExecutor {
                 None => self.running.push(job),
                 Some(found) if job.is_abandoned => replica.jobs().discard(found),
                 Some(found) => {
-                    let out = &mut Responder::new(replica, job.reader.when, effects);
+                    let out = &mut SyncAwareResponder::new(replica, job.reader.when, effects);
                     self.deliver(job.reader, &job.operation, found, out);
                 }
             }
@@ -145,7 +145,7 @@ impl ReadExecutor {
         self.running.iter_mut().for_each(|it| it.is_abandoned |= it.reader.request == request);
     }
 
-    pub(super) fn on_stop(&mut self, out: &mut Responder<'_>) {
+    pub(super) fn on_stop(&mut self, out: &mut SyncAwareResponder<'_>) {
         for ReadRecipient { request, header, .. } in self.readers() {
             let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
             out.answer(*request, header.clone(), Err(failure));
@@ -153,11 +153,11 @@ impl ReadExecutor {
         (self.waiting, self.running) = Default::default();
     }
 
-    pub(super) fn queue_partial_reply(&mut self, reply: PartialReply) {
+    pub(super) fn queue_partial_reply(&mut self, reply: RaftReplyPart) {
         self.partial_replies.push(reply);
     }
 
-    pub(super) fn take_partial_replies(&mut self) -> Vec<PartialReply> {
+    pub(super) fn take_partial_replies(&mut self) -> Vec<RaftReplyPart> {
         std::mem::take(&mut self.partial_replies)
     }
 
@@ -181,7 +181,7 @@ impl ReadExecutor {
         reader: ReadRecipient,
         operation: &Request,
         (outcome, sorted): ReadResult,
-        out: &mut Responder<'_>,
+        out: &mut SyncAwareResponder<'_>,
     ) {
         let (ReadRecipient { request, form, header, when, revision }, now) =
             (reader, out.replica().now());
@@ -192,15 +192,15 @@ impl ReadExecutor {
         }
         sorted.into_iter().for_each(|sorted| self.pages.keep(now, sorted));
         let content = match (form, operation, outcome) {
-            (ReplyForm::Partial, Request::List(range), Ok(Reply::List(page))) => {
-                ReplyContent::Page(Box::new(range.clone()), page)
+            (FullOrPartialReply::Partial, Request::List(range), Ok(Reply::List(page))) => {
+                RaftReplyPartContent::Page(Box::new(range.clone()), page)
             }
-            (ReplyForm::Partial, Request::Backup(operation), Ok(_)) => {
-                ReplyContent::Facts(ReplyFacts::BackupAllowed(operation.clone()))
+            (FullOrPartialReply::Partial, Request::Backup(operation), Ok(_)) => {
+                RaftReplyPartContent::Facts(ReplyFacts::BackupAllowed(operation.clone()))
             }
             (_, _, outcome) => return out.answer(request, header, outcome),
         };
-        self.queue_partial_reply(PartialReply { request, header, when, content });
+        self.queue_partial_reply(RaftReplyPart { request, header, when, content });
     }
 }
 
@@ -208,10 +208,10 @@ fn find(
     state: &State,
     stamp: Stamp,
     operation: &Request,
-    sorted: Option<Arc<SortedScan>>,
+    sorted: Option<Arc<CachedSortedScan>>,
 ) -> ReadResult {
     if let Request::Scan(scan) = operation
-        && SortedScan::is_needed_by(scan)
+        && CachedSortedScan::is_needed_by(scan)
         && let Some(sorted) = sorted.or_else(|| state.sort(scan).ok().map(Arc::new))
     {
         return (state.scan_sorted(scan, &sorted).map(Reply::Page).map_err(refused), Some(sorted));

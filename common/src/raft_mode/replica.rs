@@ -21,12 +21,12 @@ use crate::observe::Event;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::{Header, Served};
 use crate::ops::request::Request;
-use crate::ops::version::Feature;
+use crate::ops::version::VersionGatedFeature;
 use crate::protocol::{self, Task};
 use crate::raft::log::Payload;
 use crate::raft::{Machine, Raft, Standing};
 use crate::raft_mode::Effects;
-use crate::raft_mode::background_jobs::{JobHandle, JobQueue};
+use crate::raft_mode::background_jobs::{BackgroundJobQueue, BackgroundJobResultSlot};
 use crate::raft_mode::history_retention::HistoryRetention;
 use crate::raft_mode::lease_renewals::LeaseRenewalTimes;
 use crate::raft_mode::log_clock::LogClock;
@@ -52,9 +52,9 @@ pub(super) struct Replica {
     versions: BTreeMap<NodeId, u32>,
     /// The access rules of `state`, and their digest.
     rules: (Arc<Rules>, u64),
-    jobs: JobQueue,
+    jobs: BackgroundJobQueue,
     /// The job that applies the next entry. Meanwhile, `state` serves local reads.
-    applying: Option<JobHandle<(State, Journal, Applied, u64)>>,
+    applying: Option<BackgroundJobResultSlot<(State, Journal, Applied, u64)>>,
     retention: HistoryRetention,
     /// The changes that the loop has made since its last sweep.
     changes: usize,
@@ -132,7 +132,7 @@ impl Replica {
         &mut self.retention
     }
 
-    pub(super) fn jobs(&mut self) -> &mut JobQueue {
+    pub(super) fn jobs(&mut self) -> &mut BackgroundJobQueue {
         &mut self.jobs
     }
 
@@ -543,7 +543,11 @@ impl Replica {
     }
 
     /// Checks that the leader can read a request. It would take any bytes into its log.
-    pub(super) fn check_leader(&self, leader: NodeId, feature: &Feature) -> Result<(), Failure> {
+    pub(super) fn check_leader(
+        &self,
+        leader: NodeId,
+        feature: &VersionGatedFeature,
+    ) -> Result<(), Failure> {
         self.version_of(leader).map_or(Ok(()), |version| feature.check(version))
     }
 

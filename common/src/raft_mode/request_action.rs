@@ -15,7 +15,7 @@ use crate::sizes::ENTRY_BYTES_MAX;
 
 /// What has to be done for a request.
 #[derive(Debug)]
-pub(super) enum RequestAction {
+pub(super) enum RequestDispatch {
     /// An encoded proposal.
     Write { command: Bytes, is_tagged: bool },
     /// A query of the state.
@@ -26,7 +26,7 @@ pub(super) enum RequestAction {
     Await(u64),
 }
 
-impl RequestAction {
+impl RequestDispatch {
     /// The action for a call, and how fresh the state must be.
     pub(super) fn of(
         call: Call,

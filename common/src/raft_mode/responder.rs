@@ -4,14 +4,14 @@ use crate::identity::NodeId;
 use crate::ops::failure::Failure;
 use crate::ops::reply::{Header, Reply};
 use crate::protocol::{Answer, Recipients, RequestId};
-use crate::raft::SendWhen;
+use crate::raft::SendTiming;
 use crate::raft_mode::Effects;
 use crate::raft_mode::message::Message;
 use crate::raft_mode::replica::Replica;
 
 /// Who asked the leader for something.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Requester {
+pub(super) enum LeaderRequestOrigin {
     /// A client of this node.
     Client(RequestId),
     /// Another node, which forwarded it.
@@ -21,28 +21,28 @@ pub(super) enum Requester {
 }
 
 /// Sends answers and messages, either at once or after the next sync.
-pub(super) struct Responder<'a> {
+pub(super) struct SyncAwareResponder<'a> {
     replica: &'a Replica,
-    when: SendWhen,
+    when: SendTiming,
     effects: &'a mut Effects,
 }
 
-impl<'a> Responder<'a> {
-    pub(super) fn new(replica: &'a Replica, when: SendWhen, effects: &'a mut Effects) -> Self {
+impl<'a> SyncAwareResponder<'a> {
+    pub(super) fn new(replica: &'a Replica, when: SendTiming, effects: &'a mut Effects) -> Self {
         Self { replica, when, effects }
     }
 
     /// A responder that sends at once.
     pub(super) fn early(replica: &'a Replica, effects: &'a mut Effects) -> Self {
-        Self::new(replica, SendWhen::Now, effects)
+        Self::new(replica, SendTiming::Now, effects)
     }
 
     /// A responder that waits for the next sync.
-    pub(super) fn late(&mut self) -> Responder<'_> {
-        Responder::new(self.replica, SendWhen::AfterSync, self.effects)
+    pub(super) fn late(&mut self) -> SyncAwareResponder<'_> {
+        SyncAwareResponder::new(self.replica, SendTiming::AfterSync, self.effects)
     }
 
-    pub(super) fn when(&self) -> SendWhen {
+    pub(super) fn when(&self) -> SendTiming {
         self.when
     }
 
@@ -59,8 +59,8 @@ impl<'a> Responder<'a> {
     ) {
         let answer = Answer::Reply(header, outcome);
         match self.when {
-            SendWhen::Now => self.effects.answer_early(to, answer),
-            SendWhen::AfterSync => self.effects.answer(to, answer),
+            SendTiming::Now => self.effects.answer_early(to, answer),
+            SendTiming::AfterSync => self.effects.answer(to, answer),
         }
     }
 
@@ -68,8 +68,8 @@ impl<'a> Responder<'a> {
     pub(super) fn send(&mut self, to: NodeId, message: Message) {
         match self.when {
             _ if !self.replica.raft().is_connected(to) => {}
-            SendWhen::Now => self.effects.send_early(Recipients::One(to), message),
-            SendWhen::AfterSync => self.effects.send(to, message),
+            SendTiming::Now => self.effects.send_early(Recipients::One(to), message),
+            SendTiming::AfterSync => self.effects.send(to, message),
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::ops::locks::{Leader, LeaseList, LeaseShow};
 use crate::ops::reply::{self, Difference, Holder, Item, Lease, Leases, Reply, Version};
 use crate::ops::request::{Request, unknown};
 use crate::ops::scan::Scan;
-use crate::ops::served::QueryOp;
+use crate::ops::served::RaftReadRequest;
 use crate::ops::span::Span;
 use crate::ops::trust::OpenInvitations;
 use crate::protocol::ReplyFacts;
@@ -30,58 +30,62 @@ use crate::sizes::{ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, VALUE_JSON_
 use crate::term::Stamp;
 
 pub(super) fn look_up(state: &State, stamp: Stamp, request: &Request) -> Result<Reply, Failure> {
-    Ok(match QueryOp::of(request).ok_or_else(|| unknown(request.name()))? {
-        QueryOp::Get(args) => Reply::Get(Box::new(get(state, args)?)),
-        QueryOp::List(range) => Reply::List(list(state, range)?),
-        QueryOp::Scan(scan) if scan.at_ms.is_some() => {
+    Ok(match RaftReadRequest::of(request).ok_or_else(|| unknown(request.name()))? {
+        RaftReadRequest::Get(args) => Reply::Get(Box::new(get(state, args)?)),
+        RaftReadRequest::List(range) => Reply::List(list(state, range)?),
+        RaftReadRequest::Scan(scan) if scan.at_ms.is_some() => {
             Reply::Page(state.scan(&dated(state, scan)).map_err(refused)?)
         }
-        QueryOp::Scan(scan) => Reply::Page(state.scan(scan).map_err(refused)?),
-        QueryOp::Transact(_) | QueryOp::TransactFenced(_) => {
+        RaftReadRequest::Scan(scan) => Reply::Page(state.scan(scan).map_err(refused)?),
+        RaftReadRequest::Transact(_) | RaftReadRequest::TransactFenced(_) => {
             let outcome = state.evaluate(request).map_err(refused)?;
             outcome.into_reply(false).expect("a transaction has a reply")
         }
-        QueryOp::History(History { key, from, limit, .. }) => {
+        RaftReadRequest::History(History { key, from, limit, .. }) => {
             Reply::History(history_of(state, key, *from, *limit)?)
         }
-        QueryOp::Diff(args @ Diff { from, to, .. }) => {
+        RaftReadRequest::Diff(args @ Diff { from, to, .. }) => {
             let (from, to) = (check_revision(state, *from)?, to.unwrap_or(state.revision));
             let to = check_revision(state, to)?;
             Reply::Diff(diff(state, args, from, to))
         }
-        QueryOp::LeaseShow(args @ LeaseShow { lease: id, .. }) => {
+        RaftReadRequest::LeaseShow(args @ LeaseShow { lease: id, .. }) => {
             let lease = state.leases.get(*id).ok_or_else(no_lease)?;
             let (keys, next) = keys_of(lease, args);
             let (keys, more) = (Some(keys), next.is_some());
             Reply::Lease(Lease { keys, more, next, ..lease_reply(stamp, *id, lease) })
         }
-        QueryOp::LeaseList(LeaseList { start, .. }) => {
+        RaftReadRequest::LeaseList(LeaseList { start, .. }) => {
             let mut leases = state.leases.since(*start);
             let page = leases.by_ref().take(PAGE_ITEMS_MAX);
             let page = page.map(|(id, lease)| lease_reply(stamp, id, lease)).collect();
             let next = leases.next().map(|(id, _)| id);
             Reply::Leases(Leases { leases: page, more: next.is_some(), next })
         }
-        QueryOp::EtcdAuth(it) => {
+        RaftReadRequest::EtcdAuth(it) => {
             Reply::AuthFacts(Box::new(state.accounts.answer(&it.ask, stamp.unix_ms)?))
         }
-        QueryOp::Leader(Leader { name, .. }) => Reply::Holder(holder(state, name)),
-        QueryOp::ModeSet(ModeSet { prefix, rule, .. }) => {
+        RaftReadRequest::Leader(Leader { name, .. }) => Reply::Holder(holder(state, name)),
+        RaftReadRequest::ModeSet(ModeSet { prefix, rule, .. }) => {
             state.check_mode(prefix, *rule).map_err(refused)?;
             let mut modes = state.modes.clone();
             modes.set(prefix.clone(), *rule);
             Reply::Modes(Modes { modes: modes.to_rows(), changed: Some(false) })
         }
-        QueryOp::Modes => Reply::Modes(Modes { modes: state.modes.to_rows(), changed: None }),
-        QueryOp::Secrets(_) => {
+        RaftReadRequest::Modes => {
+            Reply::Modes(Modes { modes: state.modes.to_rows(), changed: None })
+        }
+        RaftReadRequest::Secrets(_) => {
             Reply::Secrets(SecretList::from_fields(state.invitations.secrets(), false))
         }
-        QueryOp::Invitations => invitations(state, Stamp { log_ms: state.log_ms, ..stamp }),
-        QueryOp::Agents(list) => Reply::Agents(state.agents.page(list.start.as_ref(), stamp)),
-        QueryOp::AccessList => {
+        RaftReadRequest::Invitations => invitations(state, Stamp { log_ms: state.log_ms, ..stamp }),
+        RaftReadRequest::Agents(list) => {
+            Reply::Agents(state.agents.page(list.start.as_ref(), stamp))
+        }
+        RaftReadRequest::AccessList => {
             Reply::AccessRules(AccessRules { rules: state.rules.rows().collect() })
         }
-        QueryOp::Backup(args) => ReplyFacts::BackupAllowed(args.clone()).into_bare_reply(),
+        RaftReadRequest::Backup(args) => ReplyFacts::BackupAllowed(args.clone()).into_bare_reply(),
     })
 }
 

@@ -8,7 +8,7 @@ use crate::modes::{Mode, ModeRow};
 use crate::ops::failure::Failure;
 use crate::ops::reply::{Header, Served};
 use crate::ops::status::{RaftStatus, Status};
-use crate::raft::message::WriteBlocker;
+use crate::raft::message::WriteStallCause;
 use crate::raft::{ApplyStatus, Standing};
 use crate::raft_mode::RaftMode;
 use crate::storage::FreeSpace;
@@ -177,7 +177,7 @@ impl RaftMode {
         // Only the leader's quota counts. If it does not report that, it probably has the same.
         let reporting = raft.leader().filter(|it| !raft.leads() && raft.sends_reports(*it));
         match reporting.and_then(|leader| raft.configuration().get(leader)) {
-            Some(leader) if raft.write_blocker() == Some(WriteBlocker::Quota) => {
+            Some(leader) if raft.write_blocker() == Some(WriteStallCause::Quota) => {
                 Err(format!("the quota of {}, the leader, is used up", leader.name))
             }
             None if self.leadership.is_over_quota(&self.replica) => {
@@ -191,11 +191,11 @@ impl RaftMode {
     /// Whether the leader has a majority that stores writes without delay; if not, why.
     pub(crate) fn commits_writes(&self) -> Result<(), &'static str> {
         match self.raft().write_blocker() {
-            Some(WriteBlocker::NoMajority) => {
+            Some(WriteStallCause::NoMajority) => {
                 Err("the leader reaches no majority that can store writes")
             }
-            Some(WriteBlocker::CatchUp) => Err("writes wait until a voter has caught up"),
-            Some(WriteBlocker::Quota) | None => Ok(()),
+            Some(WriteStallCause::CatchUp) => Err("writes wait until a voter has caught up"),
+            Some(WriteStallCause::Quota) | None => Ok(()),
         }
     }
 

@@ -4,15 +4,15 @@ use crate::storage::snapshot::Kind;
 
 /// The parts of the two logs in some frames.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct LogExtent {
+pub(crate) struct WalIndexCoverage {
     /// How far snapshots must go to replace the frames.
-    pub(crate) marks: SnapshotMarks,
+    pub(crate) marks: SnapshotCoverage,
     /// The lowest index after which one of the frames has Raft's whole log. With a snapshot up to
     /// there, Raft needs nothing from earlier frames, whatever their marks are.
     pub(crate) raft_behind: Option<u64>,
 }
 
-impl LogExtent {
+impl WalIndexCoverage {
     /// Adds the extent of a later frame.
     pub(crate) fn add(&mut self, frame: Self) {
         self.marks.raise(frame.marks);
@@ -23,14 +23,14 @@ impl LogExtent {
 
 /// How far snapshots go, or must go.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct SnapshotMarks {
+pub(crate) struct SnapshotCoverage {
     /// An index of Raft's log.
     pub(crate) raft: u64,
     /// A position of causal mode.
     pub(crate) causal: u64,
 }
 
-impl SnapshotMarks {
+impl SnapshotCoverage {
     /// The mark of a snapshot.
     pub(crate) fn of(kind: Kind, mark: u64) -> Self {
         match kind {

@@ -41,12 +41,12 @@ pub(super) const SECTOR_BYTES: usize = 512;
 
 /// The segment that a frame is in.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct SegmentIdentity {
+pub(super) struct WalSegmentIdentity {
     pub(super) owner: Owner,
     pub(super) segment: u64,
 }
 
-impl SegmentIdentity {
+impl WalSegmentIdentity {
     /// The checksum of a frame's head at `offset`.
     fn crc(self, offset: usize, head: &[u8]) -> u32 {
         let mut hasher = crc32fast::Hasher::new();
@@ -59,7 +59,12 @@ impl SegmentIdentity {
 }
 
 /// Completes a frame: `frame` has space for the head, followed by the payload.
-pub(super) fn seal(frame: &mut Vec<u8>, location: SegmentIdentity, offset: usize, sequence: u64) {
+pub(super) fn seal(
+    frame: &mut Vec<u8>,
+    location: WalSegmentIdentity,
+    offset: usize,
+    sequence: u64,
+) {
     let length = u32::try_from(frame.len() - HEAD_BYTES).expect("a record is bounded");
     frame.resize(frame.len().next_multiple_of(ALIGNMENT), 0);
     let crc = crc32fast::hash(&frame[HEAD_BYTES..]);
@@ -76,7 +81,7 @@ pub(super) fn seal(frame: &mut Vec<u8>, location: SegmentIdentity, offset: usize
 
 /// What was found at an offset of a segment.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum FrameLookup<'a> {
+pub(super) enum WalFrameReadOutcome<'a> {
     /// A complete frame, with its payload.
     Frame(&'a [u8]),
     /// Nothing: zeros up to the end of the segment.
@@ -88,7 +93,7 @@ pub(super) enum FrameLookup<'a> {
 }
 
 /// The head of a frame with a correct checksum.
-struct FrameHead {
+struct WalFrameHeader {
     length: usize,
     crc: u32,
     sequence: u64,
@@ -96,9 +101,9 @@ struct FrameHead {
 }
 
 /// Reads the frames of a segment one at a time: a segment may be larger than the free memory.
-pub(super) struct FrameReader<R> {
+pub(super) struct WalFrameReader<R> {
     input: R,
-    location: SegmentIdentity,
+    location: WalSegmentIdentity,
     /// The end of the last complete frame.
     offset: usize,
     /// The last complete frame.
@@ -109,9 +114,9 @@ pub(super) struct FrameReader<R> {
     zeros: usize,
 }
 
-impl<R: BufRead> FrameReader<R> {
+impl<R: BufRead> WalFrameReader<R> {
     /// `input` is at `offset` of the segment.
-    pub(super) fn new(input: R, location: SegmentIdentity, offset: usize) -> Self {
+    pub(super) fn new(input: R, location: WalSegmentIdentity, offset: usize) -> Self {
         Self { input, location, offset, last: Vec::new(), rest: Vec::new(), zeros: 0 }
     }
 
@@ -132,52 +137,59 @@ impl<R: BufRead> FrameReader<R> {
 
     /// Reads the next frame, which must have the `expected` sequence. Only a complete frame has
     /// anything after it.
-    pub(super) fn next(&mut self, expected: u64) -> io::Result<FrameLookup<'_>> {
+    pub(super) fn next(&mut self, expected: u64) -> io::Result<WalFrameReadOutcome<'_>> {
         self.rest.clear();
         if !self.read(HEAD_BYTES)? {
-            return Ok(FrameLookup::End);
+            return Ok(WalFrameReadOutcome::End);
         }
         let found = head(&self.rest, self.location, self.offset).filter(|_| !is_blank(&self.rest));
         let Some(head) = found else { return self.without_head(expected) };
         if !self.read(head.length.next_multiple_of(ALIGNMENT))? {
-            return Ok(FrameLookup::Damaged("a frame extends past the end of the file"));
+            return Ok(WalFrameReadOutcome::Damaged("a frame extends past the end of the file"));
         }
         if crc32fast::hash(&self.rest[HEAD_BYTES..]) != head.crc {
             return self.without_payload(&head);
         }
         if head.sequence != expected {
-            return Ok(FrameLookup::Damaged("a frame is out of sequence"));
+            return Ok(WalFrameReadOutcome::Damaged("a frame is out of sequence"));
         }
         std::mem::swap(&mut self.last, &mut self.rest);
         self.offset += self.last.len();
-        Ok(FrameLookup::Frame(&self.last[HEAD_BYTES..][..head.length]))
+        Ok(WalFrameReadOutcome::Frame(&self.last[HEAD_BYTES..][..head.length]))
     }
 
     /// Decides what is here if the head is valid, but the payload is not.
-    fn without_payload(&mut self, head: &FrameHead) -> io::Result<FrameLookup<'static>> {
+    fn without_payload(
+        &mut self,
+        head: &WalFrameHeader,
+    ) -> io::Result<WalFrameReadOutcome<'static>> {
         let end = self.rest.len();
         self.read_rest()?;
         if self.rest.len() > end {
-            return Ok(FrameLookup::Damaged("a frame in the middle of the log is incomplete"));
+            return Ok(WalFrameReadOutcome::Damaged(
+                "a frame in the middle of the log is incomplete",
+            ));
         }
         if blank_sectors(&self.rest, self.offset) > head.blank {
-            return Ok(FrameLookup::Torn);
+            return Ok(WalFrameReadOutcome::Torn);
         }
-        Ok(FrameLookup::Damaged("the checksum of a frame is wrong"))
+        Ok(WalFrameReadOutcome::Damaged("the checksum of a frame is wrong"))
     }
 
     /// Decides what is here if there is no valid head.
-    fn without_head(&mut self, expected: u64) -> io::Result<FrameLookup<'static>> {
+    fn without_head(&mut self, expected: u64) -> io::Result<WalFrameReadOutcome<'static>> {
         if self.read_rest()? {
-            return Ok(FrameLookup::End);
+            return Ok(WalFrameReadOutcome::End);
         }
         if blank_sectors(&self.rest[..HEAD_BYTES], self.offset) == 0 {
-            return Ok(FrameLookup::Damaged("the checksum of a frame header is wrong"));
+            return Ok(WalFrameReadOutcome::Damaged("the checksum of a frame header is wrong"));
         }
         if self.has_frame(ALIGNMENT, expected + 1) {
-            return Ok(FrameLookup::Damaged("a frame in the middle of the log is incomplete"));
+            return Ok(WalFrameReadOutcome::Damaged(
+                "a frame in the middle of the log is incomplete",
+            ));
         }
-        Ok(FrameLookup::Torn)
+        Ok(WalFrameReadOutcome::Torn)
     }
 
     /// Reads so many bytes. Returns whether the segment has them.
@@ -231,9 +243,9 @@ fn written(bytes: &[u8]) -> usize {
 }
 
 /// The head at the beginning of `bytes`, if it is valid at this position.
-fn head(bytes: &[u8], location: SegmentIdentity, offset: usize) -> Option<FrameHead> {
+fn head(bytes: &[u8], location: WalSegmentIdentity, offset: usize) -> Option<WalFrameHeader> {
     let bytes = bytes.first_chunk::<HEAD_BYTES>()?;
-    (short(bytes, 28) == location.crc(offset, bytes)).then(|| FrameHead {
+    (short(bytes, 28) == location.crc(offset, bytes)).then(|| WalFrameHeader {
         length: short(bytes, 0) as usize,
         crc: short(bytes, 4),
         sequence: long(bytes, 8),

@@ -1,20 +1,24 @@
 //! The header of all files except the record: their kind, and their owner.
 
-use crate::storage::{DataDefect, Owner};
+use crate::storage::{Owner, StorageCorruption};
 
 /// The length of a header.
 pub(crate) const HEADER_BYTES: usize = 64;
 
 /// A kind of file: its magic, and its format.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct FileKind {
+pub(crate) struct StorageFileFormat {
     pub(crate) magic: [u8; 7],
     pub(crate) format: u8,
 }
 
 /// Encodes a header: magic, format, cluster, node, two numbers that depend on the kind, CRC-32, and
 /// zeros.
-pub(crate) fn encode(kind: FileKind, owner: Owner, numbers: [u64; 2]) -> [u8; HEADER_BYTES] {
+pub(crate) fn encode(
+    kind: StorageFileFormat,
+    owner: Owner,
+    numbers: [u64; 2],
+) -> [u8; HEADER_BYTES] {
     let mut bytes = [0; HEADER_BYTES];
     bytes[..7].copy_from_slice(&kind.magic);
     bytes[7] = kind.format;
@@ -29,16 +33,16 @@ pub(crate) fn encode(kind: FileKind, owner: Owner, numbers: [u64; 2]) -> [u8; HE
 
 /// The two numbers of a header, if it has this `kind` and `owner`.
 pub(crate) fn decode(
-    kind: FileKind,
+    kind: StorageFileFormat,
     owner: Owner,
     bytes: &[u8; HEADER_BYTES],
-) -> Result<[u64; 2], DataDefect> {
+) -> Result<[u64; 2], StorageCorruption> {
     if bytes[..7] != kind.magic {
-        return Err(DataDefect::Damaged("it is not a distdb file"));
+        return Err(StorageCorruption::Damaged("it is not a distdb file"));
     }
     // This comes before the checksum, which may be elsewhere in a later version.
     if bytes[7] != kind.format {
-        return Err(DataDefect::Foreign("this version of distdbd can't read its format"));
+        return Err(StorageCorruption::Foreign("this version of distdbd can't read its format"));
     }
     let word = |at: usize| u64::from_le_bytes(*bytes[at..].first_chunk().expect("in the header"));
     let numbers = [word(24), word(32)];
@@ -47,7 +51,7 @@ pub(crate) fn decode(
         return Ok(numbers);
     }
     if bytes[40..44] == crc32fast::hash(&bytes[..40]).to_le_bytes() && bytes[44..] == [0; 20] {
-        return Err(DataDefect::Foreign("it belongs to another node"));
+        return Err(StorageCorruption::Foreign("it belongs to another node"));
     }
-    Err(DataDefect::Damaged("the header's checksum is wrong"))
+    Err(StorageCorruption::Damaged("the header's checksum is wrong"))
 }

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use crate::sizes::{ITEM_BYTES_MAX, LOG_KEPT_BYTES};
 use crate::storage::header;
-use crate::storage::{DataDefect, FreeSpace, Owner};
+use crate::storage::{FreeSpace, Owner, StorageCorruption};
 
 /// The size of the items in a frame, in bytes; the item that exceeds it is its last.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -104,12 +104,12 @@ impl Kind {
         }
     }
 
-    fn of_file(self) -> header::FileKind {
+    fn of_file(self) -> header::StorageFileFormat {
         let (magic, format) = match self {
             Self::Raft => (*b"dist-sn", 1),
             Self::Causal => (*b"dist-cs", 1),
         };
-        header::FileKind { magic, format }
+        header::StorageFileFormat { magic, format }
     }
 
     /// The name of the file for a snapshot up to `mark`.
@@ -139,8 +139,8 @@ impl Kind {
         input.read_exact(&mut bytes)?;
         match header::decode(self.of_file(), owner, &bytes) {
             Ok(_) => Ok(()),
-            Err(DataDefect::Foreign(what)) => Err(SnapshotError::Foreign(what)),
-            Err(DataDefect::Damaged(what)) => Err(SnapshotError::Damaged(what)),
+            Err(StorageCorruption::Foreign(what)) => Err(SnapshotError::Foreign(what)),
+            Err(StorageCorruption::Damaged(what)) => Err(SnapshotError::Damaged(what)),
         }
     }
 }

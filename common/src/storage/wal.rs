@@ -23,14 +23,14 @@ use postcard::ser_flavors::Size;
 use serde::Serialize;
 
 use crate::sizes::{CAUSAL_RECORD_BYTES_MAX, RAFT_RECORD_BYTES_MAX};
-use crate::storage::extent::{LogExtent, SnapshotMarks};
-use crate::storage::frame::{self, ALIGNMENT, HEAD_BYTES, SegmentIdentity};
-use crate::storage::header::{self, FileKind, HEADER_BYTES};
+use crate::storage::extent::{SnapshotCoverage, WalIndexCoverage};
+use crate::storage::frame::{self, ALIGNMENT, HEAD_BYTES, WalSegmentIdentity};
+use crate::storage::header::{self, HEADER_BYTES, StorageFileFormat};
 use crate::storage::snapshot;
 use crate::storage::wal::recovery::WalRecovery;
 use crate::storage::{Disk, FreeSpace, Needed, Owner, StorageError, is_full};
 
-const KIND: FileKind = FileKind { magic: *b"dist-wl", format: 1 };
+const KIND: StorageFileFormat = StorageFileFormat { magic: *b"dist-wl", format: 1 };
 
 /// The longest record.
 const RECORD_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -67,20 +67,20 @@ pub(crate) struct Wal {
     /// The sequence of the last frame.
     sequence: u64,
     /// How far snapshots go.
-    released: SnapshotMarks,
+    released: SnapshotCoverage,
     /// The short frame that is being made.
     buffer: Vec<u8>,
 }
 
 /// Where a frame goes.
 #[derive(Debug, Clone, Copy)]
-struct FramePosition {
-    location: SegmentIdentity,
+struct WalFramePosition {
+    location: WalSegmentIdentity,
     offset: usize,
     sequence: u64,
 }
 
-impl FramePosition {
+impl WalFramePosition {
     fn seal(self, frame: &mut Vec<u8>) {
         frame::seal(frame, self.location, self.offset, self.sequence);
     }
@@ -104,15 +104,15 @@ fn encode(payload: &impl Serialize, mut buffer: Vec<u8>) -> Vec<u8> {
 struct WalSegment {
     number: u64,
     bytes: u64,
-    extent: LogExtent,
+    extent: WalIndexCoverage,
 }
 
 /// Reads a payload, and returns its extent; `None` if it is invalid.
-type PayloadVisitor<'a> = dyn FnMut(&[u8]) -> Option<LogExtent> + 'a;
+type WalPayloadVisitor<'a> = dyn FnMut(&[u8]) -> Option<WalIndexCoverage> + 'a;
 
 /// The position of a frame that was removed because it was never synced.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct TornFrame {
+pub(crate) struct TornWalFrame {
     pub(crate) file: String,
     pub(crate) offset: usize,
 }
@@ -136,14 +136,14 @@ impl Wal {
         owner: Owner,
         segment_bytes: u64,
     ) -> io::Result<Self> {
-        let mut wal = Self::empty(owner, segment_bytes, SnapshotMarks::default());
+        let mut wal = Self::empty(owner, segment_bytes, SnapshotCoverage::default());
         disk.create(&name(1), segment_bytes)?;
         wal.begin(disk, 1, segment_bytes)?;
         disk.sync(&name(1))?;
         Ok(wal)
     }
 
-    fn empty(owner: Owner, segment_bytes: u64, released: SnapshotMarks) -> Self {
+    fn empty(owner: Owner, segment_bytes: u64, released: SnapshotCoverage) -> Self {
         Self {
             owner,
             segment_bytes,
@@ -164,9 +164,9 @@ impl Wal {
         disk: &mut impl Disk,
         owner: Owner,
         segment_bytes: u64,
-        released: SnapshotMarks,
-        each: &mut PayloadVisitor<'_>,
-    ) -> Result<(Self, Option<TornFrame>), StorageError> {
+        released: SnapshotCoverage,
+        each: &mut WalPayloadVisitor<'_>,
+    ) -> Result<(Self, Option<TornWalFrame>), StorageError> {
         let files = disk.files().map_err(StorageError::of("the directory"))?;
         let mut numbers: Vec<u64> = files.iter().filter_map(|file| number_of(file)).collect();
         numbers.sort_unstable();
@@ -179,7 +179,7 @@ impl Wal {
 
     /// The segments, including the reserved next one, and the snapshots that the log needs.
     pub(crate) fn needed(&self) -> Needed {
-        let SnapshotMarks { raft, causal } = self.released;
+        let SnapshotCoverage { raft, causal } = self.released;
         let snapshots = vec![(snapshot::Kind::Raft, raft), (snapshot::Kind::Causal, causal)];
         let spare = self.segments.back().filter(|_| self.spare_bytes > 0).map(|it| it.number + 1);
         let numbers = self.segments.iter().map(|it| it.number).chain(spare);
@@ -192,7 +192,7 @@ impl Wal {
         &mut self,
         disk: &mut impl Disk,
         payload: &impl Serialize,
-        extent: LogExtent,
+        extent: WalIndexCoverage,
     ) -> io::Result<()> {
         let mut frame = encode(payload, std::mem::take(&mut self.buffer));
         let length = frame.len().next_multiple_of(ALIGNMENT);
@@ -210,7 +210,7 @@ impl Wal {
         disk: &mut impl Disk,
         payload: impl Serialize + Send + 'static,
         length: usize,
-        extent: LogExtent,
+        extent: WalIndexCoverage,
     ) -> io::Result<()> {
         self.append_with(disk, length, extent, |disk, file, position| {
             let sealed = move || {
@@ -227,14 +227,14 @@ impl Wal {
         &mut self,
         disk: &mut D,
         length: usize,
-        extent: LogExtent,
-        write: impl FnOnce(&mut D, &str, FramePosition) -> io::Result<()>,
+        extent: WalIndexCoverage,
+        write: impl FnOnce(&mut D, &str, WalFramePosition) -> io::Result<()>,
     ) -> io::Result<()> {
         assert!(length <= RECORD_BYTES_MAX, "the core bounds what it persists at once");
         let segment = self.space_for(disk, length as u64)?;
         let offset = usize::try_from(self.offset).expect("a segment fits into memory");
-        let location = SegmentIdentity { owner: self.owner, segment: segment.number };
-        let position = FramePosition { location, offset, sequence: self.sequence + 1 };
+        let location = WalSegmentIdentity { owner: self.owner, segment: segment.number };
+        let position = WalFramePosition { location, offset, sequence: self.sequence + 1 };
         write(disk, &name(segment.number), position)?;
         disk.sync(&name(segment.number))?;
         self.sequence += 1;
@@ -269,7 +269,7 @@ impl Wal {
     fn begin(&mut self, disk: &mut impl Disk, number: u64, bytes: u64) -> io::Result<WalSegment> {
         let header = header::encode(KIND, self.owner, [number, self.sequence + 1]);
         disk.write(&name(number), 0, &header)?;
-        let segment = WalSegment { number, bytes, extent: LogExtent::default() };
+        let segment = WalSegment { number, bytes, extent: WalIndexCoverage::default() };
         self.segments.push_back(segment);
         self.offset = HEADER_BYTES as u64;
         Ok(segment)
@@ -343,7 +343,7 @@ impl Wal {
         kind: snapshot::Kind,
         mark: u64,
     ) -> io::Result<()> {
-        self.released.raise(SnapshotMarks::of(kind, mark));
+        self.released.raise(SnapshotCoverage::of(kind, mark));
         self.remove_released(disk)
     }
 
@@ -357,7 +357,7 @@ impl Wal {
     }
 
     fn is_first_released(&self) -> bool {
-        let LogExtent { marks, .. } = self.segments[0].extent;
+        let WalIndexCoverage { marks, .. } = self.segments[0].extent;
         let has_all = |segment: &WalSegment| {
             segment.extent.raft_behind.is_some_and(|index| index <= self.released.raft)
         };
@@ -368,9 +368,9 @@ impl Wal {
 
     /// The size of the segments with nothing that snapshots lack, in bytes.
     fn covered_bytes(&self) -> u64 {
-        let SnapshotMarks { raft, causal } = self.released;
+        let SnapshotCoverage { raft, causal } = self.released;
         let is_covered = |segment: &&WalSegment| {
-            let LogExtent { marks, .. } = segment.extent;
+            let WalIndexCoverage { marks, .. } = segment.extent;
             marks.raft <= raft && marks.causal <= causal
         };
         self.segments.iter().filter(is_covered).map(|segment| segment.bytes).sum()

@@ -19,7 +19,7 @@ use distdb_protocol::ops::request::{Call, Request};
 use nix::poll::{PollFd, PollFlags, poll};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::config::{Config, LocalTransport};
+use crate::config::{Config, UnixSocketTransport};
 use crate::election::{Leader, LeaderPoller};
 use crate::key_value::{Entry, ListPager, Range, invalid, to_key};
 use crate::lease::Lock;
@@ -27,7 +27,7 @@ use crate::raw::{self, Clock, Deadline};
 use crate::shared_methods::{SharedSession, lock, methods, result};
 use crate::watch::{Changes, Watch, WatchSubscription};
 
-type LocalLink = raw::Link<LocalTransport>;
+type UnixSocketNodeLink = raw::Link<UnixSocketTransport>;
 
 /// A client whose methods block.
 ///
@@ -35,7 +35,7 @@ type LocalLink = raw::Link<LocalTransport>;
 /// connection of its own, and so has each watch, lease and lock.
 #[derive(Debug)]
 pub struct Client {
-    link: Mutex<LocalLink>,
+    link: Mutex<UnixSocketNodeLink>,
     config: Config,
     session: SharedSession,
 }
@@ -100,7 +100,7 @@ impl Client {
         Ok(Observer { poller: Some(LeaderPoller::new(request, current, link.policy())), link })
     }
 
-    fn another(&self) -> LocalLink {
+    fn another(&self) -> UnixSocketNodeLink {
         lock(&self.link).another()
     }
 
@@ -163,7 +163,7 @@ impl Iterator for List<'_> {
 /// A running watch. As an iterator it waits for each change, and ends only after an error.
 #[derive(Debug)]
 pub struct Watcher {
-    link: LocalLink,
+    link: UnixSocketNodeLink,
     subscription: WatchSubscription,
 }
 
@@ -216,7 +216,7 @@ impl Iterator for Watcher {
 /// The leaders of [`Client::observe`]. As an iterator it waits for each, and ends only after an error.
 #[derive(Debug)]
 pub struct Observer {
-    link: LocalLink,
+    link: UnixSocketNodeLink,
     /// `None` after an error.
     poller: Option<LeaderPoller>,
 }
@@ -243,7 +243,7 @@ impl Iterator for Observer {
 
 /// Runs a machine until its next event, at most until `deadline`.
 fn next_event<M: Machine>(
-    link: &mut LocalLink,
+    link: &mut UnixSocketNodeLink,
     machine: &mut M,
     deadline: Option<Instant>,
 ) -> Result<Option<M::Event>, Error> {

@@ -105,8 +105,8 @@ impl Config {
 
     /// A link to these nodes, for distdb's own programs.
     #[doc(hidden)]
-    pub fn link(&self) -> raw::Link<LocalTransport> {
-        raw::Link::new(LocalTransport(self.clone()), self.sockets.to_vec(), self.policy())
+    pub fn link(&self) -> raw::Link<UnixSocketTransport> {
+        raw::Link::new(UnixSocketTransport(self.clone()), self.sockets.to_vec(), self.policy())
     }
 
     pub(crate) fn policy(&self) -> Policy {
@@ -124,9 +124,9 @@ impl<P: AsRef<Path>> From<P> for Config {
 
 /// The transport of the library's own clients.
 #[derive(Debug, Clone)]
-pub struct LocalTransport(pub(crate) Config);
+pub struct UnixSocketTransport(pub(crate) Config);
 
-impl Transport for LocalTransport {
+impl Transport for UnixSocketTransport {
     type Channel = Connection;
 
     fn sockets(&self) -> Result<Vec<PathBuf>, Error> {

@@ -61,7 +61,7 @@ mod watch;
 pub use blocking::{Client, Lease, List, LockGuard, Observer, Watcher};
 pub use config::Config;
 #[doc(hidden)]
-pub use config::LocalTransport;
+pub use config::UnixSocketTransport;
 pub use distdb_protocol::client::{Error, ErrorKind};
 pub use distdb_protocol::identity::LeaseId;
 /// The requests and answers of the control protocol, for [`Client::call`].

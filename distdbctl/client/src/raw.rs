@@ -2,8 +2,8 @@
 //! part of the stable interface.
 //!
 //! - [`Link`] sends a request with retries or once, pipelines requests, and runs a watch or a lease.
-//! - [`Writer`] feeds a link's pipeline from another thread.
-//! - [`CountingConnection`] generates load.
+//! - [`PipelinedRequestWriter`] feeds a link's pipeline from another thread.
+//! - [`ReplyCountingConnection`] generates load.
 //! - [`Connection`] carries lines as they are.
 
 mod clock;
@@ -19,9 +19,9 @@ pub use connection::{Channel, Connection, ReceiveError};
 pub use link::{Link, Transport};
 #[cfg(feature = "tokio")]
 pub(crate) use link::{open_any, pauses};
-pub use pipeline_writer::Writer;
-pub use reply_counting::{CountedReplies, CountingConnection, WatchLines};
-pub use socket::{OpenError, open};
+pub use pipeline_writer::PipelinedRequestWriter;
+pub use reply_counting::{CountedReplies, CountedWatchLines, ReplyCountingConnection};
+pub use socket::{SocketOpenError, open};
 
 use distdb_protocol::client::retry::RequestIds;
 

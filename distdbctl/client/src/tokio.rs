@@ -19,7 +19,7 @@ mod streams;
 
 pub use lease::{Lease, LockGuard};
 #[doc(hidden)]
-pub use link::{Lines, Link};
+pub use link::{Link, NodeLineReader};
 pub use streams::{Observer, Watcher};
 
 use std::sync::Arc;

@@ -12,13 +12,13 @@ use distdb_input::flags;
 use distdb_input::variables::Variables;
 
 use crate::cli::command_table::{Command, HelpArgs};
-use crate::cmd::data::conflicts::{ConflictsCommand, ResolveArgs};
+use crate::cmd::data::conflicts::{ConflictsCommand, ResolveConflictArgs};
 use crate::cmd::data::get::GetArgs;
 use crate::cmd::data::put::PutArgs;
 use crate::cmd::jobs::queue::flags::{QueueCommand, QueuePushArgs};
 use crate::support::flags::{PutConditionFlags, ValueSourceArgs};
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::output;
 
@@ -48,16 +48,16 @@ pub(crate) enum ArgsError {
 
 impl ArgsError {
     /// Prints the mistake, or the version.
-    pub(crate) fn print(&self, is_json: bool) -> Exit {
+    pub(crate) fn print(&self, is_json: bool) -> CliExitCode {
         match self {
             Self::Parser(error) if error.kind() == ErrorKind::DisplayVersion => {
                 let _ = error.print();
-                return Exit::DONE;
+                return CliExitCode::DONE;
             }
             Self::Parser(error) => output::print_error(&usage_error(error), is_json, false),
             Self::ForeignCommand(error) => output::print_error(error, is_json, false),
         }
-        Exit::USAGE
+        CliExitCode::USAGE
     }
 }
 
@@ -231,8 +231,10 @@ fn source(command: &mut Command) -> Option<&mut ValueSourceArgs> {
         put_guard: PutConditionFlags { keep_value: false, .. },
         ..
     })
-    | Command::Conflicts(ConflictsCommand::Resolve(ResolveArgs {
-        source, take: None, ..
+    | Command::Conflicts(ConflictsCommand::Resolve(ResolveConflictArgs {
+        source,
+        take: None,
+        ..
     }))
     | Command::Queue(QueueCommand::Push(QueuePushArgs { source, .. })) = command
     {

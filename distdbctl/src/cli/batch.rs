@@ -9,32 +9,32 @@ use serde::de::IgnoredAny;
 
 use crate::cli::batch::script::BatchScript;
 use crate::cli::command_table::BatchArgs;
-use crate::support::pipeline::{self, LineOutcome, RefusedLine};
+use crate::support::pipeline::{self, InvalidInputLine, PipelineLineOutcome};
 use crate::term::client::decode;
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 pub(crate) fn batch(
     globals: &GlobalFlags,
     batch: &BatchArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let (mut first_failure, mut warning, mut is_in_doubt) = (None, None, false);
     let script = BatchScript::new(pipeline::open(batch.file.as_deref())?, output.style());
     let ended = pipeline::run(globals, script, output, |outcome, output| {
         let exit = match outcome {
-            LineOutcome::Answered(format, reply) => {
-                let exit = line::ReplyFormat::print(format, &reply, output)?;
-                if exit == Exit::OUTCOME_UNKNOWN
+            PipelineLineOutcome::Answered(format, reply) => {
+                let exit = line::BatchReplyFormat::print(format, &reply, output)?;
+                if exit == CliExitCode::OUTCOME_UNKNOWN
                     && let Err(error) = decode::result::<IgnoredAny>(&reply)
                 {
                     warning = warning.or(error.warning());
                 }
                 exit
             }
-            LineOutcome::Refused(RefusedLine { error, is_json, is_last }) => {
+            PipelineLineOutcome::Refused(InvalidInputLine { error, is_json, is_last }) => {
                 let note = is_last.then(|| format!("{error}; no later line was run"));
                 let exit = line::print_refusal(error, is_json, output)?;
                 if let Some(note) = note {
@@ -44,8 +44,8 @@ pub(crate) fn batch(
                 exit
             }
         };
-        is_in_doubt |= exit == Exit::OUTCOME_UNKNOWN;
-        if exit != Exit::DONE {
+        is_in_doubt |= exit == CliExitCode::OUTCOME_UNKNOWN;
+        if exit != CliExitCode::DONE {
             first_failure.get_or_insert(exit);
         }
         Ok(())
@@ -56,5 +56,5 @@ pub(crate) fn batch(
         output.flush()?;
         output.note(&format!("at least one write was not confirmed; {warning}"));
     }
-    Ok(first_failure.unwrap_or(Exit::DONE))
+    Ok(first_failure.unwrap_or(CliExitCode::DONE))
 }

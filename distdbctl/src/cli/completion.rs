@@ -13,13 +13,13 @@ use serde::de::DeserializeOwned;
 
 use crate::cli::args::CliArgs;
 use crate::cli::help::pages;
-use crate::term::client::{Client, Deadline, decode, sockets};
+use crate::term::client::{CliNodeClient, Deadline, decode, sockets};
 use crate::term::error::CliError;
 use crate::term::escape;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::manual::ManualPage;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// Somebody waits at the prompt.
 const TIME_MAX: Duration = Duration::from_millis(500);
@@ -30,7 +30,7 @@ const WORDS_MAX: usize = 1_000;
 /// Stands for the word that is being typed, to see which argument it is.
 const MARK: &str = "\u{1}";
 
-pub(crate) fn script(shell: Shell, output: &mut Output) -> Result<Exit, CliError> {
+pub(crate) fn script(shell: Shell, output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
     // The shell offers these words; the commands themselves take others, too.
     let topics: Vec<_> = pages::pages().leak().iter().map(ManualPage::topic).collect();
     let offer = |id: &'static str, words: Vec<&'static str>| {
@@ -57,11 +57,14 @@ pub(crate) fn script(shell: Shell, output: &mut Output) -> Result<Exit, CliError
         Shell::Fish => [&script, include_str!("completion/keys.fish")].concat(),
         Shell::Elvish | Shell::PowerShell | _ => script.into(),
     };
-    output.bytes(script.as_bytes()).map(|()| Exit::DONE)
+    output.bytes(script.as_bytes()).map(|()| CliExitCode::DONE)
 }
 
 /// Prints what the last of the words may be. Exits with 1 if it is neither a key nor a node.
-pub(crate) fn complete(mut words: Vec<String>, output: &mut Output) -> Result<Exit, CliError> {
+pub(crate) fn complete(
+    mut words: Vec<String>,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let last = words.pop().unwrap_or_default();
     let flag = last.find('=').filter(|_| last.starts_with("--")).map_or(0, |at| at + 1);
     let (flag, typed) = last.split_at(flag);
@@ -72,7 +75,7 @@ pub(crate) fn complete(mut words: Vec<String>, output: &mut Output) -> Result<Ex
     let matches = matches.unwrap_or_default();
     let globals = GlobalFlags::from_arg_matches(&matches).ok().filter(|_| !typed.starts_with('-'));
     // ssh may ask for a password.
-    let Some(globals) = globals.filter(|it| it.host.is_none()) else { return Ok(Exit::NO) };
+    let Some(globals) = globals.filter(|it| it.host.is_none()) else { return Ok(CliExitCode::NO) };
     let found = match marked(&matches) {
         Some("node") => {
             sockets::all(&globals).map(|all| all.iter().map(|(name, _)| name.to_string()).collect())
@@ -83,14 +86,14 @@ pub(crate) fn complete(mut words: Vec<String>, output: &mut Output) -> Result<Ex
         }
         Some("key" | "prefix") => keys(&globals, typed),
         Some("words") if is_waited_for => keys(&globals, typed),
-        Some(_) | None => return Ok(Exit::NO),
+        Some(_) | None => return Ok(CliExitCode::NO),
     };
     // A key that looks like a flag would be taken for one. The shell shows the others unescaped.
     let is_fit = |it: &&String| !it.starts_with('-') && !it.contains(escape::is_unsafe);
     for word in found.iter().flatten().filter(is_fit).filter(|it| it.starts_with(typed)) {
         output.line(format!("{flag}{word}").as_bytes())?;
     }
-    Ok(Exit::DONE)
+    Ok(CliExitCode::DONE)
 }
 
 /// The argument that has the mark.
@@ -128,5 +131,5 @@ fn call<R: DeserializeOwned>(
     request: Request,
     deadline: Deadline,
 ) -> Result<R, CliError> {
-    decode::result(&Client::of_any(globals)?.call_once(&Call::new(request), deadline)?)
+    decode::result(&CliNodeClient::of_any(globals)?.call_once(&Call::new(request), deadline)?)
 }

@@ -9,14 +9,14 @@ use crate::cmd::cluster::member::{agents, credentials, placement};
 use crate::cmd::cluster::status::{self, StatusArgs};
 use crate::cmd::cluster::{backup, bridge, secret, wait};
 use crate::cmd::config::{apply, diff, edit, history, revert};
-use crate::cmd::data::conflicts::{self, ConflictsCommand, ResolveArgs};
+use crate::cmd::data::conflicts::{self, ConflictsCommand, ResolveConflictArgs};
 use crate::cmd::data::lease::{self, LeaseCommand};
 use crate::cmd::data::{add_remove, call, delete, export, import, list, watch};
 use crate::cmd::jobs::{elect, exec, leader, lock, once, queue, register, render};
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
-use crate::term::output::Output;
+use crate::term::exit::CliExitCode;
+use crate::term::output::CliOutputStreams;
 use crate::tools::{bench, check, top, trace};
 
 /// Whether the command runs unattended, and its work matters more than its messages. The others
@@ -40,9 +40,9 @@ pub(crate) fn is_service(args: &CliArgs) -> bool {
 
 /// Runs a command to its end.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are one request and one answer")]
-pub(crate) fn run(args: CliArgs, output: &mut Output) -> Result<Exit, CliError> {
+pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
     let globals = &args.globals;
-    let client = || Client::new(globals);
+    let client = || CliNodeClient::new(globals);
     if args.command.is_binary() {
         output.escape_controls();
     }
@@ -53,8 +53,10 @@ pub(crate) fn run(args: CliArgs, output: &mut Output) -> Result<Exit, CliError> 
         Command::Remove(remove) => {
             add_remove::all(&mut client()?, add_remove::remove(&remove)?, output)
         }
-        Command::Conflicts(ConflictsCommand::Resolve(ResolveArgs {
-            key, take: Some(dot), ..
+        Command::Conflicts(ConflictsCommand::Resolve(ResolveConflictArgs {
+            key,
+            take: Some(dot),
+            ..
         })) => conflicts::take(&mut client()?, (&key, dot), output),
         Command::History(history) => history::log::print(&mut client()?, &history, output),
         Command::Diff(diff) => diff::diff_any(globals, &diff, output),

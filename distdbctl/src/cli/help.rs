@@ -11,11 +11,14 @@ use serde::Serialize;
 use crate::cli::command_table::HelpArgs;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::error::{CliError, LocalErrorCode};
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::manual::render;
-use crate::term::output::{self, Output};
+use crate::term::output::{self, CliOutputStreams};
 
-pub(crate) fn help(help: &HelpArgs, output: &mut Output) -> Result<Exit, CliError> {
+pub(crate) fn help(
+    help: &HelpArgs,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let topic = help.topic.first().map_or("distdbctl", String::as_str);
     let text = if help.is_short {
         output::terminal().blocks(&pages::short(&help.topic))
@@ -26,17 +29,17 @@ pub(crate) fn help(help: &HelpArgs, output: &mut Output) -> Result<Exit, CliErro
         };
         output::terminal().page(&pages::page(topic).ok_or_else(unknown)?)
     };
-    output.styled(&text).map(|()| Exit::DONE)
+    output.styled(&text).map(|()| CliExitCode::DONE)
 }
 
 /// The short help, for a command line without any word. That is a mistake in a script.
-pub(crate) fn overview() -> Exit {
+pub(crate) fn overview() -> CliExitCode {
     output::complain(&pages::short(&[]));
-    Exit::USAGE
+    CliExitCode::USAGE
 }
 
 /// Writes each page to `directory/manSECTION/NAME.SECTION`.
-pub(crate) fn man(directory: &Path) -> Result<Exit, CliError> {
+pub(crate) fn man(directory: &Path) -> Result<CliExitCode, CliError> {
     for page in pages::pages() {
         let section = directory.join(format!("man{}", page.section));
         let file = section.join(format!("{}.{}", page.name, page.section));
@@ -45,7 +48,7 @@ pub(crate) fn man(directory: &Path) -> Result<Exit, CliError> {
         let unwritable = |error| format!("can't write {}: {error}", file.display());
         written.map_err(|error| CliError::new(LocalErrorCode::Output, unwritable(error)))?;
     }
-    Ok(Exit::DONE)
+    Ok(CliExitCode::DONE)
 }
 
 /// What `version` prints as JSON.
@@ -55,7 +58,7 @@ struct VersionOutput {
     protocol: u32,
 }
 
-pub(crate) fn version(output: &mut Output) -> Result<Exit, CliError> {
+pub(crate) fn version(output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
     let version = VersionOutput { version: env!("CARGO_PKG_VERSION"), protocol: PROTOCOL };
     let text = format!("distdbctl {} (protocol {PROTOCOL})", version.version);
     output.answer(&CommandOutput::new(TextOutput::Plain(text), version))

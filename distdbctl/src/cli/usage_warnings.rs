@@ -19,12 +19,12 @@ use common::ops::request::{Call, Request};
 use serde::de::DeserializeOwned;
 
 use crate::cli::args::CliArgs;
-use crate::cli::args::translation::command_line::CommandLine;
+use crate::cli::args::translation::command_line::RewritableCommandLine;
 use crate::term::answer;
-use crate::term::client::{Client, Deadline, decode};
-use crate::term::exit::Exit;
+use crate::term::client::{CliNodeClient, Deadline, decode};
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// A warning is not worth a longer wait for a local node.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(1);
@@ -38,16 +38,16 @@ pub(crate) struct UsageWarnings<'a> {
 }
 
 struct UsageWarning {
-    moment: WarnWhen,
+    moment: UsageWarningTiming,
     /// All must be true.
-    facts: Vec<KeyCondition>,
+    facts: Vec<UsageWarningCondition>,
     message: String,
     /// Makes the command that was probably meant out of the one that was typed.
-    meant: Option<Box<dyn Fn(CommandLine) -> CommandLine>>,
+    meant: Option<Box<dyn Fn(RewritableCommandLine) -> RewritableCommandLine>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum WarnWhen {
+enum UsageWarningTiming {
     /// Before a command that waits, or may fail.
     Start,
     /// After any answer.
@@ -57,7 +57,7 @@ enum WarnWhen {
 }
 
 #[derive(Debug)]
-enum KeyCondition {
+enum UsageWarningCondition {
     Exists(String),
     Missing(String),
     Empty(String),
@@ -66,31 +66,32 @@ enum KeyCondition {
 }
 
 impl<'a> UsageWarnings<'a> {
-    pub(crate) fn new(args: &CliArgs, words: &'a [OsString], output: &Output) -> Self {
+    pub(crate) fn new(args: &CliArgs, words: &'a [OsString], output: &CliOutputStreams) -> Self {
         let (globals, is_watched) =
             (args.globals.clone(), output.is_terminal() && !output.is_json());
         // Each look at a remote node is another login.
-        let setting = rules::InvocationContext { is_watched, is_local: globals.host.is_none() };
+        let setting = rules::UsageWarningContext { is_watched, is_local: globals.host.is_none() };
         let all = if globals.quiet { Vec::new() } else { setting.warnings(&args.command) };
         Self { all, globals, words: words.get(1..).unwrap_or_default() }
     }
 
-    pub(crate) fn warn_before(&self, output: &Output) {
-        self.warn(&[WarnWhen::Start], output);
+    pub(crate) fn warn_before(&self, output: &CliOutputStreams) {
+        self.warn(&[UsageWarningTiming::Start], output);
     }
 
-    pub(crate) fn warn_after(&self, exit: Exit, output: &Output) {
-        let moments = [WarnWhen::End, WarnWhen::Miss];
-        self.warn(if exit == Exit::NO { &moments } else { &moments[..1] }, output);
+    pub(crate) fn warn_after(&self, exit: CliExitCode, output: &CliOutputStreams) {
+        let moments = [UsageWarningTiming::End, UsageWarningTiming::Miss];
+        self.warn(if exit == CliExitCode::NO { &moments } else { &moments[..1] }, output);
     }
 
-    fn warn(&self, moments: &[WarnWhen], output: &Output) {
-        let mut probe = KeyProbe { globals: &self.globals, client: None, has_failed: false };
+    fn warn(&self, moments: &[UsageWarningTiming], output: &CliOutputStreams) {
+        let mut probe =
+            UsageWarningProbe { globals: &self.globals, client: None, has_failed: false };
         let mut due = self.all.iter().filter(|warning| moments.contains(&warning.moment));
         let is_true =
             |warning: &&UsageWarning| warning.facts.iter().all(|it| probe.check(it) == Some(true));
         let Some(UsageWarning { message, meant, .. }) = due.find(is_true) else { return };
-        match meant.as_ref().and_then(|meant| CommandLine::own(self.words).map(meant)) {
+        match meant.as_ref().and_then(|meant| RewritableCommandLine::own(self.words).map(meant)) {
             Some(line) => output.note(&format!("{message}; did you mean: {line}")),
             None => output.note(message),
         }
@@ -98,36 +99,39 @@ impl<'a> UsageWarnings<'a> {
 }
 
 impl UsageWarning {
-    fn new(moment: WarnWhen, message: String) -> Self {
+    fn new(moment: UsageWarningTiming, message: String) -> Self {
         Self { moment, facts: Vec::new(), message, meant: None }
     }
 
-    fn given(mut self, fact: KeyCondition) -> Self {
+    fn given(mut self, fact: UsageWarningCondition) -> Self {
         self.facts.push(fact);
         self
     }
 
-    fn meaning(self, meant: impl Fn(CommandLine) -> CommandLine + 'static) -> Self {
+    fn meaning(
+        self,
+        meant: impl Fn(RewritableCommandLine) -> RewritableCommandLine + 'static,
+    ) -> Self {
         Self { meant: Some(Box::new(meant)), ..self }
     }
 }
 
 /// Queries the node without a retry, and leaves the session alone.
-struct KeyProbe<'a> {
+struct UsageWarningProbe<'a> {
     globals: &'a GlobalFlags,
-    client: Option<Client>,
+    client: Option<CliNodeClient>,
     /// A node that is silent gets only one request.
     has_failed: bool,
 }
 
-impl KeyProbe<'_> {
-    fn check(&mut self, fact: &KeyCondition) -> Option<bool> {
+impl UsageWarningProbe<'_> {
+    fn check(&mut self, fact: &UsageWarningCondition) -> Option<bool> {
         Some(match fact {
-            KeyCondition::Exists(key) => self.get(key)?.found,
-            KeyCondition::Missing(key) => !self.get(key)?.found,
-            KeyCondition::Empty(key) => answer::of(&self.get(key)?.item?).ok()?.is_empty(),
-            KeyCondition::NoKeyBegins(prefix) => !self.has_keys(prefix)?,
-            KeyCondition::SomeKeyBegins(prefix) => self.has_keys(prefix)?,
+            UsageWarningCondition::Exists(key) => self.get(key)?.found,
+            UsageWarningCondition::Missing(key) => !self.get(key)?.found,
+            UsageWarningCondition::Empty(key) => answer::of(&self.get(key)?.item?).ok()?.is_empty(),
+            UsageWarningCondition::NoKeyBegins(prefix) => !self.has_keys(prefix)?,
+            UsageWarningCondition::SomeKeyBegins(prefix) => self.has_keys(prefix)?,
         })
     }
 
@@ -147,7 +151,7 @@ impl KeyProbe<'_> {
         if std::mem::replace(&mut self.has_failed, true) {
             return None;
         }
-        let client = self.client.take().or_else(|| Client::of_any(self.globals).ok())?;
+        let client = self.client.take().or_else(|| CliNodeClient::of_any(self.globals).ok())?;
         let answer =
             self.client.insert(client).call_once(&Call::new(request), Deadline::after(timeout));
         self.has_failed = answer.is_err();

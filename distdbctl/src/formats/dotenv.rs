@@ -8,7 +8,7 @@ use common::backup::format::MAGIC;
 use common::text::{self, CONVERT_HINT};
 
 use crate::formats::dollar_quote;
-use crate::formats::entries::{ImportEntries, InputDocument, wrong};
+use crate::formats::entries::{ImportDocument, ImportEntries, wrong};
 use crate::formats::import_warnings::{ImportWarning, shown};
 use crate::term::error::CliError;
 
@@ -17,7 +17,7 @@ type DotenvError = (&'static str, &'static str);
 
 const SINGLE_QUOTES: &str = "put the exact value in single quotes";
 
-pub(crate) fn read(document: &InputDocument, entries: &mut ImportEntries) -> Result<(), CliError> {
+pub(crate) fn read(document: &ImportDocument, entries: &mut ImportEntries) -> Result<(), CliError> {
     let text = with_newlines(&document.text);
     let (mut rest, mut line, mut count) = (text.as_slice(), document.line, 0);
     while !rest.is_empty() {

@@ -147,7 +147,7 @@ pub(crate) fn wrong(line: u64, why: &str) -> CliError {
 
 /// What is read as a whole.
 #[derive(Debug)]
-pub(crate) struct InputDocument {
+pub(crate) struct ImportDocument {
     /// Where it begins.
     pub(crate) line: u64,
     pub(crate) text: Vec<u8>,

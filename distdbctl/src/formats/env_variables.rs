@@ -9,7 +9,7 @@ use common::key::Key;
 use common::ops::failure::{ErrorCode, Failure};
 
 use crate::term::error::CliError;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// Variables with which the writer of a key could choose what code runs. A star is any ending.
 const PROTECTED: &str = "PATH HOME SHELL ENV IFS CDPATH SHELLOPTS BASHOPTS BASH_* PS0 PS1 PS2 PS4 \
@@ -38,7 +38,7 @@ impl EnvNamingFlags {
         &self,
         prefix: &str,
         values: &BTreeMap<Key, Vec<u8>>,
-        output: &Output,
+        output: &CliOutputStreams,
     ) -> Result<BTreeMap<String, OsString>, CliError> {
         if values.is_empty() {
             output.note(&format!("warning: no key has the prefix {prefix:?}"));

@@ -9,27 +9,27 @@ pub(crate) const DEPTH_MAX: usize = 128;
 
 /// A value, and the line in which it begins.
 #[derive(Debug, Clone)]
-pub(crate) struct SettingsTree {
+pub(crate) struct ConfigTreeNode {
     pub(crate) line: u64,
-    pub(crate) shape: SettingsValue,
+    pub(crate) shape: ConfigTreeValue,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) enum SettingsValue {
+pub(crate) enum ConfigTreeValue {
     /// A string in quotes, without them.
     Text(String),
     /// A scalar without quotes, as it is written: a number, a truth value, null, or a word.
     Bare(String),
-    List(Vec<SettingsTree>),
+    List(Vec<ConfigTreeNode>),
     /// The names are scalars.
-    Map(Vec<(SettingsTree, SettingsTree)>),
+    Map(Vec<(ConfigTreeNode, ConfigTreeNode)>),
 }
 
-impl SettingsTree {
+impl ConfigTreeNode {
     pub(crate) fn as_scalar(&self) -> Option<&str> {
         match &self.shape {
-            SettingsValue::Text(text) | SettingsValue::Bare(text) => Some(text),
-            SettingsValue::List(_) | SettingsValue::Map(_) => None,
+            ConfigTreeValue::Text(text) | ConfigTreeValue::Bare(text) => Some(text),
+            ConfigTreeValue::List(_) | ConfigTreeValue::Map(_) => None,
         }
     }
 }
@@ -37,20 +37,20 @@ impl SettingsTree {
 /// Why a text can't be read.
 #[derive(Debug, thiserror::Error)]
 #[error("line {line}: {why}")]
-pub(crate) struct SettingsParseError {
+pub(crate) struct ConfigTreeParseError {
     line: u64,
     why: String,
 }
 
-impl SettingsParseError {
+impl ConfigTreeParseError {
     fn new(line: u64, why: impl Into<String>) -> Self {
         Self { line, why: why.into() }
     }
 }
 
-fn check_depth(depth: usize, line: u64) -> Result<(), SettingsParseError> {
+fn check_depth(depth: usize, line: u64) -> Result<(), ConfigTreeParseError> {
     if depth > DEPTH_MAX {
-        return Err(SettingsParseError::new(
+        return Err(ConfigTreeParseError::new(
             line,
             format!("it is nested more than {DEPTH_MAX} levels deep"),
         ));

@@ -6,7 +6,7 @@ use minijinja::{Error, ErrorKind, Value};
 use crate::jinja::{TEXT_BYTES_MAX, python};
 
 /// A parameter, and what was given for it.
-pub(super) struct BoundArgument {
+pub(super) struct JinjaCallArgument {
     name: &'static str,
     pub(super) given: Option<Value>,
 }
@@ -15,13 +15,13 @@ pub(super) struct BoundArgument {
 pub(super) fn bind<const N: usize>(
     arguments: &[Value],
     names: &'static str,
-) -> Result<[BoundArgument; N], Error> {
+) -> Result<[JinjaCallArgument; N], Error> {
     let (positional, named) = split(arguments);
     if positional.len() > N {
         return Err(ErrorKind::TooManyArguments.into());
     }
     let mut names = names.split(' ');
-    let mut bound: [BoundArgument; N] = std::array::from_fn(|at| BoundArgument {
+    let mut bound: [JinjaCallArgument; N] = std::array::from_fn(|at| JinjaCallArgument {
         name: names.next().expect("each parameter has a name"),
         given: positional.get(at).cloned(),
     });
@@ -40,11 +40,11 @@ pub(super) fn split(arguments: &[Value]) -> (&[Value], &[Value]) {
 }
 
 /// The value of a filter without further parameters.
-pub(super) fn only(arguments: &[Value]) -> Result<BoundArgument, Error> {
+pub(super) fn only(arguments: &[Value]) -> Result<JinjaCallArgument, Error> {
     bind(arguments, "value").map(|[value]| value)
 }
 
-impl BoundArgument {
+impl JinjaCallArgument {
     pub(super) fn value(&self) -> Result<&Value, Error> {
         self.given.as_ref().ok_or_else(|| Error::new(ErrorKind::MissingArgument, self.name))
     }

@@ -20,12 +20,12 @@ use crate::jinja::python::{self, all_defined, defined};
 use crate::jinja::{methods, operators, range, string_format};
 
 /// A filter's names, separated by blanks, and its function. The arguments are all defined.
-pub(super) type NamedFilter = (&'static str, fn(&[Value]) -> Result<Value, Error>);
+pub(super) type NamedJinjaFilter = (&'static str, fn(&[Value]) -> Result<Value, Error>);
 
 /// A filter that takes undefined values, or calls other filters.
-type StatefulFilter = (&'static str, fn(&mut State<'_, '_>, &[Value]) -> Result<Value, Error>);
+type StatefulJinjaFilter = (&'static str, fn(&mut State<'_, '_>, &[Value]) -> Result<Value, Error>);
 
-const TABLES: [&[NamedFilter]; 8] = [
+const TABLES: [&[NamedJinjaFilter]; 8] = [
     json::FILTERS,
     lists::FILTERS,
     maps::FILTERS,
@@ -36,7 +36,7 @@ const TABLES: [&[NamedFilter]; 8] = [
     yaml::FILTERS,
 ];
 
-const SPECIAL: &[StatefulFilter] = &[
+const SPECIAL: &[StatefulJinjaFilter] = &[
     ("attr", attr),
     ("bool", |_, it| numbers::boolean(it)),
     ("d", default),

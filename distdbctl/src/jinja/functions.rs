@@ -13,12 +13,16 @@ use minijinja::{Environment, Error, ErrorKind, Value};
 use crate::jinja::arguments::invalid;
 use crate::jinja::render_error::RenderError;
 use crate::support::change_watcher::SELECTIONS_MAX;
-use crate::support::key_snapshot::KeySnapshot;
+use crate::support::key_snapshot::LazyKeyValueSnapshot;
 
 /// All that [`add`] defines.
 pub(super) const NAMES: [&str; 6] = ["key", "exists", "keys", "env", "node", "hostname"];
 
-pub(super) fn add(to: &mut Environment<'_>, snapshot: &Arc<Mutex<KeySnapshot>>, node: &NodeName) {
+pub(super) fn add(
+    to: &mut Environment<'_>,
+    snapshot: &Arc<Mutex<LazyKeyValueSnapshot>>,
+    node: &NodeName,
+) {
     let reader = TemplateKeyReader(Arc::downgrade(snapshot));
     let (for_key, for_exists) = (reader.clone(), reader.clone());
     to.add_function("key", move |name: &str, rest: Rest<ValueOrKwargs>| for_key.key(name, &rest));
@@ -33,7 +37,7 @@ pub(super) fn add(to: &mut Environment<'_>, snapshot: &Arc<Mutex<KeySnapshot>>, 
 
 /// The functions' way to the snapshot, which outlives the evaluation.
 #[derive(Clone)]
-struct TemplateKeyReader(Weak<Mutex<KeySnapshot>>);
+struct TemplateKeyReader(Weak<Mutex<LazyKeyValueSnapshot>>);
 
 impl TemplateKeyReader {
     /// A missing key is an error, not an undefined value, which some filters would let pass.
@@ -63,7 +67,11 @@ impl TemplateKeyReader {
     }
 
     /// Looks at the snapshot, once it has these keys.
-    fn with<T>(&self, selection: &Selection, look: impl Fn(&KeySnapshot) -> T) -> Result<T, Error> {
+    fn with<T>(
+        &self,
+        selection: &Selection,
+        look: impl Fn(&LazyKeyValueSnapshot) -> T,
+    ) -> Result<T, Error> {
         let shared = self.0.upgrade().expect("it outlives the evaluation");
         let mut snapshot = shared.lock().expect("no holder panics");
         if !snapshot.covers(selection) {

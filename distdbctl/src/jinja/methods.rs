@@ -4,7 +4,7 @@ use minijinja::value::Rest;
 use minijinja::{Error, State, Value};
 use minijinja_contrib::pycompat::unknown_method_callback as library;
 
-use crate::jinja::arguments::{BoundArgument, bind, invalid, only};
+use crate::jinja::arguments::{JinjaCallArgument, bind, invalid, only};
 use crate::jinja::filters::{lists, markup};
 use crate::jinja::{python, range, string_format};
 
@@ -216,14 +216,14 @@ pub(super) fn split(arguments: &[Value], is_from_right: bool) -> Result<Value, E
     Ok(Value::from_iter(parts))
 }
 
-fn separator(mark: &BoundArgument) -> Result<&str, Error> {
+fn separator(mark: &JinjaCallArgument) -> Result<&str, Error> {
     Some(mark.string()?)
         .filter(|it| !it.is_empty())
         .ok_or_else(|| invalid("the separator is empty"))
 }
 
 /// A negative count means no limit.
-pub(super) fn limit(count: &BoundArgument) -> Result<usize, Error> {
+pub(super) fn limit(count: &JinjaCallArgument) -> Result<usize, Error> {
     let is_negative = count.optional().and_then(Value::as_i64).is_some_and(i64::is_negative);
     if is_negative { Ok(usize::MAX) } else { count.size_or(usize::MAX) }
 }

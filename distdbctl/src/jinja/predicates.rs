@@ -3,15 +3,15 @@
 use minijinja::value::{Rest, ValueOrKwargs};
 use minijinja::{Environment, Error, State, Value};
 
-use crate::jinja::arguments::{BoundArgument, bind, invalid, only};
+use crate::jinja::arguments::{JinjaCallArgument, bind, invalid, only};
 use crate::jinja::filters::regex;
 use crate::jinja::operators::modulo;
 use crate::jinja::python;
 
 /// A test's names and its function. The arguments are all defined.
-type NamedPredicate = (&'static str, fn(&[Value]) -> Result<bool, Error>);
+type NamedJinjaTest = (&'static str, fn(&[Value]) -> Result<bool, Error>);
 
-const TESTS: &[NamedPredicate] = &[
+const TESTS: &[NamedJinjaTest] = &[
     ("all", |it| Ok(only(it)?.items()?.iter().all(Value::is_true))),
     ("any", |it| Ok(only(it)?.items()?.iter().any(Value::is_true))),
     ("divisibleby", is_divisible),
@@ -47,7 +47,7 @@ fn is_divisible(arguments: &[Value]) -> Result<bool, Error> {
     Ok(!modulo(value.value()?, divisor.value()?)?.is_true())
 }
 
-fn is_subset(part: &BoundArgument, all: &BoundArgument) -> Result<bool, Error> {
+fn is_subset(part: &JinjaCallArgument, all: &JinjaCallArgument) -> Result<bool, Error> {
     let mut all = all.items()?;
     all.sort();
     Ok(part.items()?.iter().all(|item| all.binary_search(item).is_ok()))
@@ -69,7 +69,7 @@ fn is_version(arguments: &[Value]) -> Result<bool, Error> {
 }
 
 /// Ansible's loose version: runs of digits, of small letters and of anything else but dots.
-fn version(value: &BoundArgument) -> Result<Value, Error> {
+fn version(value: &JinjaCallArgument) -> Result<Value, Error> {
     if !value.flag_or(false) {
         return Err(value.expected("a version"));
     }

@@ -15,9 +15,9 @@ use crate::term::error::CliError;
 
 /// A point in time, as the nanoseconds since the machine's start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct BootTime(u64);
+pub(crate) struct BootClockInstant(u64);
 
-impl BootTime {
+impl BootClockInstant {
     pub(crate) fn now() -> Self {
         Clock::Boot.now().into()
     }
@@ -28,14 +28,14 @@ impl BootTime {
     }
 }
 
-impl From<Time> for BootTime {
+impl From<Time> for BootClockInstant {
     /// For a time of [`Clock::Boot`].
     fn from(time: Time) -> Self {
         Self(nanoseconds(time.0))
     }
 }
 
-impl Add<Duration> for BootTime {
+impl Add<Duration> for BootClockInstant {
     type Output = Self;
 
     fn add(self, duration: Duration) -> Self {
@@ -43,7 +43,7 @@ impl Add<Duration> for BootTime {
     }
 }
 
-impl Sub for BootTime {
+impl Sub for BootClockInstant {
     type Output = Duration;
 
     /// Zero if `before` is later.
@@ -58,9 +58,9 @@ fn nanoseconds(duration: Duration) -> u64 {
 
 /// Becomes readable at a given time, or on resume if the machine was suspended then.
 #[derive(Debug)]
-pub(crate) struct BootTimer(TimerFd);
+pub(crate) struct BootClockTimer(TimerFd);
 
-impl BootTimer {
+impl BootClockTimer {
     pub(crate) fn new() -> Result<Self, CliError> {
         let flags = TimerFlags::TFD_NONBLOCK | TimerFlags::TFD_CLOEXEC;
         let timer = TimerFd::new(timerfd::ClockId::CLOCK_BOOTTIME, flags);
@@ -68,7 +68,7 @@ impl BootTimer {
     }
 
     /// Replaces any earlier setting.
-    pub(crate) fn set(&self, at: BootTime) -> Result<(), Errno> {
+    pub(crate) fn set(&self, at: BootClockInstant) -> Result<(), Errno> {
         // At zero it would never ring.
         let at = TimeSpec::from(Duration::from_nanos(at.0.max(1)));
         self.0.set(Expiration::OneShot(at), TimerSetTimeFlags::TFD_TIMER_ABSTIME)
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn what_has_passed_is_no_time_away() {
-        let now = BootTime::now();
+        let now = BootClockInstant::now();
         assert_eq!(now.remaining(), Duration::ZERO);
         assert_eq!((now + Duration::from_secs(1)) - now, Duration::from_secs(1));
         assert_eq!(now - (now + Duration::from_secs(1)), Duration::ZERO);
@@ -95,8 +95,8 @@ mod tests {
 
     #[test]
     fn an_alarm_of_the_past_rings_at_once() {
-        let alarm = BootTimer::new().unwrap();
-        alarm.set(BootTime::now()).unwrap();
+        let alarm = BootClockTimer::new().unwrap();
+        alarm.set(BootClockInstant::now()).unwrap();
         let mut watched = [PollFd::new(alarm.as_fd(), PollFlags::POLLIN)];
         assert_eq!(poll(&mut watched, PollTimeout::from(10_000_u16)), Ok(1));
     }

@@ -10,12 +10,12 @@ use nix::sys::signal::Signal;
 use nix::unistd::{AccessFlags, access};
 
 use crate::process::forward::ForwardedSignal;
-use crate::process::helper::{ChildSetup, LaunchSpec, LaunchedChild, descendants, not_run};
-use crate::process::signals::Signals;
+use crate::process::helper::{ChildLaunchSpec, ChildSetup, LaunchedChild, descendants, not_run};
+use crate::process::signals::UnixSignalReader;
 use crate::process::waiting;
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
-use crate::term::output::MessageStyle;
+use crate::term::exit::CliExitCode;
+use crate::term::output::StderrMessageStyle;
 
 /// Closes what our caller left open beyond 0, 1 and 2: a command that runs for long must not hold
 /// somebody's pipe or lock. Our own descriptors are closed on exec; there are none yet.
@@ -50,15 +50,15 @@ pub(crate) fn shell(line: &str) -> [OsString; 3] {
 
 /// A command that is run again and again, one run after the other.
 #[derive(Debug)]
-pub(crate) struct CommandRunner<'a> {
+pub(crate) struct ChildCommandRunner<'a> {
     words: &'a [OsString],
-    style: MessageStyle,
-    pub(crate) signals: &'static Signals,
+    style: StderrMessageStyle,
+    pub(crate) signals: &'static UnixSignalReader,
 }
 
-impl<'a> CommandRunner<'a> {
-    pub(crate) fn new(words: &'a [OsString], style: MessageStyle) -> Result<Self, CliError> {
-        Ok(Self { words, style, signals: Signals::catch()? })
+impl<'a> ChildCommandRunner<'a> {
+    pub(crate) fn new(words: &'a [OsString], style: StderrMessageStyle) -> Result<Self, CliError> {
+        Ok(Self { words, style, signals: UnixSignalReader::catch()? })
     }
 
     /// Runs it once, with `input` on its stdin.
@@ -66,7 +66,7 @@ impl<'a> CommandRunner<'a> {
         &self,
         variables: &[(&str, String)],
         input: Vec<u8>,
-    ) -> Result<Exit, CliError> {
+    ) -> Result<CliExitCode, CliError> {
         self.run_instead(self.words, variables, input)
     }
 
@@ -76,14 +76,18 @@ impl<'a> CommandRunner<'a> {
         words: &[OsString],
         variables: &[(&str, impl AsRef<OsStr>)],
         input: Vec<u8>,
-    ) -> Result<Exit, CliError> {
+    ) -> Result<CliExitCode, CliError> {
         // Its next run may come soon: two at the same time are one too many.
-        let launched =
-            LaunchSpec::spawn(ChildSetup::new(self.style), Signal::SIGTERM, words, |command| {
+        let launched = ChildLaunchSpec::spawn(
+            ChildSetup::new(self.style),
+            Signal::SIGTERM,
+            words,
+            |command| {
                 command
                     .envs(variables.iter().map(|(name, value)| (name, value)))
                     .stdin(Stdio::piped());
-            });
+            },
+        );
         let mut launched = launched.map_err(|error| not_run(&words[0], &error))?;
         if let Some(mut stdin) = launched.process.stdin.take() {
             // A command that does not care for the value closes its stdin; that is no failure. Nor
@@ -99,13 +103,17 @@ impl<'a> CommandRunner<'a> {
     }
 
     /// Runs it once, with our stdin.
-    pub(crate) fn run_interactively(&self) -> Result<Exit, CliError> {
-        let launched =
-            LaunchSpec::spawn(ChildSetup::new(self.style), Signal::SIGTERM, self.words, |_| {});
+    pub(crate) fn run_interactively(&self) -> Result<CliExitCode, CliError> {
+        let launched = ChildLaunchSpec::spawn(
+            ChildSetup::new(self.style),
+            Signal::SIGTERM,
+            self.words,
+            |_| {},
+        );
         launched.and_then(|it| self.supervise(it)).map_err(|error| not_run(&self.words[0], &error))
     }
 
-    fn supervise(&self, mut launched: LaunchedChild) -> io::Result<Exit> {
+    fn supervise(&self, mut launched: LaunchedChild) -> io::Result<CliExitCode> {
         loop {
             let running = launched.gate.is_none().then_some(launched.pid);
             while let Some(received) = self.signals.next() {
@@ -115,7 +123,7 @@ impl<'a> CommandRunner<'a> {
             }
             launched.gate = None;
             if let Some(status) = launched.process.try_wait()? {
-                return Ok(Exit::of_child(status));
+                return Ok(CliExitCode::of_child(status));
             }
             waiting::until_readable([self.signals.as_fd()]);
         }

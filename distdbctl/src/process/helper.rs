@@ -24,8 +24,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::process::{signals, terminal};
 use crate::term::error::{CliError, LocalErrorCode};
-use crate::term::exit::Exit;
-use crate::term::output::{MessageStyle, Output};
+use crate::term::exit::CliExitCode;
+use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 const LAUNCH: &str = "__launch";
 const GUARD: &str = "__guard";
@@ -38,17 +38,17 @@ pub(crate) struct ChildSetup {
     /// The signals to unblock for it.
     unblocked: Vec<i32>,
     /// How to say that there is no such command.
-    style: MessageStyle,
+    style: StderrMessageStyle,
 }
 
 impl ChildSetup {
     /// For a command that may use the terminal, if there is one.
-    pub(crate) fn new(style: MessageStyle) -> Self {
+    pub(crate) fn new(style: StderrMessageStyle) -> Self {
         Self { shares_group: terminal::exists(), ..Self::apart(style) }
     }
 
     /// For a command that the terminal does not concern.
-    pub(crate) fn apart(style: MessageStyle) -> Self {
+    pub(crate) fn apart(style: StderrMessageStyle) -> Self {
         Self { shares_group: false, unblocked: signals::blocked_by_us(), style }
     }
 
@@ -67,7 +67,7 @@ impl ChildSetup {
 
 /// How a command is started.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct LaunchSpec {
+pub(crate) struct ChildLaunchSpec {
     /// Who starts it. The command does not outlive it.
     parent: i32,
     /// What the command gets at the parent's death.
@@ -87,7 +87,7 @@ pub(crate) struct LaunchedChild {
     pub(crate) gate: Option<PipeWriter>,
 }
 
-impl LaunchSpec {
+impl ChildLaunchSpec {
     /// Only for the first thread, while no other starts a process.
     pub(crate) fn spawn(
         setup: ChildSetup,
@@ -108,13 +108,13 @@ impl LaunchSpec {
         Ok(LaunchedChild { pid: pid_of(&process), process, gate })
     }
 
-    fn run(self, words: &[OsString]) -> Exit {
-        let [program, arguments @ ..] = words else { return Exit::USAGE };
+    fn run(self, words: &[OsString]) -> CliExitCode {
+        let [program, arguments @ ..] = words else { return CliExitCode::USAGE };
         let error = match self.prepare() {
             Ok(()) => Command::new(program).args(arguments).exec(),
             Err(error) => error,
         };
-        Output::with_style(self.setup.style).fail(&not_run(program, &error))
+        CliOutputStreams::with_style(self.setup.style).fail(&not_run(program, &error))
     }
 
     fn prepare(&self) -> io::Result<()> {
@@ -143,10 +143,10 @@ fn take_over(number: i32, options: &OpenOptions) -> io::Result<File> {
 }
 
 /// Runs as a helper process, if we were started as one.
-pub(crate) fn run(words: &[OsString]) -> Option<Exit> {
+pub(crate) fn run(words: &[OsString]) -> Option<CliExitCode> {
     let [_, name, settings, words @ ..] = words else { return None };
     match name.to_str()? {
-        LAUNCH => Some(read::<LaunchSpec>(settings)?.run(words)),
+        LAUNCH => Some(read::<ChildLaunchSpec>(settings)?.run(words)),
         GUARD => Some(guard::run(&read(settings)?, words)),
         _ => None,
     }

@@ -14,13 +14,13 @@ use nix::unistd::getsid;
 
 use crate::process::terminal;
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 
 /// Also caught. The signals of job control are not: they stop us together with the command.
 const OTHERS: &[Signal] = &[Signal::SIGUSR1, Signal::SIGUSR2, Signal::SIGCHLD];
 
 /// A process has one signal mask, and so one reader.
-static SIGNALS: OnceLock<Signals> = OnceLock::new();
+static SIGNALS: OnceLock<UnixSignalReader> = OnceLock::new();
 
 /// The signals that were blocked when this process started.
 static INHERITED: LazyLock<SigSet> =
@@ -28,7 +28,7 @@ static INHERITED: LazyLock<SigSet> =
 
 /// Signals that wait to be read.
 #[derive(Debug)]
-pub(crate) struct Signals {
+pub(crate) struct UnixSignalReader {
     fd: SignalFd,
     /// The signals that our caller has ignored or blocked, as nohup(1) does. They don't end us.
     muted: SigSet,
@@ -66,7 +66,7 @@ pub(crate) struct ReceivedSignal {
     pub(crate) is_ending: bool,
 }
 
-impl Signals {
+impl UnixSignalReader {
     /// Starts catching the signals needed to run commands. Call it before spawning any thread.
     pub(crate) fn catch() -> Result<&'static Self, CliError> {
         // If our caller ignores SIGCHLD, so do we, and the kernel discards our children's exit
@@ -148,13 +148,13 @@ pub(super) fn blocked_by_us() -> Vec<i32> {
 
 /// How we are to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Termination {
-    With(Exit),
+pub(crate) enum ProcessTermination {
+    With(CliExitCode),
     By(Signal),
 }
 
-impl Termination {
-    pub(crate) fn reach(self) -> Exit {
+impl ProcessTermination {
+    pub(crate) fn reach(self) -> CliExitCode {
         match self {
             Self::With(exit) => exit,
             Self::By(signal) => die_of(signal),
@@ -168,27 +168,27 @@ impl Termination {
 /// flock(1), we die of what the terminal has sent, whatever the command has made of it. A signal
 /// from a process is the command's to answer, and its exit code is passed on. Only of SIGINT do we
 /// die if the command did: the calling script may have got it, too.
-pub(crate) fn conclude(exit: Exit) -> Exit {
+pub(crate) fn conclude(exit: CliExitCode) -> CliExitCode {
     let Some(signals) = SIGNALS.get() else { return exit };
     // No command is left that could answer these.
     let mut late = std::iter::from_fn(|| signals.next());
     let interrupt = late.find(|it| it.is_ending && it.signal == Signal::SIGINT);
     let seen = signals.seen();
-    let was_fatal =
-        seen.ending.contains(&Signal::SIGINT) && exit == Exit::of_signal(Signal::SIGINT as i32);
+    let was_fatal = seen.ending.contains(&Signal::SIGINT)
+        && exit == CliExitCode::of_signal(Signal::SIGINT as i32);
     let interrupt = (was_fatal || interrupt.is_some()).then_some(Signal::SIGINT);
     seen.from_terminal.or(interrupt).map_or(exit, die_of)
 }
 
 /// Ends by a signal that was caught before, so that whoever started us sees just that.
-pub(crate) fn die_of(signal: Signal) -> Exit {
+pub(crate) fn die_of(signal: Signal) -> CliExitCode {
     stderr::finish();
     // After SIGQUIT, our core file would replace that of the command.
     let _ = prctl::set_dumpable(false);
     let _ = SigSet::from(signal).thread_unblock();
     let _ = raise(signal);
     // Where the signal is ignored we live on, and end with the exit code for it.
-    Exit::of_signal(signal as i32)
+    CliExitCode::of_signal(signal as i32)
 }
 
 fn caught() -> SigSet {

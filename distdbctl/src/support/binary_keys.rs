@@ -14,19 +14,19 @@ use common::ops::span::Span;
 
 use crate::formats::dollar_quote;
 use crate::term::arguments;
-use crate::term::client::{Client, decode};
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode};
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 // How a command reads its keys and bounds.
 #[derive(Debug, Clone, Copy, Default, ClapArgs)]
-pub(crate) struct BinaryFlag {
+pub(crate) struct BinaryKeysFlag {
     /// Include binary keys; keys are typed and printed with escapes such as \x00 (raft mode)
     #[arg(id = "binary", long)]
     pub(crate) is_on: bool,
 }
 
-impl BinaryFlag {
+impl BinaryKeysFlag {
     pub(crate) fn key(self, text: &OsStr) -> Result<Key, CliError> {
         if self.is_on {
             return Ok(
@@ -84,7 +84,7 @@ fn counting(span: Span, at: Option<Moment>) -> Request {
 
 /// Whether a prefix has binary keys. A daemon that does not understand the question has none.
 pub(crate) fn has_any(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     prefix: &str,
     at: Option<Moment>,
 ) -> Result<bool, CliError> {
@@ -99,7 +99,7 @@ pub(crate) fn has_any(
 
 /// Reads only the binary keys of a prefix, page by page.
 pub(crate) fn pages(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     prefix: &str,
     at: Option<Moment>,
     mut take: impl FnMut(Vec<Item>) -> Result<(), CliError>,
@@ -115,10 +115,10 @@ pub(crate) fn pages(
 /// Says if a range of texts has left out binary keys at one of these moments. The command's result
 /// does not depend on it, so it neither retries nor fails.
 pub(crate) fn note_omitted(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     span: &Span,
     moments: &[Option<Moment>],
-    output: &Output,
+    output: &CliOutputStreams,
 ) {
     let counts = moments.iter().filter(|_| span.is_text_only()).filter_map(|at| {
         let line = client.call_once(&Call::new(counting(span.clone(), *at)), client.deadline());

@@ -15,13 +15,13 @@ use common::ops::request::Request;
 use distdb_client::raw::Clock;
 use nix::sys::signal::Signal;
 
-use crate::process::signals::Signals;
+use crate::process::signals::UnixSignalReader;
 use crate::process::waiting;
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::flags::GlobalFlags;
 use crate::term::outage::OutageReporter;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// The most selections: a connection's watches count as its open requests.
 pub(crate) const SELECTIONS_MAX: usize = common::ops::OUTSTANDING_MAX - 24;
@@ -31,25 +31,25 @@ const EVENTS_MAX: usize = 1_024;
 
 /// Why a wait has ended.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum WakeCause {
+pub(crate) enum ChangeWaitOutcome {
     Changed,
     Due,
     Interrupted(Signal),
 }
 
 /// Watches, over one connection after the other.
-pub(crate) struct ChangeWatcher {
-    pub(crate) client: Client,
+pub(crate) struct KeyChangeWatcher {
+    pub(crate) client: CliNodeClient,
     pub(crate) outage: OutageReporter,
     watches: Watches,
     /// Whether all watches have begun since the last outage.
     has_begun: bool,
 }
 
-impl ChangeWatcher {
+impl KeyChangeWatcher {
     /// Fails if there is no daemon: its name is probably wrong. Later outages are waited out.
     pub(crate) fn new(globals: &GlobalFlags, selections: Vec<Selection>) -> Result<Self, CliError> {
-        let mut client = Client::lasting(globals)?;
+        let mut client = CliNodeClient::lasting(globals)?;
         client.connect(Awaits::Known, client.deadline())?;
         let watches = watches_of(selections, &client);
         Ok(Self { client, outage: OutageReporter::default(), watches, has_begun: false })
@@ -66,20 +66,20 @@ impl ChangeWatcher {
     pub(crate) fn wait(
         &mut self,
         until: Option<Instant>,
-        signals: &Signals,
-        output: &Output,
-    ) -> Result<WakeCause, CliError> {
+        signals: &UnixSignalReader,
+        output: &CliOutputStreams,
+    ) -> Result<ChangeWaitOutcome, CliError> {
         loop {
             if let Some(signal) = signals.ending() {
-                return Ok(WakeCause::Interrupted(signal));
+                return Ok(ChangeWaitOutcome::Interrupted(signal));
             }
             if signals.has_hangup() {
-                return Ok(WakeCause::Due);
+                return Ok(ChangeWaitOutcome::Due);
             }
             match self.turn() {
-                Ok(true) => return Ok(WakeCause::Changed),
+                Ok(true) => return Ok(ChangeWaitOutcome::Changed),
                 Ok(false) if until.is_some_and(|until| until <= Instant::now()) => {
-                    return Ok(WakeCause::Due);
+                    return Ok(ChangeWaitOutcome::Due);
                 }
                 Ok(false) => {}
                 Err(error) => self.tolerate(error, output)?,
@@ -104,7 +104,11 @@ impl ChangeWatcher {
     }
 
     /// Restarts after a pause if the error, of a watch or of a read, is transient.
-    pub(crate) fn tolerate(&mut self, error: CliError, output: &Output) -> Result<(), CliError> {
+    pub(crate) fn tolerate(
+        &mut self,
+        error: CliError,
+        output: &CliOutputStreams,
+    ) -> Result<(), CliError> {
         self.rest_after(&error)?;
         self.outage.tolerate(error, "to resume", &self.client.globals, output)
     }
@@ -157,7 +161,7 @@ impl ChangeWatcher {
     }
 }
 
-fn watches_of(selections: Vec<Selection>, client: &Client) -> Watches {
+fn watches_of(selections: Vec<Selection>, client: &CliNodeClient) -> Watches {
     let request = |(at, selection)| {
         Request::Watch(Watch { progress: (at == 0).then_some(PROGRESS), ..Watch::new(selection) })
     };

@@ -14,10 +14,10 @@ use common::ops::trust::OpenInvitations;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::term::answer::{CommandOutput, JsonSerializable, Printable, TextOutput};
-use crate::term::client::{Client, Deadline, decode};
+use crate::term::answer::{CommandOutput, JsonSerializable, PrintableAnswer, TextOutput};
+use crate::term::client::{CliNodeClient, Deadline, decode};
 use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 
 #[derive(Debug, Clone, Copy, ClapArgs)]
 pub(crate) struct IfExistsFlag {
@@ -28,7 +28,7 @@ pub(crate) struct IfExistsFlag {
 
 /// The answer of `--if-exists` if there is nothing to do.
 #[derive(Serialize)]
-struct SkippedAnswer {
+struct IfExistsNoOpAnswer {
     changed: bool,
     /// Only for a promotion, whose goal is not reached if the member does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -36,7 +36,10 @@ struct SkippedAnswer {
 }
 
 /// Turns an error into an answer if it is only that the object does not exist, or already votes.
-pub(crate) fn excuse(request: &Request, error: CliError) -> Result<Box<dyn Printable>, CliError> {
+pub(crate) fn excuse(
+    request: &Request,
+    error: CliError,
+) -> Result<Box<dyn PrintableAnswer>, CliError> {
     let is_absent =
         matches!(error.code, CliErrorCode::Node(ErrorCode::NotFound | ErrorCode::LeaseLost));
     // That refusal has no code of its own.
@@ -47,17 +50,20 @@ pub(crate) fn excuse(request: &Request, error: CliError) -> Result<Box<dyn Print
     let exists = matches!(request, Request::MemberPromote(_)).then_some(is_voter);
     let warning = (exists == Some(false)).then(|| format!("not promoted: {}", error.message));
     Ok(Box::new(
-        CommandOutput::new(TextOutput::NOTHING, SkippedAnswer { changed: false, exists })
+        CommandOutput::new(TextOutput::NOTHING, IfExistsNoOpAnswer { changed: false, exists })
             .with_warning(warning),
     ))
 }
 
 /// Finds out from the line of an answer whether its request has changed anything.
-pub(crate) type ChangeDetector = Box<dyn Fn(&[u8]) -> Option<bool>>;
+pub(crate) type ReplyChangedPredicate = Box<dyn Fn(&[u8]) -> Option<bool>>;
 
 /// Call this before sending `request`. `None` if its answer needs no addition, or the read fails.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the answers of the others say what happened")]
-pub(crate) fn judge(client: &mut Client, request: &Request) -> Option<ChangeDetector> {
+pub(crate) fn judge(
+    client: &mut CliNodeClient,
+    request: &Request,
+) -> Option<ReplyChangedPredicate> {
     Some(match request {
         Request::MemberInvite(_) | Request::AgentInvite(_) | Request::AccessRemove(_) => {
             Box::new(|_| Some(true))
@@ -86,17 +92,17 @@ pub(crate) fn judge(client: &mut Client, request: &Request) -> Option<ChangeDete
     })
 }
 
-fn by<R: DeserializeOwned>(differs: impl Fn(R) -> bool + 'static) -> ChangeDetector {
+fn by<R: DeserializeOwned>(differs: impl Fn(R) -> bool + 'static) -> ReplyChangedPredicate {
     Box::new(move |line| decode::result(line).ok().map(&differs))
 }
 
 /// A linearizable read makes the node catch up first.
-fn current_status(client: &mut Client) -> Option<Status> {
+fn current_status(client: &mut CliNodeClient) -> Option<Status> {
     read::<AccessRules>(client, &Request::AccessList)?;
     read(client, &Request::Status)
 }
 
-fn read<R: DeserializeOwned>(client: &mut Client, request: &Request) -> Option<R> {
+fn read<R: DeserializeOwned>(client: &mut CliNodeClient, request: &Request) -> Option<R> {
     client.call_until(request, Deadline::after(client.timeout() / 2)).ok()?.result
 }
 
@@ -105,13 +111,13 @@ fn read<R: DeserializeOwned>(client: &mut Client, request: &Request) -> Option<R
 pub(crate) struct AnswerWithChanged {
     pub(crate) changed: bool,
     #[serde(skip)]
-    pub(crate) answer: Box<dyn Printable>,
+    pub(crate) answer: Box<dyn PrintableAnswer>,
     /// Whether the field is printed even if there is no object. Released output stays empty.
     #[serde(skip)]
     pub(crate) stands_alone: bool,
 }
 
-impl Printable for AnswerWithChanged {
+impl PrintableAnswer for AnswerWithChanged {
     fn text(&self) -> Result<TextOutput, CliError> {
         self.answer.text()
     }
@@ -133,7 +139,7 @@ impl Printable for AnswerWithChanged {
         self.answer.warning()
     }
 
-    fn exit(&self) -> Exit {
+    fn exit(&self) -> CliExitCode {
         self.answer.exit()
     }
 }

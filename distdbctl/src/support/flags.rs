@@ -14,7 +14,7 @@ use distdb_input::time::Clock;
 
 use crate::term::arguments::duration;
 use crate::term::error::CliError;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 // What every write takes.
 #[derive(Debug, Clone, Default, ClapArgs)]
@@ -26,7 +26,7 @@ pub(crate) struct WriteFlags {
     #[arg(long, value_name = "TEXT")]
     pub(crate) context: Option<Context>,
     #[command(flatten)]
-    pub(crate) once: OnceFlag,
+    pub(crate) once: IdempotencyFlag,
 }
 
 impl WriteFlags {
@@ -88,7 +88,7 @@ pub(crate) struct PutConditionFlags {
 
 // That something is done once.
 #[derive(Debug, Clone, Default, ClapArgs)]
-pub(crate) struct OnceFlag {
+pub(crate) struct IdempotencyFlag {
     /// An idempotency key: a repeat within 24 hours is not applied again (raft mode)
     #[arg(long, value_name = "ID", value_parser = once_id)]
     pub(crate) once: Option<OnceId>,
@@ -139,7 +139,7 @@ impl RevisionOrTime {
     }
 
     /// The moment, after the warnings about how it was written.
-    pub(crate) fn warned(&self, output: &Output) -> Moment {
+    pub(crate) fn warned(&self, output: &CliOutputStreams) -> Moment {
         self.warnings.iter().for_each(|warning| output.note(&format!("warning: {warning}")));
         self.moment
     }

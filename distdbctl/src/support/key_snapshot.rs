@@ -15,17 +15,17 @@ use serde::de::IgnoredAny;
 use crate::support::binary_keys;
 use crate::support::change_watcher::SELECTIONS_MAX;
 use crate::term::answer;
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// Keys and their values, read on demand.
 ///
 /// Invariants: keys in raft mode are all of one revision, so the file never shows half of a
 /// transaction. A key keeps the value with which it was first read. A prefix is read completely.
 #[derive(Debug)]
-pub(crate) struct KeySnapshot {
-    client: Client,
+pub(crate) struct LazyKeyValueSnapshot {
+    client: CliNodeClient,
     /// Whether access rules may hide keys from us.
     is_limited: bool,
     revision: Option<u64>,
@@ -33,8 +33,8 @@ pub(crate) struct KeySnapshot {
     values: BTreeMap<Key, Vec<u8>>,
 }
 
-impl KeySnapshot {
-    pub(crate) fn new(client: Client, hello: &Hello) -> Self {
+impl LazyKeyValueSnapshot {
+    pub(crate) fn new(client: CliNodeClient, hello: &Hello) -> Self {
         let is_limited = hello.peer.as_ref().is_none_or(|peer| peer.uid != 0);
         Self { client, is_limited, revision: None, read: BTreeSet::new(), values: BTreeMap::new() }
     }
@@ -98,7 +98,7 @@ impl KeySnapshot {
     }
 
     /// Says if the prefixes that were read also have binary keys.
-    pub(crate) fn note_omitted(&mut self, output: &Output) {
+    pub(crate) fn note_omitted(&mut self, output: &CliOutputStreams) {
         for selection in self.read.iter().filter(|_| self.revision.is_some()) {
             binary_keys::note_omitted(&mut self.client, &selection.clone().into(), &[None], output);
         }

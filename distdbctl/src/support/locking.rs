@@ -20,18 +20,18 @@ use common::ops::request::Request;
 use common::value::Value;
 use nix::sys::signal::Signal;
 
-use crate::process::boottime::{BootTime, BootTimer};
-use crate::process::signals::{self, Signals};
+use crate::process::boottime::{BootClockInstant, BootClockTimer};
+use crate::process::signals::{self, UnixSignalReader};
 use crate::process::{child, waiting};
 use crate::support::locking::claim::{LockClaimOutcome, PendingLockClaim};
 use crate::support::locking::held_lease::HeldLease;
 use crate::support::locking::supervised_child::{ChildOutcome, SupervisedChild};
 use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::{MessageStyle, Output};
+use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 /// HOST:PID, the default value of a lock, which shows others who holds it.
 pub(crate) fn host_and_pid() -> Value {
@@ -60,7 +60,7 @@ impl LockSpec {
 pub(crate) struct AcquiredLock {
     pub(crate) held_lease: HeldLease,
     pub(crate) token: u64,
-    pub(crate) signals: &'static Signals,
+    pub(crate) signals: &'static UnixSignalReader,
 }
 
 impl AcquiredLock {
@@ -68,7 +68,7 @@ impl AcquiredLock {
     pub(crate) fn run(
         &mut self,
         command: &[OsString],
-        style: MessageStyle,
+        style: StderrMessageStyle,
     ) -> Result<ChildOutcome, CliError> {
         let Self { held_lease, token, signals } = self;
         let variables =
@@ -78,7 +78,7 @@ impl AcquiredLock {
     }
 
     /// Lets others have it.
-    pub(crate) fn release(self, name: &Key, is_lost: bool, output: &Output) {
+    pub(crate) fn release(self, name: &Key, is_lost: bool, output: &CliOutputStreams) {
         if is_lost {
             self.held_lease.abandon();
         } else {
@@ -92,8 +92,8 @@ pub(crate) fn hold(
     spec: LockSpec,
     claim: &flags::LockClaimFlags,
     command: &[OsString],
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     child::close_inherited();
     let mut held = match get(globals, &spec, claim, output)? {
         Ok(held) => held,
@@ -112,19 +112,19 @@ pub(crate) fn get(
     globals: &GlobalFlags,
     spec: &LockSpec,
     claim: &flags::LockClaimFlags,
-    output: &mut Output,
-) -> Result<Result<AcquiredLock, Exit>, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<Result<AcquiredLock, CliExitCode>, CliError> {
     let wait = claim.nonblock.then_some(globals.timeout).or(claim.wait);
-    let give_up_at = wait.map(|wait| BootTime::now() + wait);
+    let give_up_at = wait.map(|wait| BootClockInstant::now() + wait);
     let no_wait = claim.nonblock || claim.wait.is_some_and(|wait| wait.is_zero());
-    let client = Client::lasting(globals)?;
+    let client = CliNodeClient::lasting(globals)?;
     let mut held_lease = if give_up_at.is_some() && !no_wait {
         HeldLease::begin_with_retries(client, claim.ttl, give_up_at, None)?
     } else {
         HeldLease::begin(client, claim.ttl)?
     };
     // From here on a signal has to wait until the claim is given back.
-    let signals = Signals::catch()?;
+    let signals = UnixSignalReader::catch()?;
     loop {
         let lock = spec.claim(held_lease.id, no_wait);
         let outcome =
@@ -162,7 +162,7 @@ pub(crate) fn get(
                     format!("distdbctl leader {} shows who holds it", spec.name)
                 });
                 output.fail(&error.with_hint(hint));
-                return Ok(Err(Exit::of_code(Some(claim.conflict_exit_code.into()))));
+                return Ok(Err(CliExitCode::of_code(Some(claim.conflict_exit_code.into()))));
             }
         }
     }
@@ -172,48 +172,57 @@ pub(crate) fn get(
 fn hold_until_stdin_ends(
     mut held: AcquiredLock,
     name: &Key,
-    output: &mut Output,
+    output: &mut CliOutputStreams,
 ) -> Result<ChildOutcome, CliError> {
     let AcquiredLock { held_lease, token, signals } = &mut held;
     let outcome = print_token(*token, held_lease, output).and_then(|()| wait(held_lease, signals));
-    held.release(name, matches!(outcome, Ok(LockHoldEnd::Lost(_))), output);
+    held.release(name, matches!(outcome, Ok(LockHoldEndReason::Lost(_))), output);
     Ok(match outcome? {
-        LockHoldEnd::Over => ChildOutcome::Ended(Exit::DONE),
-        LockHoldEnd::Interrupted(signal) => ChildOutcome::Ended(signals::die_of(signal)),
-        LockHoldEnd::Lost(why) => ChildOutcome::Lost(why),
+        LockHoldEndReason::Over => ChildOutcome::Ended(CliExitCode::DONE),
+        LockHoldEndReason::Interrupted(signal) => ChildOutcome::Ended(signals::die_of(signal)),
+        LockHoldEndReason::Lost(why) => ChildOutcome::Lost(why),
     })
 }
 
 /// The token alone, or as JSON with its lease, for a script that goes on once it is there.
-fn print_token(token: u64, held_lease: &HeldLease, output: &mut Output) -> Result<(), CliError> {
+fn print_token(
+    token: u64,
+    held_lease: &HeldLease,
+    output: &mut CliOutputStreams,
+) -> Result<(), CliError> {
     let claimed = Claimed { token, lease: held_lease.id };
     output.answer(&CommandOutput::new(TextOutput::plain(token), claimed))?;
     output.flush()
 }
 
 /// Why it is held no longer.
-enum LockHoldEnd {
+enum LockHoldEndReason {
     Over,
     Interrupted(Signal),
     Lost(String),
 }
 
-fn wait(held_lease: &mut HeldLease, signals: &Signals) -> Result<LockHoldEnd, CliError> {
-    let alarm = BootTimer::new()?;
+fn wait(
+    held_lease: &mut HeldLease,
+    signals: &UnixSignalReader,
+) -> Result<LockHoldEndReason, CliError> {
+    let alarm = BootClockTimer::new()?;
     let stdin = io::stdin();
     loop {
         if let Err(error) = held_lease.turn() {
-            return Ok(LockHoldEnd::Lost(error.message));
+            return Ok(LockHoldEndReason::Lost(error.message));
         }
         let kill_at = held_lease.deadlines().kill_at;
-        if BootTime::now() >= kill_at {
-            return Ok(LockHoldEnd::Lost("the lease could not be renewed in time".to_owned()));
+        if BootClockInstant::now() >= kill_at {
+            return Ok(LockHoldEndReason::Lost(
+                "the lease could not be renewed in time".to_owned(),
+            ));
         }
         if let Some(signal) = signals.ending() {
-            return Ok(LockHoldEnd::Interrupted(signal));
+            return Ok(LockHoldEndReason::Interrupted(signal));
         }
         if waiting::has_ended(stdin.as_fd()) {
-            return Ok(LockHoldEnd::Over);
+            return Ok(LockHoldEndReason::Over);
         }
         let _ = alarm.set(kill_at.min(held_lease.wake_at()));
         let ours = [alarm.as_fd(), signals.as_fd(), stdin.as_fd()];
@@ -222,7 +231,11 @@ fn wait(held_lease: &mut HeldLease, signals: &Signals) -> Result<LockHoldEnd, Cl
 }
 
 /// Releases the lock. If that fails, it is released when its lease expires.
-pub(crate) fn release_lease(held_lease: HeldLease, claim: Option<(&Key, u64)>, output: &Output) {
+pub(crate) fn release_lease(
+    held_lease: HeldLease,
+    claim: Option<(&Key, u64)>,
+    output: &CliOutputStreams,
+) {
     let Err(error) = held_lease.end(claim) else { return };
     if !error.is_lease_over() {
         output.note(&format!(

@@ -24,16 +24,16 @@ use std::time::Duration;
 use common::client::retry::Awaits;
 use common::ops::failure::{Applied, ErrorCode};
 use common::text::Decoder;
-use distdb_client::raw::{Channel, Writer};
+use distdb_client::raw::{Channel, PipelinedRequestWriter};
 
-use crate::support::pipeline::sender::{InFlightLine, RequestSender};
-use crate::term::client::Client;
+use crate::support::pipeline::sender::{InFlightPipelineLine, PipelineRequestSender};
+use crate::term::client::CliNodeClient;
 use crate::term::client::session::pipelined::PipelinedSession;
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
-pub(crate) use source::{NextInput, RefusedLine, RequestSource};
+pub(crate) use source::{InvalidInputLine, PipelineReadOutcome, PipelineRequestSource};
 
 /// Requests without an answer. Far enough below the node's bound (1,024) that it reads on, and
 /// enough to keep it busy.
@@ -46,10 +46,10 @@ const NEXT_LINE_MAX: Duration = Duration::from_millis(100);
 pub(crate) type PipelineInput = Decoder<Box<dyn Read + Send>>;
 
 /// The outcome of a line. `T` is the caller's data about it.
-pub(crate) enum LineOutcome<T> {
+pub(crate) enum PipelineLineOutcome<T> {
     /// The node's reply, success or failure.
     Answered(T, Vec<u8>),
-    Refused(RefusedLine),
+    Refused(InvalidInputLine),
 }
 
 /// Opens the file, or stdin.
@@ -72,22 +72,24 @@ pub(crate) fn unreadable(error: &io::Error) -> CliError {
 }
 
 /// Sends the requests of `source`. `take` gets the outcomes in input order.
-pub(crate) fn run<S: RequestSource>(
+pub(crate) fn run<S: PipelineRequestSource>(
     globals: &GlobalFlags,
     source: S,
-    output: &mut Output,
-    mut take: impl FnMut(LineOutcome<S::Known>, &mut Output) -> Result<(), CliError>,
+    output: &mut CliOutputStreams,
+    mut take: impl FnMut(PipelineLineOutcome<S::Known>, &mut CliOutputStreams) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
-    let mut client = Client::new(globals)?;
+    let mut client = CliNodeClient::new(globals)?;
     let session = client.session()?.map(PipelinedSession::begin).map(Arc::new);
-    let writer = Writer::of(client.connect(Awaits::Known, client.deadline())?.connection());
+    let writer =
+        PipelinedRequestWriter::of(client.connect(Awaits::Known, client.deadline())?.connection());
     let writer = writer.map_err(|error| unreadable(&error))?;
     let (queue, pending) = sync_channel(WINDOW);
     let (answered, taken) = mpsc::channel();
-    let sender = RequestSender::new(writer, (queue, taken), globals.timeout, session.clone());
+    let sender =
+        PipelineRequestSender::new(writer, (queue, taken), globals.timeout, session.clone());
     // Not joined: it may be waiting for input that nobody needs any more.
     thread::spawn(move || sender.run(source));
-    let answers = ReplyReceiver { client, answered, session: session.clone() };
+    let answers = PipelineReplyReceiver { client, answered, session: session.clone() };
     let outcome = take_all(&pending, answers, output, &mut take);
     let outcome = outcome.map_err(|error| match error.code {
         CliErrorCode::Own(LocalErrorCode::ClosedPipe) if !error.may_be_applied() => {
@@ -101,23 +103,23 @@ pub(crate) fn run<S: RequestSource>(
 }
 
 fn take_all<T>(
-    pending: &Receiver<InFlightLine<T>>,
-    mut answers: ReplyReceiver,
-    output: &mut Output,
-    take: &mut impl FnMut(LineOutcome<T>, &mut Output) -> Result<(), CliError>,
+    pending: &Receiver<InFlightPipelineLine<T>>,
+    mut answers: PipelineReplyReceiver,
+    output: &mut CliOutputStreams,
+    take: &mut impl FnMut(PipelineLineOutcome<T>, &mut CliOutputStreams) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
     while let Some(next) = answers.next(pending, output)? {
         let outcome = match next {
-            InFlightLine::Refused(refused) => LineOutcome::Refused(refused),
-            InFlightLine::Unreadable(error) => return Err(error),
-            InFlightLine::Sent { id, known, may_change } => {
+            InFlightPipelineLine::Refused(refused) => PipelineLineOutcome::Refused(refused),
+            InFlightPipelineLine::Unreadable(error) => return Err(error),
+            InFlightPipelineLine::Sent { id, known, may_change } => {
                 let reply = answers.client.answer(id, || show(answers.session.as_deref(), output));
                 let reply = reply.map_err(|error| abandoned(error, may_change, pending))?;
                 if let Some(session) = &answers.session {
                     session.note(&reply)?;
                 }
                 let _ = answers.answered.send(()); // The sender may be done.
-                LineOutcome::Answered(known, reply)
+                PipelineLineOutcome::Answered(known, reply)
             }
         };
         take(outcome, output)?;
@@ -129,7 +131,7 @@ fn take_all<T>(
 fn abandoned<T>(
     error: CliError,
     may_change: bool,
-    pending: &Receiver<InFlightLine<T>>,
+    pending: &Receiver<InFlightPipelineLine<T>>,
 ) -> CliError {
     let (mut lines, mut is_unknown) = (1, may_change);
     for next in pending.try_iter() {
@@ -145,20 +147,20 @@ fn abandoned<T>(
 }
 
 /// The receiving half.
-struct ReplyReceiver {
-    client: Client,
+struct PipelineReplyReceiver {
+    client: CliNodeClient,
     /// Notifies the sender of each answer.
     answered: mpsc::Sender<()>,
     session: Option<Arc<PipelinedSession>>,
 }
 
-impl ReplyReceiver {
+impl PipelineReplyReceiver {
     /// The next line, if any. Flushes the output before blocking.
     fn next<T>(
         &self,
-        pending: &Receiver<InFlightLine<T>>,
-        output: &mut Output,
-    ) -> Result<Option<InFlightLine<T>>, CliError> {
+        pending: &Receiver<InFlightPipelineLine<T>>,
+        output: &mut CliOutputStreams,
+    ) -> Result<Option<InFlightPipelineLine<T>>, CliError> {
         match pending.try_recv() {
             Ok(next) => Ok(Some(next)),
             Err(TryRecvError::Disconnected) => Ok(None),
@@ -171,7 +173,7 @@ impl ReplyReceiver {
 }
 
 /// Saves the session, then flushes the output.
-fn show(session: Option<&PipelinedSession>, output: &mut Output) -> Result<(), CliError> {
+fn show(session: Option<&PipelinedSession>, output: &mut CliOutputStreams) -> Result<(), CliError> {
     session.map_or(Ok(()), PipelinedSession::save)?;
     output.flush()
 }

@@ -23,29 +23,29 @@ use common::value::Value;
 use crate::support::printing::differences;
 use crate::support::{binary_keys, operands};
 use crate::term::answer;
-use crate::term::client::{Client, decode};
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::Exit;
-use crate::term::output::Output;
+use crate::term::exit::CliExitCode;
+use crate::term::output::CliOutputStreams;
 
 /// So many keys can each have a condition, beside the one for their prefix.
 const NAMED_MAX: usize = STEPS_MAX - 1;
 
 /// What a key has, or should have.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct KeySetting {
+pub(crate) struct ValueWithLease {
     pub(crate) value: Value,
     pub(crate) lease: Option<LeaseId>,
 }
 
-impl KeySetting {
+impl ValueWithLease {
     pub(crate) fn of(item: &Item) -> Result<Self, CliError> {
         Ok(Self { value: operands::checked_value(answer::of(item)?)?, lease: item.lease })
     }
 }
 
 /// The keys in raft mode with a prefix, at one moment.
-pub(crate) struct PrefixState {
+pub(crate) struct PrefixSnapshot {
     prefix: String,
     modes: ModeTable,
     at: Moment,
@@ -53,12 +53,12 @@ pub(crate) struct PrefixState {
     has_binary: bool,
     /// The revision of the latest write to any of the keys. All later writes have a higher one.
     revision: u64,
-    pub(crate) settings: BTreeMap<Key, KeySetting>,
+    pub(crate) settings: BTreeMap<Key, ValueWithLease>,
 }
 
-impl PrefixState {
+impl PrefixSnapshot {
     pub(crate) fn read(
-        client: &mut Client,
+        client: &mut CliNodeClient,
         prefix: &str,
         at: Option<Moment>,
     ) -> Result<Self, CliError> {
@@ -70,23 +70,23 @@ impl PrefixState {
         let (mut revision, mut settings) = (0, BTreeMap::new());
         for item in items_at(client, prefix, at, &modes)? {
             revision = revision.max(item.mod_revision);
-            settings.insert(item.key.clone(), KeySetting::of(&item)?);
+            settings.insert(item.key.clone(), ValueWithLease::of(&item)?);
         }
         Ok(Self { prefix: prefix.to_owned(), modes, at, has_binary: false, revision, settings })
     }
 
     /// Whether there were binary keys with the prefix.
-    pub(crate) fn omits_any(&self, client: &mut Client) -> Result<bool, CliError> {
+    pub(crate) fn omits_any(&self, client: &mut CliNodeClient) -> Result<bool, CliError> {
         binary_keys::has_any(client, &self.prefix, Some(self.at))
     }
 
     /// Reads these, too.
-    pub(crate) fn add_binary(&mut self, client: &mut Client) -> Result<(), CliError> {
+    pub(crate) fn add_binary(&mut self, client: &mut CliNodeClient) -> Result<(), CliError> {
         self.has_binary = true;
         binary_keys::pages(client, &self.prefix, Some(self.at), |items| {
             for item in items {
                 self.revision = self.revision.max(item.mod_revision);
-                self.settings.insert(item.key.clone(), KeySetting::of(&item)?);
+                self.settings.insert(item.key.clone(), ValueWithLease::of(&item)?);
             }
             Ok(())
         })
@@ -95,11 +95,11 @@ impl PrefixState {
     /// Writes what differs, unless these keys have changed since they were read, and prints it.
     pub(crate) fn change_to(
         &self,
-        wanted: &BTreeMap<Key, KeySetting>,
+        wanted: &BTreeMap<Key, ValueWithLease>,
         is_dry_run: bool,
-        client: &mut Client,
-        output: &mut Output,
-    ) -> Result<Exit, CliError> {
+        client: &mut CliNodeClient,
+        output: &mut CliOutputStreams,
+    ) -> Result<CliExitCode, CliError> {
         let mut modes = wanted.keys().map(|key| (key.as_str(), self.modes.mode_of(key.as_str())));
         if let Some((key, mode)) = modes.find(|(_, mode)| *mode != Mode::Raft) {
             return Err(needs_raft(key, mode));
@@ -110,7 +110,7 @@ impl PrefixState {
         let changes = differences(&self.settings, wanted);
         if changes.is_empty() {
             output.note("nothing to change");
-            return Ok(Exit::DONE);
+            return Ok(CliExitCode::DONE);
         }
         let request = self.request(&changes, wanted).map_err(|it| it.applied(Applied::No))?;
         if is_dry_run {
@@ -132,7 +132,7 @@ impl PrefixState {
         let printed = output.answer(&differences::listed(changes)?).and_then(|_| output.flush());
         printed.map_err(|error| error.applied(Applied::Yes))?;
         output.note(&format!("written as revision {}", done.revision));
-        Ok(Exit::DONE)
+        Ok(CliExitCode::DONE)
     }
 
     /// Says why the command needs a newer cluster.
@@ -156,7 +156,7 @@ impl PrefixState {
     fn request(
         &self,
         changes: &[Difference],
-        wanted: &BTreeMap<Key, KeySetting>,
+        wanted: &BTreeMap<Key, ValueWithLease>,
     ) -> Result<Request, CliError> {
         let too_large = |size, unit, limit| {
             let message =
@@ -195,8 +195,8 @@ impl PrefixState {
         Request::Transact(transaction)
     }
 
-    fn step(&self, key: &Key, wanted: Option<&KeySetting>) -> Step {
-        let Some(KeySetting { value, lease }) = wanted else {
+    fn step(&self, key: &Key, wanted: Option<&ValueWithLease>) -> Step {
+        let Some(ValueWithLease { value, lease }) = wanted else {
             return Step::DeleteRange(DeleteRange::new(key.clone().into()));
         };
         let mut put = Assign::new(key.clone());
@@ -209,7 +209,7 @@ impl PrefixState {
 }
 
 /// The current revision of raft mode, whatever the modes within the prefix.
-pub(crate) fn latest(client: &mut Client, prefix: &str) -> Result<u64, CliError> {
+pub(crate) fn latest(client: &mut CliNodeClient, prefix: &str) -> Result<u64, CliError> {
     let mut scan = Scan::new(Span::prefix(prefix));
     scan.count_only = true;
     client.call::<Page>(&Request::Scan(scan))?.revision.ok_or_else(decode::contradictory)
@@ -217,7 +217,7 @@ pub(crate) fn latest(client: &mut Client, prefix: &str) -> Result<u64, CliError>
 
 /// Only those in raft mode.
 pub(crate) fn items_at(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     prefix: &str,
     at: Moment,
     modes: &ModeTable,
@@ -235,8 +235,8 @@ pub(crate) fn items_at(
 
 /// The keys whose values differ.
 pub(crate) fn differences(
-    before: &BTreeMap<Key, KeySetting>,
-    after: &BTreeMap<Key, KeySetting>,
+    before: &BTreeMap<Key, ValueWithLease>,
+    after: &BTreeMap<Key, ValueWithLease>,
 ) -> Vec<Difference> {
     let keys = BTreeSet::from_iter(before.keys().chain(after.keys()));
     keys.into_iter().filter_map(|key| difference(key, before.get(key), after.get(key))).collect()
@@ -244,8 +244,8 @@ pub(crate) fn differences(
 
 pub(crate) fn difference(
     key: &Key,
-    before: Option<&KeySetting>,
-    after: Option<&KeySetting>,
+    before: Option<&ValueWithLease>,
+    after: Option<&ValueWithLease>,
 ) -> Option<Difference> {
     let values = [before, after].map(|setting| setting.map(|it| it.value.clone()));
     (values[0] != values[1]).then(|| {
@@ -262,6 +262,6 @@ pub(crate) fn needs_raft(name: &str, mode: Mode) -> CliError {
 }
 
 /// The mode table of a node that serves.
-pub(crate) fn modes(client: &mut Client) -> Result<ModeTable, CliError> {
+pub(crate) fn modes(client: &mut CliNodeClient) -> Result<ModeTable, CliError> {
     modes_of(&client.call(&Request::Status)?).ok_or_else(decode::contradictory)
 }

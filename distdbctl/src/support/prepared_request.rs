@@ -7,15 +7,16 @@ use common::ops::request::{OnceId, Request};
 use serde::de::DeserializeOwned;
 
 use crate::support::changed_field::{self, AnswerWithChanged, IfExistsFlag};
-use crate::support::flags::OnceFlag;
-use crate::term::answer::Printable;
-use crate::term::client::{Client, decode};
+use crate::support::flags::IdempotencyFlag;
+use crate::term::answer::PrintableAnswer;
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
-use crate::term::output::Output;
+use crate::term::exit::CliExitCode;
+use crate::term::output::CliOutputStreams;
 
 /// Turns the line of a reply into output.
-pub(crate) type ReplyDecoder = Box<dyn Fn(&[u8]) -> Result<Box<dyn Printable>, CliError> + Send>;
+pub(crate) type ReplyDecoder =
+    Box<dyn Fn(&[u8]) -> Result<Box<dyn PrintableAnswer>, CliError> + Send>;
 
 /// Adds what only the command knows to an error.
 pub(crate) type ErrorExplainer = Arc<dyn Fn(CliError) -> CliError + Send + Sync>;
@@ -34,7 +35,7 @@ pub(crate) struct PreparedRequest {
 
 impl PreparedRequest {
     /// A request whose reply `to_output` turns into output.
-    pub(crate) fn new<R: DeserializeOwned, A: Printable + 'static>(
+    pub(crate) fn new<R: DeserializeOwned, A: PrintableAnswer + 'static>(
         request: Request,
         to_output: impl Fn(R) -> A + Send + 'static,
     ) -> Self {
@@ -42,7 +43,7 @@ impl PreparedRequest {
     }
 
     /// Like `new`, but `to_output` may reject the reply.
-    pub(crate) fn trying<R: DeserializeOwned, A: Printable + 'static>(
+    pub(crate) fn trying<R: DeserializeOwned, A: PrintableAnswer + 'static>(
         request: Request,
         to_output: impl Fn(R) -> Result<A, CliError> + Send + 'static,
     ) -> Self {
@@ -75,7 +76,7 @@ impl PreparedRequest {
     }
 
     /// Makes it execute at most once under that id, across all clients.
-    pub(crate) fn once(self, once: OnceFlag) -> Self {
+    pub(crate) fn once(self, once: IdempotencyFlag) -> Self {
         Self { once: once.once, ..self }
     }
 
@@ -92,11 +93,11 @@ impl PreparedRequest {
     /// Sends the request and prints the answer. Each page is printed before the next is fetched.
     pub(crate) fn run(
         mut self,
-        client: &mut Client,
-        output: &mut Output,
-    ) -> Result<Exit, CliError> {
+        client: &mut CliNodeClient,
+        output: &mut CliOutputStreams,
+    ) -> Result<CliExitCode, CliError> {
         self.warnings.iter().for_each(|warning| output.note(warning));
-        let mut exit = Exit::DONE;
+        let mut exit = CliExitCode::DONE;
         let judge = output.is_json().then(|| changed_field::judge(client, &self.request)).flatten();
         loop {
             let line = match self.send(client) {
@@ -111,7 +112,7 @@ impl PreparedRequest {
                 answer = Box::new(AnswerWithChanged { changed, answer, stands_alone });
             }
             let answered = output.answer(&*answer)?;
-            exit = if exit == Exit::DONE { answered } else { exit };
+            exit = if exit == CliExitCode::DONE { answered } else { exit };
             if !decode::next_page(&mut self.request, &line)? {
                 return Ok(exit);
             }
@@ -119,7 +120,7 @@ impl PreparedRequest {
     }
 
     /// The answer, as it came.
-    pub(crate) fn send(&self, client: &mut Client) -> Result<Vec<u8>, CliError> {
+    pub(crate) fn send(&self, client: &mut CliNodeClient) -> Result<Vec<u8>, CliError> {
         client.call_raw(&self.request, self.once.as_ref()).map_err(|it| (self.explain)(it))
     }
 }

@@ -12,16 +12,16 @@ use common::ops::scan::{DeleteRange, RangeDeleted, Scan, Sort};
 use common::ops::span::Span;
 use common::ops::transaction::{Assign, Comparison, Step, StepDone, Transacted, Transaction};
 
-use crate::support::binary_keys::BinaryFlag;
+use crate::support::binary_keys::BinaryKeysFlag;
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::items::{self, cells};
 use crate::support::printing::truncation;
 use crate::term::answer::{self, CommandOutput, TextOutput};
-use crate::term::client::{Client, decode};
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::words;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 // The bounds of a range.
 #[derive(Debug, Clone, Default, ClapArgs)]
@@ -43,7 +43,7 @@ impl RangeFlags {
     pub(crate) fn span(
         &self,
         prefix: Option<&OsStr>,
-        binary: BinaryFlag,
+        binary: BinaryKeysFlag,
     ) -> Result<Span, CliError> {
         let (start, end) = (self.start.as_deref(), self.end.as_deref());
         // It is usually an empty variable.
@@ -115,11 +115,11 @@ pub(crate) fn delete(span: Span, previous: bool) -> PreparedRequest {
 
 /// Outside a batch, all previous keys are fetched, page by page.
 pub(crate) fn delete_and_list(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     prepared: &PreparedRequest,
     span: &Span,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let mut done: RangeDeleted = decode::result(&prepared.send(client)?)?;
     let rest = done.previous.as_ref().and_then(|page| Scan::new(span.clone()).rest(page));
     if let Some((all, rest)) = done.previous.as_mut().zip(rest) {
@@ -147,8 +147,8 @@ fn deleted(done: RangeDeleted) -> Result<CommandOutput<RangeDeleted>, CliError> 
         )
     });
     let has_deleted = done.deleted > 0;
-    let printed = CommandOutput::new(text, done).or(has_deleted, Exit::NO);
-    Ok(printed.or(warning.is_none(), Exit::BAD_DATA).with_warning(warning.or(note)))
+    let printed = CommandOutput::new(text, done).or(has_deleted, CliExitCode::NO);
+    Ok(printed.or(warning.is_none(), CliExitCode::BAD_DATA).with_warning(warning.or(note)))
 }
 
 /// The key and the value of each item.

@@ -5,7 +5,7 @@ use common::ops::reply::Item;
 use serde::Serialize;
 
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 
 /// A table cell, or a dash if there is no value.
 pub(crate) fn or_dash(cell: Option<impl ToString>) -> String {
@@ -13,7 +13,7 @@ pub(crate) fn or_dash(cell: Option<impl ToString>) -> String {
 }
 
 /// An answer. As JSON it is an object, as serde has it; as text it is what each type says.
-pub(crate) trait Printable: JsonSerializable {
+pub(crate) trait PrintableAnswer: JsonSerializable {
     /// For people, and for scripts.
     fn text(&self) -> Result<TextOutput, CliError>;
 
@@ -32,8 +32,8 @@ pub(crate) trait Printable: JsonSerializable {
         None
     }
 
-    fn exit(&self) -> Exit {
-        Exit::DONE
+    fn exit(&self) -> CliExitCode {
+        CliExitCode::DONE
     }
 }
 
@@ -111,7 +111,7 @@ pub(crate) struct CommandOutput<R> {
     #[serde(skip)]
     text: TextOutput,
     #[serde(skip)]
-    exit: Exit,
+    exit: CliExitCode,
     #[serde(skip)]
     warning: Option<String>,
 }
@@ -123,25 +123,25 @@ impl<R: Serialize> CommandOutput<R> {
 
     /// As JSON, each has a line.
     pub(crate) fn each(text: TextOutput, replies: Vec<R>) -> Self {
-        Self { replies, text, exit: Exit::DONE, warning: None }
+        Self { replies, text, exit: CliExitCode::DONE, warning: None }
     }
 
     pub(crate) fn with_warning(self, warning: Option<String>) -> Self {
         Self { warning, ..self }
     }
 
-    /// Exits with [`Exit::FOUND_SOMETHING`] unless `is_ok`.
+    /// Exits with [`CliExitCode::FOUND_SOMETHING`] unless `is_ok`.
     pub(crate) fn fail_unless(self, is_ok: bool) -> Self {
-        self.or(is_ok, Exit::FOUND_SOMETHING)
+        self.or(is_ok, CliExitCode::FOUND_SOMETHING)
     }
 
     /// Exits with `exit` unless `is_ok`.
-    pub(crate) fn or(self, is_ok: bool, exit: Exit) -> Self {
+    pub(crate) fn or(self, is_ok: bool, exit: CliExitCode) -> Self {
         Self { exit: if is_ok { self.exit } else { exit }, ..self }
     }
 }
 
-impl<R: Serialize> Printable for CommandOutput<R> {
+impl<R: Serialize> PrintableAnswer for CommandOutput<R> {
     fn text(&self) -> Result<TextOutput, CliError> {
         Ok(self.text.clone())
     }
@@ -154,7 +154,7 @@ impl<R: Serialize> Printable for CommandOutput<R> {
         self.warning.as_deref()
     }
 
-    fn exit(&self) -> Exit {
+    fn exit(&self) -> CliExitCode {
         self.exit
     }
 }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
-use crate::term::atomic_file::destination::{DestinationKind, directory_of};
+use crate::term::atomic_file::destination::{WriteDestinationKind, directory_of};
 use crate::term::atomic_file::permissions::{FileOwner, FilePermissions, copy_attributes};
 use crate::term::error::{CliError, LocalErrorCode};
 
@@ -49,8 +49,8 @@ impl AtomicFile {
         let (mut path, mut unfinished) = (path.to_owned(), None);
         // A descriptor shares its offset with its copy, and a socket can't be opened by name.
         let copy = |fd: BorrowedFd<'_>| fd.try_clone_to_owned().map(File::from);
-        let file = DestinationKind::of(&path).and_then(|destination| match destination {
-            DestinationKind::File(real) => {
+        let file = WriteDestinationKind::of(&path).and_then(|destination| match destination {
+            WriteDestinationKind::File(real) => {
                 let mut name = OsString::from(prefix);
                 name.push(real.file_name().unwrap_or_default());
                 name.push(format!(".{:08x}{UNFINISHED}", rand::random::<u32>()));
@@ -58,10 +58,10 @@ impl AtomicFile {
                 path = real;
                 OpenOptions::new().write(true).create_new(true).mode(0o600).open(new)
             }
-            DestinationKind::Stdout => copy(io::stdout().as_fd()),
-            DestinationKind::Stderr => copy(io::stderr().as_fd()),
-            DestinationKind::Descriptor => OpenOptions::new().append(true).open(&path),
-            DestinationKind::Special => OpenOptions::new().write(true).open(&path),
+            WriteDestinationKind::Stdout => copy(io::stdout().as_fd()),
+            WriteDestinationKind::Stderr => copy(io::stderr().as_fd()),
+            WriteDestinationKind::Descriptor => OpenOptions::new().append(true).open(&path),
+            WriteDestinationKind::Special => OpenOptions::new().write(true).open(&path),
         });
         let file = file.map_err(|error| unwritable(&path, &error))?;
         Ok(Self { path, unfinished, file, unsynced: 0, folder: None })

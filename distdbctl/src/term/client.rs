@@ -1,8 +1,8 @@
 //! Sends requests to nodes, through the blocking driver of `distdb-client`.
 //!
 //! A command has one client. It talks to the named node; with several, it moves to the next when
-//! one fails. Simple requests use [`Client::call`], which retries if that is safe. Long-running
-//! commands drive a state machine of `common::client` with [`Client::turn`], or send and receive
+//! one fails. Simple requests use [`CliNodeClient::call`], which retries if that is safe. Long-running
+//! commands drive a state machine of `common::client` with [`CliNodeClient::turn`], or send and receive
 //! themselves.
 
 pub(crate) mod connection;
@@ -50,13 +50,13 @@ enum ClientPurpose {
 
 /// Sends requests to one node at a time.
 #[derive(Debug)]
-pub(crate) struct Client {
+pub(crate) struct CliNodeClient {
     pub(crate) globals: Arc<GlobalFlags>,
     link: Link<NodeConnector>,
     session: Option<SessionFile>,
 }
 
-impl Client {
+impl CliNodeClient {
     /// For the one node that the command line and environment name.
     pub(crate) fn new(globals: &GlobalFlags) -> Result<Self, CliError> {
         let path = globals.session.as_ref().filter(|path| !path.is_empty());
@@ -318,7 +318,7 @@ pub(crate) fn call_each<R: DeserializeOwned>(
 ) -> Vec<Result<R, CliError>> {
     let deadline = Deadline::after(timeout);
     let send = |path: &PathBuf| {
-        let mut client = Client::at(globals, path, timeout);
+        let mut client = CliNodeClient::at(globals, path, timeout);
         let call = Call { timeout: Some(deadline.remaining()), ..Call::new(request.clone()) };
         client.send(&call, deadline).map(|()| client)
     };

@@ -9,7 +9,7 @@ use common::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_input::variables::Variables;
 use serde::Serialize;
 
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 
 /// A command that failed. As JSON it is an error object like a node's.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
@@ -165,31 +165,31 @@ impl CliError {
         Self { hint: (!parts.is_empty()).then(|| parts.join("; ").into()), ..self.clone() }
     }
 
-    pub(crate) fn exit(&self) -> Exit {
+    pub(crate) fn exit(&self) -> CliExitCode {
         let code = match self.code {
-            CliErrorCode::Node(code) => return Exit::of(code, self.applied),
+            CliErrorCode::Node(code) => return CliExitCode::of(code, self.applied),
             CliErrorCode::Own(code) => code,
         };
         match code {
-            LocalErrorCode::Usage => Exit::USAGE,
+            LocalErrorCode::Usage => CliExitCode::USAGE,
             LocalErrorCode::NoDaemon | LocalErrorCode::Disconnected if self.may_be_applied() => {
-                Exit::OUTCOME_UNKNOWN
+                CliExitCode::OUTCOME_UNKNOWN
             }
-            LocalErrorCode::ClosedPipe if self.may_be_applied() => Exit::OUTCOME_UNKNOWN,
+            LocalErrorCode::ClosedPipe if self.may_be_applied() => CliExitCode::OUTCOME_UNKNOWN,
             LocalErrorCode::NoDaemon | LocalErrorCode::UnknownNode | LocalErrorCode::Ambiguous => {
-                Exit::NO_DAEMON
+                CliExitCode::NO_DAEMON
             }
-            LocalErrorCode::Disconnected => Exit::UNAVAILABLE,
-            LocalErrorCode::WaitedInVain => Exit::TIMED_OUT,
-            LocalErrorCode::Input => Exit::NO_INPUT,
-            LocalErrorCode::Damaged => Exit::FOUND_SOMETHING,
-            LocalErrorCode::Output => Exit::NO_OUTPUT,
-            LocalErrorCode::ClosedPipe => Exit::DONE,
-            LocalErrorCode::Protocol => Exit::PROTOCOL,
-            LocalErrorCode::Configuration => Exit::CONFIGURATION,
-            LocalErrorCode::Interrupted => Exit::INTERRUPTED,
-            LocalErrorCode::CannotRun => Exit::CANNOT_RUN,
-            LocalErrorCode::CommandNotFound => Exit::COMMAND_NOT_FOUND,
+            LocalErrorCode::Disconnected => CliExitCode::UNAVAILABLE,
+            LocalErrorCode::WaitedInVain => CliExitCode::TIMED_OUT,
+            LocalErrorCode::Input => CliExitCode::NO_INPUT,
+            LocalErrorCode::Damaged => CliExitCode::FOUND_SOMETHING,
+            LocalErrorCode::Output => CliExitCode::NO_OUTPUT,
+            LocalErrorCode::ClosedPipe => CliExitCode::DONE,
+            LocalErrorCode::Protocol => CliExitCode::PROTOCOL,
+            LocalErrorCode::Configuration => CliExitCode::CONFIGURATION,
+            LocalErrorCode::Interrupted => CliExitCode::INTERRUPTED,
+            LocalErrorCode::CannotRun => CliExitCode::CANNOT_RUN,
+            LocalErrorCode::CommandNotFound => CliExitCode::COMMAND_NOT_FOUND,
         }
     }
 }
@@ -277,12 +277,12 @@ mod tests {
     #[test]
     fn a_connection_lost_after_a_write_leaves_its_outcome_unknown() {
         for (code, exit) in [
-            (LocalErrorCode::Disconnected, Exit::UNAVAILABLE),
-            (LocalErrorCode::NoDaemon, Exit::NO_DAEMON),
+            (LocalErrorCode::Disconnected, CliExitCode::UNAVAILABLE),
+            (LocalErrorCode::NoDaemon, CliExitCode::NO_DAEMON),
         ] {
             let lost = CliError::new(code, "gone");
             assert_eq!(lost.exit(), exit);
-            assert_eq!(lost.applied(Applied::Unknown).exit(), Exit::OUTCOME_UNKNOWN);
+            assert_eq!(lost.applied(Applied::Unknown).exit(), CliExitCode::OUTCOME_UNKNOWN);
         }
     }
 }

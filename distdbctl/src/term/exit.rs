@@ -7,12 +7,12 @@ use common::ops::failure::{Applied, ErrorCode};
 
 /// What a script sees of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Exit(u8);
+pub(crate) struct CliExitCode(u8);
 
 /// The rows of the table, and their meanings for people.
 macro_rules! exits {
     ($($name:ident = $code:literal, $meaning:literal;)*) => {
-        impl Exit {
+        impl CliExitCode {
             $(#[doc = $meaning] pub(crate) const $name: Self = Self($code);)*
         }
 
@@ -48,7 +48,7 @@ exits! {
     INTERRUPTED = 130, "interrupted";
 }
 
-impl Exit {
+impl CliExitCode {
     /// The row of a failure that a node reports.
     ///
     /// A node that says "try later" of a write that may have been applied contradicts the rows
@@ -111,8 +111,8 @@ impl Exit {
     }
 }
 
-impl From<Exit> for ExitCode {
-    fn from(exit: Exit) -> Self {
+impl From<CliExitCode> for ExitCode {
+    fn from(exit: CliExitCode) -> Self {
         Self::from(exit.0)
     }
 }
@@ -153,8 +153,8 @@ mod tests {
             ("denied", 77),
         ] {
             let code: ErrorCode = serde_json::from_str(&format!("\"{spelling}\"")).expect(spelling);
-            assert_eq!(Exit::of(code, no), Exit(exit), "{spelling}");
-            assert_eq!(Exit::of(code, None), Exit(exit), "{spelling}");
+            assert_eq!(CliExitCode::of(code, no), CliExitCode(exit), "{spelling}");
+            assert_eq!(CliExitCode::of(code, None), CliExitCode(exit), "{spelling}");
         }
     }
 
@@ -162,7 +162,11 @@ mod tests {
     fn what_may_have_been_applied_is_never_called_surely_not_applied() {
         for applied in [Applied::Unknown, Applied::Yes] {
             for code in [ErrorCode::Timeout, ErrorCode::Overloaded, ErrorCode::ShuttingDown] {
-                assert_eq!(Exit::of(code, Some(applied)), Exit::OUTCOME_UNKNOWN, "{code}");
+                assert_eq!(
+                    CliExitCode::of(code, Some(applied)),
+                    CliExitCode::OUTCOME_UNKNOWN,
+                    "{code}"
+                );
             }
         }
     }
@@ -171,7 +175,7 @@ mod tests {
     #[test]
     fn a_child_ends_as_env_would() {
         for (raw, exit) in [(0, 0), (7 << 8, 7), (255 << 8, 255), (9, 137), (15, 143)] {
-            assert_eq!(Exit::of_child(ExitStatus::from_raw(raw)), Exit(exit));
+            assert_eq!(CliExitCode::of_child(ExitStatus::from_raw(raw)), CliExitCode(exit));
         }
     }
 

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// A period in which a long-running command has no working node.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ impl OutageReporter {
         error: CliError,
         then: &str,
         globals: &GlobalFlags,
-        output: &Output,
+        output: &CliOutputStreams,
     ) -> Result<(), CliError> {
         let Some((since, is_long)) = &mut self.lost else {
             self.lost = Some((Instant::now(), false));

@@ -8,10 +8,10 @@ use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 use common::identity::NodeName;
 use serde::{Deserialize, Serialize};
 
-use crate::term::answer::{Printable, TextOutput};
+use crate::term::answer::{PrintableAnswer, TextOutput};
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::escape::{escape, visible};
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::{GlobalFlags, OutputFormat};
 use crate::term::manual::markdown::MarkdownBlock;
 use crate::term::manual::render::TerminalLayout;
@@ -21,7 +21,7 @@ const WRITE_BYTES: usize = 64 * 1024;
 
 /// A command's stdout and stderr.
 #[derive(Debug)]
-pub(crate) struct Output {
+pub(crate) struct CliOutputStreams {
     format: OutputFormat,
     is_quiet: bool,
     is_verbose: bool,
@@ -32,20 +32,20 @@ pub(crate) struct Output {
 
 /// How messages on stderr are printed.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct MessageStyle {
+pub(crate) struct StderrMessageStyle {
     format: OutputFormat,
     is_quiet: bool,
 }
 
-impl Output {
+impl CliOutputStreams {
     /// The output of a helper process or thread, in the style of the command that started it.
-    pub(crate) fn with_style(style: MessageStyle) -> Self {
-        let MessageStyle { format, is_quiet } = style;
+    pub(crate) fn with_style(style: StderrMessageStyle) -> Self {
+        let StderrMessageStyle { format, is_quiet } = style;
         Self::new(&GlobalFlags { output: format, quiet: is_quiet, ..GlobalFlags::default() })
     }
 
-    pub(crate) fn style(&self) -> MessageStyle {
-        MessageStyle { format: self.format, is_quiet: self.is_quiet }
+    pub(crate) fn style(&self) -> StderrMessageStyle {
+        StderrMessageStyle { format: self.format, is_quiet: self.is_quiet }
     }
 
     pub(crate) fn new(globals: &GlobalFlags) -> Self {
@@ -134,7 +134,7 @@ impl Output {
     }
 
     /// Prints a command's result in the chosen format, and returns its exit code.
-    pub(crate) fn answer(&mut self, answer: &dyn Printable) -> Result<Exit, CliError> {
+    pub(crate) fn answer(&mut self, answer: &dyn PrintableAnswer) -> Result<CliExitCode, CliError> {
         answer.warning().into_iter().for_each(|warning| self.note(warning));
         if self.format == OutputFormat::Json {
             let mut lines = Vec::new();
@@ -199,7 +199,7 @@ impl Output {
     }
 
     /// Why the command failed.
-    pub(crate) fn fail(&mut self, error: &CliError) -> Exit {
+    pub(crate) fn fail(&mut self, error: &CliError) -> CliExitCode {
         // What was found before the failure is still data; if it can't be printed, one reason
         // is enough.
         let _ = self.flush();

@@ -21,11 +21,11 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
 use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::client::{Client, sockets};
+use crate::term::client::{CliNodeClient, sockets};
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 use crate::tools::bench::engine::{BenchEngine, BenchLimits};
 use crate::tools::bench::flags::{BenchArgs, BenchOperation};
 use crate::tools::bench::report::BenchReport;
@@ -39,18 +39,18 @@ const HELPERS: usize = 64;
 pub(crate) fn bench(
     globals: &GlobalFlags,
     bench: &BenchArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let sockets = sockets::several(globals)?;
     let nodes = sockets.len();
     if bench.op == BenchOperation::Watch {
         let report = fanout::run(bench, &sockets, globals)?;
         if !bench.keep {
-            let mut client = Client::at(globals, &sockets[0], globals.timeout);
+            let mut client = CliNodeClient::at(globals, &sockets[0], globals.timeout);
             let selection = Selection::Key(fanout::watched(bench));
             let _: reply::Delete = client.call(&Request::delete(selection))?;
         }
-        return print(&report, output).map(|()| Exit::DONE);
+        return print(&report, output).map(|()| CliExitCode::DONE);
     }
     let clients = usize::from(bench.clients);
     let mut engine = BenchEngine::connect(sockets, clients, globals)?;
@@ -91,10 +91,13 @@ pub(crate) fn bench(
         Some(error) => output.note(&error.message),
         None => {}
     }
-    Ok(Exit::DONE)
+    Ok(CliExitCode::DONE)
 }
 
-fn print(report: &(impl Serialize + fmt::Display), output: &mut Output) -> Result<(), CliError> {
+fn print(
+    report: &(impl Serialize + fmt::Display),
+    output: &mut CliOutputStreams,
+) -> Result<(), CliError> {
     output.answer(&CommandOutput::new(TextOutput::plain(report), report)).map(drop)
 }
 
@@ -105,7 +108,7 @@ fn refused(stats: &BenchStats) -> Option<CliError> {
     Some(CliError { message, ..error })
 }
 
-fn progress(duration: Duration, output: &Output) -> ProgressBar {
+fn progress(duration: Duration, output: &CliOutputStreams) -> ProgressBar {
     if !output.has_spectator() {
         return ProgressBar::hidden();
     }

@@ -26,9 +26,9 @@ mod writer;
 
 use crate::process::signals;
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 use crate::tools::check::flags::CheckCommand;
 use crate::tools::check::report::CheckReport;
 use crate::tools::check::run::CheckRun;
@@ -36,8 +36,8 @@ use crate::tools::check::run::CheckRun;
 pub(crate) fn check(
     globals: &GlobalFlags,
     check: &CheckCommand,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let (CheckCommand::Linearizable { load, .. }
     | CheckCommand::Causal { load }
     | CheckCommand::Converge { load }

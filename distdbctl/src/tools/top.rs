@@ -22,16 +22,16 @@ use nix::sys::termios::{
 };
 use serde::Deserialize;
 
-use crate::process::signals::{Signals, Termination};
+use crate::process::signals::{ProcessTermination, UnixSignalReader};
 use crate::process::waiting;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments::duration;
-use crate::term::client::{Client, decode};
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
 use crate::term::escape::visible;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::{self, Output};
+use crate::term::output::{self, CliOutputStreams};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct TopArgs {
@@ -52,10 +52,10 @@ const INTERVAL_MIN: Duration = Duration::from_millis(100);
 pub(crate) fn top(
     globals: &GlobalFlags,
     top: &TopArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
-    let client = Client::of_any(globals)?;
-    let mut source = ReportFetcher { client, others: BTreeMap::new(), before: BTreeMap::new() };
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
+    let client = CliNodeClient::of_any(globals)?;
+    let mut source = NodeReportFetcher { client, others: BTreeMap::new(), before: BTreeMap::new() };
     let (first, interval) = (source.fetch()?, top.interval.max(INTERVAL_MIN));
     if !output.is_for_people() || output::is_dumb() {
         thread::sleep(interval);
@@ -67,23 +67,23 @@ pub(crate) fn top(
         ));
     }
     // Keys must work while a node hangs.
-    let (signals, (sender, updates)) = (Signals::catch()?, mpsc::sync_channel(0));
+    let (signals, (sender, updates)) = (UnixSignalReader::catch()?, mpsc::sync_channel(0));
     thread::spawn(move || {
         thread::sleep(interval);
         while sender.send(source.fetch()).is_ok() {
             thread::sleep(interval);
         }
     });
-    live(first, &updates, interval, signals, output).map(Termination::reach)
+    live(first, &updates, interval, signals, output).map(ProcessTermination::reach)
 }
 
 fn live(
     mut cluster: ClusterSample,
     updates: &Receiver<Result<ClusterSample, CliError>>,
     interval: Duration,
-    signals: &Signals,
-    output: &mut Output,
-) -> Result<Termination, CliError> {
+    signals: &UnixSignalReader,
+    output: &mut CliOutputStreams,
+) -> Result<ProcessTermination, CliError> {
     let (screen, stdin) = (AlternateScreen::enter(), io::stdin());
     let keyboard = screen.before.is_some().then(|| stdin.as_fd());
     let (mut first, mut is_paused, mut drawn) = (0, false, String::new());
@@ -112,16 +112,18 @@ fn live(
             Some(Instant::now() + POLL_INTERVAL),
         );
         if let Some(signal) = signals.ending() {
-            return Ok(Termination::By(signal));
+            return Ok(ProcessTermination::By(signal));
         }
         let mut keys = [0; 64];
         // A terminal that is gone still reads as empty.
         let read = keyboard.map_or(Ok(0), |it| tcgetattr(it).and(nix::unistd::read(it, &mut keys)));
-        let Ok(read) = read else { return Ok(Termination::With(Exit::DONE)) };
+        let Ok(read) = read else { return Ok(ProcessTermination::With(CliExitCode::DONE)) };
         // The arrows end with A and B.
         for key in &keys[..read] {
             match key {
-                b'q' | b'Q' | 0x03 | 0x04 => return Ok(Termination::With(Exit::DONE)),
+                b'q' | b'Q' | 0x03 | 0x04 => {
+                    return Ok(ProcessTermination::With(CliExitCode::DONE));
+                }
                 b'p' | b' ' => is_paused = !is_paused,
                 b'j' | b'B' => first += 1,
                 b'k' | b'A' => first = first.saturating_sub(1),
@@ -180,7 +182,7 @@ impl Drop for AlternateScreen {
 
 /// What is used of a node's report.
 #[derive(Debug, Clone, Deserialize)]
-struct NodeReport {
+struct TopNodeReport {
     status: Status,
     members: Members,
     activity: Activity,
@@ -192,27 +194,27 @@ struct NodeReport {
 
 #[derive(Deserialize)]
 struct InspectReply {
-    report: NodeReport,
+    report: TopNodeReport,
 }
 
 /// The cluster at one time.
 struct ClusterSample {
     /// The report of the node that we are connected to.
-    own: NodeReport,
+    own: TopNodeReport,
     /// The reports of all members that answered, now and the time before.
-    reports: BTreeMap<NodeName, NodeReport>,
-    before: BTreeMap<NodeName, NodeReport>,
+    reports: BTreeMap<NodeName, TopNodeReport>,
+    before: BTreeMap<NodeName, TopNodeReport>,
 }
 
 /// Where the reports come from.
-struct ReportFetcher {
-    client: Client,
+struct NodeReportFetcher {
+    client: CliNodeClient,
     /// A connection for each other member, so that all are queried at once.
-    others: BTreeMap<NodeName, Client>,
-    before: BTreeMap<NodeName, NodeReport>,
+    others: BTreeMap<NodeName, CliNodeClient>,
+    before: BTreeMap<NodeName, TopNodeReport>,
 }
 
-impl ReportFetcher {
+impl NodeReportFetcher {
     fn fetch(&mut self) -> Result<ClusterSample, CliError> {
         let inspect = |member| Request::Inspect(Inspect { member, keys: true, activity: true });
         let mut known = std::mem::take(&mut self.others);

@@ -20,9 +20,9 @@ use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments::duration;
 use crate::term::client::{self, sockets};
 use crate::term::error::{CliError, LocalErrorCode};
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct TraceArgs {
@@ -43,8 +43,8 @@ pub(crate) struct TraceArgs {
 pub(crate) fn trace(
     globals: &GlobalFlags,
     trace: &TraceArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let (mut events, all_answered) = if trace.files.is_empty() {
         of_nodes(globals, trace, output)?
     } else {
@@ -80,7 +80,7 @@ pub(crate) fn trace(
         TextOutput::Cells(shown.iter().map(|event| cells(event, say(event))).collect())
     };
     output.answer(&CommandOutput::each(text, shown.iter().map(|event| &event.line).collect()))?;
-    Ok(if all_answered { Exit::DONE } else { Exit::FOUND_SOMETHING })
+    Ok(if all_answered { CliExitCode::DONE } else { CliExitCode::FOUND_SOMETHING })
 }
 
 fn cells(event: &TraceEvent, what: Vec<String>) -> Vec<Vec<u8>> {
@@ -92,7 +92,7 @@ fn cells(event: &TraceEvent, what: Vec<String>) -> Vec<Vec<u8>> {
 fn of_nodes(
     globals: &GlobalFlags,
     trace: &TraceArgs,
-    output: &Output,
+    output: &CliOutputStreams,
 ) -> Result<(Vec<TraceEvent>, bool), CliError> {
     let sockets = sockets::named_or_all(globals)?;
     let request = Request::Trace(Recent { last: Some(trace.last), limit: None });

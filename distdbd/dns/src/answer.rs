@@ -20,10 +20,10 @@ use rand::seq::SliceRandom;
 
 use crate::catalog;
 use crate::server::DnsServer;
-use crate::zone::{self, Zone};
+use crate::zone::{self, DnsZone};
 
-type ResponseBuffer = StaticCompressor<BytesMut>;
-type ParsedQuestion<'a> = domain::base::Question<ParsedName<&'a [u8]>>;
+type DnsResponseBuffer = StaticCompressor<BytesMut>;
+type ParsedDnsQuestion<'a> = domain::base::Question<ParsedName<&'a [u8]>>;
 
 /// Far more than a name and the usual options take.
 pub(crate) const QUERY_BYTES_MAX: usize = 4_096;
@@ -107,9 +107,9 @@ fn read_edns(query: &Message<[u8]>) -> Result<Option<OptRecord<&[u8]>>, OptRcode
 /// The header and the question. `start_answer` would copy any number of questions.
 fn begin(
     query: &Message<[u8]>,
-    question: Option<&ParsedQuestion<'_>>,
+    question: Option<&ParsedDnsQuestion<'_>>,
     code: Rcode,
-) -> Option<AnswerBuilder<ResponseBuffer>> {
+) -> Option<AnswerBuilder<DnsResponseBuffer>> {
     let buffer = StaticCompressor::new(BytesMut::with_capacity(UDP_BYTES_MIN.into()));
     let mut response = MessageBuilder::from_target(buffer).ok()?.question();
     let (header, query_header) = (response.header_mut(), query.header());
@@ -125,8 +125,8 @@ fn begin(
 
 /// What a zone has for a question.
 struct ZoneLookup<'a> {
-    question: &'a ParsedQuestion<'a>,
-    zone: &'a Zone,
+    question: &'a ParsedDnsQuestion<'a>,
+    zone: &'a DnsZone,
     ttl: Ttl,
     code: OptRcode,
     is_apex: bool,
@@ -135,7 +135,10 @@ struct ZoneLookup<'a> {
 }
 
 impl<'a> ZoneLookup<'a> {
-    fn look_up(server: &'a DnsServer, question: &'a ParsedQuestion<'a>) -> Result<Self, OptRcode> {
+    fn look_up(
+        server: &'a DnsServer,
+        question: &'a ParsedDnsQuestion<'a>,
+    ) -> Result<Self, OptRcode> {
         let labels: Vec<_> = question.qname().iter().map(Label::as_slice).collect();
         let path = catalog::path(labels.into_iter().filter(|it| !it.is_empty()));
         let path = path.ok_or(OptRcode::FORMERR)?;
@@ -154,9 +157,9 @@ impl<'a> ZoneLookup<'a> {
 
     fn write(
         &self,
-        mut answer: AnswerBuilder<ResponseBuffer>,
+        mut answer: AnswerBuilder<DnsResponseBuffer>,
         route: DnsTransport,
-    ) -> AdditionalBuilder<ResponseBuffer> {
+    ) -> AdditionalBuilder<DnsResponseBuffer> {
         let mut written = self.write_answers(&mut answer);
         let mut authority = answer.authority();
         if authority.counts().ancount() == 0 {
@@ -176,7 +179,10 @@ impl<'a> ZoneLookup<'a> {
         response
     }
 
-    fn write_answers(&self, answer: &mut AnswerBuilder<ResponseBuffer>) -> Result<(), PushError> {
+    fn write_answers(
+        &self,
+        answer: &mut AnswerBuilder<DnsResponseBuffer>,
+    ) -> Result<(), PushError> {
         let (name, mut addresses) = (self.question.qname(), self.addresses.iter());
         match self.question.qtype() {
             Rtype::SOA | Rtype::ANY if self.is_apex => answer.push(self.soa()),
@@ -190,7 +196,7 @@ impl<'a> ZoneLookup<'a> {
 
     fn write_address(
         &self,
-        section: &mut impl RecordSectionBuilder<ResponseBuffer>,
+        section: &mut impl RecordSectionBuilder<DnsResponseBuffer>,
         name: impl ToName,
         ip: IpAddr,
     ) -> Result<(), PushError> {

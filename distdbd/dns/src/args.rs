@@ -12,7 +12,7 @@ use distdb_process::logging::{self, LogFormat};
 use distdb_protocol::identity::NodeName;
 use domain::base::Ttl;
 
-use crate::zone::Zone;
+use crate::zone::DnsZone;
 
 /// A start without a majority waits this long before it takes the node's own copy.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,8 +37,8 @@ pub(crate) struct DnsArgs {
 
     /// The domains to answer for, separated by commas
     #[arg(long, env = "DISTDB_DNS_DOMAIN", value_name = "NAME", value_delimiter = ',')]
-    #[arg(default_value = "distdb", value_parser = Zone::new)]
-    pub(crate) domain: Vec<Zone>,
+    #[arg(default_value = "distdb", value_parser = DnsZone::new)]
+    pub(crate) domain: Vec<DnsZone>,
 
     /// How long resolvers may cache an answer, also a negative one
     #[arg(long, env = "DISTDB_DNS_TTL", value_name = "DURATION")]

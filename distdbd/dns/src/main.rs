@@ -23,7 +23,7 @@ use anyhow::Context;
 use distdb_client::Client;
 use distdb_input::address::UnresolvedHost;
 use distdb_input::flags;
-use distdb_process::server::{EndSignals, notify};
+use distdb_process::server::{ShutdownSignals, notify};
 use distdb_process::{logging, probes};
 use sd_notify::NotifyState;
 use tokio::net::TcpListener;
@@ -76,7 +76,7 @@ fn run(args: &DnsArgs) -> anyhow::Result<()> {
 }
 
 async fn serve(args: &DnsArgs) -> anyhow::Result<()> {
-    let mut signals = EndSignals::listen().context("can't handle signals")?;
+    let mut signals = ShutdownSignals::listen().context("can't handle signals")?;
     let client = Client::new(args.config()?);
     let server = Arc::new(DnsServer::new(args.domain.clone(), args.ttl));
     let mut tasks = JoinSet::new();

@@ -10,7 +10,7 @@ use domain::base::Ttl;
 use domain::base::iana::OptRcode;
 
 use crate::catalog::ServiceCatalog;
-use crate::zone::Zone;
+use crate::zone::DnsZone;
 
 const CODES: [OptRcode; 7] = [
     OptRcode::NOERROR,
@@ -23,7 +23,7 @@ const CODES: [OptRcode; 7] = [
 ];
 
 pub(crate) struct DnsServer {
-    pub(crate) zones: Vec<Zone>,
+    pub(crate) zones: Vec<DnsZone>,
     pub(crate) ttl: Ttl,
     /// Whether changes reach the catalog.
     pub(crate) is_current: AtomicBool,
@@ -33,7 +33,7 @@ pub(crate) struct DnsServer {
 }
 
 impl DnsServer {
-    pub(crate) fn new(zones: Vec<Zone>, ttl: Ttl) -> Self {
+    pub(crate) fn new(zones: Vec<DnsZone>, ttl: Ttl) -> Self {
         let (is_current, catalog, responses, truncated) = Default::default();
         Self { zones, ttl, is_current, catalog, responses, truncated }
     }

@@ -12,13 +12,13 @@ const DOMAIN_BYTES_MAX: usize = 200;
 
 /// A domain that the server answers for.
 #[derive(Debug, Clone)]
-pub(crate) struct Zone {
+pub(crate) struct DnsZone {
     pub(crate) name: Name<Bytes>,
     /// See [`catalog::path`].
     pub(crate) path: Vec<u8>,
 }
 
-impl Zone {
+impl DnsZone {
     pub(crate) fn new(text: &str) -> Result<Self, &'static str> {
         let wrong = "expected a domain name of up to 200 bytes, such as consul or db.example.org";
         let text = text.trim().trim_matches('.');

@@ -132,7 +132,7 @@ pub struct Args {
 /// What the command line and the environment say.
 #[derive(Debug)]
 #[non_exhaustive]
-pub struct ParsedArgs {
+pub struct ParsedGatewayArgs {
     pub args: Result<Args, clap::Error>,
     /// Warnings about what may be meant otherwise.
     pub warnings: Vec<String>,
@@ -142,14 +142,14 @@ pub struct ParsedArgs {
 }
 
 /// Reads a command line, and the variables of the flags that it lacks.
-pub fn read(words: &[OsString]) -> ParsedArgs {
+pub fn read(words: &[OsString]) -> ParsedGatewayArgs {
     let (args, warnings, variables) = flags::read::<Args>(words, |args, matches| {
         args.socket.take_if(|_| flags::is_socket_overridden(matches));
         let listen = matches.get_raw("listen").and_then(|mut values| values.next()?.to_str());
         args.listen_name = listen.and_then(host_name).map(str::to_owned);
     });
     let is_unresolved = args.as_ref().is_err_and(UnresolvedHost::has_caused);
-    ParsedArgs { args, warnings, variables, is_unresolved }
+    ParsedGatewayArgs { args, warnings, variables, is_unresolved }
 }
 
 impl Args {

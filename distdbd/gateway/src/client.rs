@@ -40,7 +40,7 @@ pub struct TlsFiles {
 /// A call that the server has failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub struct Refusal {
+pub struct EtcdCallError {
     pub code: u32,
     pub message: String,
 }
@@ -79,13 +79,15 @@ impl Client {
         match self.unary::<AuthenticateResponse>("Auth/Authenticate", &request).await {
             Ok(response) => self.token = Some(response.token),
             Err(error)
-                if error.downcast_ref().is_some_and(|it: &Refusal| it.code == NOT_ENABLED) => {}
+                if error
+                    .downcast_ref()
+                    .is_some_and(|it: &EtcdCallError| it.code == NOT_ENABLED) => {}
             Err(error) => return Err(error),
         }
         Ok(())
     }
 
-    /// Calls a method of `etcdserverpb`, such as `KV/Range`. The error may be a [`Refusal`].
+    /// Calls a method of `etcdserverpb`, such as `KV/Range`. The error may be a [`EtcdCallError`].
     pub async fn unary<R: Message + Default>(
         &self,
         method: &str,
@@ -98,7 +100,7 @@ impl Client {
     }
 
     /// Begins a call with streams.
-    pub async fn open(&self, method: &str) -> Result<Call> {
+    pub async fn open(&self, method: &str) -> Result<InFlightEtcdCall> {
         let mut request = Request::post(format!("{}/etcdserverpb.{method}", self.origin))
             .header("content-type", "application/grpc")
             .header("te", "trailers");
@@ -107,7 +109,7 @@ impl Client {
         }
         let mut sender = in_time(self.idle_timeout, self.sender.clone().ready()).await??;
         let (head, requests) = sender.send_request(request.body(())?, false)?;
-        Ok(Call {
+        Ok(InFlightEtcdCall {
             requests,
             head,
             body: None,
@@ -119,7 +121,7 @@ impl Client {
 
 /// A call that is under way.
 #[derive(Debug)]
-pub struct Call {
+pub struct InFlightEtcdCall {
     requests: SendStream<Bytes>,
     head: ResponseFuture,
     /// `None` until the head has come.
@@ -128,7 +130,7 @@ pub struct Call {
     idle_timeout: Duration,
 }
 
-impl Call {
+impl InFlightEtcdCall {
     /// Sends a message.
     pub fn send(&mut self, message: &impl Message, is_last: bool) -> Result<()> {
         let mut bytes = BytesMut::with_capacity(PREFIX_BYTES + message.encoded_len());
@@ -176,7 +178,9 @@ fn outcome(trailers: &HeaderMap) -> Result<()> {
     let text = |name| trailers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     match text("grpc-status").parse().context("the answer is not gRPC")? {
         0 => Ok(()),
-        code => Err(Refusal { code, message: text("grpc-message").replace("%20", " ") }.into()),
+        code => {
+            Err(EtcdCallError { code, message: text("grpc-message").replace("%20", " ") }.into())
+        }
     }
 }
 

@@ -17,13 +17,13 @@ use common::ops::status::{Hello, MemberProgress, Status};
 use common::ops::urls::{MemberUrls, UrlsSet};
 use common::ops::{Id, etcd_auth, frame};
 use distdb_client::Config;
-use distdb_client::tokio::Lines;
+use distdb_client::tokio::NodeLineReader;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::io::AsyncWriteExt;
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::node::{CallContext, Leadership, NodeHandle, TIMEOUT, stopping};
+use crate::node::{CallContext, LeaderPresence, NodeHandle, TIMEOUT, stopping};
 
 /// How often a daemon with a leader is polled for its status. Its end shows at once, without that.
 const POLL: Duration = Duration::from_millis(500);
@@ -53,7 +53,7 @@ const STOP_NOTICE: u64 = 1;
 /// A connection to a daemon that serves. One that is told to stop waits until this is dropped.
 #[derive(Debug)]
 pub(crate) struct DaemonConnection {
-    lines: Lines,
+    lines: NodeLineReader,
     writer: OwnedWriteHalf,
     is_stopping: bool,
     /// Whether it accepts frames. One that does not also counts each watch as an open request.
@@ -70,7 +70,7 @@ pub(crate) struct DaemonConnection {
 impl DaemonConnection {
     /// Makes one attempt to connect to a daemon that is ready, and so has a leader.
     pub(crate) async fn connect(config: &Config) -> Result<(Self, Status), Error> {
-        let (lines, writer) = Lines::open(config, &mut 0)?;
+        let (lines, writer) = NodeLineReader::open(config, &mut 0)?;
         let mut daemon = Self {
             lines,
             writer,
@@ -144,10 +144,10 @@ impl DaemonConnection {
             let (leadership, pause) = match status.leader {
                 Some(_) => {
                     led_at = Instant::now();
-                    (Leadership::Known, POLL)
+                    (LeaderPresence::Known, POLL)
                 }
-                None if led_at.elapsed() < ELECTION_MAX => (Leadership::Electing, POLL_EAGER),
-                None => (Leadership::Lost, POLL_EAGER),
+                None if led_at.elapsed() < ELECTION_MAX => (LeaderPresence::Electing, POLL_EAGER),
+                None => (LeaderPresence::Lost, POLL_EAGER),
             };
             node.leadership.send_if_modified(|it| std::mem::replace(it, leadership) != leadership);
             if let Ok(Ok(Some(_)) | Err(_)) = timeout(pause, self.receive()).await {

@@ -39,4 +39,4 @@ mod tls;
 mod wire;
 
 pub use distdb_process::logging;
-pub use lifecycle::{Failure, serve};
+pub use lifecycle::{GatewayRunError, serve};

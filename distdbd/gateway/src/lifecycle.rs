@@ -13,7 +13,7 @@ use common::ops::failure::ErrorCode;
 use common::ops::status::Status;
 use distdb_client::Config;
 use distdb_client::tokio::Client;
-use distdb_process::server::{EndSignals, notify};
+use distdb_process::server::{ShutdownSignals, notify};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use sd_notify::NotifyState;
 use tokio::net::{TcpListener, TcpSocket};
@@ -52,14 +52,14 @@ const WATCHES_OF_USER_MAX: usize = 3_072;
 /// Why the gateway can't run. The exit codes are those of `distdbd`.
 #[derive(Debug)]
 #[non_exhaustive]
-pub enum Failure {
+pub enum GatewayRunError {
     /// 78: a person must correct flags, files or the cluster.
     Configuration(anyhow::Error),
     /// 71: the system is not ready yet.
     Unready(anyhow::Error),
 }
 
-impl Failure {
+impl GatewayRunError {
     /// The exit code, and the reason.
     pub fn into_parts(self) -> (ExitCode, anyhow::Error) {
         match self {
@@ -70,9 +70,10 @@ impl Failure {
 }
 
 /// Runs the gateway until SIGTERM or SIGINT. A second signal ends it at once.
-pub async fn serve(args: &Args) -> Result<(), Failure> {
-    let signals = EndSignals::listen().context("can't handle signals");
-    let (mut signals, stop) = (signals.map_err(Failure::Unready)?, CancellationToken::new());
+pub async fn serve(args: &Args) -> Result<(), GatewayRunError> {
+    let signals = ShutdownSignals::listen().context("can't handle signals");
+    let (mut signals, stop) =
+        (signals.map_err(GatewayRunError::Unready)?, CancellationToken::new());
     let second_signal = async {
         let signal = signals.next().await;
         tracing::info!(signal, "stopping");
@@ -89,11 +90,14 @@ pub async fn serve(args: &Args) -> Result<(), Failure> {
     }
 }
 
-async fn serve_until(args: &Args, stop: &CancellationToken) -> Result<(), Failure> {
-    args.check().map_err(Failure::Configuration)?;
-    let config = args.config().map_err(Failure::Configuration)?;
-    let tls =
-        args.tls_files().map(ReloadingTls::load).transpose().map_err(Failure::Configuration)?;
+async fn serve_until(args: &Args, stop: &CancellationToken) -> Result<(), GatewayRunError> {
+    args.check().map_err(GatewayRunError::Configuration)?;
+    let config = args.config().map_err(GatewayRunError::Configuration)?;
+    let tls = args
+        .tls_files()
+        .map(ReloadingTls::load)
+        .transpose()
+        .map_err(GatewayRunError::Configuration)?;
     let mut port = ReservedPort::reserve(args.listen)?;
     let server = Arc::new(SharedServerState::new(tls, raise_file_limit()));
     let current = watch::Sender::new(None);
@@ -175,7 +179,7 @@ fn report_loss(error: &Error) -> Duration {
 async fn await_daemon(
     config: &Config,
     is_first: bool,
-) -> Result<(DaemonConnection, Status), Failure> {
+) -> Result<(DaemonConnection, Status), GatewayRunError> {
     let mut reported = None;
     loop {
         let error = match DaemonConnection::connect(config).await {
@@ -186,7 +190,7 @@ async fn await_daemon(
         if is_first && matches!(kind, ErrorKind::Configuration | ErrorKind::Node(ErrorCode::Denied))
         {
             let advice = "check --socket, --daemon-user, and this user's access to the socket";
-            return Err(Failure::Configuration(anyhow!("{}; {advice}", error.message())));
+            return Err(GatewayRunError::Configuration(anyhow!("{}; {advice}", error.message())));
         }
         if reported.replace(kind) != Some(kind) {
             let text = format!("waiting for the daemon: {}", error.message());
@@ -198,12 +202,12 @@ async fn await_daemon(
     }
 }
 
-fn check_mode(status: &Status) -> Result<(), Failure> {
+fn check_mode(status: &Status) -> Result<(), GatewayRunError> {
     let default = status.modes.iter().find(|row| row.prefix.is_empty()).map(|row| row.mode);
     if default == Some(Mode::Raft) {
         return Ok(());
     }
-    Err(Failure::Configuration(anyhow!(
+    Err(GatewayRunError::Configuration(anyhow!(
         "the cluster's default mode is {}, but etcd's clients need raft mode; see distdbctl mode",
         default.map_or("unknown", Mode::as_str)
     )))
@@ -271,13 +275,17 @@ struct ReservedPort {
 }
 
 impl ReservedPort {
-    fn reserve(address: SocketAddr) -> Result<Self, Failure> {
+    fn reserve(address: SocketAddr) -> Result<Self, GatewayRunError> {
         let bound = bind(address).and_then(|socket| Ok((socket.local_addr()?, socket)));
         bound.map(|(address, socket)| Self { address, bound: Some(socket) }).map_err(|error| {
             // An interface may get its address later.
             let is_early = error.kind() == io::ErrorKind::AddrNotAvailable;
             let error = anyhow!(error).context(format!("can't listen on {address}"));
-            if is_early { Failure::Unready(error) } else { Failure::Configuration(error) }
+            if is_early {
+                GatewayRunError::Unready(error)
+            } else {
+                GatewayRunError::Configuration(error)
+            }
         })
     }
 

@@ -5,10 +5,10 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Parser;
-use distdb_etcd::args::{self, Args, ParsedArgs};
+use distdb_etcd::args::{self, Args, ParsedGatewayArgs};
 use distdb_etcd::migrate::MigrateArgs;
 use distdb_etcd::passwd::PasswdArgs;
-use distdb_etcd::{Failure, logging};
+use distdb_etcd::{GatewayRunError, logging};
 use distdb_process::{server, signals};
 
 /// Returns memory to the system after clients have disconnected.
@@ -27,7 +27,7 @@ fn main() -> ExitCode {
 }
 
 fn serve(words: &[OsString]) -> ExitCode {
-    let ParsedArgs { args, warnings, variables, is_unresolved, .. } = args::read(words);
+    let ParsedGatewayArgs { args, warnings, variables, is_unresolved, .. } = args::read(words);
     warnings.iter().for_each(|warning| logging::last_words(&format!("warning: {warning}\n")));
     let args = match args {
         Ok(args) => args,
@@ -50,8 +50,8 @@ fn serve(words: &[OsString]) -> ExitCode {
     code
 }
 
-fn run(args: &Args) -> Result<(), Failure> {
-    runtime().map_err(Failure::Unready)?.block_on(distdb_etcd::serve(args))
+fn run(args: &Args) -> Result<(), GatewayRunError> {
+    runtime().map_err(GatewayRunError::Unready)?.block_on(distdb_etcd::serve(args))
 }
 
 fn run_command(command: impl Future<Output = ExitCode>) -> ExitCode {

@@ -16,7 +16,7 @@ pub(crate) struct AtomicMetric(AtomicUsize);
 
 /// A part of a gauge, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct GaugePermit(&'static AtomicMetric, usize);
+pub(crate) struct GaugeIncrementGuard(&'static AtomicMetric, usize);
 
 impl AtomicMetric {
     pub(crate) const fn new() -> Self {
@@ -36,13 +36,13 @@ impl AtomicMetric {
     }
 
     /// Adds `amount`, unless the sum would exceed `max`.
-    pub(crate) fn hold(&'static self, amount: usize, max: usize) -> Option<GaugePermit> {
+    pub(crate) fn hold(&'static self, amount: usize, max: usize) -> Option<GaugeIncrementGuard> {
         let before = self.0.fetch_add(amount, Ordering::Relaxed);
-        Some(GaugePermit(self, amount)).filter(|_| before + amount <= max)
+        Some(GaugeIncrementGuard(self, amount)).filter(|_| before + amount <= max)
     }
 }
 
-impl Drop for GaugePermit {
+impl Drop for GaugeIncrementGuard {
     fn drop(&mut self) {
         self.0.subtract(self.1);
     }

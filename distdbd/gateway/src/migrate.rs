@@ -15,7 +15,7 @@ use anyhow::{Context, Result};
 use common::backup::Contents;
 use tempfile::NamedTempFile;
 
-use crate::client::Refusal;
+use crate::client::EtcdCallError;
 use crate::migrate::endpoints::EndpointArgs;
 use crate::migrate::source::EtcdContents;
 use crate::prompt;
@@ -100,7 +100,7 @@ impl MigrateArgs {
         Ok(())
     }
 
-    async fn read(&self) -> Result<(EtcdContents, accounts::CopiedAccounts)> {
+    async fn read(&self) -> Result<(EtcdContents, accounts::MigratedEtcdAccounts)> {
         let (url, mut client) = self.endpoints.connect().await?;
         if let Some((name, password)) = self.credentials() {
             let login = client.authenticate(name.to_owned(), password.to_owned()).await;
@@ -111,7 +111,7 @@ impl MigrateArgs {
             anyhow::Ok((copy, accounts::copy(&client, self.credentials()).await?))
         };
         both.await.map_err(|error| {
-            let hint = match error.downcast_ref::<Refusal>() {
+            let hint = match error.downcast_ref::<EtcdCallError>() {
                 Some(it) if it.message.contains("compacted") => " (stop etcd's clients first)",
                 Some(it) if it.message.ends_with("user name is empty") => " (add --user)",
                 Some(_) | None => "",
@@ -141,7 +141,7 @@ fn user_name(text: &str) -> Result<String, String> {
 
 fn code_of(error: &anyhow::Error) -> u8 {
     // gRPC's InvalidArgument is etcd's code for a missing user and a wrong password.
-    let is_denied = |refusal: &Refusal| [3, 7, 16].contains(&refusal.code);
+    let is_denied = |refusal: &EtcdCallError| [3, 7, 16].contains(&refusal.code);
     if error.downcast_ref().is_some_and(is_denied) { NOT_PERMITTED } else { UNAVAILABLE }
 }
 

@@ -26,13 +26,13 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::metrics::{self, GaugePermit};
+use crate::metrics::{self, GaugeIncrementGuard};
 use crate::node::batching::PendingBatches;
 use crate::node::caller::CallPrincipal;
-use crate::node::watch_feed::FeedPool;
+use crate::node::watch_feed::WatchFeedPool;
 use crate::proto::ResponseHeader;
 use crate::status::{Code, Status};
-use crate::wire::read_budget::ReadBudget;
+use crate::wire::read_budget::ReadMemoryBudget;
 
 /// How long a request is retried if its client names no deadline. It is etcd's default.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(7);
@@ -74,9 +74,9 @@ pub(crate) struct NodeHandle {
     lanes: [Client; 6],
     puts: PendingBatches<PlainPut>,
     reads: PendingBatches<Scan>,
-    pub(crate) hub: FeedPool,
-    pub(crate) budget: ReadBudget,
-    pub(crate) leadership: watch::Sender<Leadership>,
+    pub(crate) hub: WatchFeedPool,
+    pub(crate) budget: ReadMemoryBudget,
+    pub(crate) leadership: watch::Sender<LeaderPresence>,
     /// Cancelled when the port closes.
     pub(crate) stopping: CancellationToken,
     /// Set when the daemon is stopping: later writes are refused.
@@ -85,7 +85,7 @@ pub(crate) struct NodeHandle {
 
 /// Whether the node knows a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Leadership {
+pub(crate) enum LeaderPresence {
     Known,
     Electing,
     /// There was none for longer than elections take.
@@ -93,7 +93,11 @@ pub(crate) enum Leadership {
 }
 
 impl NodeHandle {
-    pub(crate) fn new(settings: GatewaySettings, status: &NodeStatus, budget: ReadBudget) -> Self {
+    pub(crate) fn new(
+        settings: GatewaySettings,
+        status: &NodeStatus,
+        budget: ReadMemoryBudget,
+    ) -> Self {
         Self {
             id: status.id.0,
             cluster: status.cluster.map_or(0, |cluster| cluster.0),
@@ -104,9 +108,9 @@ impl NodeHandle {
             lanes: std::array::from_fn(|_| Client::new(settings.config.clone())),
             puts: PendingBatches::default(),
             reads: PendingBatches::default(),
-            hub: FeedPool::new(settings.config.clone(), settings.progress_interval),
+            hub: WatchFeedPool::new(settings.config.clone(), settings.progress_interval),
             budget,
-            leadership: watch::Sender::new(Leadership::Known),
+            leadership: watch::Sender::new(LeaderPresence::Known),
             stopping: CancellationToken::new(),
             writes_until: OnceLock::new(),
             settings,
@@ -179,12 +183,12 @@ impl NodeHandle {
     }
 
     /// Counts a watch for as long as the result is kept.
-    pub(crate) fn admit_watch(&self) -> Result<GaugePermit, Status> {
+    pub(crate) fn admit_watch(&self) -> Result<GaugeIncrementGuard, Status> {
         metrics::WATCHES.hold(1, self.settings.watches_max).ok_or(Status::TOO_MANY_REQUESTS)
     }
 
     /// Counts the watch of a lock or an election for as long as the result is kept.
-    pub(crate) fn admit_waiter(&self) -> Result<[GaugePermit; 2], Status> {
+    pub(crate) fn admit_waiter(&self) -> Result<[GaugeIncrementGuard; 2], Status> {
         static WAITERS: metrics::AtomicMetric = metrics::AtomicMetric::new();
         let waiter = WAITERS.hold(1, self.settings.waiters_max).ok_or(Status::TOO_MANY_REQUESTS)?;
         Ok([waiter, self.admit_watch()?])

@@ -67,14 +67,14 @@ macro_rules! messages {
                 }
             }
 
-            impl chunked::ChunkedEncode for $name {
+            impl chunked::ChunkedProtobufEncode for $name {
                 #[inline]
                 fn long_length(&self) -> Option<usize> {
                     Some(prost::Message::encoded_len(self)).filter(|it| *it > chunked::PIECE_BYTES)
                 }
 
                 #[inline] // So it is compiled only for answers.
-                fn split(self, to: &mut chunked::ChunkedEncoder) -> chunked::EncodeFuture<'_> {
+                fn split(self, to: &mut chunked::ChunkedProtobufEncoder) -> chunked::ProtobufEncodeFuture<'_> {
                     Box::pin(async move {
                         $(to.field(self.$field, $tag, json_name!($field $($json)?)).await;)*
                     })
@@ -117,7 +117,7 @@ macro_rules! enumerations {
             }
         }
 
-        impl crate::proto::chunked::ChunkedEncode for $name {}
+        impl crate::proto::chunked::ChunkedProtobufEncode for $name {}
 
         element!(int32: $name, .0);
     )*};
@@ -126,7 +126,7 @@ macro_rules! enumerations {
 /// Lets a type be the value of a field, through a module of `prost::encoding`.
 macro_rules! element {
     ($module:ident: $type:ty $(, .$inner:tt)?) => {
-        impl crate::proto::field::FieldElement for $type {
+        impl crate::proto::field::ProtobufFieldElement for $type {
             const IS_PACKED: bool = matches!(stringify!($module).as_bytes(), b"int32");
 
             fn encode_as(&self, tag: u32, to: &mut impl prost::bytes::BufMut) {

@@ -37,12 +37,12 @@ use crate::log_throttle::ThrottledWarning;
 use crate::metrics;
 use crate::node::NodeHandle;
 use crate::node::caller::ClientIdentity;
-use crate::server::http2_repair::RepairedStream;
-use crate::server::identity::TokenCache;
+use crate::server::http2_repair::Http2RepairStream;
+use crate::server::identity::VerifiedTokenCache;
 use crate::server::transport::ClientTransport;
 use crate::tls::ReloadingTls;
-use crate::wire::backlog::SendBacklog;
-use crate::wire::read_budget::ReadBudget;
+use crate::wire::backlog::UnsentResponseBacklog;
+use crate::wire::read_budget::ReadMemoryBudget;
 use crate::wire::response::HttpResponse;
 
 /// The most connections, if there are enough file descriptors.
@@ -95,9 +95,9 @@ pub(crate) struct SharedServerState {
     http: Builder<TokioExecutor>,
     tls: Option<Arc<ReloadingTls>>,
     connections_max: usize,
-    tokens: TokenCache,
-    streams: Arc<SendBacklog>,
-    answers: Arc<SendBacklog>,
+    tokens: VerifiedTokenCache,
+    streams: Arc<UnsentResponseBacklog>,
+    answers: Arc<UnsentResponseBacklog>,
 }
 
 /// One client's connection, as its calls see it.
@@ -131,14 +131,14 @@ impl SharedServerState {
         Self {
             http,
             tls,
-            tokens: TokenCache::default(),
+            tokens: VerifiedTokenCache::default(),
             connections_max: pairs.map_or(CONNECTIONS_MAX, |pairs| pairs.min(CONNECTIONS_MAX)),
-            streams: SendBacklog::spawn(
+            streams: UnsentResponseBacklog::spawn(
                 &metrics::STREAM_BYTES,
                 STREAM_BYTES_MAX,
                 STREAM_STALL_TIMEOUT,
             ),
-            answers: SendBacklog::spawn(
+            answers: UnsentResponseBacklog::spawn(
                 &metrics::ANSWER_BYTES,
                 ANSWER_BYTES_MAX,
                 ANSWER_STALL_TIMEOUT,
@@ -147,8 +147,8 @@ impl SharedServerState {
     }
 
     /// A budget for long reads that makes them wait for this server's unsent answers.
-    pub(crate) fn read_budget(&self) -> ReadBudget {
-        ReadBudget::new(Arc::clone(&self.answers))
+    pub(crate) fn read_budget(&self) -> ReadMemoryBudget {
+        ReadMemoryBudget::new(Arc::clone(&self.answers))
     }
 
     /// Serves each client in a task of `connections`.
@@ -233,7 +233,7 @@ impl ClientConnection {
         };
         let service = service_fn(|request| self.respond(request));
         let io = TokioIo::new(tokio::io::join(
-            RepairedStream::new(transport.clone()),
+            Http2RepairStream::new(transport.clone()),
             transport.clone(),
         ));
         let mut http = pin!(self.server.http.serve_connection(io, service));

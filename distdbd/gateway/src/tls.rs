@@ -22,7 +22,7 @@ use tokio_rustls::server::TlsStream;
 use crate::log_throttle::ThrottledWarning;
 use crate::metrics;
 use crate::tls::certificate::{CertificateSummary, PemFile, identity, provider};
-use crate::tls::client_certificate::RecordingVerifier;
+use crate::tls::client_certificate::CertRecordingVerifier;
 use crate::tls::handshake_errors::NEW_KEY;
 
 /// How often the files are read without a connection, so that the metrics follow a renewal.
@@ -165,7 +165,7 @@ impl TlsFileSet<PemFile> {
         let Some(ca) = &self.client_ca else { return Ok(WebPkiClientVerifier::no_client_auth()) };
         let builder = WebPkiClientVerifier::builder_with_provider(roots(ca)?.into(), provider());
         let Some(crl) = &self.client_crl else {
-            return Ok(Arc::new(RecordingVerifier(builder.build()?)));
+            return Ok(Arc::new(CertRecordingVerifier(builder.build()?)));
         };
         let (builder, name) = (builder.with_crls(crl.revocation_lists(ca)), &crl.name);
         // As in etcd, an authority needs no list, and an outdated list still applies.
@@ -175,7 +175,7 @@ impl TlsFileSet<PemFile> {
                  'openssl ca -gencrl', with crlnumber in its configuration"
             )
         })?;
-        Ok(Arc::new(RecordingVerifier(verifier)))
+        Ok(Arc::new(CertRecordingVerifier(verifier)))
     }
 }
 

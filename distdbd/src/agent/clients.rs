@@ -15,7 +15,7 @@ use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::agent::link_state::{UplinkState, WaitingClient};
+use crate::agent::link_state::{ClientAwaitingUplink, UplinkState};
 use crate::args::DaemonArgs;
 use crate::control::connection::parse;
 use crate::control::limits::memory_budget::ClientMemoryBudget;
@@ -32,12 +32,12 @@ const FAILOVER_TIME: Duration = Duration::from_secs(1);
 /// Without a link, a longer request is refused unread, and ends its connection.
 const REQUEST_BYTES_MAX: usize = 64 * 1024;
 
-pub(super) struct AgentListener {
+pub(super) struct AgentClientListener {
     budget: ClientMemoryBudget,
     state: watch::Receiver<UplinkState>,
 }
 
-impl AgentListener {
+impl AgentClientListener {
     pub(super) fn new(
         args: &DaemonArgs,
         descriptors: usize,
@@ -66,13 +66,16 @@ impl AgentListener {
             let name = self.state.borrow().name.clone();
             return socket.into_std()?.write_all(&too_many(&self.budget, name));
         };
-        let client = WaitingClient { socket, uid, unsent: Default::default(), permit };
+        let client = ClientAwaitingUplink { socket, uid, unsent: Default::default(), permit };
         tokio::spawn(serve(client, self.state.clone()));
         Ok(())
     }
 }
 
-async fn serve(mut client: WaitingClient, states: watch::Receiver<UplinkState>) -> io::Result<()> {
+async fn serve(
+    mut client: ClientAwaitingUplink,
+    states: watch::Receiver<UplinkState>,
+) -> io::Result<()> {
     let mut changes = states.clone();
     loop {
         let linked = async {
@@ -101,7 +104,7 @@ async fn serve(mut client: WaitingClient, states: watch::Receiver<UplinkState>) 
 }
 
 /// The agent's own answer to a request.
-struct OfflineReply {
+struct AgentOfflineReply {
     id: Option<Id>,
     outcome: Result<Reply, Failure>,
     /// The length of the request; `None` if the connection can't go on.
@@ -110,10 +113,10 @@ struct OfflineReply {
 
 /// Answers the next request, unless this is cancelled because there is a link.
 async fn answer(
-    client: &mut WaitingClient,
+    client: &mut ClientAwaitingUplink,
     state: &watch::Receiver<UplinkState>,
-) -> io::Result<OfflineReply> {
-    let last = |failure| Ok(OfflineReply { id: None, outcome: Err(failure), length: None });
+) -> io::Result<AgentOfflineReply> {
+    let last = |failure| Ok(AgentOfflineReply { id: None, outcome: Err(failure), length: None });
     let (call, length) = loop {
         match first_message(&client.unsent, 0) {
             Ok(Some(message)) => break (parse(message), Some(message.len() + 1)),
@@ -132,7 +135,7 @@ async fn answer(
         Ok(call) => call,
         Err(error) => {
             let length = length.filter(|_| !error.close);
-            return Ok(OfflineReply { id: error.id, outcome: Err(error.failure), length });
+            return Ok(AgentOfflineReply { id: error.id, outcome: Err(error.failure), length });
         }
     };
     let (link_timeout, mut changes) = (link_timeout(&call, &state.borrow()), state.clone());
@@ -141,7 +144,7 @@ async fn answer(
         _ = changes.wait_for(|it| it.denial().is_some()) => {}
         () = hangup(&client.socket) => return Err(io::ErrorKind::BrokenPipe.into()),
     }
-    Ok(OfflineReply { outcome: state.borrow().answer(&call.request), id: call.id, length })
+    Ok(AgentOfflineReply { outcome: state.borrow().answer(&call.request), id: call.id, length })
 }
 
 /// How long a request waits for a link.

@@ -2,7 +2,7 @@
 //!
 //! TLS proves both keys. A member knows an agent by its key, or enrols it for the proof of a token.
 //! An agent knows a member by its key, or else by a proof: of the token while it enrols, and of its
-//! [`Secret`] from then on. Other agents may have the same token.
+//! [`AgentSharedSecret`] from then on. Other agents may have the same token.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,16 +11,16 @@ use common::cluster::joining::Refusal;
 use common::cluster::members::Member;
 use common::identity::{ClusterId, InvitationId, NodeName};
 use common::invitation::token::Token;
-use common::kv::agents::Secret;
+use common::kv::agents::AgentSharedSecret;
 use common::peer::frame::Kind;
 use serde::{Deserialize, Serialize};
 
-use crate::agent::stream::TunnelEnd;
+use crate::agent::stream::TunnelSide;
 use crate::agent::tunnel::AgentTunnel;
 use crate::join::proof;
 use crate::peers::address;
 use crate::peers::handshake::{HandshakeError, TlsChannel};
-use crate::tls::NodeKey;
+use crate::tls::NodeTlsIdentity;
 
 /// How long a member may take to decide: it may have to wait for the log.
 pub(super) const DECISION_TIME_MAX: Duration = Duration::from_secs(3);
@@ -60,32 +60,32 @@ pub(crate) struct AgentWelcome {
     pub(crate) cluster: ClusterId,
     /// The log entry that enrolled the agent.
     pub(crate) index: u64,
-    pub(crate) secret: Secret,
+    pub(crate) secret: AgentSharedSecret,
 }
 
 /// What an enrolled agent knows, and stores.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct StoredEnrolment {
+pub(crate) struct StoredAgentEnrolment {
     pub(crate) name: NodeName,
     pub(crate) cluster: ClusterId,
     pub(crate) index: u64,
     /// The invitation of the last token that the agent has used, or has not needed.
     pub(crate) invitation: Option<InvitationId>,
-    pub(crate) secret: Secret,
+    pub(crate) secret: AgentSharedSecret,
     pub(crate) members: Arc<[Member]>,
 }
 
 /// An agent, as it presents itself.
 #[derive(Clone)]
-pub(crate) struct AgentIdentity {
+pub(crate) struct AgentCredentials {
     pub(crate) name: NodeName,
-    pub(crate) key: NodeKey,
+    pub(crate) key: NodeTlsIdentity,
     pub(crate) token: Option<Token>,
-    pub(crate) enrolled: Option<StoredEnrolment>,
+    pub(crate) enrolled: Option<StoredAgentEnrolment>,
     pub(crate) absence_ms: u64,
 }
 
-impl AgentIdentity {
+impl AgentCredentials {
     /// Requests a link at an address.
     pub(crate) async fn apply(
         &self,
@@ -122,7 +122,7 @@ impl AgentIdentity {
         let is_member = token.is_some_and(|it| proves(&it.secret))
             || enrolled.is_some_and(|it| it.members.iter().any(has_key) || proves(&it.secret.0));
         Ok(match outcome {
-            Ok(welcome) if is_member => Ok((AgentTunnel::new(channel, TunnelEnd::Agent), welcome)),
+            Ok(welcome) if is_member => Ok((AgentTunnel::new(channel, TunnelSide::Agent), welcome)),
             Ok(_) => Err(Refusal::for_now("it can't prove that it is a member")),
             // A stranger must not end the work of an enrolled agent.
             Err(Refusal { reason, is_final }) => Err(Refusal {

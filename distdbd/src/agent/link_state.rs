@@ -16,8 +16,8 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::agent::handshake::{AgentIdentity, AgentWelcome};
-use crate::agent::member_search::RefusalsByAddress;
+use crate::agent::handshake::{AgentCredentials, AgentWelcome};
+use crate::agent::member_search::UplinkErrorsByAddress;
 use crate::control::limits::memory_budget::ConnectionPermit;
 
 /// The most addresses that a one-line report names.
@@ -25,7 +25,7 @@ const NAMED_MAX: usize = 5;
 
 /// A connection on its way to the link.
 #[derive(Debug)]
-pub(super) struct WaitingClient {
+pub(super) struct ClientAwaitingUplink {
     pub(super) socket: UnixStream,
     pub(super) uid: u32,
     /// What was read, but not answered.
@@ -38,35 +38,35 @@ pub(super) struct UplinkState {
     pub(super) name: NodeName,
     cluster: Option<ClusterId>,
     /// The member, and the channel that passes clients to its link.
-    pub(super) link: Option<(NodeName, mpsc::Sender<WaitingClient>)>,
+    pub(super) link: Option<(NodeName, mpsc::Sender<ClientAwaitingUplink>)>,
     /// When the last link ended.
     pub(super) since: Instant,
     /// The result of the last search since then.
-    refusals: RefusalsByAddress,
+    refusals: UplinkErrorsByAddress,
 }
 
 impl UplinkState {
-    pub(super) fn new(AgentIdentity { name, enrolled, .. }: &AgentIdentity) -> Self {
+    pub(super) fn new(AgentCredentials { name, enrolled, .. }: &AgentCredentials) -> Self {
         let (name, cluster) = (name.clone(), enrolled.as_ref().map(|it| it.cluster));
         Self {
             name,
             cluster,
             link: None,
             since: Instant::now(),
-            refusals: RefusalsByAddress::new(),
+            refusals: UplinkErrorsByAddress::new(),
         }
     }
 
     pub(super) fn on_linked(
         &mut self,
         welcome: &AgentWelcome,
-        clients: mpsc::Sender<WaitingClient>,
+        clients: mpsc::Sender<ClientAwaitingUplink>,
     ) {
-        (self.cluster, self.refusals) = (Some(welcome.cluster), RefusalsByAddress::new());
+        (self.cluster, self.refusals) = (Some(welcome.cluster), UplinkErrorsByAddress::new());
         self.link = Some((welcome.member.clone(), clients));
     }
 
-    pub(super) fn on_unlinked(&mut self, refusals: RefusalsByAddress) {
+    pub(super) fn on_unlinked(&mut self, refusals: UplinkErrorsByAddress) {
         if self.link.take().is_some() {
             self.since = Instant::now();
         }

@@ -6,29 +6,29 @@ use std::time::Duration;
 use common::cluster::joining::Refusal;
 use tokio::task::JoinSet;
 
-use crate::agent::handshake::{AgentIdentity, AgentWelcome};
+use crate::agent::handshake::{AgentCredentials, AgentWelcome};
 use crate::agent::tunnel::AgentTunnel;
 
 /// The head start of each address over the next, so that a silent one delays little.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-pub(super) struct MemberLink {
+pub(super) struct AgentToMemberLink {
     pub(super) tunnel: AgentTunnel,
     pub(super) welcome: AgentWelcome,
     pub(super) address: String,
 }
 
 /// Why each address gave no link.
-pub(super) type RefusalsByAddress = BTreeMap<String, Refusal>;
+pub(super) type UplinkErrorsByAddress = BTreeMap<String, Refusal>;
 
 /// Returns the first link to a fresh member. Without one, returns any link once all addresses have
 /// had their head start: stale reads and the other modes need no leader.
 pub(super) async fn search(
-    applicant: AgentIdentity,
+    applicant: AgentCredentials,
     addresses: Vec<String>,
-) -> Result<MemberLink, RefusalsByAddress> {
+) -> Result<AgentToMemberLink, UplinkErrorsByAddress> {
     let (mut addresses, mut attempts) = (addresses.into_iter(), JoinSet::new());
-    let (mut refusals, mut stale) = (RefusalsByAddress::new(), None);
+    let (mut refusals, mut stale) = (UplinkErrorsByAddress::new(), None);
     loop {
         if let Some(address) = addresses.next() {
             let applicant = applicant.clone();
@@ -41,10 +41,10 @@ pub(super) async fn search(
         };
         match ended {
             (Ok((tunnel, welcome)), address) if welcome.is_fresh => {
-                return Ok(MemberLink { tunnel, welcome, address });
+                return Ok(AgentToMemberLink { tunnel, welcome, address });
             }
             (Ok((tunnel, welcome)), address) => {
-                stale = Some(MemberLink { tunnel, welcome, address });
+                stale = Some(AgentToMemberLink { tunnel, welcome, address });
             }
             (Err(refusal), address) if refusal.is_final => return Err([(address, refusal)].into()),
             (Err(refusal), address) => drop(refusals.insert(address, refusal)),

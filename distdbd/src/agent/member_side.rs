@@ -16,7 +16,9 @@ use common::cluster::joining::Refusal;
 use common::cluster::members::Member;
 use common::identity::InvitationId;
 use common::invitation::Denial;
-use common::kv::agents::{Agents, EnrolRejection, EnrolRequest, Enrolment, Secret};
+use common::kv::agents::{
+    AgentEnrolRejection, AgentEnrolRequest, AgentEnrolment, AgentSharedSecret, Agents,
+};
 use common::node::Node;
 use common::peer::frame::Kind;
 use common::raft::Raft;
@@ -29,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 use crate::agent::handshake::{
     AgentAdmission, AgentHello, AgentTokenClaim, AgentWelcome, DECISION_TIME_MAX,
 };
-use crate::agent::stream::TunnelEnd;
+use crate::agent::stream::TunnelSide;
 use crate::agent::tunnel::{AgentTunnel, BEAT_INTERVAL, TunnelControl};
 use crate::control::agent_clients::{AgentClientAcceptor, ConnectedAgent};
 use crate::join::proof;
@@ -81,13 +83,13 @@ impl AgentRegistry {
 
 /// Serves agents.
 #[derive(Debug, Clone)]
-pub(crate) struct AgentServer {
+pub(crate) struct MemberSideAgentServer {
     registry: watch::Receiver<AgentRegistry>,
     clients: AgentClientAcceptor,
     pub(crate) shared: SharedPeerState,
 }
 
-impl AgentServer {
+impl MemberSideAgentServer {
     /// Also returns the registry, which the driver keeps up to date.
     pub(crate) fn new(
         clients: AgentClientAcceptor,
@@ -113,9 +115,9 @@ impl AgentServer {
         let claim = claim.filter(|it| it.cluster == cluster);
         let enrolled = enrolled.filter(|(its, _)| *its == cluster).map(|(_, index)| index);
         let (key, binding) = (channel.peer, channel.tls.binding(channel.peer)?);
-        let secret = Secret(rand::random());
+        let secret = AgentSharedSecret(rand::random());
         let request =
-            EnrolRequest { name: name.clone(), key, invitation: None, secret, absence_ms };
+            AgentEnrolRequest { name: name.clone(), key, invitation: None, secret, absence_ms };
         let admitted = self.admit(&request, enrolled, claim.as_ref(), &binding).await;
         let admitted = admitted.and_then(|it| {
             let (role, gone) = (it.role.clone(), CancellationToken::new());
@@ -142,7 +144,7 @@ impl AgentServer {
         }
         self.clients.writers.clone().spawn(async move {
             let _held = (permit, agent.gone.clone().drop_guard());
-            let tunnel = AgentTunnel::new(channel, TunnelEnd::Member);
+            let tunnel = AgentTunnel::new(channel, TunnelSide::Member);
             let error = self.serve(tunnel, &agent, request, enrolment.index).await;
             tracing::debug!(%name, %error, "the link to an agent has ended");
         });
@@ -159,17 +161,17 @@ impl AgentServer {
     /// agent names, so a stale member never says that an agent is revoked.
     async fn admit(
         &self,
-        request: &EnrolRequest,
+        request: &AgentEnrolRequest,
         enrolled: Option<u64>,
         claim: Option<&AgentTokenClaim>,
         binding: &[u8; 32],
-    ) -> Result<Enrolment, Refusal> {
+    ) -> Result<AgentEnrolment, Refusal> {
         let needed = enrolled.max(claim.map(|it| it.index));
         let needed = needed.ok_or_else(|| Refusal::for_now(OTHER_CLUSTER))?;
         let (begun, mut is_proposed) = (Instant::now(), false);
         while begun.elapsed() < DECISION_TIME_MAX {
             let invitation = claim.and_then(|it| self.prove(it, binding).map(|_| it.invitation));
-            let request = EnrolRequest { invitation, ..request.clone() };
+            let request = AgentEnrolRequest { invitation, ..request.clone() };
             {
                 let registry = self.registry.borrow();
                 if registry.is_leaving {
@@ -193,13 +195,13 @@ impl AgentServer {
     fn check_new(
         &self,
         registry: &AgentRegistry,
-        request: &EnrolRequest,
+        request: &AgentEnrolRequest,
         claim: Option<&AgentTokenClaim>,
     ) -> Result<(), String> {
         if let Some(claim) = claim.filter(|_| request.invitation.is_none()) {
             return Err(match self.shared.view.borrow().invitations.get(claim.invitation) {
                 Some(_) => FOR_MEMBER.to_owned(),
-                None => EnrolRejection::from(Denial::Unknown).to_string(),
+                None => AgentEnrolRejection::from(Denial::Unknown).to_string(),
             });
         }
         registry.agents.check(request, registry.now).map_err(|it| it.to_string())?;
@@ -210,7 +212,7 @@ impl AgentServer {
     }
 
     /// Returns whether the driver had space for it.
-    fn propose(&self, request: EnrolRequest) -> bool {
+    fn propose(&self, request: AgentEnrolRequest) -> bool {
         self.shared.inputs.try_send(PeerInput::Enrol(Box::new(request))).is_ok()
     }
 
@@ -219,7 +221,7 @@ impl AgentServer {
         mut self,
         mut tunnel: AgentTunnel,
         agent: &Arc<ConnectedAgent>,
-        request: EnrolRequest,
+        request: AgentEnrolRequest,
         index: u64,
     ) -> io::Error {
         let (mut beats, mut last_sent, mut received) = (interval(BEAT_INTERVAL), None, None);
@@ -254,7 +256,10 @@ impl AgentServer {
             }
             // An agent that has not got its new secret must not lose the previous one.
             if received == Some(roster.1) && enrolment.is_due(now, request.absence_ms) {
-                self.propose(EnrolRequest { secret: Secret(rand::random()), ..request.clone() });
+                self.propose(AgentEnrolRequest {
+                    secret: AgentSharedSecret(rand::random()),
+                    ..request.clone()
+                });
             }
         }
     }
@@ -271,7 +276,7 @@ async fn serve_clients(
     tunnel: &mut AgentTunnel,
     clients: &AgentClientAcceptor,
     agent: &Arc<ConnectedAgent>,
-) -> io::Result<Secret> {
+) -> io::Result<AgentSharedSecret> {
     loop {
         match tunnel.next().await? {
             TunnelControl::Open { stream, uid } => match clients.open(agent, uid) {

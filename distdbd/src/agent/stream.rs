@@ -29,7 +29,7 @@ const LINGER: Duration = Duration::from_secs(1);
 
 /// A message about a stream.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum StreamMessage {
+pub(super) enum TunnelStreamMessage {
     Data(Bytes),
     /// So many bytes have left the window.
     Credit(usize),
@@ -41,14 +41,14 @@ pub(super) enum StreamMessage {
 
 /// The end of a tunnel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum TunnelEnd {
+pub(super) enum TunnelSide {
     Agent,
     Member,
 }
 
 pub(super) struct TunnelStream {
     id: u64,
-    link: mpsc::Sender<(u64, StreamMessage)>,
+    link: mpsc::Sender<(u64, TunnelStreamMessage)>,
     /// What has arrived for the socket, and whether that is all.
     inbox: Mutex<(Vec<u8>, bool)>,
     arrived: Notify,
@@ -57,25 +57,25 @@ pub(super) struct TunnelStream {
 }
 
 impl TunnelStream {
-    pub(super) fn new(id: u64, link: mpsc::Sender<(u64, StreamMessage)>) -> Self {
+    pub(super) fn new(id: u64, link: mpsc::Sender<(u64, TunnelStreamMessage)>) -> Self {
         let (inbox, arrived, closed) = Default::default();
         Self { id, link, inbox, arrived, window: Semaphore::new(WINDOW_BYTES), closed }
     }
 
     /// Takes a piece from the other side. Fails if that ignores the window.
-    pub(super) fn receive(&self, piece: StreamMessage) -> io::Result<()> {
+    pub(super) fn receive(&self, piece: TunnelStreamMessage) -> io::Result<()> {
         let (bytes, is_finished) = &mut *self.inbox();
         let sent = WINDOW_BYTES.saturating_sub(self.window.available_permits());
         match piece {
-            StreamMessage::Data(data) if bytes.len() + data.len() <= WINDOW_BYTES => {
+            TunnelStreamMessage::Data(data) if bytes.len() + data.len() <= WINDOW_BYTES => {
                 bytes.extend(&*data);
             }
-            StreamMessage::Credit(count) if count <= sent => self.window.add_permits(count),
-            StreamMessage::Data(_) | StreamMessage::Credit(_) => {
+            TunnelStreamMessage::Credit(count) if count <= sent => self.window.add_permits(count),
+            TunnelStreamMessage::Data(_) | TunnelStreamMessage::Credit(_) => {
                 return Err(io::Error::other("it exceeded the window of a stream"));
             }
-            StreamMessage::Finish => *is_finished = true,
-            StreamMessage::Close => {
+            TunnelStreamMessage::Finish => *is_finished = true,
+            TunnelStreamMessage::Close => {
                 *is_finished = true;
                 self.closed.cancel();
             }
@@ -85,7 +85,7 @@ impl TunnelStream {
     }
 
     /// Copies in both directions until either side has closed its socket.
-    pub(super) async fn pump(&self, mut socket: UnixStream, first: BytesMut, side: TunnelEnd) {
+    pub(super) async fn pump(&self, mut socket: UnixStream, first: BytesMut, side: TunnelSide) {
         let (reader, writer) = socket.split();
         // A client may read its last answers as slowly as it likes.
         let abandoned = async {
@@ -95,13 +95,13 @@ impl TunnelStream {
         tokio::select! {
             () = self.send_all(reader, first, side) => {}
             () = self.write_all(writer) => {}
-            () = abandoned, if side == TunnelEnd::Member => {}
+            () = abandoned, if side == TunnelSide::Member => {}
         }
         drop(socket);
-        self.send(StreamMessage::Close).await;
+        self.send(TunnelStreamMessage::Close).await;
     }
 
-    async fn send_all(&self, mut reader: ReadHalf<'_>, mut buffer: BytesMut, side: TunnelEnd) {
+    async fn send_all(&self, mut reader: ReadHalf<'_>, mut buffer: BytesMut, side: TunnelSide) {
         let mut size = IDLE_BYTES;
         loop {
             if buffer.is_empty() {
@@ -118,11 +118,11 @@ impl TunnelStream {
             tokio::select! {
                 biased;
                 Ok(permits) = self.window.acquire_many(count) => permits.forget(),
-                () = abandoned, if side == TunnelEnd::Agent => return,
+                () = abandoned, if side == TunnelSide::Agent => return,
             }
-            self.send(StreamMessage::Data(chunk.freeze())).await;
+            self.send(TunnelStreamMessage::Data(chunk.freeze())).await;
         }
-        self.send(StreamMessage::Finish).await;
+        self.send(TunnelStreamMessage::Finish).await;
         hangup(reader.as_ref()).await;
     }
 
@@ -138,7 +138,7 @@ impl TunnelStream {
             owed += bytes.len();
             drop(bytes);
             if owed >= WINDOW_BYTES / 4 {
-                self.send(StreamMessage::Credit(std::mem::take(&mut owed))).await;
+                self.send(TunnelStreamMessage::Credit(std::mem::take(&mut owed))).await;
             }
             self.arrived.notified().await;
         }
@@ -146,7 +146,7 @@ impl TunnelStream {
         self.closed.cancelled().await;
     }
 
-    async fn send(&self, piece: StreamMessage) {
+    async fn send(&self, piece: TunnelStreamMessage) {
         // A tunnel that ends ends its pumps, too.
         let _ = self.link.send((self.id, piece)).await;
     }
@@ -163,8 +163,8 @@ mod tests {
     #[test]
     fn the_other_side_can_neither_overfill_the_window_nor_widen_it() {
         let stream = TunnelStream::new(1, mpsc::channel(1).0);
-        assert!(stream.receive(StreamMessage::Data(vec![0; WINDOW_BYTES].into())).is_ok());
-        assert!(stream.receive(StreamMessage::Data(vec![0].into())).is_err());
-        assert!(stream.receive(StreamMessage::Credit(usize::MAX)).is_err());
+        assert!(stream.receive(TunnelStreamMessage::Data(vec![0; WINDOW_BYTES].into())).is_ok());
+        assert!(stream.receive(TunnelStreamMessage::Data(vec![0].into())).is_err());
+        assert!(stream.receive(TunnelStreamMessage::Credit(usize::MAX)).is_err());
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use common::cluster::members::Member;
-use common::kv::agents::Secret;
+use common::kv::agents::AgentSharedSecret;
 use common::peer::frame;
 use serde::{Deserialize, Serialize};
 use socket2::SockRef;
@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::agent::stream::{CHUNK_BYTES, StreamMessage, TunnelEnd, TunnelStream};
+use crate::agent::stream::{CHUNK_BYTES, TunnelSide, TunnelStream, TunnelStreamMessage};
 use crate::control::limits::memory_budget::ConnectionPermit;
 use crate::peers::handshake::TlsChannel;
 
@@ -39,7 +39,7 @@ const UNACKNOWLEDGED_TIME_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum TunnelMessage {
-    Stream(u64, StreamMessage),
+    Stream(u64, TunnelStreamMessage),
     Notice(TunnelControl),
 }
 
@@ -51,27 +51,27 @@ pub(crate) enum TunnelControl {
     /// From the member: whether it is ready, and hears from a leader.
     Beat { is_fresh: bool },
     /// From a fresh member: all members, and the agent's current secret.
-    Roster(Arc<[Member]>, Secret),
+    Roster(Arc<[Member]>, AgentSharedSecret),
     /// From the agent: it has this secret.
-    Received(Secret),
+    Received(AgentSharedSecret),
 }
 
 /// One end of a link. Dropping it closes the connections of all its clients.
 pub(crate) struct AgentTunnel {
     channel: TlsChannel,
-    side: TunnelEnd,
+    side: TunnelSide,
     received: Vec<u8>,
     unsent: BytesMut,
     streams: BTreeMap<u64, Arc<TunnelStream>>,
     /// Each returns the id of its stream.
     pumps: JoinSet<u64>,
-    sender: mpsc::Sender<(u64, StreamMessage)>,
-    pieces: mpsc::Receiver<(u64, StreamMessage)>,
+    sender: mpsc::Sender<(u64, TunnelStreamMessage)>,
+    pieces: mpsc::Receiver<(u64, TunnelStreamMessage)>,
     heard_at: Instant,
 }
 
 impl AgentTunnel {
-    pub(super) fn new(channel: TlsChannel, side: TunnelEnd) -> Self {
+    pub(super) fn new(channel: TlsChannel, side: TunnelSide) -> Self {
         // Without this option, the kernel only takes longer.
         let _ = SockRef::from(&channel.stream).set_tcp_user_timeout(Some(UNACKNOWLEDGED_TIME_MAX));
         let (sender, pieces) = mpsc::channel(PIECES_MAX);
@@ -109,7 +109,7 @@ impl AgentTunnel {
     /// Ends a new stream with this line.
     pub(super) fn refuse(&mut self, id: u64, line: Vec<u8>) {
         self.send(
-            [StreamMessage::Data(line.into()), StreamMessage::Close]
+            [TunnelStreamMessage::Data(line.into()), TunnelStreamMessage::Close]
                 .map(|it| TunnelMessage::Stream(id, it)),
         );
     }
@@ -176,8 +176,10 @@ impl AgentTunnel {
 /// An agent's clients still get the answers that have arrived.
 impl Drop for AgentTunnel {
     fn drop(&mut self) {
-        if self.side == TunnelEnd::Agent {
-            self.streams.values().for_each(|stream| drop(stream.receive(StreamMessage::Close)));
+        if self.side == TunnelSide::Agent {
+            self.streams
+                .values()
+                .for_each(|stream| drop(stream.receive(TunnelStreamMessage::Close)));
             self.pumps.detach_all();
         }
     }

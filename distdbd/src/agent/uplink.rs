@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use common::cluster::members::Member;
-use common::kv::agents::Secret;
+use common::kv::agents::AgentSharedSecret;
 use rand::seq::SliceRandom;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::agent::handshake::{AgentIdentity, AgentWelcome, StoredEnrolment};
-use crate::agent::link_state::{UplinkState, WaitingClient};
-use crate::agent::member_search::{MemberLink, RefusalsByAddress, search};
+use crate::agent::handshake::{AgentCredentials, AgentWelcome, StoredAgentEnrolment};
+use crate::agent::link_state::{ClientAwaitingUplink, UplinkState};
+use crate::agent::member_search::{AgentToMemberLink, UplinkErrorsByAddress, search};
 use crate::agent::tunnel::{BEAT_INTERVAL, TunnelControl};
 use crate::disk::agent_dir::AgentDir;
 use crate::process::DaemonError;
@@ -35,18 +35,18 @@ const SAVE_PAUSE: Duration = Duration::from_secs(30);
 const CLIENTS_MAX: usize = 64;
 
 pub(super) struct AgentUplink {
-    applicant: AgentIdentity,
+    applicant: AgentCredentials,
     /// The addresses of `--join` and its token.
     seeds: Vec<String>,
     election_timeout: Duration,
     state: watch::Sender<UplinkState>,
     /// What the directory should hold.
-    unsaved: watch::Sender<Option<StoredEnrolment>>,
+    unsaved: watch::Sender<Option<StoredAgentEnrolment>>,
 }
 
 impl AgentUplink {
     pub(super) fn new(
-        applicant: AgentIdentity,
+        applicant: AgentCredentials,
         seeds: Vec<String>,
         directory: AgentDir,
         election_timeout: Duration,
@@ -93,7 +93,7 @@ impl AgentUplink {
         all.into_iter().chain(seeds).filter(|it| Some(it.as_str()) != except).collect()
     }
 
-    fn report(&self, refusals: RefusalsByAddress) {
+    fn report(&self, refusals: UplinkErrorsByAddress) {
         let before = self.state.borrow().summary();
         self.state.send_modify(|state| state.on_unlinked(refusals));
         let summary = self.state.borrow().summary();
@@ -103,7 +103,10 @@ impl AgentUplink {
     }
 
     /// Uses a link until it ends. Returns the result of the search for the next one.
-    async fn follow(&mut self, link: MemberLink) -> Result<MemberLink, RefusalsByAddress> {
+    async fn follow(
+        &mut self,
+        link: AgentToMemberLink,
+    ) -> Result<AgentToMemberLink, UplinkErrorsByAddress> {
         let (member, address) = (link.welcome.member.clone(), link.address.clone());
         tracing::info!(%member, address, role = %link.welcome.role, "connected to a member");
         self.on_welcome(&link.welcome);
@@ -112,7 +115,7 @@ impl AgentUplink {
             Ok(found) => return found,
             Err(error) => tracing::warn!(%member, %error, "lost the link to a member"),
         }
-        self.state.send_modify(|state| state.on_unlinked(RefusalsByAddress::new()));
+        self.state.send_modify(|state| state.on_unlinked(UplinkErrorsByAddress::new()));
         sleep_until(earliest).await;
         let mut addresses = self.addresses(Some(&address));
         addresses.push(address);
@@ -122,9 +125,9 @@ impl AgentUplink {
     /// Succeeds if another member is better, or knows that this agent is revoked.
     async fn relay(
         &mut self,
-        link: MemberLink,
-    ) -> std::io::Result<Result<MemberLink, RefusalsByAddress>> {
-        let MemberLink { mut tunnel, welcome, address } = link;
+        link: AgentToMemberLink,
+    ) -> std::io::Result<Result<AgentToMemberLink, UplinkErrorsByAddress>> {
+        let AgentToMemberLink { mut tunnel, welcome, address } = link;
         let (sender, mut clients) = mpsc::channel(CLIENTS_MAX);
         self.state.send_modify(|state| state.on_linked(&welcome, sender));
         let silence_max = BEAT_INTERVAL + self.election_timeout * 3 / 2;
@@ -133,7 +136,7 @@ impl AgentUplink {
             let heard_at = tunnel.heard_at();
             tokio::select! {
                 biased;
-                Some(WaitingClient { socket, uid, unsent, permit }) = clients.recv() => {
+                Some(ClientAwaitingUplink { socket, uid, unsent, permit }) = clients.recv() => {
                     stream += 1;
                     tunnel.send_control(TunnelControl::Open { stream, uid });
                     tunnel.attach(stream, socket, unsent, permit);
@@ -170,10 +173,10 @@ impl AgentUplink {
     }
 
     fn on_welcome(&mut self, &AgentWelcome { cluster, index, secret, .. }: &AgentWelcome) {
-        let AgentIdentity { name, token, enrolled, .. } = self.applicant.clone();
+        let AgentCredentials { name, token, enrolled, .. } = self.applicant.clone();
         let invitation = token.filter(|it| it.cluster == cluster).map(|it| it.invitation);
         let enrolled = match enrolled.filter(|it| (it.cluster, it.index) == (cluster, index)) {
-            None => StoredEnrolment {
+            None => StoredAgentEnrolment {
                 name,
                 cluster,
                 index,
@@ -187,17 +190,17 @@ impl AgentUplink {
     }
 
     /// A fresh member confirms the enrolment, so a new token could only undo a later revocation.
-    fn on_roster(&mut self, members: Arc<[Member]>, secret: Secret) {
+    fn on_roster(&mut self, members: Arc<[Member]>, secret: AgentSharedSecret) {
         let Some(known) = self.applicant.enrolled.clone() else { return };
         let token = self.applicant.token.as_ref().filter(|it| it.cluster == known.cluster);
         let invitation = token.map(|it| it.invitation).or(known.invitation);
         if invitation != known.invitation {
             tracing::warn!("this agent is enrolled already, and will never use this token");
         }
-        self.remember(Some(StoredEnrolment { invitation, members, secret, ..known }));
+        self.remember(Some(StoredAgentEnrolment { invitation, members, secret, ..known }));
     }
 
-    fn remember(&mut self, enrolled: Option<StoredEnrolment>) {
+    fn remember(&mut self, enrolled: Option<StoredAgentEnrolment>) {
         if self.applicant.enrolled != enrolled {
             self.applicant.enrolled.clone_from(&enrolled);
             self.unsaved.send_replace(enrolled);
@@ -205,7 +208,7 @@ impl AgentUplink {
     }
 }
 
-fn is_reason_to_leave(found: &Result<MemberLink, RefusalsByAddress>) -> bool {
+fn is_reason_to_leave(found: &Result<AgentToMemberLink, UplinkErrorsByAddress>) -> bool {
     match found {
         Ok(link) => link.welcome.is_fresh,
         Err(refusals) => refusals.values().any(|it| it.is_final),
@@ -217,7 +220,10 @@ fn jittered(pause: Duration) -> Duration {
 }
 
 /// No client waits for the agent's disk, and a full one stops nothing.
-async fn save(directory: Arc<AgentDir>, mut changes: watch::Receiver<Option<StoredEnrolment>>) {
+async fn save(
+    directory: Arc<AgentDir>,
+    mut changes: watch::Receiver<Option<StoredAgentEnrolment>>,
+) {
     while changes.changed().await.is_ok() {
         let (directory, enrolled) = (Arc::clone(&directory), changes.borrow_and_update().clone());
         if let Ok(Err(error)) = spawn_blocking(move || directory.save(&enrolled)).await {

@@ -2,28 +2,28 @@
 
 use common::cluster::members::Member;
 use common::identity::{Keys, NodeId, PublicKey};
-use common::kv::agents::Secret;
+use common::kv::agents::AgentSharedSecret;
 use common::peer::frame::{self, Kind};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::agent::handshake::{AgentAdmission, AgentHello, StoredEnrolment};
-use crate::agent::stream::StreamMessage;
+use crate::agent::handshake::{AgentAdmission, AgentHello, StoredAgentEnrolment};
+use crate::agent::stream::TunnelStreamMessage;
 use crate::agent::tunnel::{TunnelControl, TunnelMessage};
 use crate::tls;
 
 #[test]
 fn the_messages_of_a_tunnel_keep_their_bytes() {
-    let (secret, keys) = (Secret([2; 32]), Keys::of(PublicKey([3; 32])));
+    let (secret, keys) = (AgentSharedSecret([2; 32]), Keys::of(PublicKey([3; 32])));
     let (name, address) = ("n".parse().expect("a name"), "a".to_owned());
     let roster = [Member { id: NodeId(5), name, address, epoch: 6, keys }];
     let listed = [&[1, 2, 1, 5, 1, b'n', 1, b'a', 6][..], &[3; 32], &[0], &[2; 32]].concat();
     for (message, expected) in [
-        (TunnelMessage::Stream(7, StreamMessage::Data(vec![9].into())), vec![0, 7, 0, 1, 9]),
-        (TunnelMessage::Stream(7, StreamMessage::Credit(9)), vec![0, 7, 1, 9]),
-        (TunnelMessage::Stream(7, StreamMessage::Finish), vec![0, 7, 2]),
-        (TunnelMessage::Stream(7, StreamMessage::Close), vec![0, 7, 3]),
+        (TunnelMessage::Stream(7, TunnelStreamMessage::Data(vec![9].into())), vec![0, 7, 0, 1, 9]),
+        (TunnelMessage::Stream(7, TunnelStreamMessage::Credit(9)), vec![0, 7, 1, 9]),
+        (TunnelMessage::Stream(7, TunnelStreamMessage::Finish), vec![0, 7, 2]),
+        (TunnelMessage::Stream(7, TunnelStreamMessage::Close), vec![0, 7, 3]),
         (TunnelMessage::Notice(TunnelControl::Open { stream: 7, uid: 9 }), vec![1, 0, 7, 9]),
         (TunnelMessage::Notice(TunnelControl::Beat { is_fresh: true }), vec![1, 1, 1]),
         (TunnelMessage::Notice(TunnelControl::Roster(roster.into(), secret)), listed),
@@ -51,7 +51,7 @@ fn the_handshake_and_the_enrolment_file_keep_their_fields() {
         assert_kept::<AgentAdmission>(&json!({ "outcome": outcome, "proofs": [bytes] }));
     }
     let keys = json!({ "current": bytes, "next": bytes });
-    assert_kept::<StoredEnrolment>(&json!({
+    assert_kept::<StoredAgentEnrolment>(&json!({
         "name": "a", "cluster": id, "index": 3, "invitation": id, "secret": bytes,
         "members": [{ "id": id, "name": "n", "address": "a", "epoch": 1, "keys": keys }],
     }));

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::agent::handshake;
-use crate::agent::member_side::AgentServer;
+use crate::agent::member_side::MemberSideAgentServer;
 use crate::connect::handshake_limits::{self, HandshakeLimiter, PendingHandshake};
 use crate::connect::rebind::PeerPortRebinder;
 use crate::join;
@@ -43,7 +43,7 @@ const DENIALS_LOGGED_MAX: u32 = 16;
 /// Accepts until the process ends.
 pub(crate) async fn accept(
     (mut listener, rebinder): (TcpListener, Option<PeerPortRebinder>),
-    host: AgentServer,
+    host: MemberSideAgentServer,
     descriptors: DescriptorLimits,
 ) {
     let (sender, mut listeners) = mpsc::channel(1);
@@ -52,7 +52,7 @@ pub(crate) async fn accept(
     }
     widen_queue(&listener);
     let mut pending = HandshakeLimiter::new(descriptors.handshakes, descriptors.agent_handshakes);
-    let refusals = Arc::new(Mutex::new(RefusalLog::default()));
+    let refusals = Arc::new(Mutex::new(PeerRefusalLog::default()));
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -91,18 +91,18 @@ fn widen_queue(listener: &TcpListener) {
 }
 
 /// The first frame of a connection.
-enum FirstFrame {
+enum FirstPeerFrame {
     Node(Box<join::WireJoinRequest>),
-    Question(ClusterQuery),
+    Question(PeerQueryFrame),
     Agent(handshake::AgentHello),
 }
 
-impl FirstFrame {
+impl FirstPeerFrame {
     fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
         if frame.kind == Kind::Agent {
             return frame.json().map(Self::Agent);
         }
-        if let Some(query) = ClusterQuery::of(frame) {
+        if let Some(query) = PeerQueryFrame::of(frame) {
             return Ok(Self::Question(query));
         }
         if frame.kind == Kind::Application {
@@ -118,12 +118,12 @@ impl FirstFrame {
 /// The first frame of a connection that only carries a query.
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum ClusterQuery {
+enum PeerQueryFrame {
     Inquiry(Box<NodeInfoRequest>),
     Comparison(SameClusterQuery),
 }
 
-impl ClusterQuery {
+impl PeerQueryFrame {
     fn of(frame: &Frame<'_>) -> Option<Self> {
         frame.json_of(Kind::Application).ok()
     }
@@ -142,7 +142,7 @@ impl ClusterQuery {
 
 async fn receive(
     stream: TcpStream,
-    host: AgentServer,
+    host: MemberSideAgentServer,
     is_agent: &AtomicBool,
 ) -> Result<(), HandshakeError> {
     if announces_agent(&stream).await? {
@@ -154,15 +154,15 @@ async fn receive(
         hello.hello.cluster.is_none() && claim.iter().any(|it| host.has_invitation(it.invitation))
     };
     let mut channel = TlsChannel::open(stream, shared.key().accept()?).await?;
-    match channel.hear(FirstFrame::read).await {
-        Ok(FirstFrame::Agent(application)) => host.receive(channel, application).await,
-        Ok(FirstFrame::Node(request)) if is_for_agent(&request) => {
+    match channel.hear(FirstPeerFrame::read).await {
+        Ok(FirstPeerFrame::Agent(application)) => host.receive(channel, application).await,
+        Ok(FirstPeerFrame::Node(request)) if is_for_agent(&request) => {
             let reason = "the token is for an agent; add --agent".to_owned();
             let reception = Reception::Refused(Refusal { reason, is_final: true });
             channel.say(Kind::Decision, &Decision { reception, proof: None }).await
         }
-        Ok(FirstFrame::Node(request)) => receive_node(channel, *request, shared).await,
-        Ok(FirstFrame::Question(query)) => query.answer(channel, shared).await,
+        Ok(FirstPeerFrame::Node(request)) => receive_node(channel, *request, shared).await,
+        Ok(FirstPeerFrame::Question(query)) => query.answer(channel, shared).await,
         Err(HandshakeError::Ended) => Ok(()), // It only wanted to see this node's key.
         Err(error) => Err(error),
     }
@@ -241,13 +241,13 @@ fn is_connected_already(theirs: &Hello, shared: &SharedPeerState) -> bool {
 }
 
 #[derive(Default)]
-struct RefusalLog {
+struct PeerRefusalLog {
     logged_at: Option<Instant>,
     since: u64,
     denials: u32,
 }
 
-impl RefusalLog {
+impl PeerRefusalLog {
     fn log(&mut self, from: SocketAddr, error: &HandshakeError) {
         self.since += 1;
         if self.logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL) {

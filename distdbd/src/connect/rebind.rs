@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
 use crate::directories;
-use crate::peers::{ClusterView, address};
+use crate::peers::{PeerLinkClusterView, address};
 
 /// The pause between two checks. A missing member is dialled, and so looked up, more often.
 const CHECK_PAUSE: Duration = Duration::from_secs(2);
@@ -37,7 +37,7 @@ impl PeerPortRebinder {
     /// Sends each listener that replaces the previous one, until the process ends.
     pub(super) async fn run(
         mut self,
-        mut views: watch::Receiver<ClusterView>,
+        mut views: watch::Receiver<PeerLinkClusterView>,
         listeners: mpsc::Sender<TcpListener>,
     ) {
         let mut logged = None;
@@ -98,7 +98,7 @@ impl PeerPortRebinder {
 }
 
 /// Whether another node may be trying to reach this one. An idle, healthy node makes no look-ups.
-fn may_be_sought(views: &mut watch::Receiver<ClusterView>) -> bool {
+fn may_be_sought(views: &mut watch::Receiver<PeerLinkClusterView>) -> bool {
     let view = views.borrow_and_update();
     // A new invitation is among the changes.
     view.has_changed()

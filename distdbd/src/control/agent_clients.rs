@@ -20,7 +20,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::control::limits::flow_control::ClientFlowControl;
 use crate::control::limits::memory_budget::{ClientMemoryBudget, ConnectionPermit};
-use crate::control::user_lookup::ClientCredentials;
+use crate::control::user_lookup::UnixPeerCredentials;
 use crate::control::{ClientInput, connection, too_many};
 
 /// The number of the next connection; those of the socket never get so high.
@@ -121,7 +121,7 @@ impl AgentClientAcceptor {
         let (permit, flow) = permits.ok_or_else(refusal)?;
         let (ours, theirs) = UnixStream::pair().map_err(|_| refusal())?;
         let (peer, number) =
-            (ClientCredentials::claimed(uid), CONNECTION.fetch_add(1, Ordering::Relaxed));
+            (UnixPeerCredentials::claimed(uid), CONNECTION.fetch_add(1, Ordering::Relaxed));
         tokio::spawn(connection::serve(ours, peer, flow, number, node, inputs, &writers));
         Ok((theirs, permit))
     }

@@ -24,7 +24,9 @@ use crate::control::limits::fair_scheduler::WINDOW_TIME_MAX;
 use crate::control::limits::flow_control::ClientFlowControl;
 use crate::control::limits::memory_budget::{ClientMemoryBudget, RequestPermits};
 use crate::control::reply_size::{SHORT_BYTES_MAX, bytes_of_line, bytes_of_reply};
-use crate::control::reply_writer::{EncodedLines, OutgoingLine, QUEUE_BYTES, ReplySender};
+use crate::control::reply_writer::{
+    EncodedReplyLines, OutgoingReplyLine, QUEUE_BYTES, ReplySender,
+};
 use crate::observe::request_metrics::{RequestMetrics, RequestStopwatch};
 
 /// The most unread lines for each watch of a connection. A client with more is too slow, and its
@@ -56,7 +58,7 @@ pub(crate) struct ClientConnection {
     flow: Arc<ClientFlowControl>,
     credentials: Option<PeerCredentials>,
     /// Lines that were not sent yet.
-    lines: VecDeque<OutgoingLine>,
+    lines: VecDeque<OutgoingReplyLine>,
     /// The approximate size of `lines`.
     bytes: usize,
     waiting: BTreeMap<u64, UnansweredRequest>,
@@ -97,7 +99,7 @@ pub(crate) struct ConnectedClients {
     written_to: Vec<u64>,
     /// Other connections with unsent lines: long ones, for which clients may need time.
     later: VecDeque<u64>,
-    buffer: EncodedLines,
+    buffer: EncodedReplyLines,
     /// The number of waiting requests, without long ones.
     unanswered: usize,
     /// Requests of closed connections that the node still has.
@@ -118,7 +120,7 @@ impl ConnectedClients {
             clients: FxHashMap::default(),
             written_to: Vec::new(),
             later: VecDeque::new(),
-            buffer: EncodedLines::default(),
+            buffer: EncodedReplyLines::default(),
             unanswered: 0,
             abandoned: Vec::new(),
             lists: VecDeque::new(),
@@ -454,7 +456,7 @@ impl ClientConnection {
         self.outlet.close_input();
     }
 
-    fn flush(&mut self, buffer: &mut EncodedLines) {
+    fn flush(&mut self, buffer: &mut EncodedReplyLines) {
         self.outlet.send(&mut self.lines, buffer);
         if !self.lines.is_empty() {
             return;
@@ -469,7 +471,7 @@ impl ClientConnection {
     }
 
     fn reply(&mut self, id: Option<Id>, header: Header, outcome: Result<Reply, Failure>) {
-        self.lines.push_back(OutgoingLine::reply(id, header, outcome));
+        self.lines.push_back(OutgoingReplyLine::reply(id, header, outcome));
     }
 
     #[inline]
@@ -478,7 +480,7 @@ impl ClientConnection {
         self.flow.watch_lines.fetch_add(1, Ordering::Relaxed);
         self.flow.watch_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.bytes += bytes;
-        self.lines.push_back(OutgoingLine::watch(line, bytes));
+        self.lines.push_back(OutgoingReplyLine::watch(line, bytes));
     }
 
     fn is_writable(&self) -> bool {

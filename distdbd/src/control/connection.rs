@@ -25,11 +25,11 @@ use crate::control::clients::ClientConnection;
 use crate::control::limits::fair_scheduler::RequestCost;
 use crate::control::limits::flow_control::ClientFlowControl;
 use crate::control::limits::memory_budget::{REQUEST_BYTES, RequestPermits, unless_wanted};
-use crate::control::limits::user_share::UserPermit;
+use crate::control::limits::user_share::UserQuotaPermit;
 use crate::control::reply_writer::ReplySender;
 use crate::control::request_buffer::{RequestBuffer, first_message};
 use crate::control::socket::{HANGUP_POLL, hangup};
-use crate::control::user_lookup::ClientCredentials;
+use crate::control::user_lookup::UnixPeerCredentials;
 
 /// How long a request without a timeout waits for space.
 const ADMISSION_TIME_MAX: Duration = Duration::from_secs(5);
@@ -40,7 +40,7 @@ const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 /// Serves a client until it disconnects. A panic ends only this connection.
 pub(super) fn serve(
     stream: UnixStream,
-    peer: ClientCredentials,
+    peer: UnixPeerCredentials,
     flow: Arc<ClientFlowControl>,
     connection: u64,
     node: NodeName,
@@ -267,7 +267,7 @@ impl RequestReader {
         }
         let (share, timeout) = (&self.flow.share, call.timeout.unwrap_or(ADMISSION_TIME_MAX));
         let request = match matches!(call.request, Request::Cancel(_)) {
-            true => UserPermit::default(), // It frees one.
+            true => UserQuotaPermit::default(), // It frees one.
             false => share.requests.take_within(timeout.min(ADMISSION_TIME_MAX)).await?,
         };
         let list =

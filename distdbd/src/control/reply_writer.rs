@@ -25,7 +25,7 @@ pub(super) const QUEUE_BYTES: usize = 1024 * 1024;
 
 /// A line on its way to a client. It is small, because a commit may have tens of thousands.
 #[derive(Debug)]
-pub(crate) enum OutgoingLine {
+pub(crate) enum OutgoingReplyLine {
     /// A reply.
     Reply(Box<(Option<Id>, Header, Result<Reply, Failure>)>),
     /// The fields of [`WatchLine::Events`], with its share of [`ClientFlowControl::watch_bytes`].
@@ -41,7 +41,7 @@ pub(crate) enum OutgoingLine {
     Watch(Box<WatchLine>, usize),
 }
 
-impl OutgoingLine {
+impl OutgoingReplyLine {
     pub(super) fn reply(id: Option<Id>, header: Header, outcome: Result<Reply, Failure>) -> Self {
         Self::Reply(Box::new((id, header, outcome)))
     }
@@ -68,16 +68,16 @@ impl OutgoingLine {
 
 /// Lines that wait until the client has read the earlier ones.
 #[derive(Debug)]
-enum QueuedLines {
-    Lines(EncodedLines),
+enum QueuedReplyLines {
+    Lines(EncodedReplyLines),
     /// Lines of watches, with their size. They are not encoded yet, because other watches may share
     /// their events.
-    Watch(VecDeque<OutgoingLine>, usize),
+    Watch(VecDeque<OutgoingReplyLine>, usize),
 }
 
 /// Encoded lines, with the requests that they answer and their share of the watches' counters.
 #[derive(Debug, Default)]
-pub(crate) struct EncodedLines {
+pub(crate) struct EncodedReplyLines {
     pub(super) bytes: Vec<u8>,
     pub(super) requests: usize,
     pub(super) nameless: usize,
@@ -91,7 +91,7 @@ pub(crate) struct EncodedLines {
     has_frames: bool,
 }
 
-impl EncodedLines {
+impl EncodedReplyLines {
     fn new(flow: &ClientFlowControl) -> Self {
         Self { has_frames: flow.reads_frames.load(Ordering::Relaxed), ..Self::default() }
     }
@@ -117,9 +117,9 @@ impl EncodedLines {
         self.bytes.len() >= WRITE_BYTES
     }
 
-    fn append(&mut self, line: OutgoingLine) {
+    fn append(&mut self, line: OutgoingReplyLine) {
         match line {
-            OutgoingLine::Reply(reply) => {
+            OutgoingReplyLine::Reply(reply) => {
                 let (id, header, outcome) = *reply;
                 if !matches!(outcome, Ok(Reply::Watch(_))) {
                     self.requests += 1;
@@ -127,10 +127,10 @@ impl EncodedLines {
                 }
                 self.encode(|bytes| ReplyLine::new(id, header, outcome).append_to(bytes));
             }
-            OutgoingLine::Events { id, events, revision, more, mode, bytes } => {
+            OutgoingReplyLine::Events { id, events, revision, more, mode, bytes } => {
                 self.append_watch(&WatchLine::Events { id, events, revision, more, mode }, bytes);
             }
-            OutgoingLine::Watch(line, bytes) => self.append_watch(&line, bytes),
+            OutgoingReplyLine::Watch(line, bytes) => self.append_watch(&line, bytes),
         }
         self.bytes.push(b'\n');
     }
@@ -147,28 +147,28 @@ impl EncodedLines {
 
     /// Returns the lines of watches that do not fit: with ids and escapes, they may be many times
     /// as long as they count.
-    fn append_queued(&mut self, queued: QueuedLines) -> Option<QueuedLines> {
+    fn append_queued(&mut self, queued: QueuedReplyLines) -> Option<QueuedReplyLines> {
         let (unread, mut rest) = (self.unread + queued.bytes(), None);
         match queued {
-            QueuedLines::Lines(lines) if self.bytes.is_empty() => *self = lines,
-            QueuedLines::Lines(lines) => {
+            QueuedReplyLines::Lines(lines) if self.bytes.is_empty() => *self = lines,
+            QueuedReplyLines::Lines(lines) => {
                 self.bytes.extend(lines.unsent());
                 self.requests += lines.requests;
                 self.nameless += lines.nameless;
                 self.watch_lines += lines.watch_lines;
                 self.watch_bytes += lines.watch_bytes;
             }
-            QueuedLines::Watch(mut lines, mut bytes) => {
+            QueuedReplyLines::Watch(mut lines, mut bytes) => {
                 while !self.is_full()
                     && let Some(line) = lines.pop_front()
                 {
                     bytes -= line.watch_bytes().unwrap_or(0);
                     self.append(line);
                 }
-                rest = (!lines.is_empty()).then_some(QueuedLines::Watch(lines, bytes));
+                rest = (!lines.is_empty()).then_some(QueuedReplyLines::Watch(lines, bytes));
             }
         }
-        self.unread = unread - rest.as_ref().map_or(0, QueuedLines::bytes);
+        self.unread = unread - rest.as_ref().map_or(0, QueuedReplyLines::bytes);
         rest
     }
 
@@ -181,7 +181,7 @@ impl EncodedLines {
     }
 }
 
-impl QueuedLines {
+impl QueuedReplyLines {
     /// The approximate memory that it takes; never 0.
     fn bytes(&self) -> usize {
         match self {
@@ -195,7 +195,7 @@ impl QueuedLines {
 #[derive(Debug, Clone)]
 pub(crate) struct ReplySender {
     stream: Arc<OwnedWriteHalf>,
-    queue: mpsc::UnboundedSender<QueuedLines>,
+    queue: mpsc::UnboundedSender<QueuedReplyLines>,
     flow: Arc<ClientFlowControl>,
 }
 
@@ -209,35 +209,35 @@ impl ReplySender {
     }
 
     /// Encodes a line, and queues it.
-    pub(super) fn push(&self, line: OutgoingLine) {
-        let mut lines = EncodedLines::new(&self.flow);
+    pub(super) fn push(&self, line: OutgoingReplyLine) {
+        let mut lines = EncodedReplyLines::new(&self.flow);
         lines.append(line);
-        self.queue(QueuedLines::Lines(lines));
+        self.queue(QueuedReplyLines::Lines(lines));
     }
 
     /// Queues a failure for something that was not counted as a request.
     pub(super) fn refuse(&self, id: Option<Id>, header: Header, failure: Failure) {
         self.flow.outstanding.fetch_add(1, Ordering::Relaxed);
         self.flow.nameless.fetch_add(usize::from(id.is_none()), Ordering::Relaxed);
-        self.push(OutgoingLine::reply(id, header, Err(failure)));
+        self.push(OutgoingReplyLine::reply(id, header, Err(failure)));
     }
 
     /// Queues the first line, and if it is of a watch, as many further ones as fill a block.
-    fn push_first(&self, lines: &mut VecDeque<OutgoingLine>) {
+    fn push_first(&self, lines: &mut VecDeque<OutgoingReplyLine>) {
         let (mut count, mut bytes) = (0, 0);
         while bytes < WRITE_BYTES
-            && let Some(more) = lines.get(count).and_then(OutgoingLine::watch_bytes)
+            && let Some(more) = lines.get(count).and_then(OutgoingReplyLine::watch_bytes)
         {
             (count, bytes) = (count + 1, bytes + more);
         }
         if count > 0 {
-            self.queue(QueuedLines::Watch(lines.drain(..count).collect(), bytes));
+            self.queue(QueuedReplyLines::Watch(lines.drain(..count).collect(), bytes));
         } else if let Some(reply) = lines.pop_front() {
             self.push(reply);
         }
     }
 
-    fn queue(&self, queued: QueuedLines) {
+    fn queue(&self, queued: QueuedReplyLines) {
         if !self.flow.is_behind() {
             self.flow.note_read();
         }
@@ -248,7 +248,11 @@ impl ReplySender {
 
     /// Writes as many lines as the socket accepts, and queues more. The rest stays with the caller:
     /// it may have any length, and takes little memory before it is encoded.
-    pub(super) fn send(&self, lines: &mut VecDeque<OutgoingLine>, buffer: &mut EncodedLines) {
+    pub(super) fn send(
+        &self,
+        lines: &mut VecDeque<OutgoingReplyLine>,
+        buffer: &mut EncodedReplyLines,
+    ) {
         let bytes_max = self.flow.unread.bytes() + QUEUE_BYTES;
         while !self.flow.is_behind() && !lines.is_empty() {
             buffer.clear(&self.flow);
@@ -262,7 +266,7 @@ impl ReplySender {
             if buffer.unsent().is_empty() {
                 self.flow.count(buffer);
             } else {
-                self.queue(QueuedLines::Lines(buffer.take_unsent()));
+                self.queue(QueuedReplyLines::Lines(buffer.take_unsent()));
             }
         }
         while self.flow.unread.bytes() < bytes_max && !lines.is_empty() {
@@ -287,7 +291,7 @@ impl ReplySender {
 pub(super) struct ReplyWriter {
     stream: Arc<OwnedWriteHalf>,
     flow: Arc<ClientFlowControl>,
-    lines: mpsc::UnboundedReceiver<QueuedLines>,
+    lines: mpsc::UnboundedReceiver<QueuedReplyLines>,
 }
 
 impl ReplyWriter {
@@ -295,7 +299,7 @@ impl ReplyWriter {
     pub(super) async fn run(mut self) {
         let mut rest = None;
         while let Some(first) = if rest.is_some() { rest } else { self.lines.recv().await } {
-            let mut buffer = EncodedLines::new(&self.flow);
+            let mut buffer = EncodedReplyLines::new(&self.flow);
             rest = buffer.append_queued(first);
             while !buffer.is_full() {
                 let Ok(next) = self.lines.try_recv() else { break };
@@ -337,31 +341,31 @@ mod tests {
 
     const LINE_BYTES: usize = 300;
 
-    fn reply(id: u64) -> OutgoingLine {
+    fn reply(id: u64) -> OutgoingReplyLine {
         let header = Header::of("node1".parse().expect("a name"));
         let reply = Reply::Cancel(Cancelled { cancelled: true });
-        OutgoingLine::reply(Some(Id::Unsigned(id)), header, Ok(reply))
+        OutgoingReplyLine::reply(Some(Id::Unsigned(id)), header, Ok(reply))
     }
 
     /// Runs of watch lines that fill several blocks, with replies between them.
-    fn line(id: u64) -> OutgoingLine {
+    fn line(id: u64) -> OutgoingReplyLine {
         let (name, events) = (Some(Id::Unsigned(id)), Events::new(Vec::new()));
         let line = match id % 500 {
             0..100 => return reply(id),
             100..110 => WatchLine::Progress { id: name, progress: id },
             _ => WatchLine::Events { id: name, events, revision: id, more: false, mode: None },
         };
-        OutgoingLine::watch(line, LINE_BYTES)
+        OutgoingReplyLine::watch(line, LINE_BYTES)
     }
 
     #[test]
     fn lines_with_long_ids_are_encoded_one_block_at_a_time() {
         let id = serde_json::from_value(serde_json::json!("\u{1}".repeat(1_024))).ok();
         let line = WatchLine::Progress { id, progress: 1 };
-        let lines = (0..100).map(|_| OutgoingLine::watch(line.clone(), 0)).collect();
-        let (mut rest, mut written, mut unread) = (Some(QueuedLines::Watch(lines, 100)), 0, 0);
+        let lines = (0..100).map(|_| OutgoingReplyLine::watch(line.clone(), 0)).collect();
+        let (mut rest, mut written, mut unread) = (Some(QueuedReplyLines::Watch(lines, 100)), 0, 0);
         while let Some(queued) = rest {
-            let mut buffer = EncodedLines::default();
+            let mut buffer = EncodedReplyLines::default();
             rest = buffer.append_queued(queued);
             assert!((6_000..WRITE_BYTES + 7_000).contains(&buffer.bytes.len()));
             (written, unread) = (written + buffer.watch_lines, unread + buffer.unread);
@@ -384,7 +388,7 @@ mod tests {
         flow.watch_bytes.store((LINES - REPLIES) * LINE_BYTES, Ordering::Relaxed);
         let (outlet, writer) = ReplySender::new(write_half, Arc::clone(&flow));
         let writing = tokio::spawn(writer.run());
-        let mut buffer = EncodedLines::default();
+        let mut buffer = EncodedReplyLines::default();
         for first in (0..LINES as u64).step_by(400) {
             outlet.send(&mut (first..first + 400).map(line).collect(), &mut buffer);
             tokio::task::yield_now().await;

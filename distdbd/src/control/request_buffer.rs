@@ -3,8 +3,8 @@
 use common::ops::frame;
 use common::sizes::LINE_BYTES_MAX;
 
-use crate::control::limits::memory_budget::LongLinePermit;
-use crate::control::limits::user_share::UserShare;
+use crate::control::limits::memory_budget::LargeRequestPermit;
+use crate::control::limits::user_share::PerUserLimits;
 
 /// The size of the first read. Each connection has such a buffer, idle or not.
 const FIRST_BYTES: usize = 1024;
@@ -18,7 +18,7 @@ pub(super) struct RequestBuffer {
     pub(super) bytes: Vec<u8>,
     /// No line or frame ends before this position.
     pub(super) searched: usize,
-    pub(super) permit: Option<LongLinePermit>,
+    pub(super) permit: Option<LargeRequestPermit>,
     /// Whether the permit and the buffer are for the frame at its start.
     is_sized: bool,
 }
@@ -33,7 +33,7 @@ impl RequestBuffer {
 
     /// Makes space for the next read. Waits for a permit if the line is long, and frees it after
     /// the line.
-    pub(super) async fn make_space(&mut self, share: &UserShare) {
+    pub(super) async fn make_space(&mut self, share: &PerUserLimits) {
         let Self { bytes, permit, is_sized, .. } = self;
         let frame = frame::length(bytes).filter(|length| *length >= SHORT_LINE_BYTES);
         let is_begun = *is_sized && frame.is_some();
@@ -43,7 +43,7 @@ impl RequestBuffer {
         }
         if let Some(length) = frame {
             if permit.is_none() {
-                *permit = Some(LongLinePermit::take(share).await);
+                *permit = Some(LargeRequestPermit::take(share).await);
             }
             // One read gets the rest, and so little of what follows that the permit is freed.
             *is_sized = true;
@@ -53,7 +53,7 @@ impl RequestBuffer {
             return;
         }
         if permit.is_none() && bytes.len() >= SHORT_LINE_BYTES {
-            *permit = Some(LongLinePermit::take(share).await);
+            *permit = Some(LargeRequestPermit::take(share).await);
         }
         let more = bytes.len().max(FIRST_BYTES).min(LINE_BYTES_MAX + 1 - bytes.len());
         bytes.reserve_exact(more);

@@ -22,12 +22,12 @@ const KEPT: Duration = Duration::from_secs(10);
 
 /// The ids of a client at the time of connecting: `SO_PEERCRED` and `SO_PEERGROUPS`.
 #[derive(Debug)]
-pub(super) struct ClientCredentials {
+pub(super) struct UnixPeerCredentials {
     pub(super) credentials: PeerCredentials,
     groups: Vec<u32>,
 }
 
-impl ClientCredentials {
+impl UnixPeerCredentials {
     /// A client on another machine, with the uid that its agent reports.
     pub(super) fn claimed(uid: u32) -> Self {
         Self { credentials: PeerCredentials { uid, gid: u32::MAX, pid: 0 }, groups: Vec::new() }
@@ -47,10 +47,10 @@ impl ClientCredentials {
 
 /// The look-ups for the clients of one uid, one at a time, and the last result.
 #[derive(Debug, Default)]
-pub(crate) struct UserNameCache(Mutex<Option<CachedUser>>);
+pub(crate) struct UserNameCache(Mutex<Option<CachedUnixUser>>);
 
 #[derive(Debug)]
-struct CachedUser {
+struct CachedUnixUser {
     at: Instant,
     groups: Vec<u32>,
     user: Arc<User>,
@@ -58,16 +58,16 @@ struct CachedUser {
 
 impl UserNameCache {
     /// The user of a connection.
-    pub(super) async fn of_client(&self, peer: ClientCredentials, node: NodeName) -> Arc<User> {
+    pub(super) async fn of_client(&self, peer: UnixPeerCredentials, node: NodeName) -> Arc<User> {
         let (uid, groups) = (peer.credentials.uid, peer.groups);
         let mut known = self.0.lock().await;
-        let is_valid = |it: &&CachedUser| {
+        let is_valid = |it: &&CachedUnixUser| {
             it.user.is_privileged || it.groups == groups && it.at.elapsed() < KEPT
         };
         if let Some(known) = known.as_ref().filter(is_valid) {
             return Arc::clone(&known.user);
         }
-        let find = move || CachedUser {
+        let find = move || CachedUnixUser {
             user: Arc::new(user(uid, &groups, &node)),
             groups,
             at: Instant::now(),

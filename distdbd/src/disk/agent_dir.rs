@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use crate::directories;
 use crate::disk::temp_file::TempFile;
-use crate::tls::NodeKey;
+use crate::tls::NodeTlsIdentity;
 
 const KEY: &str = "agent.key";
 const ENROLMENT: &str = "agent.json";
@@ -24,12 +24,12 @@ pub(crate) struct AgentDir {
 
 impl AgentDir {
     /// Locks the directory, and reads or makes the key.
-    pub(crate) fn open(path: &Path) -> anyhow::Result<(Self, NodeKey)> {
+    pub(crate) fn open(path: &Path) -> anyhow::Result<(Self, NodeTlsIdentity)> {
         let directory = Self { path: path.to_owned(), _lock: directories::take(path, 0o700)? };
         if !path.join(KEY).exists() && !exists(path) {
-            directory.write(KEY, &NodeKey::generate()?)?;
+            directory.write(KEY, &NodeTlsIdentity::generate()?)?;
         }
-        let key = NodeKey::read(&read_file(&path.join(KEY))?.unwrap_or_default());
+        let key = NodeTlsIdentity::read(&read_file(&path.join(KEY))?.unwrap_or_default());
         Ok((directory, key.with_context(|| damaged(&path.join(KEY)))?))
     }
 

@@ -9,7 +9,7 @@ use common::identity::{Keys, NodeId, PublicKey};
 
 use crate::disk::temp_file::TempFile;
 use crate::process::DaemonError;
-use crate::tls::NodeKey;
+use crate::tls::NodeTlsIdentity;
 
 pub(super) const CURRENT: &str = "key";
 const NEXT: &str = "key.next";
@@ -18,8 +18,8 @@ const NEXT: &str = "key.next";
 #[derive(Debug)]
 pub(crate) struct Keyring {
     directory: PathBuf,
-    pub(crate) used: NodeKey,
-    next: Option<NodeKey>,
+    pub(crate) used: NodeTlsIdentity,
+    next: Option<NodeTlsIdentity>,
     /// The content of `key.next`, if this process has made it for a rotation.
     made: Option<Vec<u8>>,
 }
@@ -62,9 +62,8 @@ impl Keyring {
     ) -> io::Result<impl FnOnce() -> io::Result<PublicKey> + Send + use<>> {
         let next = match self.next.take() {
             Some(next) => next,
-            None => {
-                NodeKey::read(self.made.insert(NodeKey::generate()?)).map_err(io::Error::other)?
-            }
+            None => NodeTlsIdentity::read(self.made.insert(NodeTlsIdentity::generate()?))
+                .map_err(io::Error::other)?,
         };
         let (key, made) = (self.next.insert(next).public, self.made.clone());
         let directory = self.directory.clone();
@@ -93,10 +92,10 @@ impl Keyring {
 }
 
 /// `None` if the file is missing or holds no key.
-fn read(directory: &Path, file: &str) -> Result<Option<NodeKey>, DaemonError> {
+fn read(directory: &Path, file: &str) -> Result<Option<NodeTlsIdentity>, DaemonError> {
     let path = directory.join(file);
     match fs::read(&path) {
-        Ok(bytes) => Ok(NodeKey::read(&bytes).ok()),
+        Ok(bytes) => Ok(NodeTlsIdentity::read(&bytes).ok()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => {
             Err(DaemonError::at_start(anyhow!(error).context(path.display().to_string())))
@@ -104,10 +103,10 @@ fn read(directory: &Path, file: &str) -> Result<Option<NodeKey>, DaemonError> {
     }
 }
 
-fn write_next(directory: &Path) -> io::Result<NodeKey> {
-    let key = NodeKey::generate()?;
+fn write_next(directory: &Path) -> io::Result<NodeTlsIdentity> {
+    let key = NodeTlsIdentity::generate()?;
     store_next(directory, &key)?;
-    NodeKey::read(&key).map_err(io::Error::other)
+    NodeTlsIdentity::read(&key).map_err(io::Error::other)
 }
 
 fn store_next(directory: &Path, key: &[u8]) -> io::Result<()> {

@@ -11,11 +11,11 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use crate::disk::{DataDir, is_missing};
 
 /// One change of the directory. After an error, no further one is made.
-pub(super) type DiskChange = Box<dyn FnOnce(&mut DataDir) -> io::Result<()> + Send>;
+pub(super) type QueuedDiskOperation = Box<dyn FnOnce(&mut DataDir) -> io::Result<()> + Send>;
 
 /// Changes that are made in their order.
 pub(super) struct LogWriterJob {
-    pub(super) changes: Vec<DiskChange>,
+    pub(super) changes: Vec<QueuedDiskOperation>,
     /// The records among them, whose sync is reported to the loop.
     pub(super) group: Option<Group>,
     /// A fault that slows the disk.
@@ -24,7 +24,7 @@ pub(super) struct LogWriterJob {
 
 /// What the writer reports to the loop.
 #[derive(Debug)]
-pub(crate) enum SyncOutcome {
+pub(crate) enum DiskSyncOutcome {
     /// The group is durable, and took so long.
     Group(Group, Duration),
     /// A change has failed because this file, or the directory, was deleted or truncated. Later
@@ -34,7 +34,7 @@ pub(crate) enum SyncOutcome {
     Failed(io::Error),
 }
 
-impl SyncOutcome {
+impl DiskSyncOutcome {
     /// The writer has ended without a report.
     pub(crate) fn ended() -> Self {
         Self::Failed(io::Error::other("the log writer has panicked"))
@@ -47,7 +47,7 @@ const SYNCED_MAX: usize = 4;
 /// Starts the thread. It ends when the sender is dropped and all jobs are done.
 pub(super) fn start(
     disk: DataDir,
-) -> io::Result<(mpsc::Sender<LogWriterJob>, Receiver<SyncOutcome>)> {
+) -> io::Result<(mpsc::Sender<LogWriterJob>, Receiver<DiskSyncOutcome>)> {
     let ((jobs, coming), (outcomes, synced)) = (mpsc::channel(), channel(SYNCED_MAX));
     thread::Builder::new()
         .name("log writer".to_owned())
@@ -55,7 +55,7 @@ pub(super) fn start(
     Ok((jobs, synced))
 }
 
-fn run(mut disk: DataDir, jobs: &mpsc::Receiver<LogWriterJob>, outcomes: &Sender<SyncOutcome>) {
+fn run(mut disk: DataDir, jobs: &mpsc::Receiver<LogWriterJob>, outcomes: &Sender<DiskSyncOutcome>) {
     // The loop ends only when the process does.
     let report = |synced| drop(outcomes.blocking_send(synced));
     let mut is_lost = false;
@@ -67,13 +67,13 @@ fn run(mut disk: DataDir, jobs: &mpsc::Receiver<LogWriterJob>, outcomes: &Sender
         if !is_lost && let Err(error) = changes.into_iter().try_for_each(|it| it(&mut disk)) {
             let any = is_missing(&error).then_some("*");
             let Some(file) = disk.lost_file(false).or(any) else {
-                return report(SyncOutcome::Failed(error));
+                return report(DiskSyncOutcome::Failed(error));
             };
             is_lost = true;
-            report(SyncOutcome::Lost(file));
+            report(DiskSyncOutcome::Lost(file));
         }
         if let Some(group) = group {
-            report(SyncOutcome::Group(group, begun.elapsed()));
+            report(DiskSyncOutcome::Group(group, begun.elapsed()));
         }
     }
 }

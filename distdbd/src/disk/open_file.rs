@@ -10,7 +10,7 @@ use crate::disk::nocow::SEGMENT_PREFIX;
 use crate::disk::segments::direct_io::DirectIoSegment;
 
 #[derive(Debug)]
-pub(super) struct OpenFile {
+pub(super) struct InPlaceWriteFile {
     pub(super) name: String,
     file: File,
     inode: u64,
@@ -18,7 +18,7 @@ pub(super) struct OpenFile {
     direct: Option<DirectIoSegment>,
 }
 
-impl OpenFile {
+impl InPlaceWriteFile {
     /// `sync` says whether each write will be synced.
     pub(super) fn open(directory: &Path, name: &str, sync: bool) -> io::Result<Self> {
         let path = directory.join(name);
@@ -80,7 +80,7 @@ mod tests {
         let total: usize = lengths.iter().sum();
         let directory = directory_on_disk();
         let path = directory.path().join(NAME);
-        let open = || OpenFile::open(directory.path(), NAME, true).expect("it exists");
+        let open = || InPlaceWriteFile::open(directory.path(), NAME, true).expect("it exists");
         for (reopen_every, filled) in [(1, 0), (3, 8_192), (usize::MAX, 0), (usize::MAX, total)] {
             let (mut expected, mut offset) = (vec![0; total], 0);
             segment(&path, total, filled);
@@ -104,7 +104,7 @@ mod tests {
     fn a_segment_that_is_only_reserved_is_filled_in_large_steps() {
         let directory = directory_on_disk();
         let reserved = segment(&directory.path().join(NAME), 600 << 10, 0);
-        let mut file = OpenFile::open(directory.path(), NAME, true).expect("it exists");
+        let mut file = InPlaceWriteFile::open(directory.path(), NAME, true).expect("it exists");
         if file.direct.is_none() {
             return;
         }
@@ -124,7 +124,7 @@ mod tests {
         // A filled segment gets no padding.
         for (filled, length_max) in [(0, 60 << 10), (64 << 10, 4 << 10)] {
             let truncated = segment(&directory.path().join(NAME), 64 << 10, filled);
-            let mut file = OpenFile::open(directory.path(), NAME, true).expect("it exists");
+            let mut file = InPlaceWriteFile::open(directory.path(), NAME, true).expect("it exists");
             truncated.set_len(0).expect("it is writable");
             file.write_after_recovery(0, &[1; 64]).expect("it is written");
             assert!(file.metadata().expect("it is open").len() <= length_max, "{filled}");

@@ -98,7 +98,7 @@ fn a_segment_is_allocated_beside_the_running_node() {
     use std::os::unix::fs::MetadataExt;
     let dir = tempfile::tempdir().expect("a directory");
     let disk = DataDir::open(dir.path().to_owned(), true, false).expect("empty");
-    let (mut disk, _synced) = write_queue::QueuedDisk::start(disk).expect("a thread");
+    let (mut disk, _synced) = write_queue::BackgroundWriteDisk::start(disk).expect("a thread");
     assert!(!disk.prepare("wal-1", 8 << 20).expect("free space"));
     disk.create("wal-1", 9 << 20).expect("it takes over what it has begun");
     disk.write("wal-1", 0, b"first").expect("queued");
@@ -155,7 +155,8 @@ fn a_write_to_a_truncated_or_deleted_file_reports_the_loss() {
     for (file, left, expected) in cases {
         let dir = tempfile::tempdir().expect("a directory");
         let disk = DataDir::open(dir.path().to_owned(), true, false).expect("empty");
-        let (mut disk, mut synced) = write_queue::QueuedDisk::start(disk).expect("a thread");
+        let (mut disk, mut synced) =
+            write_queue::BackgroundWriteDisk::start(disk).expect("a thread");
         disk.replace(RECORD, &[1; 200]).expect("queued");
         disk.create("wal-1", SMALL).and_then(|()| disk.write("wal-1", 0, b"a")).expect("queued");
         disk.create("wal-2", 200).and_then(|()| disk.create("wal-2", SMALL)).expect("it grows");
@@ -171,7 +172,7 @@ fn a_write_to_a_truncated_or_deleted_file_reports_the_loss() {
         drop(disk);
         let outcome = synced.blocking_recv();
         assert!(
-            matches!(outcome, Some(log_writer::SyncOutcome::Lost(it)) if it == expected),
+            matches!(outcome, Some(log_writer::DiskSyncOutcome::Lost(it)) if it == expected),
             "{file}: {outcome:?}"
         );
     }
@@ -181,7 +182,7 @@ fn a_write_to_a_truncated_or_deleted_file_reports_the_loss() {
 fn a_snapshot_or_key_that_is_truncated_before_its_first_listing_is_noticed() {
     let dir = tempfile::tempdir().expect("a directory");
     let disk = DataDir::open(dir.path().to_owned(), true, false).expect("empty");
-    let (mut disk, _synced) = write_queue::QueuedDisk::start(disk).expect("a thread");
+    let (mut disk, _synced) = write_queue::BackgroundWriteDisk::start(disk).expect("a thread");
     let files = [Kind::Raft.name(7), keyring::CURRENT.to_owned()];
     files.iter().for_each(|file| fs::write(dir.path().join(file), "12").expect("free space"));
     disk.remove_snapshots(Kind::Raft, 7).expect("queued");
@@ -211,7 +212,8 @@ fn a_new_snapshot_that_is_lost_replaces_nothing() {
     for is_deleted in [false, true] {
         let dir = tempfile::tempdir().expect("a directory");
         let disk = DataDir::open(dir.path().to_owned(), true, false).expect("empty");
-        let (mut disk, mut synced) = write_queue::QueuedDisk::start(disk).expect("a thread");
+        let (mut disk, mut synced) =
+            write_queue::BackgroundWriteDisk::start(disk).expect("a thread");
         let [old, new] = [5, 7].map(|mark| {
             let length = snapshot_file::write(dir.path(), OWNER, &snapshot_at(mark), false);
             disk.on_snapshot(Kind::Raft.name(mark), length.expect("free space"));
@@ -224,7 +226,7 @@ fn a_new_snapshot_that_is_lost_replaces_nothing() {
         disk.remove_snapshots(Kind::Raft, 7).expect("queued");
         disk.wait();
         assert!(old.exists());
-        assert!(matches!(synced.blocking_recv(), Some(log_writer::SyncOutcome::Lost(_))));
+        assert!(matches!(synced.blocking_recv(), Some(log_writer::DiskSyncOutcome::Lost(_))));
     }
 }
 

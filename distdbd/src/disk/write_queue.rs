@@ -20,20 +20,20 @@ use common::storage::{Disk, Needed};
 
 use crate::disk::DataDir;
 use crate::disk::integrity::truncation::FileLength;
-use crate::disk::log_writer::{self, DiskChange, LogWriterJob, SyncOutcome};
+use crate::disk::log_writer::{self, DiskSyncOutcome, LogWriterJob, QueuedDiskOperation};
 use crate::disk::segments::preallocation::{
-    self, SegmentGrowth, SegmentPreallocation, SpareSegment,
+    self, PreallocatedSegment, SegmentGrowOutcome, SegmentPreallocation,
 };
 
 /// A data directory whose changes are made in the background.
-pub(crate) struct QueuedDisk {
+pub(crate) struct BackgroundWriteDisk {
     path: PathBuf,
     sync: bool,
     jobs: Sender<LogWriterJob>,
     /// The changes that the writer was not given yet.
-    changes: Vec<DiskChange>,
+    changes: Vec<QueuedDiskOperation>,
     filling: Option<SegmentPreallocation>,
-    spare: Option<SpareSegment>,
+    spare: Option<PreallocatedSegment>,
     /// Whether the sync of its new size is among `changes`.
     has_grown: bool,
     /// Whether the last reservation has failed.
@@ -71,11 +71,11 @@ impl DataDirListing {
     }
 }
 
-impl QueuedDisk {
+impl BackgroundWriteDisk {
     /// Starts the log writer. The receiver reports when groups are durable.
     pub(crate) fn start(
         mut disk: DataDir,
-    ) -> io::Result<(Self, tokio::sync::mpsc::Receiver<SyncOutcome>)> {
+    ) -> io::Result<(Self, tokio::sync::mpsc::Receiver<DiskSyncOutcome>)> {
         let listing = DataDirListing::of(&mut disk, &Needed::default(), false)?;
         let (path, sync) = (disk.path.clone(), disk.sync);
         let (jobs, synced) = log_writer::start(disk)?;
@@ -185,7 +185,7 @@ impl QueuedDisk {
     ) {
         // Its handle would keep the space after the segment is removed.
         let spare = self.spare.take_if(|it| it.name == file);
-        self.changes.extend(spare.and_then(SpareSegment::into_last_growth));
+        self.changes.extend(spare.and_then(PreallocatedSegment::into_last_growth));
         if let Some(filling) = &mut self.filling {
             filling.pace.on_logged(length);
         }
@@ -209,9 +209,9 @@ impl QueuedDisk {
         };
         // After an error, it was longer for a moment, and the writer may have listed it then.
         match spare.grow(bytes, timeout).inspect_err(|_| self.record_spare())? {
-            SegmentGrowth::Unchanged => return Ok(()),
-            SegmentGrowth::Done => {}
-            SegmentGrowth::Running(end) => {
+            SegmentGrowOutcome::Unchanged => return Ok(()),
+            SegmentGrowOutcome::Done => {}
+            SegmentGrowOutcome::Running(end) => {
                 self.changes.push(end);
                 self.has_grown = false;
             }
@@ -221,7 +221,7 @@ impl QueuedDisk {
         if std::mem::replace(&mut self.has_grown, true) { Ok(()) } else { self.sync(file) }
     }
 
-    fn add_spare(&mut self, (spare, naming): (SpareSegment, DiskChange)) {
+    fn add_spare(&mut self, (spare, naming): (PreallocatedSegment, QueuedDiskOperation)) {
         self.changes.push(naming);
         (self.spare, self.has_grown) = (Some(spare), false);
         self.record_spare();
@@ -238,7 +238,7 @@ impl QueuedDisk {
     }
 }
 
-impl Disk for QueuedDisk {
+impl Disk for BackgroundWriteDisk {
     fn files(&self) -> io::Result<Vec<String>> {
         Ok(self.listing.files.iter().map(|(file, _)| file.clone()).collect())
     }

@@ -10,7 +10,7 @@ use common::ops::cluster::Fact;
 use common::ops::status::{Check, Health, MemberProgress};
 
 use crate::driver::{Driver, shutdown};
-use crate::peers::link::round_trip::PeerTiming;
+use crate::peers::link::round_trip::PeerLinkTimings;
 
 /// A sync that takes this long is reported, as by the alert `DistdbDiskSlow`.
 const SLOW_SYNC: Duration = Duration::from_millis(100);
@@ -23,9 +23,9 @@ const SLOW_ROUND_TRIP: Duration = Duration::from_millis(250);
 const SATURATED: Duration = Duration::from_secs(3);
 
 /// What this node has measured of a member.
-pub(super) struct MemberMeasurements {
+pub(super) struct MemberTimingMeasurements {
     pub(super) name: NodeName,
-    pub(super) timing: PeerTiming,
+    pub(super) timing: PeerLinkTimings,
     pub(super) has_fallen_back: bool,
 }
 
@@ -43,7 +43,7 @@ impl Driver {
             is_stopping.then(|| shutdown::refusal().message).or_else(|| self.fencing.reason());
         host.unknown_member = shared.formation.unknown.address(&self.view.borrow());
         host.link_errors = errors.collect();
-        let running = |it: MemberMeasurements| Some((it.name, it.timing.running_sync?));
+        let running = |it: MemberTimingMeasurements| Some((it.name, it.timing.running_sync?));
         host.running_syncs = self.measured().into_iter().filter_map(running).collect();
         host
     }
@@ -86,9 +86,9 @@ impl Driver {
     }
 
     /// The other members.
-    pub(super) fn measured(&self) -> Vec<MemberMeasurements> {
+    pub(super) fn measured(&self) -> Vec<MemberTimingMeasurements> {
         let (now, raft) = (self.now(), self.node.raft());
-        let of = |id: NodeId, name: &NodeName| MemberMeasurements {
+        let of = |id: NodeId, name: &NodeName| MemberTimingMeasurements {
             name: name.clone(),
             timing: self.peers.timing(id),
             has_fallen_back: raft.is_some_and(|raft| raft.has_fallen_back(now, id)),
@@ -103,7 +103,7 @@ impl Driver {
         facts.extend(self.twins().map(|is| fact("twin", is)));
         facts.extend(self.forming_facts());
         facts.extend(slow_disk(&own, self.node.sync_time(self.now())));
-        for MemberMeasurements { name, timing, has_fallen_back } in self.measured() {
+        for MemberTimingMeasurements { name, timing, has_fallen_back } in self.measured() {
             facts.extend(timing.sync.and_then(|sync| slow_disk(&name, sync)));
             if let Some(took) = timing.round_trip.filter(|took| *took >= SLOW_ROUND_TRIP) {
                 let ms = took.as_millis();

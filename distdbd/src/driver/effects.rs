@@ -15,7 +15,7 @@ use common::protocol::{
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::disk::log_writer::SyncOutcome;
+use crate::disk::log_writer::DiskSyncOutcome;
 use crate::driver::Driver;
 use crate::driver::requests::invite;
 use crate::join::{self, address_check};
@@ -90,17 +90,17 @@ impl Driver {
 
     pub(super) fn on_synced(
         &mut self,
-        synced: SyncOutcome,
+        synced: DiskSyncOutcome,
         effects: &mut Effects<Node>,
     ) -> io::Result<()> {
         match synced {
-            SyncOutcome::Group(group, took) => {
+            DiskSyncOutcome::Group(group, took) => {
                 self.look_for_files(effects);
                 self.clients.meter.on_synced(took);
                 self.node.step(self.now(), Input::Durable(group), effects);
             }
-            SyncOutcome::Lost(file) => self.on_loss(file, effects),
-            SyncOutcome::Failed(error) => return Err(error),
+            DiskSyncOutcome::Lost(file) => self.on_loss(file, effects),
+            DiskSyncOutcome::Failed(error) => return Err(error),
         }
         Ok(())
     }

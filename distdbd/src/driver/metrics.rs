@@ -13,7 +13,7 @@ use nix::time::{ClockId, clock_gettime};
 
 use crate::disk;
 use crate::driver::Driver;
-use crate::driver::diagnostics::MemberMeasurements;
+use crate::driver::diagnostics::MemberTimingMeasurements;
 
 /// The failures that are the node's or the cluster's fault, not the client's.
 const FAILURES: [ErrorCode; 10] = [
@@ -86,7 +86,7 @@ impl Driver {
         page.family("distdb_delay_seconds", "gauge", help);
         page.sample("{part=\"running_sync\"}", self.node.syncing_for(self.now()).as_secs_f64());
         let mut measured = self.measured();
-        for MemberMeasurements { name, timing, .. } in &measured {
+        for MemberTimingMeasurements { name, timing, .. } in &measured {
             let parts = [("disk", timing.sync), ("link", timing.round_trip)];
             for (part, took) in parts.into_iter().filter_map(|(part, it)| Some((part, it?))) {
                 page.sample(

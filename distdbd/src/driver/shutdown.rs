@@ -19,7 +19,7 @@ use common::ops::reply::{Header, Reply};
 use common::ops::request::Request;
 use common::protocol::{Answer, Effects, Input, Protocol};
 use common::raft::{Raft, Standing};
-use distdb_process::server::EndSignals;
+use distdb_process::server::ShutdownSignals;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -190,7 +190,7 @@ impl Driver {
     }
 
     /// Answers the remaining clients, and sends everything.
-    pub(super) async fn end(mut self, mut signals: EndSignals) -> io::Result<()> {
+    pub(super) async fn end(mut self, mut signals: ShutdownSignals) -> io::Result<()> {
         let begun = self.shutdown.as_ref().expect("the loop has ended").begun;
         // After a pause of the process, the answers still get their time.
         let begun = Instant::now().checked_sub(RETIRED_BY).map_or(begun, |it| it.max(begun));

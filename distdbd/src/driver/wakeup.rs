@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use common::protocol::Protocol;
 use common::time::Time;
-use distdb_process::server::EndSignals;
+use distdb_process::server::ShutdownSignals;
 use tokio::time::Instant;
 
 use crate::control::ClientInput;
-use crate::disk::log_writer::SyncOutcome;
+use crate::disk::log_writer::DiskSyncOutcome;
 use crate::disk::snapshot_writer::SnapshotWriteResult;
 use crate::driver::Driver;
 use crate::driver::effects::SPACE_INTERVAL;
@@ -34,11 +34,11 @@ const SHORT_WAIT: Duration = Duration::from_millis(1);
 const QUIET_WAIT: Duration = Duration::from_millis(10);
 
 /// What the loop waits for.
-pub(super) enum WakeReason {
+pub(super) enum EventLoopWakeReason {
     Peer(PeerInput),
     Client(ClientInput),
     Written(SnapshotWriteResult),
-    Synced(SyncOutcome),
+    Synced(DiskSyncOutcome),
     /// A job of the core has ended. The next commit finds its result.
     Worked(Result<(), tokio::task::JoinError>),
     Deadline,
@@ -48,7 +48,7 @@ pub(super) enum WakeReason {
     Signal(&'static str),
 }
 
-impl WakeReason {
+impl EventLoopWakeReason {
     /// How much it may add to the log, in bytes.
     pub(super) fn bytes(&self) -> usize {
         match self {
@@ -66,7 +66,7 @@ impl WakeReason {
 }
 
 /// What the loop keeps from one wait to the next.
-pub(super) struct LoopWaitState {
+pub(super) struct EventLoopWaitState {
     loop_timer: EventLoopTimer,
     /// How long the last wait took.
     waited: Duration,
@@ -78,7 +78,7 @@ pub(super) struct LoopWaitState {
     may_poll: bool,
 }
 
-impl LoopWaitState {
+impl EventLoopWaitState {
     pub(super) fn new(wait_max: Option<Duration>) -> Self {
         let wait_max = wait_max.unwrap_or(SLEEP_MAX).min(SLEEP_MAX);
         let may_poll = !thread::available_parallelism().is_ok_and(|cores| cores.get() == 1);
@@ -90,9 +90,9 @@ impl LoopWaitState {
 impl Driver {
     pub(super) async fn wait(
         &mut self,
-        signals: &mut EndSignals,
-        waiting: &mut LoopWaitState,
-    ) -> WakeReason {
+        signals: &mut ShutdownSignals,
+        waiting: &mut EventLoopWaitState,
+    ) -> EventLoopWakeReason {
         let deadline = self.node.deadline().map(|Time(since)| self.origin + since);
         let space_check = self.full_since.map(|since| since + SPACE_INTERVAL);
         let turn = self.clients.deadline().into_iter().chain(self.held.deadline()).min();
@@ -102,7 +102,7 @@ impl Driver {
         let shutdown = self.shutdown.as_ref().map(GracefulShutdown::deadline);
         let deadlines = [deadline, space_check, look, turn, shutdown].into_iter().flatten();
         let deadline = deadlines.fold(Instant::now() + waiting.wait_max, Instant::min);
-        let LoopWaitState { loop_timer, short, waited, may_poll, .. } = waiting;
+        let EventLoopWaitState { loop_timer, short, waited, may_poll, .. } = waiting;
         let (begun, has_work) = (Instant::now(), is_writable || self.clients.has_more());
         loop_timer.set(begun, deadline, *waited >= QUIET_WAIT);
         let has_work = has_work || self.can_release();
@@ -119,25 +119,25 @@ impl Driver {
     /// Waits for any source, and sleeps if none is ready.
     async fn select(
         &mut self,
-        signals: &mut EndSignals,
+        signals: &mut ShutdownSignals,
         loop_timer: &mut EventLoopTimer,
         has_work: bool,
-    ) -> WakeReason {
+    ) -> EventLoopWakeReason {
         tokio::select! {
             biased;
-            name = signals.next() => WakeReason::Signal(name),
+            name = signals.next() => EventLoopWakeReason::Signal(name),
             // Before the inputs: under load, polling always finds one.
             synced = self.synced.recv() => {
-                WakeReason::Synced(synced.unwrap_or_else(SyncOutcome::ended))
+                EventLoopWakeReason::Synced(synced.unwrap_or_else(DiskSyncOutcome::ended))
             }
-            Some(outcome) = self.written.recv() => WakeReason::Written(outcome),
-            Some(ended) = self.jobs.join_next() => WakeReason::Worked(ended),
-            Some(input) = self.peer_inputs.recv() => WakeReason::Peer(input),
-            Some(input) = self.client_inputs.recv() => WakeReason::Client(input),
-            () = loop_timer.rung() => WakeReason::Deadline,
-            () = self.drained.notified(), if !self.held.is_empty() => WakeReason::Drained,
+            Some(outcome) = self.written.recv() => EventLoopWakeReason::Written(outcome),
+            Some(ended) = self.jobs.join_next() => EventLoopWakeReason::Worked(ended),
+            Some(input) = self.peer_inputs.recv() => EventLoopWakeReason::Peer(input),
+            Some(input) = self.client_inputs.recv() => EventLoopWakeReason::Client(input),
+            () = loop_timer.rung() => EventLoopWakeReason::Deadline,
+            () = self.drained.notified(), if !self.held.is_empty() => EventLoopWakeReason::Drained,
             // Let the tasks of all connections run before the next part.
-            () = tokio::task::yield_now(), if has_work => WakeReason::Writable,
+            () = tokio::task::yield_now(), if has_work => EventLoopWakeReason::Writable,
         }
     }
 

@@ -14,8 +14,8 @@ fn a_fault_works_on_its_peer_and_its_way_until_healed() {
     let cut = fault(FaultKind::Partition, &["b"], Direction::In);
     faults.apply(Some(&cut), |_| true).expect("enabled");
     assert_eq!(faults.delivery(&name("b"), FrameDirection::In).copies, 0);
-    assert_eq!(faults.delivery(&name("b"), FrameDirection::Out), FrameDelivery::NORMAL);
-    assert_eq!(faults.delivery(&name("c"), FrameDirection::In), FrameDelivery::NORMAL);
+    assert_eq!(faults.delivery(&name("b"), FrameDirection::Out), FrameFaultOutcome::NORMAL);
+    assert_eq!(faults.delivery(&name("c"), FrameDirection::In), FrameFaultOutcome::NORMAL);
     assert!(faults.is_cut_off(&name("b")) && !faults.is_cut_off(&name("c")));
     let heal = fault(FaultKind::Heal, &[], Direction::Both);
     assert_eq!(faults.apply(Some(&heal), |_| true).expect("enabled").faults, []);

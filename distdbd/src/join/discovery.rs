@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use common::cluster::forming::{BootstrapIntent, Round, Step, Verdict, WaitReason};
+use common::cluster::forming::{BootstrapIntent, BootstrapWaitReason, Round, Step, Verdict};
 use common::identity::ClusterId;
-use common::invitation::secret::Secret;
+use common::invitation::secret::ClusterSecret;
 use common::invitation::token::Token;
 use common::ops::forming::Initialized;
 use tokio::sync::{mpsc, oneshot};
@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::join::seeds::JoinSeeds;
 use crate::join::{self, node_inquiry, proof};
-use crate::peers::{ClusterView, PeerInput, SharedPeerState, address, foreign_cluster};
+use crate::peers::{PeerInput, PeerLinkClusterView, SharedPeerState, address, foreign_cluster};
 
 /// The most `init` requests in the queue, and the most that a round serves.
 const REQUESTS_MAX: usize = 64;
@@ -37,17 +37,17 @@ const OFFER_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// An `init` that waits for its outcome.
 #[derive(Debug)]
-pub(crate) struct InitRequest {
+pub(crate) struct PendingClusterInit {
     pub(crate) intent: BootstrapIntent,
     pub(crate) since: Instant,
-    pub(crate) answer: oneshot::Sender<Result<Initialized, WaitReason>>,
+    pub(crate) answer: oneshot::Sender<Result<Initialized, BootstrapWaitReason>>,
 }
 
 /// Starts the task, if the node has a secret. Returns where `init` goes, if the task seeks a cluster.
 pub(crate) fn start(
     seeds: &JoinSeeds,
     shared: &SharedPeerState,
-) -> Option<mpsc::Sender<InitRequest>> {
+) -> Option<mpsc::Sender<PendingClusterInit>> {
     let ((sender, queue), seeks) = (mpsc::channel(REQUESTS_MAX), seeds.joins_by_secret());
     let mut discovery = ClusterDiscovery {
         secret: seeds.secret?,
@@ -68,12 +68,12 @@ pub(crate) fn start(
 }
 
 struct ClusterDiscovery {
-    secret: Secret,
+    secret: ClusterSecret,
     seeds: Vec<String>,
     shared: SharedPeerState,
-    queue: mpsc::Receiver<InitRequest>,
+    queue: mpsc::Receiver<PendingClusterInit>,
     /// The requests that the current round serves.
-    requests: Vec<InitRequest>,
+    requests: Vec<PendingClusterInit>,
     /// The last reason for waiting, to log it only once.
     logged: String,
 }
@@ -82,7 +82,7 @@ impl ClusterDiscovery {
     /// Runs rounds until the node has a cluster.
     async fn seek(&mut self) -> ClusterId {
         let mut pause = Duration::ZERO;
-        let _ = self.shared.inputs.send(waiting(&WaitReason::Init(None))).await;
+        let _ = self.shared.inputs.send(waiting(&BootstrapWaitReason::Init(None))).await;
         loop {
             if let Some(cluster) = self.shared.view().hello.cluster {
                 return cluster;
@@ -148,8 +148,8 @@ impl ClusterDiscovery {
         }
     }
 
-    async fn wait(&mut self, wait_reason: &WaitReason) {
-        if let WaitReason::UnknownSecret(cluster) = wait_reason {
+    async fn wait(&mut self, wait_reason: &BootstrapWaitReason) {
+        if let BootstrapWaitReason::UnknownSecret(cluster) = wait_reason {
             self.report(*cluster, false);
         }
         for request in self.requests.extract_if(.., |it| it.since.elapsed() >= INIT_RETRY_TIME) {
@@ -183,7 +183,7 @@ fn waiting(reason: &impl ToString) -> PeerInput {
 async fn canvass(
     intent: BootstrapIntent,
     seeds: &[String],
-    secret: Secret,
+    secret: ClusterSecret,
     shared: &SharedPeerState,
 ) -> Round {
     let own = shared.view().hello;
@@ -224,7 +224,7 @@ async fn joined(shared: &SharedPeerState) -> ClusterId {
 }
 
 /// Answers each `init` with an existing cluster, until the process ends.
-async fn report_all(queue: &mut mpsc::Receiver<InitRequest>, cluster: ClusterId) {
+async fn report_all(queue: &mut mpsc::Receiver<PendingClusterInit>, cluster: ClusterId) {
     while let Some(request) = queue.recv().await {
         let _ = request.answer.send(Ok(Initialized::from_fields(cluster, false)));
     }
@@ -233,7 +233,7 @@ async fn report_all(queue: &mut mpsc::Receiver<InitRequest>, cluster: ClusterId)
 /// Offers the node's secret until the cluster has one. It may lack a leader, or version 3.
 async fn offer_secret(shared: &SharedPeerState) {
     let Some(secret) = shared.formation.secret else { return };
-    let is_settled = |view: &ClusterView| !view.invitations.would_adopt(secret.id());
+    let is_settled = |view: &PeerLinkClusterView| !view.invitations.would_adopt(secret.id());
     let (mut views, mut pause) = (shared.views(), REPEAT_PAUSE);
     while shared.inputs.send(PeerInput::Forming(Step::Offer(secret))).await.is_ok() {
         if timeout(pause, views.wait_for(is_settled)).await.is_ok() {

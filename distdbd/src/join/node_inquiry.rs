@@ -1,13 +1,13 @@
-//! Requests the [`NodeInfo`] of a node. Both sides prove that they know the secret, as for a join.
+//! Requests the [`DiscoveryNodeInfo`] of a node. Both sides prove that they know the secret, as for a join.
 
 use std::time::Duration;
 
 use common::cluster::capacity::MEMBERS_MAX;
-use common::cluster::forming::{BootstrapContact, NodeInfo, ProbeResult};
-use common::cluster::greeting::ProcessId;
+use common::cluster::forming::{BootstrapContact, DiscoveryNodeInfo, DiscoveryProbeResult};
+use common::cluster::greeting::DaemonIncarnationId;
 use common::cluster::hello::{ADDRESS_BYTES_MAX, Hello, HelloError, Purpose};
 use common::identity::InvitationId;
-use common::invitation::secret::Secret;
+use common::invitation::secret::ClusterSecret;
 use common::peer::frame::Kind;
 use serde::{Deserialize, Serialize};
 
@@ -26,46 +26,46 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 #[derive(Serialize, Deserialize)]
 pub(crate) struct NodeInfoRequest {
     hello: Hello,
-    card: NodeInfo,
+    card: DiscoveryNodeInfo,
     secret: InvitationId,
     proof: [u8; 32],
 }
 
 #[derive(Serialize, Deserialize)]
 struct NodeInfoReply {
-    card: NodeInfo,
+    card: DiscoveryNodeInfo,
     contacts: Vec<BootstrapContact>,
-    process: ProcessId,
+    process: DaemonIncarnationId,
     proof: [u8; 32],
 }
 
 pub(super) async fn query(
     address: &str,
-    info: NodeInfo,
-    secret: Secret,
+    info: DiscoveryNodeInfo,
+    secret: ClusterSecret,
     shared: &SharedPeerState,
-) -> ProbeResult {
+) -> DiscoveryProbeResult {
     let own = info.node;
     match exchange(address, info, secret, shared).await {
-        Ok(answer) if answer.process == *twin_detection::PROCESS => ProbeResult::Itself,
-        Ok(answer) if answer.card.node == own => ProbeResult::Unreachable(
+        Ok(answer) if answer.process == *twin_detection::PROCESS => DiscoveryProbeResult::Itself,
+        Ok(answer) if answer.card.node == own => DiscoveryProbeResult::Unreachable(
             "it has this node's key, so empty the data directory that was copied".to_owned(),
         ),
-        Ok(answer) => ProbeResult::Node(answer.card, answer.contacts),
-        Err(HandshakeError::RefusedBy(it)) => {
-            ProbeResult::Stranger { has_cluster: it.reason != HelloError::NoCluster.to_string() }
-        }
+        Ok(answer) => DiscoveryProbeResult::Node(answer.card, answer.contacts),
+        Err(HandshakeError::RefusedBy(it)) => DiscoveryProbeResult::Stranger {
+            has_cluster: it.reason != HelloError::NoCluster.to_string(),
+        },
         Err(HandshakeError::Unproven | HandshakeError::Twin { .. }) => {
-            ProbeResult::Unreachable("it can't prove the secret".to_owned())
+            DiscoveryProbeResult::Unreachable("it can't prove the secret".to_owned())
         }
-        Err(error) => ProbeResult::Unreachable(error.to_string()),
+        Err(error) => DiscoveryProbeResult::Unreachable(error.to_string()),
     }
 }
 
 async fn exchange(
     address: &str,
-    info: NodeInfo,
-    Secret(secret): Secret,
+    info: DiscoveryNodeInfo,
+    ClusterSecret(secret): ClusterSecret,
     shared: &SharedPeerState,
 ) -> Result<NodeInfoReply, HandshakeError> {
     let ours = shared.view().with_purpose(Purpose::Join);

@@ -9,7 +9,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use common::cluster::hello::is_address;
 use common::identity::{NodeId, PublicKey};
 use common::invitation::Verifier;
-use common::invitation::secret::{self, Secret};
+use common::invitation::secret::{self, ClusterSecret};
 use common::invitation::token::Token;
 use common::node::files::RECORD;
 use common::text::{self, unquoted};
@@ -17,13 +17,13 @@ use common::text::{self, unquoted};
 use crate::args::{DaemonArgs, address};
 use crate::disk::agent_dir;
 use crate::join::proof;
-use crate::peers::ClusterView;
+use crate::peers::PeerLinkClusterView;
 
 /// Where a node asks to join, and with what.
 #[derive(Default)]
 pub(crate) struct JoinSeeds {
     pub(crate) token: Option<Token>,
-    pub(crate) secret: Option<Secret>,
+    pub(crate) secret: Option<ClusterSecret>,
     pub(crate) addresses: Vec<String>,
     /// Members that have joined while this node was away, and their keys, as the operator says.
     pub(crate) introduced: Vec<(NodeId, String)>,
@@ -43,7 +43,7 @@ impl JoinSeeds {
     pub(super) fn trust(
         &self,
         key: PublicKey,
-        ClusterView { relations, .. }: &ClusterView,
+        PeerLinkClusterView { relations, .. }: &PeerLinkClusterView,
     ) -> bool {
         relations.values().any(|relation| relation.has_key(key))
             || self
@@ -89,7 +89,7 @@ pub(crate) fn for_member(args: &DaemonArgs, data_dir: &Path) -> anyhow::Result<J
     Ok(seeds)
 }
 
-fn read_secret(args: &DaemonArgs) -> anyhow::Result<Option<Secret>> {
+fn read_secret(args: &DaemonArgs) -> anyhow::Result<Option<ClusterSecret>> {
     let Some(path) = &args.secret_file else { return Ok(None) };
     let name = format!("--secret-file {}", path.display());
     ensure!(!name.contains(secret::PREFIX), "--secret-file takes a path, not the secret itself");
@@ -98,7 +98,7 @@ fn read_secret(args: &DaemonArgs) -> anyhow::Result<Option<Secret>> {
         true => anyhow!("{error}; the daemon's user needs access to the file and its directory"),
         false => anyhow!(error),
     });
-    let secret = text.with_context(|| format!("can't read {name}"))?.parse::<Secret>();
+    let secret = text.with_context(|| format!("can't read {name}"))?.parse::<ClusterSecret>();
     let secret = secret.with_context(|| name.clone())?;
     if path.metadata().is_ok_and(|it| it.is_file() && it.mode() & 0o004 != 0) {
         tracing::warn!("all users can read {name}, and so join the cluster; run chmod o-r on it");

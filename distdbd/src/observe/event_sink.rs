@@ -16,7 +16,7 @@ use crate::observe::trace_file::TraceFile;
 
 /// The receivers of events.
 #[derive(Debug)]
-pub(crate) struct EventSink {
+pub(crate) struct DiagnosticEventSink {
     node: NodeName,
     id: NodeId,
     recorder: FlightRecorder,
@@ -51,7 +51,7 @@ impl NodeNameCache {
     }
 }
 
-impl EventSink {
+impl DiagnosticEventSink {
     pub(crate) fn new(node: NodeName, id: NodeId, trace: Option<&Path>) -> io::Result<Self> {
         let trace = trace.map(TraceFile::open).transpose()?;
         Ok(Self {

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use crate::peers::handshake::{HandshakeError, TlsChannel};
-use crate::peers::{ClusterView, SharedPeerState, address};
+use crate::peers::{PeerLinkClusterView, SharedPeerState, address};
 
 /// One finding is enough to alert the operator; a few show the extent.
 const FINDINGS_MAX: usize = 4;
@@ -28,9 +28,9 @@ const SEED_PAUSE: Duration = Duration::from_secs(5);
 
 /// The sentences for `explain`, each with the time at which it lapses.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ForeignClusters(Arc<Mutex<BTreeMap<String, Instant>>>);
+pub(crate) struct ForeignClusterWarnings(Arc<Mutex<BTreeMap<String, Instant>>>);
 
-impl ForeignClusters {
+impl ForeignClusterWarnings {
     pub(crate) fn current(&self) -> Vec<String> {
         self.lock().keys().cloned().collect()
     }
@@ -56,11 +56,11 @@ impl ForeignClusters {
 /// A seed in this cluster whose key is unknown here. All members that this node knows may have been
 /// replaced while it was off, and a recovery would then create a second cluster.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct UnknownMember(Arc<Mutex<Option<(String, PublicKey)>>>);
+pub(crate) struct UnrecognizedSeedMember(Arc<Mutex<Option<(String, PublicKey)>>>);
 
-impl UnknownMember {
+impl UnrecognizedSeedMember {
     /// `None` if there is none, or if this node has learned of it since.
-    pub(crate) fn address(&self, ours: &ClusterView) -> Option<String> {
+    pub(crate) fn address(&self, ours: &PeerLinkClusterView) -> Option<String> {
         self.lock().clone().filter(|(_, key)| !is_known(*key, ours)).map(|(address, _)| address)
     }
 
@@ -69,7 +69,7 @@ impl UnknownMember {
     }
 }
 
-fn is_known(key: PublicKey, ours: &ClusterView) -> bool {
+fn is_known(key: PublicKey, ours: &PeerLinkClusterView) -> bool {
     key == ours.key.public || ours.relations.values().any(|relation| relation.has_key(key))
 }
 
@@ -85,7 +85,7 @@ pub(crate) struct SameClusterQuery {
 /// `None` if it has no cluster, or does not answer.
 pub(super) async fn is_foreign(
     mut channel: TlsChannel,
-    ours: &ClusterView,
+    ours: &PeerLinkClusterView,
     name: Option<&NodeName>,
 ) -> Option<bool> {
     let binding = channel.tls.binding(ours.key.public).ok()?;

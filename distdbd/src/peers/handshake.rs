@@ -14,7 +14,7 @@ use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::peers::{ClusterView, address, foreign_cluster};
+use crate::peers::{PeerLinkClusterView, address, foreign_cluster};
 use crate::tls::{self, TlsSession};
 
 /// How long each step of a handshake may take.
@@ -108,7 +108,7 @@ fn in_words(error: &io::Error) -> String {
 pub(crate) async fn dial(
     node: NodeId,
     address: &str,
-    ours: &ClusterView,
+    ours: &PeerLinkClusterView,
 ) -> Result<(TlsChannel, Greeting), HandshakeError> {
     let mut channel = TlsChannel::connect(address, ours).await?;
     if !ours.knows(node, channel.peer) {
@@ -151,7 +151,10 @@ pub(crate) struct TlsChannel {
 }
 
 impl TlsChannel {
-    pub(crate) async fn connect(address: &str, ours: &ClusterView) -> Result<Self, HandshakeError> {
+    pub(crate) async fn connect(
+        address: &str,
+        ours: &PeerLinkClusterView,
+    ) -> Result<Self, HandshakeError> {
         let address = address::seen_from(&ours.hello.address, address);
         Self::open(address::connect(&address).await?, ours.key.dial()?).await
     }

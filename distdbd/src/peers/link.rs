@@ -23,15 +23,15 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::fault::{FaultInjector, FrameDelivery, FrameDirection};
+use crate::fault::{FaultInjector, FrameDirection, FrameFaultOutcome};
 use crate::peers::handshake::TlsChannel;
 use crate::peers::link::backlog::{MessageLane, QueuedFrame, SHORT_FRAME_BYTES_MAX};
 use crate::peers::link::busy_time::LinkBusyTime;
 use crate::peers::link::frame_decoder::PeerFrameDecoder;
-use crate::peers::link::receive_progress::ReceiveProgress;
-use crate::peers::link::round_trip::{PeerTiming, RoundTripMeter};
+use crate::peers::link::receive_progress::FrameReceiveProgress;
+use crate::peers::link::round_trip::{PeerLinkTimings, RoundTripMeter};
 use crate::peers::link::sender::LinkSender;
-use crate::peers::twin_detection::TwinDetector;
+use crate::peers::twin_detection::DuplicateNodeDetector;
 use crate::peers::{PeerInput, SharedPeerState};
 use crate::tls::TlsSession;
 
@@ -54,7 +54,7 @@ pub(crate) struct PeerLink {
     piece: Vec<u8>,
     outgoing: Arc<LinkSender>,
     pub(super) pulses: RoundTripMeter,
-    pub(super) twin_detector: TwinDetector,
+    pub(super) twin_detector: DuplicateNodeDetector,
     receiving: Arc<LinkBusyTime>,
     guard: Option<DropGuard>,
 }
@@ -86,7 +86,7 @@ impl PeerLink {
         }
         if self.piece.is_empty() {
             if is_long || faults.is_some() || !self.outgoing.is_idle() {
-                let delivery = faults.map_or(FrameDelivery::NORMAL, |it| {
+                let delivery = faults.map_or(FrameFaultOutcome::NORMAL, |it| {
                     it.delivery(&self.name, FrameDirection::Out)
                 });
                 let parcel =
@@ -137,9 +137,9 @@ impl PeerLink {
         self.outgoing.is_idle()
     }
 
-    pub(super) fn timing(&self) -> PeerTiming {
+    pub(super) fn timing(&self) -> PeerLinkTimings {
         let (sending, receiving) = (self.outgoing.busy.time(), self.receiving.time());
-        PeerTiming { sending, receiving, ..self.pulses.timing() }
+        PeerLinkTimings { sending, receiving, ..self.pulses.timing() }
     }
 
     /// Lets the writer end the connection after it has sent everything, instead of when this is
@@ -172,7 +172,7 @@ pub(crate) async fn start(
         piece: Vec::new(),
         outgoing: Arc::clone(&outgoing),
         pulses: RoundTripMeter::new(Instant::now()),
-        twin_detector: TwinDetector::new(process, hello.address.clone()),
+        twin_detector: DuplicateNodeDetector::new(process, hello.address.clone()),
         receiving: Arc::clone(&busy),
         guard: Some(cancelled.clone().drop_guard()),
     };
@@ -216,7 +216,8 @@ impl LinkReader {
     /// Runs until the connection or the driver ends.
     async fn run(mut self, mut buffer: BytesMut, inputs: &mpsc::Sender<PeerInput>) {
         let mut sealed = Vec::with_capacity(READ_BYTES);
-        let (mut incoming, mut arrival) = (PeerFrameDecoder::default(), ReceiveProgress::default());
+        let (mut incoming, mut arrival) =
+            (PeerFrameDecoder::default(), FrameReceiveProgress::default());
         let (mut is_within_record, mut turn) = (false, 0);
         loop {
             let taken = match incoming.take(&mut buffer) {
@@ -268,7 +269,7 @@ impl LinkReader {
     async fn read(
         &mut self,
         sealed: &mut Vec<u8>,
-        arrival: &mut ReceiveProgress,
+        arrival: &mut FrameReceiveProgress,
         inputs: &mpsc::Sender<PeerInput>,
     ) -> io::Result<()> {
         let bytes = loop {

@@ -19,14 +19,14 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::fault::FaultInjector;
 use crate::peers::handshake::{HandshakeError, TlsChannel};
-use crate::peers::{ClusterView, address, member_of};
+use crate::peers::{PeerLinkClusterView, address, member_of};
 
 /// The most connections that are accepted while listening: each member dials once or twice.
 const ACCEPTED_MAX: usize = 4 * MEMBERS_MAX;
 
 /// An `explain` that has waited for the survey, until that was complete or the time was up.
 #[derive(Debug)]
-pub(crate) struct SurveyedExplain {
+pub(crate) struct SurveyedExplainRequest {
     pub(crate) id: RequestId,
     pub(crate) params: Explain,
     pub(crate) survey: Survey,
@@ -36,7 +36,7 @@ pub(crate) struct SurveyedExplain {
 /// A node that queries its members.
 #[derive(Debug, Clone)]
 pub(crate) struct MemberSurveyor {
-    pub(crate) ours: ClusterView,
+    pub(crate) ours: PeerLinkClusterView,
     pub(crate) faults: FaultInjector,
     /// How long a member has for each step: to connect, to prove its key, and to answer.
     pub(crate) step_timeout: Duration,
@@ -44,7 +44,7 @@ pub(crate) struct MemberSurveyor {
 
 /// A node that has dialled this one as a member.
 #[derive(Debug)]
-pub(crate) enum DiallingNode {
+pub(crate) enum InboundPeerTrust {
     /// A node whose key is known.
     Trusted(Member),
     Stranger(Member),
@@ -114,7 +114,7 @@ impl MemberSurveyor {
     }
 
     /// Reads the greetings of those that dial within `step_timeout`, and answers none.
-    pub(crate) async fn listen(&self, listener: TcpListener) -> Vec<DiallingNode> {
+    pub(crate) async fn listen(&self, listener: TcpListener) -> Vec<InboundPeerTrust> {
         let (until, mut greetings) = (Instant::now() + self.step_timeout, JoinSet::new());
         for _ in 0..ACCEPTED_MAX {
             let Ok(accepted) = timeout_at(until, listener.accept()).await else { break };
@@ -127,7 +127,7 @@ impl MemberSurveyor {
         greetings.join_all().await.into_iter().flatten().collect()
     }
 
-    async fn identify(&self, stream: TcpStream) -> Option<DiallingNode> {
+    async fn identify(&self, stream: TcpStream) -> Option<InboundPeerTrust> {
         let mut channel = TlsChannel::open(stream, self.ours.key.accept().ok()?).await.ok()?;
         let greeting: Greeting = channel.hear(|frame| frame.json_of(Kind::Hello)).await.ok()?;
         let theirs = &greeting.hello;
@@ -135,11 +135,11 @@ impl MemberSurveyor {
             None
         } else if self.ours.is_unheard_of(theirs) {
             Some(match greeting.is_left_behind_by(self.ours.generation) {
-                true => DiallingNode::LeftBehind(member_of(theirs)),
-                false => DiallingNode::Stranger(member_of(theirs)),
+                true => InboundPeerTrust::LeftBehind(member_of(theirs)),
+                false => InboundPeerTrust::Stranger(member_of(theirs)),
             })
         } else {
-            self.ours.check(theirs).ok().map(|()| DiallingNode::Trusted(member_of(theirs)))
+            self.ours.check(theirs).ok().map(|()| InboundPeerTrust::Trusted(member_of(theirs)))
         }
     }
 }
@@ -158,7 +158,7 @@ pub(crate) async fn reacts(address: &str, within: Duration) -> bool {
 /// Requests a member's knowledge. `None` if its report has none.
 pub(crate) async fn fetch(
     mut channel: TlsChannel,
-    ours: &ClusterView,
+    ours: &PeerLinkClusterView,
 ) -> Result<Option<Knowledge>, HandshakeError> {
     let mut greeting = ours.greeting();
     (greeting.hello.purpose, greeting.asks_knowledge) = (Purpose::Report, true);

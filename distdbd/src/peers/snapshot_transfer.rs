@@ -31,7 +31,7 @@ use crate::disk::snapshot_file::{self, IncomingSnapshot};
 use crate::fault::BandwidthLimit;
 use crate::peers::handshake::{self, HandshakeError, TlsChannel};
 use crate::peers::link::receive_progress::RECEIVING_INTERVAL;
-use crate::peers::{ANY_LINK, ClusterView, PeerInput, SharedPeerState};
+use crate::peers::{ANY_LINK, PeerInput, PeerLinkClusterView, SharedPeerState};
 use crate::tls::TlsSession;
 
 /// A transfer without progress for this long has failed; the core then begins another one.
@@ -104,7 +104,7 @@ async fn dial_and_send(
 pub(crate) fn receive(
     channel: TlsChannel,
     theirs: &Hello,
-    ours: &ClusterView,
+    ours: &PeerLinkClusterView,
     shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
     let (Some(cluster), true) = (ours.hello.cluster, ours.leader == Some(theirs.node)) else {

@@ -30,7 +30,7 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use common::cluster::greeting::{Greeting, ProcessId};
+use common::cluster::greeting::{DaemonIncarnationId, Greeting};
 use common::cluster::hello::{Hello, Purpose};
 use common::peer::frame::Kind;
 use tokio::sync::oneshot;
@@ -44,11 +44,12 @@ use crate::peers::link::round_trip::RoundTripMeter;
 use crate::peers::{PeerInput, SharedPeerState, member_of};
 
 /// Twins may have the same advertised address, and the same number of starts.
-pub(crate) static PROCESS: LazyLock<ProcessId> = LazyLock::new(|| ProcessId(rand::random()));
+pub(crate) static PROCESS: LazyLock<DaemonIncarnationId> =
+    LazyLock::new(|| DaemonIncarnationId(rand::random()));
 
 /// What a link shows about a process that dials as its peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum TwinVerdict {
+pub(crate) enum DuplicateNodeVerdict {
     /// No other process has a link.
     Alone,
     /// Another one has, but may be dead.
@@ -62,37 +63,37 @@ const CALLERS_MAX: usize = 16;
 
 /// The process at the other end of a link, and the others that have dialled as the same member.
 #[derive(Debug)]
-pub(super) struct TwinDetector {
-    linked: Option<ProcessId>,
+pub(super) struct DuplicateNodeDetector {
+    linked: Option<DaemonIncarnationId>,
     address: String,
     /// Each with the time of its first call: on a slow link, the proof takes several calls.
-    callers: VecDeque<(ProcessId, Instant)>,
+    callers: VecDeque<(DaemonIncarnationId, Instant)>,
 }
 
-impl TwinDetector {
-    pub(crate) fn new(linked: Option<ProcessId>, address: String) -> Self {
+impl DuplicateNodeDetector {
+    pub(crate) fn new(linked: Option<DaemonIncarnationId>, address: String) -> Self {
         Self { linked, address, callers: VecDeque::new() }
     }
 
     pub(super) fn judge(
         &mut self,
         now: Instant,
-        caller: ProcessId,
+        caller: DaemonIncarnationId,
         pulses: &mut RoundTripMeter,
-    ) -> TwinVerdict {
+    ) -> DuplicateNodeVerdict {
         if self.linked == Some(caller) {
-            return TwinVerdict::Alone;
+            return DuplicateNodeVerdict::Alone;
         }
         match self.callers.iter().find(|(known, _)| *known == caller) {
             Some((_, since)) if pulses.has_echo_after(*since) => {
-                TwinVerdict::Twin(self.address.clone())
+                DuplicateNodeVerdict::Twin(self.address.clone())
             }
-            Some(_) => TwinVerdict::Open,
+            Some(_) => DuplicateNodeVerdict::Open,
             None => {
                 self.callers.push_front((caller, now));
                 self.callers.truncate(CALLERS_MAX);
                 pulses.hurry();
-                TwinVerdict::Open
+                DuplicateNodeVerdict::Open
             }
         }
     }
@@ -112,9 +113,9 @@ pub(crate) async fn find(caller: &Greeting, shared: &SharedPeerState) -> Option<
             let (answer, verdict) = oneshot::channel();
             shared.inputs.send(PeerInput::Knocked { from, process, answer }).await.ok()?;
             match verdict.await.ok()? {
-                TwinVerdict::Alone => return None,
-                TwinVerdict::Open => sleep(VERDICT_INTERVAL).await,
-                TwinVerdict::Twin(address) => return Some(address),
+                DuplicateNodeVerdict::Alone => return None,
+                DuplicateNodeVerdict::Open => sleep(VERDICT_INTERVAL).await,
+                DuplicateNodeVerdict::Twin(address) => return Some(address),
             }
         }
     };
@@ -209,20 +210,32 @@ mod tests {
         let next =
             |end: &mut RoundTripMeter, ms| end.next(at(ms), Duration::ZERO).expect("it is due");
         let (mut near, mut far) = (RoundTripMeter::new(at(0)), RoundTripMeter::new(at(0)));
-        let mut twin_detector = TwinDetector::new(Some(ProcessId(1)), "n3:7101".to_owned());
+        let mut twin_detector =
+            DuplicateNodeDetector::new(Some(DaemonIncarnationId(1)), "n3:7101".to_owned());
         far.hear(at(10), next(&mut near, 10));
         let buffered = next(&mut far, 20);
-        assert_eq!(twin_detector.judge(at(30), ProcessId(2), &mut near), TwinVerdict::Open);
+        assert_eq!(
+            twin_detector.judge(at(30), DaemonIncarnationId(2), &mut near),
+            DuplicateNodeVerdict::Open
+        );
         let challenge = next(&mut near, 40);
         near.hear(at(9_000), buffered);
-        assert_eq!(twin_detector.judge(at(9_000), ProcessId(2), &mut near), TwinVerdict::Open);
+        assert_eq!(
+            twin_detector.judge(at(9_000), DaemonIncarnationId(2), &mut near),
+            DuplicateNodeVerdict::Open
+        );
 
         far.hear(at(9_010), challenge);
         near.hear(at(9_030), next(&mut far, 9_020));
-        let verdicts = [1, 2, 3].map(|id| twin_detector.judge(at(9_040), ProcessId(id), &mut near));
+        let verdicts =
+            [1, 2, 3].map(|id| twin_detector.judge(at(9_040), DaemonIncarnationId(id), &mut near));
         assert_eq!(
             verdicts,
-            [TwinVerdict::Alone, TwinVerdict::Twin("n3:7101".to_owned()), TwinVerdict::Open]
+            [
+                DuplicateNodeVerdict::Alone,
+                DuplicateNodeVerdict::Twin("n3:7101".to_owned()),
+                DuplicateNodeVerdict::Open
+            ]
         );
     }
 }

@@ -17,9 +17,9 @@ const KEPT_FOR: Duration = Duration::from_secs(3);
 
 /// The latest strangers, each with the time of its last call.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct UnknownNodes(Arc<Mutex<VecDeque<(Member, Instant)>>>);
+pub(crate) struct RecentUnknownDiallers(Arc<Mutex<VecDeque<(Member, Instant)>>>);
 
-impl UnknownNodes {
+impl RecentUnknownDiallers {
     pub(crate) fn note(&self, stranger: Member) {
         let mut all = self.lock();
         all.retain(|(other, _)| other.id != stranger.id);

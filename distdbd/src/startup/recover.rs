@@ -26,8 +26,8 @@ use crate::disk::read_only::ReadOnlyDisk;
 use crate::disk::{self, DataDir};
 use crate::fault::FaultInjector;
 use crate::peers::address::seen_from;
-use crate::peers::member_survey::{DiallingNode, MemberSurveyor, reacts};
-use crate::peers::{self, ClusterView};
+use crate::peers::member_survey::{InboundPeerTrust, MemberSurveyor, reacts};
+use crate::peers::{self, PeerLinkClusterView};
 use crate::process::DaemonError;
 use crate::{directories, startup};
 
@@ -90,7 +90,7 @@ impl RecoverArgs {
         let node = startup::core(args, found, &storage, &keyring, u64::MAX, record.address)?;
         let summary = self.own_summary(&node).map_err(DaemonError::Configuration)?;
         let surveyor = MemberSurveyor {
-            ours: ClusterView::of(&node, &keyring.used),
+            ours: PeerLinkClusterView::of(&node, &keyring.used),
             faults: FaultInjector::new(false),
             step_timeout: SURVEY_STEP_TIMEOUT,
         };
@@ -189,9 +189,9 @@ impl RecoverArgs {
             let callers = callers.map_err(|error| second.set_listen_error(format!("{error:#}")));
             for caller in callers.unwrap_or_default() {
                 match caller {
-                    DiallingNode::Trusted(member) => second.add_caller(member),
-                    DiallingNode::Stranger(stranger) => strangers.push(stranger),
-                    DiallingNode::LeftBehind(stranger) => left_behind.push(stranger),
+                    InboundPeerTrust::Trusted(member) => second.add_caller(member),
+                    InboundPeerTrust::Stranger(stranger) => strangers.push(stranger),
+                    InboundPeerTrust::LeftBehind(stranger) => left_behind.push(stranger),
                 }
             }
             second.set_strangers(strangers);
@@ -208,7 +208,7 @@ impl RecoverArgs {
     ///
     /// Listening fails if the address is this machine's, but can't be used. A disk that was moved
     /// to another machine only gets a warning: nothing could be heard at its old address.
-    async fn callers(&self, surveyor: &MemberSurveyor) -> anyhow::Result<Vec<DiallingNode>> {
+    async fn callers(&self, surveyor: &MemberSurveyor) -> anyhow::Result<Vec<InboundPeerTrust>> {
         let (listen, known) = (&self.args.listen, &surveyor.ours.hello.address);
         let address = if listen.is_empty() || listen.ends_with(":0") { known } else { listen };
         let began = Instant::now();

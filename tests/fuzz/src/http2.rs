@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 use tokio::io::{AsyncRead, ReadBuf};
 
-use crate::http2::http2_repair::RepairedStream;
+use crate::http2::http2_repair::Http2RepairStream;
 
 /// The first byte chooses the size of the reads. The others are what a client sends.
 pub fn run(bytes: &[u8]) {
@@ -20,7 +20,8 @@ pub fn run(bytes: &[u8]) {
 
 /// The output, and whether it has ended without an error.
 fn repaired(sent: &[u8], size: usize) -> (Vec<u8>, bool) {
-    let (mut client, mut all, mut space) = (RepairedStream::new(sent), Vec::new(), vec![0; size]);
+    let (mut client, mut all, mut space) =
+        (Http2RepairStream::new(sent), Vec::new(), vec![0; size]);
     let mut context = Context::from_waker(Waker::noop());
     loop {
         let mut buffer = ReadBuf::new(&mut space);

@@ -1,13 +1,13 @@
 //! Fuzzes the transaction grammar of `distdbctl`.
 
+#[path = "../../../distdbctl/src/cmd/data/txn/dialect.rs"]
+mod dialect;
 #[path = "../../../distdbctl/src/formats/dollar_quote.rs"]
 mod dollar_quote;
 #[path = "../../../distdbctl/src/cmd/data/txn/escapes.rs"]
 mod escapes;
 #[path = "../../../distdbctl/src/cmd/data/txn/grammar.rs"]
 mod grammar;
-#[path = "../../../distdbctl/src/cmd/data/txn/dialect.rs"]
-mod dialect;
 #[path = "../../../distdbctl/src/cmd/data/txn/lexer.rs"]
 mod lexer;
 

@@ -17,7 +17,7 @@ use common::ops::request::{Call, Request};
 use common::ops::status::Status;
 use common::value::Value;
 use distdb_client::raw::{Channel, Connection, Deadline, Link};
-use distdb_client::{Config, LocalTransport};
+use distdb_client::{Config, UnixSocketTransport};
 use serde::de::DeserializeOwned;
 
 use crate::cluster::slowness::{scaled, slowness};
@@ -34,7 +34,7 @@ pub type Outcome<R> = Result<R, Failure>;
 /// A connection. Any trouble with it is the test's end, unless the method is one that tries.
 #[derive(Debug)]
 pub struct Client {
-    link: Link<LocalTransport>,
+    link: Link<UnixSocketTransport>,
 }
 
 impl Client {

@@ -23,14 +23,14 @@ const BYTES_MAX: usize = 1024 * 1024;
 
 /// The lines that are not written yet.
 #[derive(Default)]
-pub(super) struct LogQueue {
-    state: Mutex<LogQueueState>,
+pub(super) struct StderrLogQueue {
+    state: Mutex<StderrLogQueueState>,
     pushed: Condvar,
     written: Condvar,
 }
 
 #[derive(Default)]
-struct LogQueueState {
+struct StderrLogQueueState {
     lines: VecDeque<String>,
     bytes: usize,
     /// The number of lines that were ever queued, and written.
@@ -41,7 +41,7 @@ struct LogQueueState {
     is_behind: bool,
 }
 
-impl LogQueue {
+impl StderrLogQueue {
     /// Starts the thread. It calls `report` with the number of dropped lines, which may be logged.
     pub(super) fn start(
         write: impl Fn(&str) + Send + 'static,
@@ -65,7 +65,7 @@ impl LogQueue {
         state.lines.push_back(line);
         self.pushed.notify_one();
         let own = state.queued;
-        let waits = |it: &mut LogQueueState| it.written < own && !it.is_behind;
+        let waits = |it: &mut StderrLogQueueState| it.written < own && !it.is_behind;
         let waited = self.written.wait_timeout_while(state, WAIT_MAX, waits);
         let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         state.is_behind |= state.written < own;
@@ -73,7 +73,7 @@ impl LogQueue {
 
     /// Waits for all lines, but not for ever.
     pub(super) fn finish(&self) {
-        let waits = |it: &mut LogQueueState| it.written < it.queued;
+        let waits = |it: &mut StderrLogQueueState| it.written < it.queued;
         drop(self.written.wait_timeout_while(self.lock(), FINISH_WAIT_MAX, waits));
     }
 
@@ -103,7 +103,7 @@ impl LogQueue {
         (line, if has_space { std::mem::take(&mut state.dropped) } else { 0 })
     }
 
-    fn lock(&self) -> MutexGuard<'_, LogQueueState> {
+    fn lock(&self) -> MutexGuard<'_, StderrLogQueueState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn a_line_is_written_before_its_caller_goes_on() {
         let (write, lines) = mpsc::channel();
-        let queue = LogQueue::start(move |line| drop(write.send(line.to_owned())), |_| {});
+        let queue = StderrLogQueue::start(move |line| drop(write.send(line.to_owned())), |_| {});
         let queue = queue.expect("a thread");
         queue.push("first".to_owned());
         // On a very busy machine, the wait may end first.
@@ -129,7 +129,7 @@ mod tests {
     fn a_blocked_log_keeps_the_oldest_lines_in_order_and_counts_the_others() {
         // Each write blocks until the line is received.
         let ((write, lines), (report, reports)) = (mpsc::sync_channel(0), mpsc::channel());
-        let queue = LogQueue::start(
+        let queue = StderrLogQueue::start(
             move |line| drop(write.send(line.to_owned())),
             move |count| report.send(count).expect("the test waits for it"),
         );

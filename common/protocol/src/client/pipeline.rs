@@ -112,13 +112,13 @@ pub struct Order {
     has_session: bool,
     /// Whether the requests in flight may change something.
     may_change: bool,
-    written: PendingWrites,
+    written: UnansweredWriteKeys,
 }
 
 impl Order {
     /// For a connection without requests in flight.
     pub fn new(has_session: bool) -> Self {
-        Self { has_session, may_change: false, written: PendingWrites::default() }
+        Self { has_session, may_change: false, written: UnansweredWriteKeys::default() }
     }
 
     /// Adds the next request. Returns whether all earlier ones must be answered before it is sent.
@@ -126,7 +126,8 @@ impl Order {
     pub fn add(&mut self, request: &Asked) -> bool {
         let must_wait = request.may_change() != self.may_change || self.written.overlaps(request);
         if must_wait {
-            (self.may_change, self.written) = (request.may_change(), PendingWrites::default());
+            (self.may_change, self.written) =
+                (request.may_change(), UnansweredWriteKeys::default());
         }
         if self.has_session {
             self.written.add(request);
@@ -137,13 +138,13 @@ impl Order {
 
 /// The keys of writes that have no answer yet.
 #[derive(Debug, Default)]
-struct PendingWrites {
+struct UnansweredWriteKeys {
     keys: BTreeSet<Key>,
     /// Whether a write to unknown keys is among them.
     is_open: bool,
 }
 
-impl PendingWrites {
+impl UnansweredWriteKeys {
     /// Whether the request may overwrite one of these writes.
     fn overlaps(&self, request: &Asked) -> bool {
         if !request.may_change() || request.adds() {
@@ -207,7 +208,7 @@ mod tests {
     #[test]
     fn what_replaces_what_is_being_written_overlaps_it() {
         let overlaps = |first: &str, second: &str| {
-            let mut written = PendingWrites::default();
+            let mut written = UnansweredWriteKeys::default();
             written.add(&request(first));
             written.overlaps(&request(second))
         };

@@ -43,7 +43,7 @@ impl Seen {
 
     /// What the node that gave this answer has seen.
     pub fn of(line: &[u8]) -> Result<Self, Error> {
-        let reply: ReplyLine<SessionFields> =
+        let reply: ReplyLine<SessionReplyFields> =
             serde_json::from_slice(line).map_err(|error| decode::unreadable(&error))?;
         if let Some(error) = reply.error {
             let revision = decode::revision_refused(&reply.header, &error);
@@ -127,7 +127,7 @@ fn context(text: Option<&str>) -> Result<Context, Error> {
 
 /// The fields of a result that a session needs.
 #[derive(Deserialize)]
-struct SessionFields {
+struct SessionReplyFields {
     context: Option<String>,
     revision: Option<u64>,
 }

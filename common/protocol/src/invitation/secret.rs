@@ -27,7 +27,7 @@ const CHARACTERS: usize = 48;
 
 /// A cluster secret. It has no `Debug`, so that it gets into no log.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Secret(pub [u8; 32]);
+pub struct ClusterSecret(pub [u8; 32]);
 
 /// Why a text is not a secret. No message repeats the text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -44,14 +44,14 @@ pub enum SecretError {
     Other,
 }
 
-impl fmt::Display for Secret {
+impl fmt::Display for ClusterSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{PREFIX}{}", encode(&self.0))
     }
 }
 
 /// Reads the text of a file, which may have blank lines, comments and quotes.
-impl FromStr for Secret {
+impl FromStr for ClusterSecret {
     type Err = SecretError;
 
     fn from_str(text: &str) -> Result<Self, SecretError> {
@@ -132,14 +132,16 @@ mod tests {
 
     #[test]
     fn every_typo_and_every_missing_end_is_noticed() {
-        let text = Secret([7; 32]).to_string();
-        assert!(format!("# ours\r\n\r\n '{text}' \r\n").parse() == Ok(Secret([7; 32])));
+        let text = ClusterSecret([7; 32]).to_string();
+        assert!(format!("# ours\r\n\r\n '{text}' \r\n").parse() == Ok(ClusterSecret([7; 32])));
         for at in 1..text.len() {
             let other = if text[at..].starts_with('A') { 'B' } else { 'A' };
             assert!(
-                format!("{}{other}{}", &text[..at], &text[at + 1..]).parse::<Secret>().is_err()
+                format!("{}{other}{}", &text[..at], &text[at + 1..])
+                    .parse::<ClusterSecret>()
+                    .is_err()
             );
-            assert_eq!(text[..at].parse::<Secret>().err(), Some(SecretError::Short));
+            assert_eq!(text[..at].parse::<ClusterSecret>().err(), Some(SecretError::Short));
         }
     }
 

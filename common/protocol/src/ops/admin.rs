@@ -8,7 +8,7 @@ use crate::key::Key;
 use crate::modes::{Mode, Rule};
 use crate::ops::Id;
 use crate::ops::codec::{
-    FieldGroup, FieldReader, JsonField, ObjectWriter, field_via_serde, request_struct,
+    FieldGroup, JsonField, JsonFieldReader, JsonObjectWriter, field_via_serde, request_struct,
 };
 use crate::ops::condition::Condition;
 use crate::ops::failure::Failure;
@@ -44,12 +44,12 @@ pub struct FilteredWatch {
 /// - `events` (list of `put`, `delete`, `expire`): Only events of these kinds are sent; default:
 ///   all. A key that ends with its lease is an `expire`, not a `delete`.
 impl JsonField for EventKinds {
-    fn take(from: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
+    fn take(from: &mut JsonFieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         let kinds: Option<Vec<EventKind>> = from.read("events")?;
         Ok(kinds.map(Self::from_iter))
     }
 
-    fn put(&self, _: &str, to: &mut ObjectWriter) {
+    fn put(&self, _: &str, to: &mut JsonObjectWriter) {
         to.json("events", "", &self.iter().collect::<Vec<_>>());
     }
 }
@@ -152,14 +152,14 @@ field_via_serde!(Purpose);
 /// - `mode` (string): Required. `raft`, `causal` or `broadcast`.
 /// - `resolver` (string): In causal mode: `siblings`, `lww`, `max`, `min`, `counter` or `set`.
 impl JsonField for Rule {
-    fn take(from: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
+    fn take(from: &mut JsonFieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         let mode: Mode = from.require("mode")?;
         let rule = Self::new(mode, from.take("resolver")?);
         let why = || format!("{} mode has no resolvers", mode.as_str());
         rule.map(Some).ok_or_else(|| from.wrong("resolver", &why()))
     }
 
-    fn put(&self, _: &str, to: &mut ObjectWriter) {
+    fn put(&self, _: &str, to: &mut JsonObjectWriter) {
         self.mode().put("mode", to);
         self.resolver().put("resolver", to);
     }
@@ -169,7 +169,7 @@ impl JsonField for Rule {
 ///   `key KEY` or `key`.
 /// - `key` (string): The key, if `for` is just `key`.
 impl FieldGroup for Condition {
-    fn read(from: &mut FieldReader<'_>) -> Result<Self, Failure> {
+    fn read(from: &mut JsonFieldReader<'_>) -> Result<Self, Failure> {
         let text: String = from.require("for")?;
         if text.eq_ignore_ascii_case("key") {
             return from.require("key").map(Self::Key);
@@ -177,7 +177,7 @@ impl FieldGroup for Condition {
         text.parse().map_err(|error| from.wrong("for", &format!("{error}")))
     }
 
-    fn write(&self, to: &mut ObjectWriter) {
+    fn write(&self, to: &mut JsonObjectWriter) {
         self.to_string().put("for", to);
     }
 }
@@ -196,7 +196,7 @@ fn rate(bytes: f64) -> u32 {
 /// - `amount` (number): A probability for `drop` and `duplicate`, bytes/s for `rate`, otherwise
 ///   milliseconds.
 impl FieldGroup for Option<Fault> {
-    fn read(from: &mut FieldReader<'_>) -> Result<Self, Failure> {
+    fn read(from: &mut JsonFieldReader<'_>) -> Result<Self, Failure> {
         let Some(set) = from.take::<String>("set")? else { return Ok(None) };
         let delay = |ms: f64| Duration::from_secs_f64(ms / 1_000.0);
         let kind = match &*set {
@@ -227,7 +227,7 @@ impl FieldGroup for Option<Fault> {
         Ok(Some(Fault { kind, peers, direction }))
     }
 
-    fn write(&self, to: &mut ObjectWriter) {
+    fn write(&self, to: &mut JsonObjectWriter) {
         let Some(fault) = self else { return };
         let ms = |delay: Duration| delay.as_secs_f64() * 1_000.0;
         let (set, amount) = match fault.kind {
@@ -252,7 +252,7 @@ impl FieldGroup for Option<Fault> {
     }
 }
 
-fn amount(from: &mut FieldReader<'_>, min: f64, max: f64) -> Result<f64, Failure> {
+fn amount(from: &mut JsonFieldReader<'_>, min: f64, max: f64) -> Result<f64, Failure> {
     let amount: f64 = from.require("amount")?;
     if (min..=max).contains(&amount) {
         return Ok(amount);

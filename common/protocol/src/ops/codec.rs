@@ -20,10 +20,10 @@ use crate::sizes::{FIELD_BYTES_MAX, KEY_JSON_BYTES_MAX};
 /// A type that fills one or more members of a JSON object.
 pub(crate) trait JsonField: Sized {
     /// Takes the value; `None` if it is missing.
-    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure>;
+    fn take(from: &mut JsonFieldReader<'_>, name: &str) -> Result<Option<Self>, Failure>;
 
     /// Writes the value.
-    fn put(&self, name: &str, to: &mut ObjectWriter);
+    fn put(&self, name: &str, to: &mut JsonObjectWriter);
 
     /// `None` if the value says that an optional member isn't given.
     fn or_none(self) -> Option<Self> {
@@ -34,10 +34,10 @@ pub(crate) trait JsonField: Sized {
 /// A struct whose members stand together in a JSON object.
 pub(crate) trait FieldGroup: Sized {
     /// Takes its members.
-    fn read(from: &mut FieldReader<'_>) -> Result<Self, Failure>;
+    fn read(from: &mut JsonFieldReader<'_>) -> Result<Self, Failure>;
 
     /// Writes its members, except those that have their default.
-    fn write(&self, to: &mut ObjectWriter);
+    fn write(&self, to: &mut JsonObjectWriter);
 }
 
 /// Defines a struct and its form in a line.
@@ -66,7 +66,7 @@ macro_rules! request_struct {
 
         impl $crate::ops::codec::FieldGroup for $name {
             fn read(
-                _from: &mut $crate::ops::codec::FieldReader<'_>,
+                _from: &mut $crate::ops::codec::JsonFieldReader<'_>,
             ) -> Result<Self, $crate::ops::failure::Failure> {
                 Ok(Self {
                     $($must: _from.require($crate::ops::codec::called!($must $($called)?))?,)*
@@ -76,7 +76,7 @@ macro_rules! request_struct {
                 })
             }
 
-            fn write(&self, _to: &mut $crate::ops::codec::ObjectWriter) {
+            fn write(&self, _to: &mut $crate::ops::codec::JsonObjectWriter) {
                 use $crate::ops::codec::JsonField as _;
                 $(self.$must.put($crate::ops::codec::called!($must $($called)?), _to);)*
                 $(if self.$may != $default {
@@ -93,13 +93,13 @@ macro_rules! field_via_serde {
     ($($type:ty),*) => {$(
         impl $crate::ops::codec::JsonField for $type {
             fn take(
-                from: &mut $crate::ops::codec::FieldReader<'_>,
+                from: &mut $crate::ops::codec::JsonFieldReader<'_>,
                 name: &str,
             ) -> Result<Option<Self>, $crate::ops::failure::Failure> {
                 from.read(name)
             }
 
-            fn put(&self, name: &str, to: &mut $crate::ops::codec::ObjectWriter) {
+            fn put(&self, name: &str, to: &mut $crate::ops::codec::JsonObjectWriter) {
                 to.json(name, "", self);
             }
         }
@@ -121,7 +121,7 @@ pub(super) use field_types::key_failure;
 
 /// The members of a JSON object that were not taken yet.
 #[derive(Debug, Default)]
-pub(crate) struct FieldReader<'a> {
+pub(crate) struct JsonFieldReader<'a> {
     left: Vec<(Cow<'a, str>, JsonValue<'a>)>,
     /// For a nested object: its position in the line.
     path: String,
@@ -129,7 +129,7 @@ pub(crate) struct FieldReader<'a> {
     pub(super) is_cut: bool,
 }
 
-impl<'a> FieldReader<'a> {
+impl<'a> JsonFieldReader<'a> {
     /// Takes a member, if it is there.
     pub(crate) fn take<T: JsonField>(&mut self, name: &str) -> Result<Option<T>, Failure> {
         T::take(self, name)
@@ -219,7 +219,7 @@ impl<'a> FieldReader<'a> {
                 return Err(self.wrong(&format!("{name}[{at}]"), "expected an object"));
             };
             let mut members =
-                FieldReader { path: format!("{}{name}[{at}].", self.path), ..members };
+                JsonFieldReader { path: format!("{}{name}[{at}].", self.path), ..members };
             let read = T::read(&mut members)?;
             match members.left_over() {
                 Some(name) => {
@@ -256,9 +256,9 @@ impl<'a> FieldReader<'a> {
 
 /// A JSON object under construction.
 #[derive(Debug)]
-pub(crate) struct ObjectWriter(Vec<u8>);
+pub(crate) struct JsonObjectWriter(Vec<u8>);
 
-impl ObjectWriter {
+impl JsonObjectWriter {
     /// The bytes of an object with the members that `fill` writes.
     pub(crate) fn of(fill: impl FnOnce(&mut Self)) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(512);

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::identity::LeaseId;
 use crate::key::Key;
 use crate::ops::codec::{
-    FieldGroup, FieldReader, JsonField as _, ObjectWriter, field_via_serde, request_struct,
+    FieldGroup, JsonField as _, JsonFieldReader, JsonObjectWriter, field_via_serde, request_struct,
 };
 use crate::ops::failure::Failure;
 use crate::ops::number::Number;
@@ -108,20 +108,20 @@ impl Conditions {
 /// - `is` (string): `=`, `!=`, `<` or `>`; from cluster version 2 also `<=` or `>=`.
 /// - `to` (bytes or number): What to compare it with. For `number`, an integer or a string such as `"9.95"`.
 impl FieldGroup for Compare {
-    fn read(from: &mut FieldReader<'_>) -> Result<Self, Failure> {
+    fn read(from: &mut JsonFieldReader<'_>) -> Result<Self, Failure> {
         let key: Key = from.require("key")?;
         let relation: Relation = from.require("is")?;
         Ok(Self { key, relation, target: read_target(from)? })
     }
 
-    fn write(&self, to: &mut ObjectWriter) {
+    fn write(&self, to: &mut JsonObjectWriter) {
         self.key.put("key", to);
         write_target(&self.target, to);
         self.relation.put("is", to);
     }
 }
 
-pub(super) fn read_target(from: &mut FieldReader<'_>) -> Result<Target, Failure> {
+pub(super) fn read_target(from: &mut JsonFieldReader<'_>) -> Result<Target, Failure> {
     let target: String = from.require("target")?;
     Ok(match &*target {
         "value" => Target::Value(from.require("to")?),
@@ -138,7 +138,7 @@ pub(super) fn read_target(from: &mut FieldReader<'_>) -> Result<Target, Failure>
     })
 }
 
-pub(super) fn write_target(target: &Target, to: &mut ObjectWriter) {
+pub(super) fn write_target(target: &Target, to: &mut JsonObjectWriter) {
     let name = match target {
         Target::Value(value) => {
             value.put("to", to);
@@ -169,7 +169,7 @@ pub(super) fn write_target(target: &Target, to: &mut ObjectWriter) {
 }
 
 /// The number to compare with. JSON numbers other than integers arrive rounded, so they are refused.
-fn number(from: &mut FieldReader<'_>) -> Result<Number, Failure> {
+fn number(from: &mut JsonFieldReader<'_>) -> Result<Number, Failure> {
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "expected a 64-bit integer, or a string such as \"9.95\"")]
     enum NumberOperand {
@@ -186,7 +186,7 @@ fn number(from: &mut FieldReader<'_>) -> Result<Number, Failure> {
 }
 
 /// The lease to compare with; the empty text or 0 means no lease.
-fn lease(from: &mut FieldReader<'_>) -> Result<Option<LeaseId>, Failure> {
+fn lease(from: &mut JsonFieldReader<'_>) -> Result<Option<LeaseId>, Failure> {
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "a string")]
     enum LeaseOperand {

@@ -13,7 +13,7 @@ pub use refusal::AuthRefusal;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::ops::codec::{FieldReader, JsonField, ObjectWriter, request_struct};
+use crate::ops::codec::{JsonField, JsonFieldReader, JsonObjectWriter, request_struct};
 use crate::ops::failure::Failure;
 use crate::ops::keys::Read;
 
@@ -37,7 +37,7 @@ impl EtcdUser {
 }
 
 impl JsonField for EtcdUser {
-    fn take(from: &mut FieldReader<'_>, field: &str) -> Result<Option<Self>, Failure> {
+    fn take(from: &mut JsonFieldReader<'_>, field: &str) -> Result<Option<Self>, Failure> {
         let Some(name) = from.read_text(field)? else { return Ok(None) };
         if name.len() > NAME_BYTES_MAX {
             return Err(from.wrong(field, "too long"));
@@ -45,7 +45,7 @@ impl JsonField for EtcdUser {
         Ok(Some(Self { name: name.into(), credential: from.take("etcd_credential")? }))
     }
 
-    fn put(&self, field: &str, to: &mut ObjectWriter) {
+    fn put(&self, field: &str, to: &mut JsonObjectWriter) {
         to.text(field, self.name.as_bytes());
         self.credential.put("etcd_credential", to);
     }
@@ -84,11 +84,11 @@ pub enum AuthQuestion {
 /// - `ask` (string or object): Required. `identity`, `status`, `users` or `roles`; an object with a
 ///   name as `user`, `role` or `salt`; with a `token`; or with a `login` of `user` and `hash`.
 impl JsonField for AuthQuestion {
-    fn take(from: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
+    fn take(from: &mut JsonFieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         from.read_variant("ask")
     }
 
-    fn put(&self, name: &str, to: &mut ObjectWriter) {
+    fn put(&self, name: &str, to: &mut JsonObjectWriter) {
         to.json(name, "", self);
     }
 }

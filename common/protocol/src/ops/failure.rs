@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::identity::NodeName;
-use crate::ops::open_enum::Word;
+use crate::ops::open_enum::KnownOrUnknown;
 use crate::sizes::MESSAGE_BYTES_MAX;
 use crate::time::Time;
 
@@ -155,7 +155,7 @@ pub enum Applied {
 
 /// The `error` member of a reply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[serde(from = "Received")]
+#[serde(from = "ReceivedFailure")]
 #[error("{message}")]
 pub struct Failure {
     pub code: ErrorCode,
@@ -185,8 +185,8 @@ pub struct Failure {
 /// write took effect.
 #[derive(Deserialize)]
 struct ReceivedFailure {
-    code: Word<ErrorCode>,
-    applied: Option<Word<Applied>>,
+    code: KnownOrUnknown<ErrorCode>,
+    applied: Option<KnownOrUnknown<Applied>>,
     acks: Option<Vec<NodeName>>,
     context: Option<String>,
     floor: Option<NonZeroU64>,
@@ -200,8 +200,8 @@ impl From<ReceivedFailure> for Failure {
         let ReceivedFailure { code, applied, acks, context, floor, message, retry_after_ms, hint } =
             received;
         let (code, message) = match code {
-            Word::Known(code) => (code, message),
-            Word::Unknown(code) => (
+            KnownOrUnknown::Known(code) => (code, message),
+            KnownOrUnknown::Unknown(code) => (
                 ErrorCode::Version,
                 format!("{message} (this client does not know the error code {code:?})"),
             ),

@@ -1,7 +1,7 @@
 //! Transactions with a fencing token, or with conditions on the number of keys. They need cluster
 //! version 3, unless they only read.
 
-use crate::ops::codec::{FieldGroup, FieldReader, JsonField, ObjectWriter, request_struct};
+use crate::ops::codec::{FieldGroup, JsonField, JsonFieldReader, JsonObjectWriter, request_struct};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::span::Span;
 use crate::ops::transaction::{STEPS_MAX, Transaction};
@@ -39,11 +39,11 @@ impl FencedTransaction {
 }
 
 impl JsonField for Transaction {
-    fn take(from: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
+    fn take(from: &mut JsonFieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         Self::read(from).map(Some)
     }
 
-    fn put(&self, _: &str, to: &mut ObjectWriter) {
+    fn put(&self, _: &str, to: &mut JsonObjectWriter) {
         self.write(to);
     }
 }

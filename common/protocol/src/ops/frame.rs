@@ -201,23 +201,28 @@ pub(super) fn detach(number: u64) -> Option<Bytes> {
     READING.with_borrow_mut(|all| all.as_mut()?.get_mut(usize::try_from(number).ok()?)?.take())
 }
 
-type AttachmentSlot<A> = LocalKey<RefCell<Option<Vec<A>>>>;
+type FrameAttachmentSlot<A> = LocalKey<RefCell<Option<Vec<A>>>>;
 
 /// Puts `list` into `slot` while `run` runs. A panic must not leave it there for another client.
-fn lend<A, T>(slot: &'static AttachmentSlot<A>, list: &mut Vec<A>, run: impl FnOnce() -> T) -> T {
-    struct AttachmentGuard<'a, A: 'static> {
-        slot: &'static AttachmentSlot<A>,
+fn lend<A, T>(
+    slot: &'static FrameAttachmentSlot<A>,
+    list: &mut Vec<A>,
+    run: impl FnOnce() -> T,
+) -> T {
+    struct LentAttachmentsGuard<'a, A: 'static> {
+        slot: &'static FrameAttachmentSlot<A>,
         outer: Option<Vec<A>>,
         list: &'a mut Vec<A>,
     }
 
-    impl<A> Drop for AttachmentGuard<'_, A> {
+    impl<A> Drop for LentAttachmentsGuard<'_, A> {
         fn drop(&mut self) {
             *self.list = self.slot.replace(self.outer.take()).unwrap_or_default();
         }
     }
 
-    let _lent = AttachmentGuard { slot, outer: slot.replace(Some(std::mem::take(list))), list };
+    let _lent =
+        LentAttachmentsGuard { slot, outer: slot.replace(Some(std::mem::take(list))), list };
     run()
 }
 

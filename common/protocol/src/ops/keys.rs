@@ -8,7 +8,7 @@ use crate::identity::LeaseId;
 use crate::key::Key;
 use crate::ops::acks::Acks;
 use crate::ops::codec::{
-    FieldGroup, FieldReader, JsonField, ObjectWriter, field_via_serde, request_struct,
+    FieldGroup, JsonField, JsonFieldReader, JsonObjectWriter, field_via_serde, request_struct,
 };
 use crate::ops::compare::Conditions;
 use crate::ops::failure::Failure;
@@ -218,7 +218,7 @@ impl Selection {
 /// - `key` (string): One key. This or `prefix` is required.
 /// - `prefix` (string): All keys that begin with it.
 impl JsonField for Selection {
-    fn take(from: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
+    fn take(from: &mut JsonFieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         match (from.take("key")?, from.take("prefix")?) {
             (Some(_), Some(_)) => Err(one_of("key", "prefix")),
             (Some(key), None) => Ok(Some(Self::Key(key))),
@@ -227,7 +227,7 @@ impl JsonField for Selection {
         }
     }
 
-    fn put(&self, _: &str, to: &mut ObjectWriter) {
+    fn put(&self, _: &str, to: &mut JsonObjectWriter) {
         match self {
             Self::Key(key) => key.put("key", to),
             Self::Prefix(prefix) => prefix.put("prefix", to),
@@ -247,7 +247,7 @@ pub enum Moment {
 /// - `revision` (number): In raft mode: reads the state after this revision.
 /// - `at_ms` (number): Reads the state at this time, in Unix milliseconds.
 impl JsonField for Moment {
-    fn take(from: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
+    fn take(from: &mut JsonFieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         match (from.take("revision")?, from.take("at_ms")?) {
             (Some(_), Some(_)) => Err(one_of("revision", "at_ms")),
             (Some(revision), None) => Ok(Some(Self::Revision(revision))),
@@ -255,7 +255,7 @@ impl JsonField for Moment {
         }
     }
 
-    fn put(&self, _: &str, to: &mut ObjectWriter) {
+    fn put(&self, _: &str, to: &mut JsonObjectWriter) {
         match self {
             Self::Revision(revision) => revision.put("revision", to),
             Self::UnixMs(ms) => ms.put("at_ms", to),
@@ -264,11 +264,11 @@ impl JsonField for Moment {
 }
 
 impl JsonField for Conditions {
-    fn take(from: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
+    fn take(from: &mut JsonFieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         Self::read(from).map(Some)
     }
 
-    fn put(&self, _: &str, to: &mut ObjectWriter) {
+    fn put(&self, _: &str, to: &mut JsonObjectWriter) {
         self.write(to);
     }
 }
@@ -285,7 +285,7 @@ pub enum Compact {
 /// - `revision` (number): The first revision to keep. This or `keep_ms` is required.
 /// - `keep_ms` (number): Keeps changes up to this age.
 impl FieldGroup for Compact {
-    fn read(from: &mut FieldReader<'_>) -> Result<Self, Failure> {
+    fn read(from: &mut JsonFieldReader<'_>) -> Result<Self, Failure> {
         match (from.take("revision")?, from.take("keep_ms")?) {
             (Some(revision), None) => Ok(Self::To(revision)),
             (None, Some(ms)) => Ok(Self::Older(ms)),
@@ -294,7 +294,7 @@ impl FieldGroup for Compact {
         }
     }
 
-    fn write(&self, to: &mut ObjectWriter) {
+    fn write(&self, to: &mut JsonObjectWriter) {
         match self {
             Self::To(revision) => revision.put("revision", to),
             Self::Older(ms) => ms.put("keep_ms", to),

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use crate::ops::Id;
-use crate::ops::codec::{FieldReader, JsonField as _, ObjectWriter};
+use crate::ops::codec::{JsonField as _, JsonFieldReader, JsonObjectWriter};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::request::need::Need;
 use crate::ops::request::{Call, Kind, OPERATION_NAMES, OnceId, Request, RequestTag, unknown};
@@ -39,7 +39,8 @@ impl Call {
         let object = Some(line).filter(|line| line.trim_ascii_start().starts_with(b"{"));
         // One check of the whole line is faster than serde's check of each string.
         let object = object.and_then(|line| str::from_utf8(line).ok());
-        let members = object.and_then(|line| serde_json::from_str::<FieldReader<'_>>(line).ok());
+        let members =
+            object.and_then(|line| serde_json::from_str::<JsonFieldReader<'_>>(line).ok());
         let mut members = members.ok_or_else(|| closing("line is not a JSON object"))?;
         if members.nesting() > NESTING_MAX {
             return Err(closing("line is nested more than 16 levels deep"));
@@ -63,7 +64,7 @@ impl Call {
         }
     }
 
-    fn read(members: &mut FieldReader<'_>) -> Result<Self, Failure> {
+    fn read(members: &mut JsonFieldReader<'_>) -> Result<Self, Failure> {
         let op = members.read_text("op")?.ok_or_else(|| members.missing("op"))?;
         if !OPERATION_NAMES.contains(&&*op) {
             return Err(unknown(&op)); // Its members may mean something else.
@@ -95,7 +96,7 @@ impl Call {
 
     /// The line for this call, with its newline.
     pub fn to_line(&self) -> Vec<u8> {
-        let mut line = ObjectWriter::of(|line| {
+        let mut line = JsonObjectWriter::of(|line| {
             self.id.put("id", line);
             line.json("op", "", self.request.name());
             self.request.write_fields(line);
@@ -120,10 +121,10 @@ impl RequestTag {
 /// The id of a line that was not read to its end.
 fn id_of(line: &[u8]) -> Option<Id> {
     #[derive(Deserialize)]
-    struct LineId {
+    struct RequestIdEnvelope {
         id: Option<Id>,
     }
-    serde_json::from_slice::<LineId>(line).ok()?.id
+    serde_json::from_slice::<RequestIdEnvelope>(line).ok()?.id
 }
 
 #[cfg(test)]

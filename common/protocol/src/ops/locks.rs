@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::LeaseId;
 use crate::key::{Base64Key, Key};
-use crate::ops::codec::{FieldGroup, FieldReader, JsonField, ObjectWriter, request_struct};
+use crate::ops::codec::{FieldGroup, JsonField, JsonFieldReader, JsonObjectWriter, request_struct};
 use crate::ops::failure::Failure;
 use crate::ops::keys::{Read, one_of};
 use crate::value::Value;
@@ -70,7 +70,7 @@ impl LeaseShow {
 /// - `lease` (string): Required.
 /// - `start` (string): The first key of the page.
 impl FieldGroup for LeaseShow {
-    fn read(from: &mut FieldReader<'_>) -> Result<Self, Failure> {
+    fn read(from: &mut JsonFieldReader<'_>) -> Result<Self, Failure> {
         let lease = from.require("lease")?;
         Ok(match from.read_encoded("start")? {
             Some(start) => Self::from_bytes(lease, &start),
@@ -78,7 +78,7 @@ impl FieldGroup for LeaseShow {
         })
     }
 
-    fn write(&self, to: &mut ObjectWriter) {
+    fn write(&self, to: &mut JsonObjectWriter) {
         self.lease.put("lease", to);
         match self.start_bytes() {
             Some(start) => to.json("start", "", &Base64Key::of(&start)),
@@ -135,7 +135,7 @@ pub enum Sharing {
 /// - `shared` (boolean): Shares the lock with other shared holders.
 /// - `slots` (number): Allows up to this many holders.
 impl JsonField for Sharing {
-    fn take(from: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
+    fn take(from: &mut JsonFieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         match (from.take("shared")?.unwrap_or(false), from.take("slots")?) {
             (true, Some(_)) => Err(one_of("shared", "slots")),
             (true, None) => Ok(Some(Self::Shared)),
@@ -144,7 +144,7 @@ impl JsonField for Sharing {
         }
     }
 
-    fn put(&self, _: &str, to: &mut ObjectWriter) {
+    fn put(&self, _: &str, to: &mut JsonObjectWriter) {
         match self {
             Self::Exclusive => {}
             Self::Shared => true.put("shared", to),
@@ -165,7 +165,7 @@ pub enum Claimant {
 /// - `token` (number): The claim's token. This or `lease` is required.
 /// - `lease` (string): The claim's lease.
 impl JsonField for Claimant {
-    fn take(from: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
+    fn take(from: &mut JsonFieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         match (from.take("token")?, from.take("lease")?) {
             (Some(_), Some(_)) => Err(one_of("token", "lease")),
             (Some(token), None) => Ok(Some(Self::Token(token))),
@@ -174,7 +174,7 @@ impl JsonField for Claimant {
         }
     }
 
-    fn put(&self, _: &str, to: &mut ObjectWriter) {
+    fn put(&self, _: &str, to: &mut JsonObjectWriter) {
         match self {
             Self::Token(token) => token.put("token", to),
             Self::Lease(lease) => lease.put("lease", to),

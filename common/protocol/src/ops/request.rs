@@ -21,7 +21,9 @@ use crate::ops::admin::{
 };
 use crate::ops::agents::{AgentInvite, AgentList, AgentRevoke};
 use crate::ops::backup::{Backup, BackupMore};
-use crate::ops::codec::{FieldGroup, FieldReader, JsonField, ObjectWriter, field_via_serde};
+use crate::ops::codec::{
+    FieldGroup, JsonField, JsonFieldReader, JsonObjectWriter, field_via_serde,
+};
 use crate::ops::condition::Condition;
 use crate::ops::etcd_auth::{self, AuthChange, AuthQuery};
 use crate::ops::failure::{ErrorCode, Failure};
@@ -37,7 +39,7 @@ use crate::ops::put_many::PutMany;
 use crate::ops::range_watch::{Progress, WatchRange};
 #[doc(hidden)]
 pub use crate::ops::request::etcd_user::OfEtcdUser;
-use crate::ops::request::feature::Feature;
+use crate::ops::request::feature::VersionGatedFeature;
 use crate::ops::request::need::Need;
 #[doc(hidden)]
 pub use crate::ops::request::released_names::OPERATIONS;
@@ -157,19 +159,19 @@ macro_rules! operations {
             }
 
             /// The `since` column: what the operation needs, whatever its arguments are.
-            pub(super) fn operation_feature(&self) -> &'static Feature {
+            pub(super) fn operation_feature(&self) -> &'static VersionGatedFeature {
                 match self {
                     $(Self::$variant { .. } => {
-                        &Feature { version: $since, name: first!($($called,)? $name) }
+                        &VersionGatedFeature { version: $since, name: first!($($called,)? $name) }
                     })*
-                    Self::FilteredWatch(_) => &Feature { version: 1, name: "watch" },
+                    Self::FilteredWatch(_) => &VersionGatedFeature { version: 1, name: "watch" },
                     Self::OfEtcdUser(it) => it.request.operation_feature(),
                 }
             }
 
             pub(super) fn read_fields(
                 name: &str,
-                from: &mut FieldReader<'_>,
+                from: &mut JsonFieldReader<'_>,
             ) -> Result<Self, Failure> {
                 let request = match name {
                     $($name => Self::$variant $((<$type as FieldGroup>::read(from)?))?,)*
@@ -182,7 +184,7 @@ macro_rules! operations {
                 })
             }
 
-            pub(super) fn write_fields(&self, to: &mut ObjectWriter) {
+            pub(super) fn write_fields(&self, to: &mut JsonObjectWriter) {
                 match self {
                     $(Self::$variant $((bound!(it $type)))? => {
                         $(<$type as FieldGroup>::write(it, to))?
@@ -578,19 +580,19 @@ impl OnceId {
 field_via_serde!(RequestTag);
 
 impl JsonField for OnceId {
-    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
+    fn take(from: &mut JsonFieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         let Some(text) = from.read::<Arc<str>>(name)? else { return Ok(None) };
         Self::new(text).map(Some).ok_or_else(|| from.wrong(name, "expected 1 to 256 bytes"))
     }
 
-    fn put(&self, name: &str, to: &mut ObjectWriter) {
+    fn put(&self, name: &str, to: &mut JsonObjectWriter) {
         to.json(name, "", self.as_str());
     }
 }
 
 /// An operation of a transaction.
 impl FieldGroup for Request {
-    fn read(from: &mut FieldReader<'_>) -> Result<Self, Failure> {
+    fn read(from: &mut JsonFieldReader<'_>) -> Result<Self, Failure> {
         let op: String = from.require("op")?;
         if !OPERATION_NAMES.contains(&&*op) {
             return Err(from.wrong("op", &format!("unknown operation {op:?}")));
@@ -598,7 +600,7 @@ impl FieldGroup for Request {
         Self::read_fields(&op, from)
     }
 
-    fn write(&self, to: &mut ObjectWriter) {
+    fn write(&self, to: &mut JsonObjectWriter) {
         to.json("op", "", self.name());
         self.write_fields(to);
     }

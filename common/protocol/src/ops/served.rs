@@ -78,7 +78,7 @@ macro_rules! bound {
 
 served! {
     /// Raft mode: the entries of the log, which every member applies to its state.
-    pub enum LogOp<'a> from &'a Request {
+    pub enum RaftLoggedRequest<'a> from &'a Request {
         Put(&'a Put),
         Delete(&'a Delete),
         Incr(&'a Incr),
@@ -111,7 +111,7 @@ served! {
     }
 
     /// Raft mode: reads of the state. `ModeSet` is a dry run here, and `Transact` only reads.
-    pub enum QueryOp<'a> from &'a Request {
+    pub enum RaftReadRequest<'a> from &'a Request {
         Get(&'a Get),
         List(&'a Range),
         Scan(&'a Scan),
@@ -163,7 +163,7 @@ served! {
     }
 
     /// Broadcast mode.
-    pub enum BroadcastOp from Request {
+    pub enum BroadcastModeRequest from Request {
         Put(Put),
         Delete(Delete),
         Get(Get),
@@ -180,7 +180,7 @@ served! {
 
     /// What the node answers without a protocol. Invitations and backups come here only in a
     /// cluster without a log.
-    pub enum NodeOp from Request {
+    pub enum NodeLocalRequest from Request {
         Hello,
         Status,
         Members,

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::key::{Base64Key, Key, check_prefix, text_prefix};
 use crate::modes::end_of;
-use crate::ops::codec::{FieldReader, JsonField, ObjectWriter, key_failure};
+use crate::ops::codec::{JsonField, JsonFieldReader, JsonObjectWriter, key_failure};
 use crate::ops::failure::Failure;
 use crate::ops::keys::{Selection, one_of};
 
@@ -150,24 +150,25 @@ impl From<Selection> for Span {
 /// - `start` (string): The inclusive lower bound.
 /// - `end` (string): The exclusive upper bound.
 impl JsonField for Span {
-    fn take(from: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
+    fn take(from: &mut JsonFieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         let key: Option<Key> = from.take("key")?;
-        let prefix: Option<SpanBound> = from.take("prefix")?;
-        let start: Option<SpanBound> = from.take("start")?;
-        let end: Option<SpanBound> = from.take("end")?;
+        let prefix: Option<KeyRangeBound> = from.take("prefix")?;
+        let start: Option<KeyRangeBound> = from.take("start")?;
+        let end: Option<KeyRangeBound> = from.take("end")?;
         let given = [("prefix", &prefix), ("start", &start), ("end", &end)];
-        let is_binary = given.iter().any(|(_, it)| matches!(it, Some(SpanBound::Bytes(_))));
+        let is_binary = given.iter().any(|(_, it)| matches!(it, Some(KeyRangeBound::Bytes(_))));
         match (key, given.into_iter().find(|(_, it)| it.is_some())) {
             (Some(key), None) => Ok(Some(Self::Key(key))),
             (Some(_), Some((other, _))) => Err(one_of("key", other)),
             (None, None) => Err(from.missing("key`, `prefix`, `start` or `end")),
             (None, Some(_)) if is_binary => {
-                let [prefix, start, end] = given.map(|(_, it)| it.as_ref().map(SpanBound::bytes));
+                let [prefix, start, end] =
+                    given.map(|(_, it)| it.as_ref().map(KeyRangeBound::bytes));
                 Ok(Some(Self::bytes(prefix.unwrap_or_default(), start, end)))
             }
             (None, Some(_)) => {
                 let [prefix, start, end] =
-                    given.map(|(_, it)| it.as_ref().and_then(SpanBound::text));
+                    given.map(|(_, it)| it.as_ref().and_then(KeyRangeBound::text));
                 let prefix = prefix.unwrap_or_default();
                 check_prefix(prefix).map_err(|error| {
                     key_failure(from.wrong("prefix", &error.to_string()), error)
@@ -177,7 +178,7 @@ impl JsonField for Span {
         }
     }
 
-    fn put(&self, _: &str, to: &mut ObjectWriter) {
+    fn put(&self, _: &str, to: &mut JsonObjectWriter) {
         match self {
             Self::Key(key) => key.put("key", to),
             Self::Range { start, end } => {
@@ -185,20 +186,20 @@ impl JsonField for Span {
                 end.put("end", to);
             }
             Self::Bytes { start, end } => {
-                SpanBound::Bytes(start.clone()).put("start", to);
-                end.clone().map(SpanBound::Bytes).put("end", to);
+                KeyRangeBound::Bytes(start.clone()).put("start", to);
+                end.clone().map(KeyRangeBound::Bytes).put("end", to);
             }
         }
     }
 }
 
 /// A prefix, a start or an end, as a line has it.
-enum SpanBound {
+enum KeyRangeBound {
     Text(String),
     Bytes(Vec<u8>),
 }
 
-impl SpanBound {
+impl KeyRangeBound {
     fn text(&self) -> Option<&str> {
         if let Self::Text(text) = self { Some(text) } else { None }
     }
@@ -211,15 +212,15 @@ impl SpanBound {
     }
 }
 
-impl JsonField for SpanBound {
-    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
+impl JsonField for KeyRangeBound {
+    fn take(from: &mut JsonFieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         Ok(match from.read_encoded(name)? {
             Some(bytes) => Some(Self::Bytes(bytes)),
             None => from.take(name)?.map(Self::Text),
         })
     }
 
-    fn put(&self, name: &str, to: &mut ObjectWriter) {
+    fn put(&self, name: &str, to: &mut JsonObjectWriter) {
         match self {
             Self::Text(text) => text.put(name, to),
             Self::Bytes(bytes) => to.json(name, "", &Base64Key::of(bytes)),

@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::LeaseId;
 use crate::key::Key;
-use crate::ops::codec::{FieldGroup, FieldReader, JsonField as _, ObjectWriter, request_struct};
+use crate::ops::codec::{
+    FieldGroup, JsonField as _, JsonFieldReader, JsonObjectWriter, request_struct,
+};
 use crate::ops::compare::{Compare, Relation, Target, read_target, write_target};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Incr, one_of};
@@ -268,12 +270,12 @@ impl Assign {
 /// - `is` (string): As in **Compare**.
 /// - `to` (bytes or number): As in **Compare**.
 impl FieldGroup for Comparison {
-    fn read(from: &mut FieldReader<'_>) -> Result<Self, Failure> {
+    fn read(from: &mut JsonFieldReader<'_>) -> Result<Self, Failure> {
         let (span, relation) = (from.require("key")?, from.require("is")?);
         Ok(Self { span, relation, target: read_target(from)? })
     }
 
-    fn write(&self, to: &mut ObjectWriter) {
+    fn write(&self, to: &mut JsonObjectWriter) {
         self.span.put("key", to);
         write_target(&self.target, to);
         self.relation.put("is", to);
@@ -281,7 +283,7 @@ impl FieldGroup for Comparison {
 }
 
 impl FieldGroup for Step {
-    fn read(from: &mut FieldReader<'_>) -> Result<Self, Failure> {
+    fn read(from: &mut JsonFieldReader<'_>) -> Result<Self, Failure> {
         let op: String = from.require("op")?;
         match &*op {
             "put" => Assign::read(from).map(Self::Put),
@@ -297,7 +299,7 @@ impl FieldGroup for Step {
         }
     }
 
-    fn write(&self, to: &mut ObjectWriter) {
+    fn write(&self, to: &mut JsonObjectWriter) {
         to.json("op", "", self.name());
         match self {
             Self::Put(it) => it.write(to),

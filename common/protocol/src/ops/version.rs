@@ -7,46 +7,46 @@ use crate::access::ROLE;
 use crate::ops::compare::{Compare, Relation, Target};
 use crate::ops::failure::Failure;
 use crate::ops::request::Request;
-pub use crate::ops::request::feature::Feature;
+pub use crate::ops::request::feature::VersionGatedFeature;
 
 /// A feature that a request uses only with certain arguments.
-struct ArgumentFeature {
-    feature: Feature,
+struct VersionGatedArgument {
+    feature: VersionGatedFeature,
     is_used_by: fn(&Request) -> bool,
 }
 
 /// The conditions on arguments, the newest first.
-const FEATURES: &[ArgumentFeature] = &[
-    ArgumentFeature {
-        feature: Feature { version: 3, name: "a cluster secret" },
+const FEATURES: &[VersionGatedArgument] = &[
+    VersionGatedArgument {
+        feature: VersionGatedFeature { version: 3, name: "a cluster secret" },
         is_used_by: |it| matches!(it, Request::Secrets(it) if it.is_change()),
     },
-    ArgumentFeature {
-        feature: Feature { version: 3, name: "an agent or its role" },
+    VersionGatedArgument {
+        feature: VersionGatedFeature { version: 3, name: "an agent or its role" },
         is_used_by: |it| matches!(it, Request::AccessAllow(it) if it.who.starts_with(ROLE)),
     },
-    ArgumentFeature {
-        feature: Feature { version: 3, name: "a fenced transaction" },
+    VersionGatedArgument {
+        feature: VersionGatedFeature { version: 3, name: "a fenced transaction" },
         is_used_by: |it| matches!(it, Request::TransactFenced(_)) && it.is_write(),
     },
-    ArgumentFeature {
-        feature: Feature { version: 3, name: "a binary key" },
+    VersionGatedArgument {
+        feature: VersionGatedFeature { version: 3, name: "a binary key" },
         is_used_by: |it| it.is_binary() && it.is_write(),
     },
-    ArgumentFeature {
-        feature: Feature { version: 2, name: "a general transaction" },
+    VersionGatedArgument {
+        feature: VersionGatedFeature { version: 2, name: "a general transaction" },
         is_used_by: |it| matches!(it, Request::Transact(it) if it.writes()),
     },
-    ArgumentFeature {
-        feature: Feature { version: 2, name: "a value of more than 1 MiB" },
+    VersionGatedArgument {
+        feature: VersionGatedFeature { version: 2, name: "a value of more than 1 MiB" },
         is_used_by: |it| it.has_long_value() && it.is_write(),
     },
-    ArgumentFeature {
-        feature: Feature { version: 2, name: "a numeric comparison" },
+    VersionGatedArgument {
+        feature: VersionGatedFeature { version: 2, name: "a numeric comparison" },
         is_used_by: |it| compares(it).iter().any(|it| matches!(it.target, Target::Number(_))),
     },
-    ArgumentFeature {
-        feature: Feature { version: 2, name: "a comparison with <= or >=" },
+    VersionGatedArgument {
+        feature: VersionGatedFeature { version: 2, name: "a comparison with <= or >=" },
         is_used_by: |it| {
             let is_new = |it: &Compare| matches!(it.relation, Relation::AtMost | Relation::AtLeast);
             compares(it).iter().any(is_new)
@@ -85,7 +85,7 @@ impl Request {
 
     /// `None` if version 1 has all that it uses.
     #[doc(hidden)]
-    pub fn newest_feature(&self) -> Option<&'static Feature> {
+    pub fn newest_feature(&self) -> Option<&'static VersionGatedFeature> {
         let (request, operation) = (self.unwrapped(), self.operation_feature());
         // If both need the same version, a refusal names the operation.
         let mut newer = FEATURES.iter().take_while(|it| it.feature.version > operation.version);

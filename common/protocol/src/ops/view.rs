@@ -26,9 +26,9 @@ pub use crate::ops::view::key_access::{Action, KeyAccess, Keys};
 pub struct View<'a> {
     accesses: KeyAccesses<'a>,
     /// The request's effect and answer, beyond those of its key accesses.
-    effect: Effect,
+    effect: RequestImpact,
     answer: ReplyShape,
-    pub server: Server,
+    pub server: RequestAnswerer,
     /// The lease that it uses, beyond those that keys get.
     pub lease: Option<LeaseUse<'a>>,
 }
@@ -45,7 +45,7 @@ enum KeyAccesses<'a> {
 
 /// The most that a request may do to a node or the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Effect {
+pub enum RequestImpact {
     None,
     /// A change that needs no space.
     Change,
@@ -68,7 +68,7 @@ pub enum ReplyShape {
 
 /// What can answer a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Server {
+pub enum RequestAnswerer {
     /// The mode of the request's keys, or of the cluster, decides.
     Any,
     /// Only raft mode.
@@ -154,7 +154,7 @@ impl Request {
             Self::Backup(_) | Self::BackupMore(_) | Self::AccessList | Self::AccessCheck(_)
             | Self::Invitations | Self::Trace(_) | Self::Inspect(_) => reply(Long),
             Self::Status | Self::Metrics | Self::Members | Self::Modes | Self::Explain(_) => {
-                View { server: Server::Node, ..reply(Long) }
+                View { server: RequestAnswerer::Node, ..reply(Long) }
             }
             Self::Hello | Self::Cancel(_) | Self::Live | Self::Ready | Self::Health
             | Self::Progress(_) => reply(Short),
@@ -203,11 +203,11 @@ impl<'a> View<'a> {
 
     /// Whether it may have this effect, or a greater one.
     #[inline]
-    pub fn may_cause(&self, effect: Effect) -> bool {
+    pub fn may_cause(&self, effect: RequestImpact) -> bool {
         let of = |access: KeyAccess<'_>| match access.action {
-            Action::Store => Effect::Growth,
-            Action::Remove => Effect::Change,
-            Action::Read | Action::Compare | Action::Await | Action::Name => Effect::None,
+            Action::Store => RequestImpact::Growth,
+            Action::Remove => RequestImpact::Change,
+            Action::Read | Action::Compare | Action::Await | Action::Name => RequestImpact::None,
         };
         self.effect >= effect || self.any(|access| of(access) >= effect)
     }
@@ -235,9 +235,9 @@ impl<'a> View<'a> {
     fn replying(answer: ReplyShape) -> Self {
         Self {
             accesses: KeyAccesses::None,
-            effect: Effect::None,
+            effect: RequestImpact::None,
             answer,
-            server: Server::Any,
+            server: RequestAnswerer::Any,
             lease: None,
         }
     }
@@ -255,11 +255,11 @@ impl<'a> View<'a> {
     }
 
     fn changing(self, changes: bool) -> Self {
-        Self { effect: if changes { Effect::Change } else { Effect::None }, ..self }
+        Self { effect: if changes { RequestImpact::Change } else { RequestImpact::None }, ..self }
     }
 
     fn growing(self) -> Self {
-        Self { effect: Effect::Growth, ..self }
+        Self { effect: RequestImpact::Growth, ..self }
     }
 
     fn in_raft(self) -> Self {
@@ -267,7 +267,10 @@ impl<'a> View<'a> {
     }
 
     fn in_raft_if(self, takes_consensus: bool) -> Self {
-        Self { server: if takes_consensus { Server::Raft } else { Server::Any }, ..self }
+        Self {
+            server: if takes_consensus { RequestAnswerer::Raft } else { RequestAnswerer::Any },
+            ..self
+        }
     }
 
     fn using(self, lease: LeaseId) -> Self {

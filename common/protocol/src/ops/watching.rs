@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::identity::ClusterId;
 use crate::modes::Mode;
 use crate::ops::bytes::{Base64Bytes, TextBytes, escaped_bytes};
-use crate::ops::codec::ObjectWriter;
+use crate::ops::codec::JsonObjectWriter;
 use crate::ops::failure::Failure;
 use crate::ops::range_watch::{KeyMeta, RangeEvent};
 pub use crate::ops::watch_event::{EventKind, EventKinds, WatchEvent};
@@ -82,28 +82,28 @@ pub enum WatchLine {
 
 /// The changes of a line. Watches with the same changes share them, and their JSON.
 #[derive(Debug, Clone)]
-pub struct Events(Arc<SharedEvents>);
+pub struct Events(Arc<SharedWatchEvents>);
 
 #[derive(Debug, Default)]
-struct SharedEvents {
+struct SharedWatchEvents {
     list: Vec<WatchEvent>,
     /// For `watch_range`: one for each event. Otherwise empty.
     metas: Vec<KeyMetaChange>,
-    encoded: OnceLock<EncodedEvents>,
+    encoded: OnceLock<EncodedWatchEvents>,
     /// The JSON for a line, if there are attachments.
     inline: OnceLock<Vec<u8>>,
 }
 
 /// A list of events as a frame has it. Without attachments, a line has the same JSON.
 #[derive(Debug, Default)]
-struct EncodedEvents {
+struct EncodedWatchEvents {
     json: Vec<u8>,
     attachments: Vec<Bytes>,
     /// How much longer the JSON is in a line.
     saved_bytes: usize,
 }
 
-impl EncodedEvents {
+impl EncodedWatchEvents {
     fn push(&mut self, event: &RangeEvent) {
         let first = self.attachments.len();
         self.json.push(if self.json.is_empty() { b'[' } else { b',' });
@@ -141,7 +141,7 @@ pub type KeyMetaChange = [Option<KeyMeta>; 2];
 impl Events {
     /// `list` in a form that can be shared.
     pub fn new(list: Vec<WatchEvent>) -> Self {
-        Self(Arc::new(SharedEvents { list, ..SharedEvents::default() }))
+        Self(Arc::new(SharedWatchEvents { list, ..SharedWatchEvents::default() }))
     }
 
     /// The events with the metadata that `watch_range` reports.
@@ -158,17 +158,17 @@ impl Events {
         self.encoded().line_bytes()
     }
 
-    fn encoded(&self) -> &EncodedEvents {
+    fn encoded(&self) -> &EncodedWatchEvents {
         self.0.encoded.get_or_init(|| {
-            let mut encoded = EncodedEvents::default();
+            let mut encoded = EncodedWatchEvents::default();
             self.complete().for_each(|event| encoded.push(&event));
             encoded.close()
         })
     }
 
     /// Writes their JSON, which is made once for all that share it.
-    fn put(&self, name: &str, to: &mut ObjectWriter) {
-        let EncodedEvents { json, attachments, .. } = self.encoded();
+    fn put(&self, name: &str, to: &mut JsonObjectWriter) {
+        let EncodedWatchEvents { json, attachments, .. } = self.encoded();
         if attachments.is_empty() {
             return to.raw(name, json);
         }
@@ -214,7 +214,7 @@ impl FromIterator<RangeEvent> for Events {
     fn from_iter<I: IntoIterator<Item = RangeEvent>>(events: I) -> Self {
         let parts = events.into_iter().map(|it| (it.event, [it.meta, it.previous_meta]));
         let (list, metas) = parts.unzip();
-        Self(Arc::new(SharedEvents { list, metas, ..SharedEvents::default() }))
+        Self(Arc::new(SharedWatchEvents { list, metas, ..SharedWatchEvents::default() }))
     }
 }
 
@@ -224,7 +224,7 @@ pub struct Piece {
     list: Vec<WatchEvent>,
     metas: Vec<KeyMetaChange>,
     /// The list, without its closing bracket.
-    encoded: EncodedEvents,
+    encoded: EncodedWatchEvents,
 }
 
 impl Piece {
@@ -273,7 +273,7 @@ impl Piece {
     /// Returns the changes, and leaves it empty.
     pub fn take(&mut self) -> Events {
         let Self { list, metas, encoded } = std::mem::take(self);
-        Events(Arc::new(SharedEvents {
+        Events(Arc::new(SharedWatchEvents {
             list,
             metas,
             encoded: encoded.close().into(),
@@ -303,7 +303,7 @@ impl WatchLine {
             serde_json::to_writer(line, self).expect("strings and numbers serialize");
             return;
         };
-        ObjectWriter::append(line, |line| {
+        JsonObjectWriter::append(line, |line| {
             line.some("id", id.as_ref());
             events.put("events", line);
             line.json("revision", "", revision);

@@ -110,7 +110,7 @@ impl Folder for MemoryFolder {
 
 /// The node that is followed.
 #[derive(Debug, Clone)]
-pub(super) struct FollowedNode {
+pub(super) struct FakeBackupSourceNode {
     pub(super) state: State,
     pub(super) causal: causal::snapshot::Snapshot,
     pub(super) broadcast: broadcast::store::Store,
@@ -119,7 +119,7 @@ pub(super) struct FollowedNode {
     snapshot: (usize, State),
 }
 
-impl FollowedNode {
+impl FakeBackupSourceNode {
     pub(super) fn take_snapshot(&mut self) {
         self.snapshot = (self.log.len(), self.state.clone());
     }
@@ -145,7 +145,7 @@ impl FollowedNode {
 
 /// What the node keeps for the follower's connection.
 #[derive(Debug, Default)]
-struct FollowerConnection {
+struct BackupFollowerConnection {
     last: Option<(Source, Backup)>,
     unsent: Vec<u8>,
 }
@@ -155,13 +155,13 @@ pub(super) struct BackupFixture {
     /// The true time, and how far the leader's clock is ahead of it.
     pub(super) now_ms: u64,
     pub(super) offset_ms: i64,
-    pub(super) node: FollowedNode,
+    pub(super) node: FakeBackupSourceNode,
     pub(super) directory: MemoryFolder,
     /// What the follower asks for.
     pub(super) options: Backup,
     keep: Keep,
     follower: Option<Follower<MemoryFolder>>,
-    connection: FollowerConnection,
+    connection: BackupFollowerConnection,
 }
 
 impl BackupFixture {
@@ -172,12 +172,12 @@ impl BackupFixture {
         Self {
             now_ms: 1_800_000_000_000,
             offset_ms: 0,
-            node: FollowedNode { state, causal, broadcast, journal, log, snapshot },
+            node: FakeBackupSourceNode { state, causal, broadcast, journal, log, snapshot },
             directory: MemoryFolder::default(),
             options: Backup::new(),
             keep: keep.parse().unwrap(),
             follower: None,
-            connection: FollowerConnection::default(),
+            connection: BackupFollowerConnection::default(),
         }
     }
 
@@ -205,7 +205,7 @@ impl BackupFixture {
     }
 
     pub(super) fn restart_node(&mut self) {
-        self.connection = FollowerConnection::default();
+        self.connection = BackupFollowerConnection::default();
         self.node.restart();
     }
 
@@ -287,7 +287,7 @@ impl BackupFixture {
     }
 
     pub(super) fn contents(&self) -> Contents {
-        let FollowedNode { state, causal, broadcast, log, .. } = &self.node;
+        let FakeBackupSourceNode { state, causal, broadcast, log, .. } = &self.node;
         Contents {
             cluster: ClusterId(7),
             node: "n1".parse().unwrap(),

@@ -2,7 +2,7 @@
 
 use super::requests::*;
 use super::*;
-use crate::protocol::allowance::LogAllowance;
+use crate::protocol::allowance::BatchLogSpaceBudget;
 
 /// L18: "write a then b on node1, node2 must not show b without a", with three nodes, two of which
 /// have a slow link.
@@ -69,7 +69,7 @@ fn a_write_that_arrives_again_no_longer_waits() {
     let writes: Vec<_> = cluster.node(1).log.iter().cloned().collect();
     let node = cluster.nodes.get_mut(&2).expect("a member");
     let mut effects = Effects::default();
-    effects.allowance = LogAllowance::of(0);
+    effects.allowance = BatchLogSpaceBudget::of(0);
     let waiting = [1, 0, 1].map(|nth| {
         let message = Message::Writes { writes: vec![writes[nth].clone()], is_urgent: false };
         node.step(cluster.now, Input::Message { from: NodeId(1), message }, &mut effects);

@@ -17,7 +17,7 @@ use crate::check::operation_table::table;
 use crate::history::{Action, Operation, Outcome};
 
 use super::judge;
-use super::search::SearchResult;
+use super::search::LinearizationResult;
 
 /// The most rows that are shown. The contradiction is in the last ones.
 const ROWS_MAX: usize = 40;
@@ -197,6 +197,6 @@ impl Counterexample<'_> {
         for position in answers {
             believed[*position] = true;
         }
-        judge(self.operations, &believed, from, steps_left) == SearchResult::NoOrder
+        judge(self.operations, &believed, from, steps_left) == LinearizationResult::NoOrder
     }
 }

@@ -13,14 +13,14 @@ use super::*;
 
 /// The random numbers for an operation: its key, its kind, the time since the previous one took
 /// effect, how long before and after that it begins and ends, and whether it is answered.
-type OperationDraw = (usize, u8, u64, u64, u64, u8);
+type RandomOperationParams = (usize, u8, u64, u64, u64, u8);
 
-fn draw(keys: usize, span: u64) -> impl Strategy<Value = OperationDraw> {
+fn draw(keys: usize, span: u64) -> impl Strategy<Value = RandomOperationParams> {
     (0..keys, 0..10_u8, 1..10_u64, 0..span, 0..span, 0..20_u8)
 }
 
 /// What clients of an atomic register see: operations take effect one after another.
-fn of_register(draws: &[OperationDraw]) -> Vec<Operation> {
+fn of_register(draws: &[RandomOperationParams]) -> Vec<Operation> {
     let mut keys = vec![None; 10];
     // The start time allows the first operation to begin before it takes effect.
     let mut now = 1_000;

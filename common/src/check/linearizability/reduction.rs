@@ -37,7 +37,7 @@ use crate::history::{Action, Answer, Observed, Operation, Outcome};
 pub(super) struct ReducedHistory {
     /// Whether the key may exist at the beginning.
     pub(super) begins_anyhow: bool,
-    pub(super) blocks: Vec<OperationBlock>,
+    pub(super) blocks: Vec<LinearizationBlock>,
     pub(super) release_min: Vec<Duration>,
     pub(super) optional_puts: Vec<Duration>,
     pub(super) optional_deletes: Vec<Duration>,
@@ -47,8 +47,8 @@ pub(super) struct ReducedHistory {
 /// release. For a single operation, these are its return and its invocation. If the value of a put
 /// was seen for long, the deadline is before the release, which is harmless.
 #[derive(Debug)]
-pub(super) struct OperationBlock {
-    pub(super) kind: BlockKind,
+pub(super) struct LinearizationBlock {
+    pub(super) kind: LinearizationBlockKind,
     /// The last invocation.
     pub(super) release: Duration,
     /// The first return.
@@ -57,7 +57,7 @@ pub(super) struct OperationBlock {
 
 /// What a block requires of the key, and how it leaves it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum BlockKind {
+pub(super) enum LinearizationBlockKind {
     /// A put and its gets: afterwards the key exists.
     Write,
     /// A delete that found something: the key exists before, but not after.
@@ -68,7 +68,7 @@ pub(super) enum BlockKind {
 
 /// The block of a value, while it is being collected.
 #[derive(Debug, Default)]
-struct ValueBlock<'a> {
+struct OperationsOnValue<'a> {
     /// The invocation of the write.
     put: Option<Duration>,
     release: Duration,
@@ -78,7 +78,7 @@ struct ValueBlock<'a> {
     from: Option<&'a str>,
 }
 
-impl ValueBlock<'_> {
+impl OperationsOnValue<'_> {
     fn add(&mut self, invoked: Duration, returned: Option<Duration>) {
         self.release = self.release.max(invoked);
         self.deadline = self.deadline.into_iter().chain(returned).min();
@@ -92,15 +92,19 @@ impl ReducedHistory {
     /// after the get returned, or two blocks exclude each other.
     pub(super) fn of(operations: &[&Operation], believed: &[bool], from: Duration) -> Option<Self> {
         let begins_anyhow = from > Duration::ZERO;
-        let mut pieces = OperationGroups::default();
+        let mut pieces = KeyOperationsByOutcome::default();
         for (operation, is_believed) in operations.iter().zip(believed) {
             let is_left_out = operation.outcome == Outcome::Failed || operation.returned() < from;
             if !is_left_out {
                 pieces.take(operation, operation.answer().filter(|_| *is_believed));
             }
         }
-        let OperationGroups { mut clusters, mut blocks, mut optional_puts, mut optional_deletes } =
-            pieces;
+        let KeyOperationsByOutcome {
+            mut clusters,
+            mut blocks,
+            mut optional_puts,
+            mut optional_deletes,
+        } = pieces;
         // This comes before the optional puts are chosen: a put that a swap has seen did happen.
         for value in clusters.keys().copied().collect::<Vec<_>>() {
             show_origins(value, &mut clusters, begins_anyhow)?;
@@ -127,15 +131,15 @@ impl ReducedHistory {
 
 /// The operations of a key, grouped by what they show.
 #[derive(Debug, Default)]
-struct OperationGroups<'a> {
-    clusters: BTreeMap<&'a str, ValueBlock<'a>>,
+struct KeyOperationsByOutcome<'a> {
+    clusters: BTreeMap<&'a str, OperationsOnValue<'a>>,
     /// The blocks without a value.
-    blocks: Vec<OperationBlock>,
+    blocks: Vec<LinearizationBlock>,
     optional_puts: Vec<Duration>,
     optional_deletes: Vec<Duration>,
 }
 
-impl<'a> OperationGroups<'a> {
+impl<'a> KeyOperationsByOutcome<'a> {
     fn take(&mut self, operation: &'a Operation, answer: Option<&'a Answer>) {
         let (invoked, returned) = (operation.invoked, answer.map(|answer| answer.returned));
         if let Some(value) = operation.action.value() {
@@ -158,18 +162,20 @@ impl<'a> OperationGroups<'a> {
                 self.clusters.entry(value).or_default().add(invoked, returned);
                 return;
             }
-            Observed::Deleted { existed: true } => BlockKind::Remove,
-            Observed::Got(None) | Observed::Deleted { existed: false } => BlockKind::Void,
+            Observed::Deleted { existed: true } => LinearizationBlockKind::Remove,
+            Observed::Got(None) | Observed::Deleted { existed: false } => {
+                LinearizationBlockKind::Void
+            }
             Observed::Stored => unreachable!("a history has such answers of writes alone"),
         };
-        self.blocks.push(OperationBlock { kind, release: invoked, deadline: answer.returned });
+        self.blocks.push(LinearizationBlock { kind, release: invoked, deadline: answer.returned });
     }
 }
 
 /// The blocks of the values that were stored. Blocks are joined if a swap replaced one value by the
 /// other. `None` if that is contradictory.
-fn join(clusters: &BTreeMap<&str, ValueBlock<'_>>) -> Option<Vec<OperationBlock>> {
-    let is_there = |cluster: &ValueBlock<'_>| cluster.deadline.is_some();
+fn join(clusters: &BTreeMap<&str, OperationsOnValue<'_>>) -> Option<Vec<LinearizationBlock>> {
+    let is_there = |cluster: &OperationsOnValue<'_>| cluster.deadline.is_some();
     let mut next = BTreeMap::new();
     for (value, cluster) in clusters.iter().filter(|(_, cluster)| is_there(cluster)) {
         if let Some(from) = cluster.from
@@ -191,7 +197,7 @@ fn join(clusters: &BTreeMap<&str, ValueBlock<'_>>) -> Option<Vec<OperationBlock>
             last = value;
             joined += 1;
         }
-        blocks.push(OperationBlock { kind: BlockKind::Write, release, deadline });
+        blocks.push(LinearizationBlock { kind: LinearizationBlockKind::Write, release, deadline });
     }
     // Values that replace each other in a circle have no beginning.
     (joined == next.len()).then_some(blocks)
@@ -201,12 +207,13 @@ fn join(clusters: &BTreeMap<&str, ValueBlock<'_>>) -> Option<Vec<OperationBlock>
 /// operation wrote that value, unless it may be from before the beginning.
 fn show_origins<'a>(
     value: &str,
-    clusters: &mut BTreeMap<&'a str, ValueBlock<'a>>,
+    clusters: &mut BTreeMap<&'a str, OperationsOnValue<'a>>,
     begins_anyhow: bool,
 ) -> Option<()> {
     let mut cluster = &clusters[value];
-    while let ValueBlock { put: Some(put), deadline: Some(deadline), from: Some(from), .. } =
-        *cluster
+    while let OperationsOnValue {
+        put: Some(put), deadline: Some(deadline), from: Some(from), ..
+    } = *cluster
     {
         if begins_anyhow {
             clusters.entry(from).or_default();
@@ -224,7 +231,7 @@ fn show_origins<'a>(
 
 /// Whether each of two blocks must be before the other. This finds stale reads: a put and a get
 /// around another put. It needs no search, which could take long after many correct operations.
-fn is_circular(blocks: &[OperationBlock]) -> bool {
+fn is_circular(blocks: &[LinearizationBlock]) -> bool {
     let mut release_max = Duration::ZERO;
     let releases = blocks.iter().map(|block| {
         release_max = release_max.max(block.release);
@@ -238,7 +245,7 @@ fn is_circular(blocks: &[OperationBlock]) -> bool {
     })
 }
 
-fn release_min(blocks: &[OperationBlock]) -> Vec<Duration> {
+fn release_min(blocks: &[LinearizationBlock]) -> Vec<Duration> {
     let mut least = Duration::MAX;
     let mut release_min: Vec<_> = blocks
         .iter()

@@ -17,11 +17,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::reduction::{BlockKind, ReducedHistory};
+use super::reduction::{LinearizationBlockKind, ReducedHistory};
 
 /// The result of a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum SearchResult {
+pub(super) enum LinearizationResult {
     /// There is an order.
     Order,
     /// There is none.
@@ -52,14 +52,14 @@ impl LinearizedBlocks {
 
 /// An order that is not complete yet.
 #[derive(Debug, Clone, Default)]
-struct PartialOrdering {
-    state: SearchState,
+struct PartialLinearization {
+    state: LinearizationSearchState,
     used: OptionalOpsUsed,
 }
 
 /// Everything that determines how an order can continue.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct SearchState {
+struct LinearizationSearchState {
     linearized: LinearizedBlocks,
     is_present: bool,
 }
@@ -74,12 +74,12 @@ struct OptionalOpsUsed {
 /// The states that were reached, each with the fewest optional operations used.
 #[derive(Debug, Default)]
 struct VisitedStates {
-    reached: BTreeMap<SearchState, Vec<OptionalOpsUsed>>,
+    reached: BTreeMap<LinearizationSearchState, Vec<OptionalOpsUsed>>,
 }
 
 impl VisitedStates {
     /// Whether `progress` is better than what was tried in the same state.
-    fn is_new(&mut self, progress: &PartialOrdering) -> bool {
+    fn is_new(&mut self, progress: &PartialLinearization) -> bool {
         let used = progress.used;
         if let Some(reached) = self.reached.get_mut(&progress.state) {
             let is_at_most = |one: OptionalOpsUsed, other: OptionalOpsUsed| {
@@ -98,37 +98,38 @@ impl VisitedStates {
 }
 
 /// Looks for an order of all blocks. Each attempt takes one of the steps.
-pub(super) fn search(reduced: &ReducedHistory, steps_left: &mut u64) -> SearchResult {
-    let mut stack = vec![PartialOrdering::default()];
+pub(super) fn search(reduced: &ReducedHistory, steps_left: &mut u64) -> LinearizationResult {
+    let mut stack = vec![PartialLinearization::default()];
     if reduced.begins_anyhow {
-        let state = SearchState { is_present: true, ..SearchState::default() };
-        stack.push(PartialOrdering { state, ..PartialOrdering::default() });
+        let state =
+            LinearizationSearchState { is_present: true, ..LinearizationSearchState::default() };
+        stack.push(PartialLinearization { state, ..PartialLinearization::default() });
     }
     let mut memory = VisitedStates::default();
     while let Some(progress) = stack.pop() {
         if progress.state.linearized.all_before == reduced.blocks.len() {
-            return SearchResult::Order;
+            return LinearizationResult::Order;
         }
         if *steps_left == 0 {
-            return SearchResult::OutOfSteps;
+            return LinearizationResult::OutOfSteps;
         }
         *steps_left -= 1;
         let next = progress.next(reduced);
         stack.extend(next.into_iter().filter(|progress| memory.is_new(progress)));
     }
-    SearchResult::NoOrder
+    LinearizationResult::NoOrder
 }
 
 /// The blocks to try next, and the time before which the next operation must have been invoked.
 #[derive(Debug, Default)]
-struct CandidateBlocks {
+struct LinearizationCandidates {
     write: Option<usize>,
     remove: Option<usize>,
     void: Option<usize>,
     deadline: Duration,
 }
 
-impl CandidateBlocks {
+impl LinearizationCandidates {
     fn of(reduced: &ReducedHistory, linearized: &LinearizedBlocks) -> Self {
         let first = linearized.all_before;
         let others = first + 1..reduced.blocks.len();
@@ -151,9 +152,9 @@ impl CandidateBlocks {
     /// Considers a block that can be placed. Blocks come in the order of their deadlines.
     fn meet(&mut self, reduced: &ReducedHistory, block: usize, release_max: Duration) {
         let candidate = match reduced.blocks[block].kind {
-            BlockKind::Write => &mut self.write,
-            BlockKind::Remove => &mut self.remove,
-            BlockKind::Void => &mut self.void,
+            LinearizationBlockKind::Write => &mut self.write,
+            LinearizationBlockKind::Remove => &mut self.remove,
+            LinearizationBlockKind::Void => &mut self.void,
         };
         if reduced.blocks[block].release <= release_max {
             candidate.get_or_insert(block);
@@ -161,11 +162,11 @@ impl CandidateBlocks {
     }
 }
 
-impl PartialOrdering {
+impl PartialLinearization {
     /// All continuations that are worth trying, the most promising last.
     fn next(&self, reduced: &ReducedHistory) -> Vec<Self> {
-        let Self { state: SearchState { linearized, is_present }, used } = self;
-        let candidates = CandidateBlocks::of(reduced, linearized);
+        let Self { state: LinearizationSearchState { linearized, is_present }, used } = self;
+        let candidates = LinearizationCandidates::of(reduced, linearized);
         if let (Some(void), false) = (candidates.void, is_present) {
             return vec![self.append(void, false, *used)];
         }
@@ -199,6 +200,6 @@ impl PartialOrdering {
     fn append(&self, block: usize, is_present: bool, used: OptionalOpsUsed) -> Self {
         let mut linearized = self.state.linearized.clone();
         linearized.insert(block);
-        Self { state: SearchState { linearized, is_present }, used }
+        Self { state: LinearizationSearchState { linearized, is_present }, used }
     }
 }

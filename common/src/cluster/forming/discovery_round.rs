@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::cluster::capacity::MEMBERS_MAX;
 use crate::cluster::forming::{
-    BootstrapContact, BootstrapIntent, FormingState, NodeInfo, SecretAcceptance, Verdict,
-    WaitReason,
+    BootstrapContact, BootstrapIntent, BootstrapWaitReason, ClusterFormationPhase,
+    DiscoveryNodeInfo, SecretAcceptance, Verdict,
 };
 
 /// The most addresses of a round. A machine may have several.
@@ -16,15 +16,15 @@ const ADDRESSES_MAX: usize = 4 * MEMBERS_MAX;
 /// Invariant: an address that has not answered counts as unreachable.
 #[derive(Debug)]
 pub struct Round {
-    own: NodeInfo,
+    own: DiscoveryNodeInfo,
     intent: BootstrapIntent,
-    results: BTreeMap<String, (AddressSource, ProbeResult)>,
+    results: BTreeMap<String, (DiscoveryAddressSource, DiscoveryProbeResult)>,
     unasked: Vec<String>,
 }
 
 /// Why an address is asked. The later, the more its silence matters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum AddressSource {
+enum DiscoveryAddressSource {
     InitialMember,
     Seed,
     Candidate,
@@ -32,9 +32,9 @@ enum AddressSource {
 
 /// What was found at an address.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ProbeResult {
+pub enum DiscoveryProbeResult {
     /// Another node that has proved the secret.
-    Node(NodeInfo, Vec<BootstrapContact>),
+    Node(DiscoveryNodeInfo, Vec<BootstrapContact>),
     Itself,
     /// A node that does not know the secret.
     Stranger {
@@ -46,7 +46,7 @@ pub enum ProbeResult {
 
 impl Round {
     pub(super) fn new<'a>(
-        own: NodeInfo,
+        own: DiscoveryNodeInfo,
         intent: BootstrapIntent,
         contacts: impl Iterator<Item = &'a BootstrapContact>,
     ) -> Self {
@@ -56,7 +56,7 @@ impl Round {
     }
 
     /// What this node says about itself in its requests.
-    pub fn card(&self) -> &NodeInfo {
+    pub fn card(&self) -> &DiscoveryNodeInfo {
         &self.own
     }
 
@@ -67,12 +67,14 @@ impl Round {
 
     /// Adds an address of `--join`.
     pub fn add_seed(&mut self, address: String) {
-        self.add(address, AddressSource::Seed);
+        self.add(address, DiscoveryAddressSource::Seed);
     }
 
     /// Adds a name of `--join` that has no addresses.
     pub fn add_unresolved(&mut self, name: String, reason: String) {
-        self.results.entry(name).or_insert((AddressSource::Seed, ProbeResult::Unreachable(reason)));
+        self.results
+            .entry(name)
+            .or_insert((DiscoveryAddressSource::Seed, DiscoveryProbeResult::Unreachable(reason)));
     }
 
     /// The next address to ask. Answers may add more.
@@ -81,8 +83,8 @@ impl Round {
     }
 
     /// An address has answered, or failed to.
-    pub fn record(&mut self, address: &str, mut result: ProbeResult) {
-        if let ProbeResult::Node(_, contacts) = &mut result {
+    pub fn record(&mut self, address: &str, mut result: DiscoveryProbeResult) {
+        if let DiscoveryProbeResult::Node(_, contacts) = &mut result {
             std::mem::take(contacts).into_iter().for_each(|contact| self.add_contact(contact));
         }
         if let Some((_, known)) = self.results.get_mut(address) {
@@ -95,9 +97,13 @@ impl Round {
     }
 
     /// The other nodes, with the addresses at which they were asked.
-    pub(super) fn node_infos(&self) -> impl Iterator<Item = (&String, &NodeInfo)> {
+    pub(super) fn node_infos(&self) -> impl Iterator<Item = (&String, &DiscoveryNodeInfo)> {
         self.results.iter().filter_map(|(address, (_, result))| {
-            if let ProbeResult::Node(info, _) = result { Some((address, info)) } else { None }
+            if let DiscoveryProbeResult::Node(info, _) = result {
+                Some((address, info))
+            } else {
+                None
+            }
         })
     }
 
@@ -105,44 +111,50 @@ impl Round {
     pub(super) fn about_clusters(&self) -> Option<Verdict> {
         let (mut clusters, mut accepting, mut is_removed) = (BTreeMap::new(), Vec::new(), false);
         for (address, info) in self.node_infos() {
-            let FormingState::Member(cluster, acceptance) = info.standing else { continue };
+            let ClusterFormationPhase::Member(cluster, acceptance) = info.standing else {
+                continue;
+            };
             clusters.entry(cluster).or_insert_with(|| format!("{cluster} at {address}"));
             accepting.extend((acceptance == SecretAcceptance::Accepted).then(|| address.clone()));
             is_removed |= acceptance == SecretAcceptance::Removed;
         }
         let Some(&cluster) = clusters.keys().next() else {
-            let foreign = ProbeResult::Stranger { has_cluster: true };
+            let foreign = DiscoveryProbeResult::Stranger { has_cluster: true };
             let (address, _) = self.results.iter().find(|(_, (_, it))| *it == foreign)?;
-            return Some(Verdict::Wait(WaitReason::WrongSecret(address.clone())));
+            return Some(Verdict::Wait(BootstrapWaitReason::WrongSecret(address.clone())));
         };
         Some(Verdict::Wait(if clusters.len() > 1 {
-            WaitReason::Clusters(clusters.into_values().collect::<Vec<_>>().join(", "))
+            BootstrapWaitReason::Clusters(clusters.into_values().collect::<Vec<_>>().join(", "))
         } else if is_removed {
-            WaitReason::RemovedSecret
+            BootstrapWaitReason::RemovedSecret
         } else if accepting.is_empty() {
-            WaitReason::UnknownSecret(cluster)
+            BootstrapWaitReason::UnknownSecret(cluster)
         } else {
             return Some(Verdict::Join(cluster, accepting));
         }))
     }
 
-    /// Describes a seed or a candidate that has sent no [`NodeInfo`], if there is one.
+    /// Describes a seed or a candidate that has sent no [`DiscoveryNodeInfo`], if there is one.
     pub(super) fn silent_seed(&self) -> Option<String> {
-        self.silent(AddressSource::Seed)
+        self.silent(DiscoveryAddressSource::Seed)
     }
 
     /// Describes a candidate that has not answered, if there is one. It may have created a cluster.
     pub(super) fn silent_candidate(&self) -> Option<String> {
-        self.silent(AddressSource::Candidate)
+        self.silent(DiscoveryAddressSource::Candidate)
     }
 
     /// A wrong secret comes first, because waiting does not fix it.
-    fn silent(&self, least: AddressSource) -> Option<String> {
+    fn silent(&self, least: DiscoveryAddressSource) -> Option<String> {
         let needed = self.results.iter().filter(|(_, (source, _))| *source >= least);
         let described = needed.filter_map(|(address, (_, result))| match result {
-            ProbeResult::Node(..) | ProbeResult::Itself => None,
-            ProbeResult::Stranger { .. } => Some((0, format!("{address} has a different secret"))),
-            ProbeResult::Unreachable(why) => Some((1, format!("{address} is unreachable: {why}"))),
+            DiscoveryProbeResult::Node(..) | DiscoveryProbeResult::Itself => None,
+            DiscoveryProbeResult::Stranger { .. } => {
+                Some((0, format!("{address} has a different secret")))
+            }
+            DiscoveryProbeResult::Unreachable(why) => {
+                Some((1, format!("{address} is unreachable: {why}")))
+            }
         });
         described.min().map(|(_, text)| text)
     }
@@ -151,22 +163,29 @@ impl Round {
         if node != self.own.node {
             self.add(
                 address,
-                if was_candidate { AddressSource::Candidate } else { AddressSource::InitialMember },
+                if was_candidate {
+                    DiscoveryAddressSource::Candidate
+                } else {
+                    DiscoveryAddressSource::InitialMember
+                },
             );
         }
     }
 
-    fn add(&mut self, address: String, source: AddressSource) {
+    fn add(&mut self, address: String, source: DiscoveryAddressSource) {
         if let Some((known, _)) = self.results.get_mut(&address) {
             *known = source.max(*known);
         } else if self.results.len() < ADDRESSES_MAX {
-            let unanswered = ProbeResult::Unreachable("it has not answered".to_owned());
+            let unanswered = DiscoveryProbeResult::Unreachable("it has not answered".to_owned());
             self.results.insert(address.clone(), (source, unanswered));
             self.unasked.push(address);
         } else {
-            let skipped = ProbeResult::Unreachable(format!("only {ADDRESSES_MAX} are asked"));
-            self.results
-                .insert("a further address".to_owned(), (AddressSource::Candidate, skipped));
+            let skipped =
+                DiscoveryProbeResult::Unreachable(format!("only {ADDRESSES_MAX} are asked"));
+            self.results.insert(
+                "a further address".to_owned(),
+                (DiscoveryAddressSource::Candidate, skipped),
+            );
         }
     }
 }

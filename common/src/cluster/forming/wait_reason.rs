@@ -4,7 +4,7 @@ use crate::identity::{ClusterId, NodeName};
 
 /// Why a node neither joins nor creates a cluster. An optional text describes a silent seed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum WaitReason {
+pub enum BootstrapWaitReason {
     #[error(
         "waiting for a cluster at the addresses of --join{}; to create a new one, run distdbctl \
          init on one machine",
@@ -46,10 +46,10 @@ pub enum WaitReason {
     RemovedSecret,
 }
 
-impl WaitReason {
+impl BootstrapWaitReason {
     /// Whether it also occurs when correctly configured machines form a cluster.
     pub fn is_expected(&self) -> bool {
-        use WaitReason::{First, Init, Joining, Missing, UnknownSecret};
+        use BootstrapWaitReason::{First, Init, Joining, Missing, UnknownSecret};
         matches!(self, Init(_) | Missing(..) | First(_) | Joining(_) | UnknownSecret(_))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cluster::probing::{PeerTiming, Probe, Rumor, TrafficKind};
+use crate::cluster::probing::{InboundPeerTrafficKind, PeerTiming, Probe, Rumor};
 use crate::time::Time;
 
 /// A peer that is silent for so many intervals has missed a heartbeat, or an answer is overdue.
@@ -13,7 +13,7 @@ const STEADY_INTERVALS: u32 = 3;
 
 /// What a peer is to be sent. Each includes the ones before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum PendingSend {
+pub(super) enum PendingProbeMessage {
     Nothing,
     Sign,
     Answer,
@@ -58,7 +58,7 @@ pub(super) struct ProbedLink {
     received: u64,
     /// The last two: a single late answer is more likely a pause than a long way.
     round_trips: [Option<Duration>; 2],
-    owed: PendingSend,
+    owed: PendingProbeMessage,
     rumors: Vec<Rumor>,
     /// Whether it is probed at each round.
     pub(super) is_unsettled: bool,
@@ -75,7 +75,7 @@ impl ProbedLink {
             sent: (0, now),
             received: 0,
             round_trips: [None; 2],
-            owed: PendingSend::Nothing,
+            owed: PendingProbeMessage::Nothing,
             rumors: Vec::new(),
             is_unsettled: false,
         }
@@ -89,9 +89,9 @@ impl ProbedLink {
         self.exchanged
     }
 
-    pub(super) fn hear(&mut self, now: Time, traffic: TrafficKind) {
+    pub(super) fn hear(&mut self, now: Time, traffic: InboundPeerTrafficKind) {
         self.heard = now;
-        if traffic != TrafficKind::Control {
+        if traffic != InboundPeerTrafficKind::Control {
             let run = self.run.filter(|(_, last)| now.since(*last) <= self.gap());
             self.run = Some((run.map_or(now, |(first, _)| first), now));
         }
@@ -102,7 +102,7 @@ impl ProbedLink {
         self.received = self.received.max(probe.number);
         if probe.number > 0 {
             self.exchanged = now;
-            self.owe(PendingSend::Answer);
+            self.owe(PendingProbeMessage::Answer);
         }
         let open_probe =
             self.open_probe.take_if(|open_probe| open_probe.number <= probe.answers)?;
@@ -152,7 +152,7 @@ impl ProbedLink {
 
     /// Starts a probe, or repeats the open one.
     pub(super) fn probe_peer(&mut self, now: Time) {
-        self.owe(PendingSend::Question);
+        self.owe(PendingProbeMessage::Question);
         if self.has_open_probe() {
             return;
         }
@@ -221,33 +221,33 @@ impl ProbedLink {
         due.is_some_and(|due| now.since(due.max(self.heard)) >= wait)
     }
 
-    pub(super) fn owe(&mut self, owed: PendingSend) {
+    pub(super) fn owe(&mut self, owed: PendingProbeMessage) {
         self.owed = self.owed.max(owed);
     }
 
     pub(super) fn queue_rumor(&mut self, rumor: Rumor) {
-        self.owe(PendingSend::Sign);
+        self.owe(PendingProbeMessage::Sign);
         self.rumors.push(rumor);
     }
 
     pub(super) fn owes_something(&self) -> bool {
-        self.owed != PendingSend::Nothing
+        self.owed != PendingProbeMessage::Nothing
     }
 
     /// What is owed, and whether this node's state goes with it.
     pub(super) fn take_probe(&mut self, now: Time) -> (Probe, bool) {
-        let owed = std::mem::replace(&mut self.owed, PendingSend::Nothing);
-        if owed == PendingSend::Question {
+        let owed = std::mem::replace(&mut self.owed, PendingProbeMessage::Nothing);
+        if owed == PendingProbeMessage::Question {
             self.sent = (self.sent.0 + 1, now);
         }
         let probe = Probe {
-            number: if owed == PendingSend::Question { self.sent.0 } else { 0 },
+            number: if owed == PendingProbeMessage::Question { self.sent.0 } else { 0 },
             answers: self.received,
             state: 0,
             is_deaf: self.silence(now) >= self.pace.silence_max / 2,
             rumors: std::mem::take(&mut self.rumors),
         };
-        (probe, owed >= PendingSend::Answer)
+        (probe, owed >= PendingProbeMessage::Answer)
     }
 
     fn gap(&self) -> Duration {

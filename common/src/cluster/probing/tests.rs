@@ -42,7 +42,7 @@ fn a_steady_peer_is_given_up_one_timeout_after_its_last_message() {
     let mut rig = ProberFixture::of(50, Duration::ZERO);
     for _ in 0..10 {
         rig.pass(INTERVAL);
-        rig.prober.hear(rig.now, NodeId(30), TrafficKind::Answered);
+        rig.prober.hear(rig.now, NodeId(30), InboundPeerTrafficKind::Answered);
     }
     let last = rig.now;
     rig.hung.insert(30);
@@ -131,7 +131,7 @@ fn a_node_that_is_cut_off_soon_gives_up_all() {
 fn a_peer_whose_probes_may_wait_behind_its_data_gets_signs_of_life() {
     let mut rig = ProberFixture::of(200, Duration::ZERO);
     for _ in 0..10 {
-        rig.prober.hear(rig.now, NodeId(150), TrafficKind::Bulk);
+        rig.prober.hear(rig.now, NodeId(150), InboundPeerTrafficKind::Bulk);
         rig.pass(INTERVAL);
     }
     assert_eq!(rig.sent.iter().filter(|(_, it)| it.to == NodeId(150)).count(), 10);
@@ -201,7 +201,7 @@ impl ProberFixture {
     }
 
     fn receive(&mut self, from: NodeId, probe: &Probe) {
-        self.prober.hear(self.now, from, TrafficKind::Control);
+        self.prober.hear(self.now, from, InboundPeerTrafficKind::Control);
         self.prober.on_probe(self.now, from, probe);
     }
 

@@ -14,18 +14,18 @@ use crate::term::EntryId;
 #[derive(Debug, Clone, Default)]
 pub struct History {
     /// Each with the first entry at which it is known to apply, in the order of the log.
-    pub(crate) configurations: Vec<(EntryId, ConfigurationMembers)>,
+    pub(crate) configurations: Vec<(EntryId, RaftConfigMembers)>,
     pub(crate) last: EntryId,
 }
 
 /// The members of one configuration.
 #[derive(Debug, Clone)]
-pub(crate) struct ConfigurationMembers {
+pub(crate) struct RaftConfigMembers {
     pub(crate) members: BTreeMap<NodeName, NodeId>,
     pub(crate) voters: BTreeSet<NodeId>,
 }
 
-impl ConfigurationMembers {
+impl RaftConfigMembers {
     pub(super) fn named(&self, name: &NodeName) -> Option<NodeId> {
         self.members.get(name).copied()
     }
@@ -34,7 +34,7 @@ impl ConfigurationMembers {
 impl History {
     /// The members of a log which ends with `last`; `None` if it is newer, or ends within the
     /// snapshot. Uncommitted entries that only the other log has are taken to change no member.
-    pub(super) fn at(&self, last: EntryId) -> Option<&ConfigurationMembers> {
+    pub(super) fn at(&self, last: EntryId) -> Option<&RaftConfigMembers> {
         let found = self.configurations.iter().rev().find(|(since, _)| *since <= last);
         found.filter(|_| last <= self.last).map(|(_, configuration)| configuration)
     }
@@ -42,13 +42,13 @@ impl History {
 
 /// What one of the nodes goes by. Both sets are empty if that is unknown.
 #[derive(Debug, Default)]
-pub(crate) struct ElectionView {
+pub(crate) struct NodeElectionKnowledge {
     last: EntryId,
     voters: BTreeSet<NodeId>,
     members: BTreeSet<NodeId>,
 }
 
-impl ElectionView {
+impl NodeElectionKnowledge {
     pub(crate) fn knowing(knowledge: &Knowledge) -> Self {
         Self {
             last: knowledge.last,
@@ -57,7 +57,7 @@ impl ElectionView {
         }
     }
 
-    pub(super) fn with_log(last: EntryId, roster: &ConfigurationMembers) -> Self {
+    pub(super) fn with_log(last: EntryId, roster: &RaftConfigMembers) -> Self {
         Self {
             last,
             voters: roster.voters.clone(),
@@ -78,10 +78,10 @@ pub(crate) enum ElectionForecast {
 }
 
 impl ElectionForecast {
-    pub(crate) fn of(nodes: &BTreeMap<NodeId, ElectionView>) -> Self {
+    pub(crate) fn of(nodes: &BTreeMap<NodeId, NodeElectionKnowledge>) -> Self {
         let all: BTreeSet<_> = nodes.keys().copied().collect();
         let wins = |id: NodeId, among: &BTreeSet<NodeId>| {
-            let ElectionView { last, voters, .. } = &nodes[&id];
+            let NodeElectionKnowledge { last, voters, .. } = &nodes[&id];
             let votes = voters.intersection(among).filter(|voter| nodes[voter].last <= *last);
             voters.contains(&id) && votes.count() > voters.len() / 2
         };
@@ -99,7 +99,10 @@ impl ElectionForecast {
 }
 
 /// Two nodes connect if each knows the other, and then tell each other of all that they know.
-fn connected_to(first: NodeId, nodes: &BTreeMap<NodeId, ElectionView>) -> BTreeSet<NodeId> {
+fn connected_to(
+    first: NodeId,
+    nodes: &BTreeMap<NodeId, NodeElectionKnowledge>,
+) -> BTreeSet<NodeId> {
     let (mut connected, mut known) = (BTreeSet::from([first]), nodes[&first].members.clone());
     while let Some((id, next)) = nodes.iter().find(|(id, node)| {
         !connected.contains(id) && known.contains(id) && !node.members.is_disjoint(&connected)

@@ -6,7 +6,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac_sha256::{HMAC, Hash};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::kv::accounts::{Account, Accounts};
+use crate::kv::accounts::{Accounts, EtcdUserAccount};
 use crate::ops::etcd_auth::{AuthRefusal, EtcdLogin, SALT_BYTES};
 
 impl Accounts {
@@ -55,7 +55,7 @@ impl Accounts {
 
     /// A number that changes with a user's password, and when authentication is enabled again. The
     /// salt tells apart two histories after a restore. It is no secret.
-    pub(super) fn credential(&self, user: &Account) -> Option<u64> {
+    pub(super) fn credential(&self, user: &EtcdUserAccount) -> Option<u64> {
         let (enabled_since, _) = self.switch.enabled.as_ref()?;
         Some(xxh3_64_with_seed(salt_of(user)?.as_bytes(), user.since.max(*enabled_since)))
     }
@@ -65,6 +65,6 @@ impl Accounts {
     }
 }
 
-fn salt_of(user: &Account) -> Option<&str> {
+fn salt_of(user: &EtcdUserAccount) -> Option<&str> {
     user.hash.as_ref()?.get(..SALT_BYTES)
 }

@@ -14,13 +14,13 @@ const PERMISSION_BYTES: usize = 128;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct EtcdRole {
     permissions: Vec<EtcdPermission>,
-    readable: Vec<(Bytes, RangeEnd)>,
-    writable: Vec<(Bytes, RangeEnd)>,
+    readable: Vec<(Bytes, PermissionRangeEnd)>,
+    writable: Vec<(Bytes, PermissionRangeEnd)>,
 }
 
 /// The end of a range.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum RangeEnd {
+pub(crate) enum PermissionRangeEnd {
     Before(Bytes),
     Endless,
 }
@@ -54,7 +54,7 @@ impl EtcdRole {
     }
 
     /// The end of the range that has `key`.
-    pub(super) fn reach(&self, access: EtcdAccess, key: &[u8]) -> Option<&RangeEnd> {
+    pub(super) fn reach(&self, access: EtcdAccess, key: &[u8]) -> Option<&PermissionRangeEnd> {
         let within = |ranges| end_of_range_with(ranges, key);
         match access {
             EtcdAccess::Read => within(&self.readable),
@@ -73,7 +73,7 @@ impl EtcdRole {
     }
 }
 
-impl RangeEnd {
+impl PermissionRangeEnd {
     fn of(EtcdPermission { key, range_end, .. }: &EtcdPermission) -> Self {
         match range_end.0[..] {
             [] => Self::Before([&key.0[..], b"\0"].concat().into()),
@@ -90,20 +90,25 @@ impl RangeEnd {
 /// Checks that a permission has at least one key.
 pub(super) fn check(permission: &EtcdPermission) -> Result<(), AuthRefusal> {
     let key = &permission.key.0;
-    let is_valid = !key.is_empty() && RangeEnd::of(permission).is_beyond(key);
+    let is_valid = !key.is_empty() && PermissionRangeEnd::of(permission).is_beyond(key);
     if is_valid { Ok(()) } else { Err(AuthRefusal::Invalid) }
 }
 
-fn end_of_range_with<'a>(ranges: &'a [(Bytes, RangeEnd)], key: &[u8]) -> Option<&'a RangeEnd> {
+fn end_of_range_with<'a>(
+    ranges: &'a [(Bytes, PermissionRangeEnd)],
+    key: &[u8],
+) -> Option<&'a PermissionRangeEnd> {
     let (_, end) = ranges[..ranges.partition_point(|(start, _)| start[..] <= *key)].last()?;
     end.is_beyond(key).then_some(end)
 }
 
-fn merged<'a>(sorted: impl Iterator<Item = &'a EtcdPermission>) -> Vec<(Bytes, RangeEnd)> {
-    let mut ranges: Vec<(Bytes, RangeEnd)> = Vec::new();
+fn merged<'a>(
+    sorted: impl Iterator<Item = &'a EtcdPermission>,
+) -> Vec<(Bytes, PermissionRangeEnd)> {
+    let mut ranges: Vec<(Bytes, PermissionRangeEnd)> = Vec::new();
     for permission in sorted {
-        let (start, end) = (permission.key.0.clone(), RangeEnd::of(permission));
-        match ranges.pop_if(|(_, last)| *last >= RangeEnd::Before(start.clone())) {
+        let (start, end) = (permission.key.0.clone(), PermissionRangeEnd::of(permission));
+        match ranges.pop_if(|(_, last)| *last >= PermissionRangeEnd::Before(start.clone())) {
             Some((first, last)) => ranges.push((first, last.max(end))),
             None => ranges.push((start, end)),
         }

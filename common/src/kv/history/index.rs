@@ -13,11 +13,11 @@ pub(super) const SEARCHED_MAX: u8 = 128;
 
 /// Some changes by key and revision, each with its run.
 #[derive(Debug, Clone, Default)]
-pub(super) struct KeyIndex(OrdMap<(Key, u64), u32>);
+pub(super) struct HistoryKeyIndex(OrdMap<(Key, u64), u32>);
 
 /// How a change is found.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct ChangeLocation {
+pub(super) struct HistoryChangeLocation {
     /// The changes of a revision are in runs, each in the order of keys; this numbers them. A
     /// transaction has at most one for each step, other revisions have only one.
     pub(super) run: u32,
@@ -26,13 +26,13 @@ pub(super) struct ChangeLocation {
     is_indexed: bool,
 }
 
-impl KeyIndex {
-    pub(super) fn add(&mut self, key: &Key, revision: u64, location: &mut ChangeLocation) {
+impl HistoryKeyIndex {
+    pub(super) fn add(&mut self, key: &Key, revision: u64, location: &mut HistoryChangeLocation) {
         location.is_indexed = true;
         self.0.insert((key.clone(), revision), location.run);
     }
 
-    pub(super) fn remove(&mut self, key: &Key, revision: u64, location: ChangeLocation) {
+    pub(super) fn remove(&mut self, key: &Key, revision: u64, location: HistoryChangeLocation) {
         if location.is_indexed {
             self.0.remove(&(key.clone(), revision));
         }
@@ -50,7 +50,7 @@ impl KeyIndex {
     }
 }
 
-impl ChangeLocation {
+impl HistoryChangeLocation {
     /// The location of the next change of the same revision.
     pub(super) fn next(self, begins_run: bool) -> Self {
         let run = self.run + u32::from(begins_run);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Author, ChangeLocation, Event, History, note};
+use super::{Author, Event, History, HistoryChangeLocation, note};
 use crate::key::Key;
 use crate::kv::store::{Item, Store};
 use crate::ops::watching::EventKind;
@@ -84,8 +84,8 @@ impl History {
 }
 
 /// The place of each change within its revision.
-fn places_of(kept: &[Kept]) -> Vec<ChangeLocation> {
-    let mut places = vec![ChangeLocation::default(); kept.len()];
+fn places_of(kept: &[Kept]) -> Vec<HistoryChangeLocation> {
+    let mut places = vec![HistoryChangeLocation::default(); kept.len()];
     for (at, (last, next)) in kept.iter().zip(kept.iter().skip(1)).enumerate() {
         if last.revision == next.revision {
             places[at + 1] = places[at].next(next.key < last.key);

@@ -8,7 +8,7 @@ use std::ops::Bound;
 use crate::access::Actor;
 use crate::identity::LeaseId;
 use crate::key::Key;
-use crate::kv::accounts::{Account, RangeEnd};
+use crate::kv::accounts::{EtcdUserAccount, PermissionRangeEnd};
 use crate::kv::page::PAGE_ITEMS_MAX;
 use crate::kv::state::State;
 use crate::ops::etcd_auth::{AuthQuestion, AuthRefusal, EtcdAccess, EtcdUser, ROOT};
@@ -48,7 +48,7 @@ impl State {
 /// The permissions of all of a user's roles together.
 struct UserPermissions<'a> {
     state: &'a State,
-    account: Option<&'a Account>,
+    account: Option<&'a EtcdUserAccount>,
 }
 
 impl UserPermissions<'_> {
@@ -118,7 +118,9 @@ impl UserPermissions<'_> {
         };
         loop {
             match self.reach(access, next) {
-                Some(RangeEnd::Before(it)) if end.is_none_or(|end| it[..] < *end) => next = it,
+                Some(PermissionRangeEnd::Before(it)) if end.is_none_or(|end| it[..] < *end) => {
+                    next = it
+                }
                 reach => return reach.is_some(),
             }
         }
@@ -134,7 +136,7 @@ impl UserPermissions<'_> {
         let mut from = Bound::Unbounded;
         while let Some(key) = lease.keys.range::<_, Key>((from, Bound::Unbounded)).next() {
             from = match self.reach(access, key.as_bytes()) {
-                Some(RangeEnd::Before(end)) => Key::from_bytes(end)
+                Some(PermissionRangeEnd::Before(end)) => Key::from_bytes(end)
                     .map_or_else(|_| Bound::Excluded(key.clone()), Bound::Included),
                 reach => return reach.is_some(),
             };
@@ -142,7 +144,7 @@ impl UserPermissions<'_> {
         true
     }
 
-    fn reach(&self, access: EtcdAccess, key: &[u8]) -> Option<&RangeEnd> {
+    fn reach(&self, access: EtcdAccess, key: &[u8]) -> Option<&PermissionRangeEnd> {
         self.state.accounts.reach(self.account?, access, key)
     }
 }

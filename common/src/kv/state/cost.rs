@@ -2,7 +2,7 @@
 //!
 //! The unit is a look at one key: about 50 ns. Estimates decide only where the work is done.
 
-use crate::key_map::SubtreeSummary;
+use crate::key_map::KeyMapSubtreeSummary;
 use crate::kv::command::Command;
 use crate::kv::lease::Lease;
 use crate::kv::state::State;
@@ -73,7 +73,7 @@ impl State {
         };
         // A count also reports how many binary keys it leaves out.
         bounds.is_text_only &= !scan.count_only;
-        let SubtreeSummary { len, bytes, .. } = self.store.items().summary(bounds);
+        let KeyMapSubtreeSummary { len, bytes, .. } = self.store.items().summary(bounds);
         let changed = scan.revision.map_or(0, |revision| {
             self.history.len_after(revision).min(len + self.history.deletions().summary(bounds).len)
         });
@@ -107,7 +107,7 @@ impl State {
         };
         let span = if access.writes() { &span.with_binary() } else { span };
         let (keys, bytes) = match bounds_of(span).map(|it| self.store.items().summary(it)) {
-            Ok(SubtreeSummary { len, bytes, .. }) => (len as u64, bytes),
+            Ok(KeyMapSubtreeSummary { len, bytes, .. }) => (len as u64, bytes),
             Err(key) => (1, self.store.get(key).map_or(0, |item| item.bytes().len() as u64)),
         };
         match access.action {

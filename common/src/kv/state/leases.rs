@@ -6,7 +6,7 @@ use crate::kv::history::Author;
 use crate::kv::lease::{LEASES_MAX, Lease};
 use crate::kv::lock::GrantEvent;
 use crate::kv::outcome::{Outcome, Refused};
-use crate::kv::state::{EntryExecution, State};
+use crate::kv::state::{EntryApplyContext, State};
 use crate::ops::locks::LeaseGrant;
 use crate::ops::watching::EventKind;
 
@@ -18,7 +18,7 @@ impl State {
         &mut self,
         &LeaseGrant { lease, ttl_ms }: &LeaseGrant,
         is_unlogged: bool,
-        step: &EntryExecution<'_>,
+        step: &EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         let lease = match lease {
             Some(lease) if self.leases.get(lease).is_some() => return Err(Refused::LeaseExists),
@@ -37,7 +37,7 @@ impl State {
     pub(super) fn grant_own(
         &mut self,
         ttl_ms: u64,
-        step: &EntryExecution<'_>,
+        step: &EntryApplyContext<'_>,
     ) -> Result<LeaseId, Refused> {
         self.check_lease_limit()?;
         let lease = self.free_name(step.index);
@@ -77,7 +77,7 @@ impl State {
         &mut self,
         lease: LeaseId,
         becomes_unlogged: bool,
-        step: &EntryExecution<'_>,
+        step: &EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         let renewed = if becomes_unlogged {
             self.leases.keep_unlogged(lease, step.index)
@@ -92,7 +92,7 @@ impl State {
     pub(super) fn revoke(
         &mut self,
         lease: LeaseId,
-        step: &mut EntryExecution<'_>,
+        step: &mut EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         let ended = self.leases.remove(lease).ok_or(Refused::NoLease)?;
         let deleted = self.end_keys(&ended, EventKind::Delete, &step.author);
@@ -123,7 +123,7 @@ impl State {
     pub(super) fn expire_unlogged(
         &mut self,
         leases: &[(LeaseId, u64)],
-        step: &mut EntryExecution<'_>,
+        step: &mut EntryApplyContext<'_>,
     ) -> Outcome {
         for (id, logged_at) in leases {
             if self.leases.get(*id).and_then(Lease::logged_at) == Some(*logged_at) {

@@ -5,7 +5,7 @@ use crate::key::Key;
 use crate::kv::lease::Lease;
 use crate::kv::lock::{Claim, GrantEvent};
 use crate::kv::outcome::{Outcome, Refused};
-use crate::kv::state::{EntryExecution, State};
+use crate::kv::state::{EntryApplyContext, State};
 use crate::ops::locks::{Claimant, Lock};
 
 impl State {
@@ -14,7 +14,7 @@ impl State {
     pub(super) fn lock(
         &mut self,
         lock: &Lock,
-        step: &mut EntryExecution<'_>,
+        step: &mut EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         let Lock { name, lease, sharing, value, no_wait } = lock;
         let claim = Claim { lease: *lease, sharing: *sharing, value: value.clone() };
@@ -42,7 +42,7 @@ impl State {
         &mut self,
         name: &Key,
         by: Claimant,
-        step: &mut EntryExecution<'_>,
+        step: &mut EntryApplyContext<'_>,
     ) -> Outcome {
         let token = match by {
             Claimant::Token(token) => Some(token),
@@ -60,7 +60,7 @@ impl State {
         &mut self,
         name: &Key,
         token: u64,
-        step: &mut EntryExecution<'_>,
+        step: &mut EntryApplyContext<'_>,
     ) -> Outcome {
         match self.locks.is_held(name, token) {
             Some(true) => Outcome::Claimed { token, is_granted: true },

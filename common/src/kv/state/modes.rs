@@ -1,7 +1,7 @@
 //! Commands about modes.
 
 use crate::kv::outcome::{Outcome, Refused};
-use crate::kv::state::{EntryExecution, State};
+use crate::kv::state::{EntryApplyContext, State};
 use crate::modes::{MODES_MAX, Mode, Rule};
 use crate::ops::span::Span;
 
@@ -22,7 +22,7 @@ impl State {
         &mut self,
         prefix: &str,
         rule: Rule,
-        step: &EntryExecution<'_>,
+        step: &EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         self.check_mode(prefix, rule)?;
         if !self.modes.needs_consent(prefix, rule) {

@@ -1,7 +1,7 @@
 //! The one iterator over ranges of keys, now or at a past revision, and their counts.
 
 use crate::key::Key;
-use crate::key_map::{KeyBounds, SubtreeSummary};
+use crate::key_map::{KeyBounds, KeyMapSubtreeSummary};
 use crate::kv::state::State;
 use crate::kv::store::Item;
 use crate::ops::span::Span;
@@ -36,7 +36,7 @@ impl State {
         };
         let there = self.store.items().walk(bounds, descending);
         let Some(revision) = revision else { return Box::new(there) };
-        let is_later = move |it: SubtreeSummary| it.modified > revision;
+        let is_later = move |it: KeyMapSubtreeSummary| it.modified > revision;
         let gone = self.history.deletions().walk_where(bounds, descending, is_later);
         let keys = merge(there, gone.map(|(key, _)| key), descending);
         Box::new(keys.filter_map(move |(key, held)| {
@@ -71,7 +71,7 @@ impl State {
             Ok(bounds) => bounds,
             Err(key) => return Box::new(std::iter::once(key)),
         };
-        let is_later = move |it: SubtreeSummary| it.modified > revision;
+        let is_later = move |it: KeyMapSubtreeSummary| it.modified > revision;
         let there = self.store.items().walk_where(bounds, false, is_later);
         let gone = self.history.deletions().walk_where(bounds, false, is_later);
         Box::new(merge(there, gone.map(|(key, _)| key), false).map(|(key, _)| key))

@@ -18,13 +18,13 @@ const PAGE_LINE_BYTES: usize = ITEM_LINE_BYTES + KEY_JSON_BYTES_MAX + RAFT_VALUE
 
 /// All rows of a sorted scan, so that its later pages need no sorting.
 #[derive(Debug)]
-pub(crate) struct SortedScan {
+pub(crate) struct CachedSortedScan {
     /// The scan, without its position and its limit.
     whole: Scan,
     rows: Vec<(Key, Item)>,
 }
 
-impl SortedScan {
+impl CachedSortedScan {
     /// Whether a scan continues a sorted one.
     pub(crate) fn is_needed_by(scan: &Scan) -> bool {
         scan.sort != Sort::Key
@@ -47,7 +47,7 @@ fn whole(scan: &Scan) -> Scan {
 
 /// What a request may still take. It is the same on all nodes.
 #[derive(Debug)]
-pub(super) struct RequestBudget {
+pub(super) struct RequestWorkBudget {
     /// For items in the line of the answer.
     pub(super) bytes: usize,
     /// The number of keys to look at.
@@ -58,7 +58,7 @@ pub(super) struct RequestBudget {
     pub(super) counts: bool,
 }
 
-impl RequestBudget {
+impl RequestWorkBudget {
     /// A budget that limits only the size of the answer.
     pub(super) fn of(bytes: usize) -> Self {
         Self { bytes, looks: None, deletions: usize::MAX, counts: true }
@@ -82,7 +82,7 @@ impl RequestBudget {
 impl State {
     /// The first page of a scan.
     pub(crate) fn scan(&self, scan: &Scan) -> Result<Page, Refused> {
-        let rows = self.rows(scan, &mut RequestBudget::of(PAGE_LINE_BYTES))?;
+        let rows = self.rows(scan, &mut RequestWorkBudget::of(PAGE_LINE_BYTES))?;
         let mut page = Rows { revision: scan.revision.or(Some(self.revision)), ..rows }.into_page();
         if let Some(texts) = page.count.filter(|_| scan.count_only && self.may_omit(&scan.span)) {
             let mut all = scan.clone();
@@ -93,27 +93,27 @@ impl State {
     }
 
     /// Sorts the rows of all pages of a scan.
-    pub(crate) fn sort(&self, scan: &Scan) -> Result<SortedScan, Refused> {
+    pub(crate) fn sort(&self, scan: &Scan) -> Result<CachedSortedScan, Refused> {
         scan.revision.map_or(Ok(()), |revision| self.check_revision(revision))?;
         let whole = whole(scan);
         let mut rows: Vec<_> =
             self.visible(&whole).filter(|row| passes(&whole, None, *row)).collect();
         rows.sort_unstable_by(|one, other| order(scan, *one, *other));
         let rows = rows.into_iter().map(|(key, item)| (key.clone(), item.clone())).collect();
-        Ok(SortedScan { whole, rows })
+        Ok(CachedSortedScan { whole, rows })
     }
 
     /// Like [`Self::scan`], from rows that are already sorted for it.
     pub(crate) fn scan_sorted(
         &self,
         scan: &Scan,
-        SortedScan { rows, .. }: &SortedScan,
+        CachedSortedScan { rows, .. }: &CachedSortedScan,
     ) -> Result<Page, Refused> {
         scan.revision.map_or(Ok(()), |revision| self.check_revision(revision))?;
         let last = self.last_returned(scan)?;
         let rest = &rows[rows.partition_point(|(key, item)| !passes(scan, last, (key, item)))..];
         let rest = rest.iter().map(|(key, item)| (key, item));
-        let rows = fill(scan, rest, &mut RequestBudget::of(PAGE_LINE_BYTES));
+        let rows = fill(scan, rest, &mut RequestWorkBudget::of(PAGE_LINE_BYTES));
         Ok(Rows { revision: scan.revision, ..rows }.into_page())
     }
 
@@ -138,7 +138,11 @@ impl State {
     }
 
     /// As much of a scan's result as the budget allows.
-    pub(super) fn rows(&self, scan: &Scan, budget: &mut RequestBudget) -> Result<Rows, Refused> {
+    pub(super) fn rows(
+        &self,
+        scan: &Scan,
+        budget: &mut RequestWorkBudget,
+    ) -> Result<Rows, Refused> {
         scan.revision.map_or(Ok(()), |revision| self.check_revision(revision))?;
         let last = self.last_returned(scan)?;
         let count = (budget.counts && scan.after.is_none()).then(|| self.count_visible(scan));
@@ -207,7 +211,7 @@ pub(super) fn page_len(scan: &Scan) -> usize {
 fn fill<'a>(
     scan: &Scan,
     found: impl Iterator<Item = KeyRow<'a>>,
-    budget: &mut RequestBudget,
+    budget: &mut RequestWorkBudget,
 ) -> Rows {
     let (mut found, mut items) = (found.peekable(), Vec::new());
     while items.len() < page_len(scan)

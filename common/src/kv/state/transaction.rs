@@ -16,8 +16,8 @@ use crate::identity::LeaseId;
 use crate::key::Key;
 use crate::kv::history::Author;
 use crate::kv::outcome::{OUTCOME_BYTES_MAX, Outcome, Refused, Rows, StepOutcome};
-use crate::kv::state::scan::RequestBudget;
-use crate::kv::state::{EntryExecution, State};
+use crate::kv::state::scan::RequestWorkBudget;
+use crate::kv::state::{EntryApplyContext, State};
 use crate::kv::store::Item;
 use crate::ops::compare::{Relation, Target};
 use crate::ops::fenced::FencedTransaction;
@@ -46,17 +46,17 @@ enum TransactionPathItem<'a> {
 }
 
 /// A transaction that is being done.
-pub(super) struct TransactionRun<'a> {
+pub(super) struct RunningTransaction<'a> {
     path: Vec<TransactionPathItem<'a>>,
     /// The position of the current step.
     at: usize,
     author: &'a Author,
-    budget: RequestBudget,
+    budget: RequestWorkBudget,
     has_written: bool,
 }
 
-impl<'a> TransactionRun<'a> {
-    pub(super) fn new(budget: RequestBudget, author: &'a Author) -> Self {
+impl<'a> RunningTransaction<'a> {
+    pub(super) fn new(budget: RequestWorkBudget, author: &'a Author) -> Self {
         Self { path: Vec::new(), at: 0, author, budget, has_written: false }
     }
 }
@@ -65,15 +65,20 @@ impl State {
     /// The outcome of a transaction that only reads.
     pub(crate) fn evaluate(&self, transaction: &Request) -> Result<Outcome, Refused> {
         let (author, turns) = (Author::default(), &mut Vec::new());
-        let mut step =
-            EntryExecution { index: 0, author, owner: None, turns, outcome_max: OUTCOME_BYTES_MAX };
+        let mut step = EntryApplyContext {
+            index: 0,
+            author,
+            owner: None,
+            turns,
+            outcome_max: OUTCOME_BYTES_MAX,
+        };
         self.clone().execute_request(transaction, &mut step)
     }
 
     pub(super) fn delete_range(
         &mut self,
         delete: &DeleteRange,
-        step: &EntryExecution<'_>,
+        step: &EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         let only = Transaction::of([Step::DeleteRange(delete.clone())]);
         match self.do_general(&only, true, self.begin(step))?.1.pop() {
@@ -87,7 +92,7 @@ impl State {
     pub(super) fn transact(
         &mut self,
         transaction: &Transaction,
-        step: &EntryExecution<'_>,
+        step: &EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         transaction.check().map_err(|_| Refused::Unreadable)?;
         let (succeeded, results) = self.do_general(transaction, true, self.begin(step))?;
@@ -97,7 +102,7 @@ impl State {
     pub(super) fn transact_fenced(
         &mut self,
         fenced: &FencedTransaction,
-        step: &EntryExecution<'_>,
+        step: &EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         fenced.check().map_err(|_| Refused::Unreadable)?;
         self.check_fence(fenced.fence)?;
@@ -110,17 +115,20 @@ impl State {
         Ok(Outcome::Transacted { succeeded, results, revision: self.revision })
     }
 
-    fn begin<'a>(&self, step: &'a EntryExecution<'_>) -> TransactionRun<'a> {
+    fn begin<'a>(&self, step: &'a EntryApplyContext<'_>) -> RunningTransaction<'a> {
         let bytes = usize::try_from(step.outcome_max).expect("an outcome fits into memory");
         let looks = Some(LOOKS_MIN.max(LOOKS_PER_KEY * self.store.keys()));
-        TransactionRun::new(RequestBudget { looks, ..RequestBudget::of(bytes) }, &step.author)
+        RunningTransaction::new(
+            RequestWorkBudget { looks, ..RequestWorkBudget::of(bytes) },
+            &step.author,
+        )
     }
 
     fn do_general<'a>(
         &mut self,
         transaction: &'a Transaction,
         may_succeed: bool,
-        mut run: TransactionRun<'a>,
+        mut run: RunningTransaction<'a>,
     ) -> Result<(bool, Vec<StepOutcome>), Refused> {
         let succeeded = self.plan(transaction, may_succeed, &mut run)?;
         // As in etcd, the failure of a put comes before that of a read.
@@ -139,7 +147,7 @@ impl State {
         &self,
         transaction: &'a Transaction,
         may_succeed: bool,
-        run: &mut TransactionRun<'a>,
+        run: &mut RunningTransaction<'a>,
     ) -> Result<bool, Refused> {
         let succeeded = may_succeed && self.succeeds(transaction, &mut run.budget)?;
         self.follow(transaction.branch(succeeded), &mut run.budget, &mut run.path)?;
@@ -150,7 +158,7 @@ impl State {
     fn succeeds(
         &self,
         transaction: &Transaction,
-        budget: &mut RequestBudget,
+        budget: &mut RequestWorkBudget,
     ) -> Result<bool, Refused> {
         for comparison in &transaction.compares {
             if !self.holds_for_all(comparison, budget)? {
@@ -160,7 +168,11 @@ impl State {
         Ok(true)
     }
 
-    fn holds_for_all(&self, it: &Comparison, budget: &mut RequestBudget) -> Result<bool, Refused> {
+    fn holds_for_all(
+        &self,
+        it: &Comparison,
+        budget: &mut RequestWorkBudget,
+    ) -> Result<bool, Refused> {
         self.check_span(&it.span)?;
         let mut is_empty = true;
         for (_, item) in self.within(&it.span, None) {
@@ -182,7 +194,7 @@ impl State {
     fn follow<'a>(
         &self,
         branch: &'a [Step],
-        budget: &mut RequestBudget,
+        budget: &mut RequestWorkBudget,
         path: &mut Vec<TransactionPathItem<'a>>,
     ) -> Result<(), Refused> {
         for step in branch {
@@ -201,7 +213,7 @@ impl State {
     /// Does all steps or none. `finish` makes the result of each, and may refuse it.
     pub(super) fn do_path<T>(
         &mut self,
-        mut run: TransactionRun<'_>,
+        mut run: RunningTransaction<'_>,
         may_undo: bool,
         mut finish: impl FnMut(&Self, StepOutcome) -> Result<T, Refused>,
     ) -> Result<Vec<T>, Refused> {
@@ -222,7 +234,7 @@ impl State {
         results
     }
 
-    fn do_step(&mut self, run: &mut TransactionRun<'_>) -> Result<StepOutcome, Refused> {
+    fn do_step(&mut self, run: &mut RunningTransaction<'_>) -> Result<StepOutcome, Refused> {
         let revision = self.revision + 1;
         let outcome = match run.path[run.at] {
             TransactionPathItem::Branch { succeeded, steps } => {
@@ -262,7 +274,11 @@ impl State {
         Ok(outcome)
     }
 
-    fn keys_to_delete(&self, span: &Span, budget: &mut RequestBudget) -> Result<Vec<Key>, Refused> {
+    fn keys_to_delete(
+        &self,
+        span: &Span,
+        budget: &mut RequestWorkBudget,
+    ) -> Result<Vec<Key>, Refused> {
         let keys = self.within(span, None).map(|(key, _)| key.clone());
         let keys: Vec<Key> = keys.take(budget.deletions.saturating_add(1)).collect();
         let counted = if span.key().is_some() { 0 } else { keys.len() };
@@ -284,13 +300,13 @@ impl State {
         &self,
         wants_previous: bool,
         span: impl FnOnce() -> Span,
-        run: &mut TransactionRun<'_>,
+        run: &mut RunningTransaction<'_>,
     ) -> Result<Option<Rows>, Refused> {
         wants_previous.then(|| self.read_in(&Scan::new(span()), run)).transpose()
     }
 
     /// Reads for the current step, before that writes anything.
-    fn read_in(&self, scan: &Scan, run: &mut TransactionRun<'_>) -> Result<Rows, Refused> {
+    fn read_in(&self, scan: &Scan, run: &mut RunningTransaction<'_>) -> Result<Rows, Refused> {
         let mut rows = self.rows(scan, &mut run.budget)?;
         if scan.keys_only {
             rows.drop_values();

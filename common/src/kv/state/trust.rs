@@ -7,7 +7,7 @@ use crate::identity::{InvitationId, LeaseId, NodeName};
 use crate::invitation::{INVITATION_BYTES_MAX, Invitation, Verifier};
 use crate::kv::outcome::{Distrust, Outcome, Refused};
 use crate::kv::secrets;
-use crate::kv::state::{EntryExecution, State};
+use crate::kv::state::{EntryApplyContext, State};
 use crate::ops::access::{Allow, Disallow};
 use crate::ops::agents::AgentInvite;
 use crate::ops::forming::Secrets;
@@ -22,7 +22,7 @@ impl State {
     pub(super) fn invite(
         &mut self,
         invite: &Invite,
-        step: &EntryExecution<'_>,
+        step: &EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         let now = self.stamp(step);
         if !self.invitations.free_slot(now) {
@@ -35,7 +35,7 @@ impl State {
     pub(super) fn change_secrets(
         &mut self,
         update: &Secrets,
-        step: &EntryExecution<'_>,
+        step: &EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         let change = secrets::change(&self.invitations, update).map_err(Refused::Trust)?;
         self.merge_secret(change, step)
@@ -44,7 +44,7 @@ impl State {
     pub(super) fn adopt_secret(
         &mut self,
         secret: Verifier,
-        step: &EntryExecution<'_>,
+        step: &EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         let is_adopted = self.invitations.would_adopt(secret.id());
         self.merge_secret(is_adopted.then(|| Invitation::of_secret(secret)), step)
@@ -53,7 +53,7 @@ impl State {
     fn merge_secret(
         &mut self,
         change: Option<Invitation>,
-        step: &EntryExecution<'_>,
+        step: &EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         let now = self.stamp(step);
         if change.as_ref().is_some_and(|it| !it.is_withdrawn) && !self.invitations.free_slot(now) {
@@ -73,18 +73,22 @@ impl State {
     pub(super) fn invite_agents(
         &mut self,
         invite: &AgentInvite,
-        step: &EntryExecution<'_>,
+        step: &EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         let now = self.stamp(step);
         Arc::make_mut(&mut self.agents).invite(invite, step.index, now)
     }
 
-    pub(super) fn revoke_agent(&mut self, name: &NodeName, step: &EntryExecution<'_>) -> Outcome {
+    pub(super) fn revoke_agent(
+        &mut self,
+        name: &NodeName,
+        step: &EntryApplyContext<'_>,
+    ) -> Outcome {
         let now = self.stamp(step);
         Arc::make_mut(&mut self.agents).revoke(name, now)
     }
 
-    pub(super) fn stamp(&self, step: &EntryExecution<'_>) -> Stamp {
+    pub(super) fn stamp(&self, step: &EntryApplyContext<'_>) -> Stamp {
         Stamp { log_ms: self.log_ms, unix_ms: step.author.unix_ms }
     }
 

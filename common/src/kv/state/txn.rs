@@ -5,9 +5,9 @@
 //! Members of different versions apply the same entries, so none of this may change.
 
 use crate::kv::outcome::{OpOutcome, Outcome, Refused, Rows, StepOutcome};
-use crate::kv::state::scan::RequestBudget;
-use crate::kv::state::transaction::TransactionRun;
-use crate::kv::state::{EntryExecution, State};
+use crate::kv::state::scan::RequestWorkBudget;
+use crate::kv::state::transaction::RunningTransaction;
+use crate::kv::state::{EntryApplyContext, State};
 use crate::ops::keys::at_most;
 use crate::ops::span::Span;
 use crate::ops::transaction::{Step, Transaction};
@@ -21,15 +21,19 @@ const DELETED_MAX: usize = 10_000;
 const LIST_MAX: usize = 1_000;
 
 impl State {
-    pub(super) fn txn(&mut self, txn: &Txn, step: &EntryExecution<'_>) -> Result<Outcome, Refused> {
+    pub(super) fn txn(
+        &mut self,
+        txn: &Txn,
+        step: &EntryApplyContext<'_>,
+    ) -> Result<Outcome, Refused> {
         let general = widen(txn)?;
         general.compares.iter().try_for_each(|it| self.check_span(&it.span))?;
-        let budget = RequestBudget {
+        let budget = RequestWorkBudget {
             deletions: DELETED_MAX,
             counts: false,
-            ..RequestBudget::of(usize::MAX)
+            ..RequestWorkBudget::of(usize::MAX)
         };
-        let mut run = TransactionRun::new(budget, &step.author);
+        let mut run = RunningTransaction::new(budget, &step.author);
         let succeeded = self.plan(&general, true, &mut run)?;
         let (mut steps, mut bytes_left) = (general.branch(succeeded).iter(), step.outcome_max);
         // Even the last step is undone if its result is too long.

@@ -4,7 +4,7 @@ use crate::identity::LeaseId;
 use crate::key::Key;
 use crate::kv::history::Author;
 use crate::kv::outcome::{Outcome, Refused};
-use crate::kv::state::{EntryExecution, State};
+use crate::kv::state::{EntryApplyContext, State};
 use crate::kv::store::{Item, Writing};
 use crate::ops::compare::Conditions;
 use crate::ops::keys::{Delete, Put, Selection};
@@ -13,7 +13,11 @@ use crate::ops::span::Span;
 use crate::ops::watching::EventKind;
 
 impl State {
-    pub(super) fn put(&mut self, put: &Put, step: &EntryExecution<'_>) -> Result<Outcome, Refused> {
+    pub(super) fn put(
+        &mut self,
+        put: &Put,
+        step: &EntryApplyContext<'_>,
+    ) -> Result<Outcome, Refused> {
         let Put { key, value, conditions, previous, .. } = put;
         self.check_raft(key.as_str())?;
         self.check(key, conditions)?;
@@ -33,7 +37,7 @@ impl State {
     pub(super) fn put_many(
         &mut self,
         many: &PutMany,
-        step: &EntryExecution<'_>,
+        step: &EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         many.check().map_err(|_| Refused::Unreadable)?;
         let mut may_undo = false;
@@ -59,7 +63,7 @@ impl State {
     pub(super) fn delete(
         &mut self,
         delete: &Delete,
-        step: &EntryExecution<'_>,
+        step: &EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         let Delete { selection, conditions, previous, .. } = delete;
         let keys = match selection {
@@ -92,7 +96,7 @@ impl State {
         &self,
         key: &Key,
         wants_previous: bool,
-        step: &EntryExecution<'_>,
+        step: &EntryApplyContext<'_>,
     ) -> Result<(), Refused> {
         let held = wants_previous.then(|| self.store.get(key)).flatten();
         let bytes = held.map_or(0, |item| item.bytes().len() as u64);
@@ -103,7 +107,7 @@ impl State {
         &mut self,
         key: &Key,
         delta: i64,
-        step: &EntryExecution<'_>,
+        step: &EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         let revision = self.revision + 1;
         let value = self.add_at(key, delta, revision, &step.author)?;

@@ -22,7 +22,7 @@ pub(super) struct HistoryPosition {
 
 /// The changes that a watch has to look at. By default, all.
 #[derive(Debug, Default)]
-pub(super) struct CatchUpPlan {
+pub(super) struct WatchCatchUpPlan {
     /// The watch's changes before the revision `end`, in order.
     stops: Vec<HistoryPosition>,
     end: u64,
@@ -34,7 +34,7 @@ impl HistoryPosition {
     }
 }
 
-impl CatchUpPlan {
+impl WatchCatchUpPlan {
     /// Searches the changes of some keys. Also returns what that has cost, in changes.
     pub(super) fn plan(state: &State, span: &Span, from: u64) -> (Self, usize) {
         let most = (state.history.len_after(from - 1) / SEARCH_COST).min(SEARCHED_MAX);

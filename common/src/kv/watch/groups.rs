@@ -43,7 +43,7 @@ type WatchGroupKey<'a> = (&'a str, bool, &'a WatchFilter);
 
 /// The beginning of a revision.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct RevisionStart {
+pub(super) struct FanOutRevisionStart {
     pub(super) revision: u64,
     /// The number of changes before it.
     pub(super) passed: usize,
@@ -55,15 +55,15 @@ pub(super) struct WatchFanOut<'a, T> {
     groups: &'a WatchGroups,
     send: T,
     /// The revision of the last change, and the number of its changes so far.
-    begun: RevisionStart,
+    begun: FanOutRevisionStart,
     taken: usize,
     /// The watches that get changes of this revision.
     concerned: Vec<WatchGroupKey<'a>>,
-    batches: BTreeMap<WatchGroupKey<'a>, GroupBatch<'a>>,
+    batches: BTreeMap<WatchGroupKey<'a>, WatchGroupBatch<'a>>,
 }
 
 /// The changes for some watches.
-struct GroupBatch<'a> {
+struct WatchGroupBatch<'a> {
     requests: &'a BTreeSet<RequestId>,
     /// The changes of this revision.
     piece: Piece,
@@ -71,7 +71,7 @@ struct GroupBatch<'a> {
     events: usize,
     bytes: usize,
     /// From here on they have to get the changes later.
-    waits_from: Option<RevisionStart>,
+    waits_from: Option<FanOutRevisionStart>,
 }
 
 impl WatchFilter {
@@ -172,7 +172,7 @@ impl<'a, T: FnMut(RequestId, Events, u64)> WatchFanOut<'a, T> {
     pub(super) fn take(&mut self, change: &Change, metas: KeyMetaChange) {
         if change.revision != self.begun.revision {
             self.end_revision();
-            self.begun = RevisionStart { revision: change.revision, passed: self.taken };
+            self.begun = FanOutRevisionStart { revision: change.revision, passed: self.taken };
         }
         self.taken += 1;
         for (text, is_prefix, group) in self.groups.of(&change.key) {
@@ -191,7 +191,7 @@ impl<'a, T: FnMut(RequestId, Events, u64)> WatchFanOut<'a, T> {
         change: &Change,
         metas: KeyMetaChange,
     ) {
-        let batch = self.batches.entry(group_key).or_insert_with(|| GroupBatch {
+        let batch = self.batches.entry(group_key).or_insert_with(|| WatchGroupBatch {
             requests,
             piece: Piece::default(),
             events: 0,
@@ -231,7 +231,7 @@ impl<'a, T: FnMut(RequestId, Events, u64)> WatchFanOut<'a, T> {
 
     /// Ends the last revision. Returns the watches that have to wait, and the first revision that
     /// they lack.
-    pub(super) fn end(mut self) -> Vec<(RequestId, RevisionStart)> {
+    pub(super) fn end(mut self) -> Vec<(RequestId, FanOutRevisionStart)> {
         self.end_revision();
         let waiting = self
             .batches
@@ -241,7 +241,7 @@ impl<'a, T: FnMut(RequestId, Events, u64)> WatchFanOut<'a, T> {
     }
 }
 
-impl GroupBatch<'_> {
+impl WatchGroupBatch<'_> {
     fn is_enough(&self) -> bool {
         self.events >= LIVE_EVENTS_MAX || self.bytes >= LIVE_BYTES_MAX
     }

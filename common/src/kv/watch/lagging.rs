@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use crate::kv::history::History;
 use crate::kv::state::State;
-use crate::kv::watch::catch_up_plan::{CatchUpPlan, HistoryPosition};
-use crate::kv::watch::newest::ChangedKeyQueue;
+use crate::kv::watch::catch_up_plan::{HistoryPosition, WatchCatchUpPlan};
+use crate::kv::watch::newest::UnsentWatchKeyQueue;
 use crate::kv::watch::{OpenWatch, Watches, metas_of};
 use crate::modes::Mode;
 use crate::ops::watching::Piece;
@@ -22,12 +22,12 @@ pub(super) const CATCH_UP_BYTES: usize = 256 * 1024;
 
 /// The work done for a connection at a time.
 #[derive(Debug, Default)]
-struct CatchUpSlice {
+struct WatchCatchUpSlice {
     looked_at: usize,
     sent_bytes: usize,
 }
 
-impl CatchUpSlice {
+impl WatchCatchUpSlice {
     fn is_over(&self) -> bool {
         self.looked_at >= CATCH_UP_EVENTS || self.sent_bytes >= CATCH_UP_BYTES
     }
@@ -53,7 +53,7 @@ impl Watches {
 
     /// The connections of watches that are catching up, or must know whether their clients read.
     pub fn catching_up(&self) -> BTreeSet<u64> {
-        let lacking = self.notes.values().flat_map(ChangedKeyQueue::lacking);
+        let lacking = self.notes.values().flat_map(UnsentWatchKeyQueue::lacking);
         let all = self.catching_up.iter().chain(&self.awaiting_read).copied().chain(lacking);
         all.map(|request| request.connection).collect()
     }
@@ -85,7 +85,7 @@ impl Watches {
     ) -> Vec<RequestId> {
         let id = |sequence| RequestId { connection, sequence };
         let of_it = self.catching_up.range(id(0)..=id(u64::MAX)).copied();
-        let (mut lost, mut slice) = (Vec::new(), CatchUpSlice::default());
+        let (mut lost, mut slice) = (Vec::new(), WatchCatchUpSlice::default());
         for request in of_it.collect::<Vec<_>>() {
             let open = self.all.get_mut(&request).expect("it catches up");
             while let Some(next) = open.next.filter(|_| !slice.is_over()) {
@@ -118,7 +118,7 @@ impl OpenWatch {
             return 0;
         }
         let span = self.filter.span.clone().unwrap_or_else(|| self.watch.selection.clone().into());
-        let (plan, cost) = CatchUpPlan::plan(state, &span, next.revision);
+        let (plan, cost) = WatchCatchUpPlan::plan(state, &span, next.revision);
         self.plan = Some(Box::new(plan));
         cost
     }
@@ -128,11 +128,11 @@ impl OpenWatch {
         &self,
         history: &History,
         from: HistoryPosition,
-        slice: &mut CatchUpSlice,
+        slice: &mut WatchCatchUpSlice,
         mut send: impl FnMut(Answer),
     ) -> Option<HistoryPosition> {
         let (mut piece, mut revision, all) =
-            (Piece::default(), from.revision, CatchUpPlan::default());
+            (Piece::default(), from.revision, WatchCatchUpPlan::default());
         let mut line = |piece: &mut Piece, revision, more| {
             let bytes = piece.bytes();
             if bytes > 0 {

@@ -55,12 +55,12 @@ pub const UNREAD_LINES_MAX: usize = 2 * LIVE_EVENTS_MAX;
 
 /// What a watch was sent since its client last read.
 #[derive(Debug, Default)]
-pub(super) struct UnreadOutput {
+pub(super) struct UnreadWatchOutput {
     lines: usize,
     bytes: usize,
 }
 
-impl UnreadOutput {
+impl UnreadWatchOutput {
     pub(super) fn add(&mut self, events: &Events) {
         self.lines += 1;
         self.bytes += events.bytes();
@@ -90,7 +90,7 @@ enum WatchBacklog {
 ///
 /// Invariant: empty if no watch lacks any.
 #[derive(Debug, Default)]
-pub(super) struct ChangedKeyQueue {
+pub(super) struct UnsentWatchKeyQueue {
     keys: VecDeque<Key>,
     /// The position of the first one.
     first: u64,
@@ -98,7 +98,7 @@ pub(super) struct ChangedKeyQueue {
     lacks: BTreeMap<RequestId, WatchBacklog>,
 }
 
-impl ChangedKeyQueue {
+impl UnsentWatchKeyQueue {
     pub(super) fn end(&self) -> u64 {
         self.first + self.keys.len() as u64
     }
@@ -188,7 +188,7 @@ impl Watches {
     pub fn on_read(&mut self, connection: u64) {
         let is_its = |request: &RequestId| request.connection == connection;
         for request in self.awaiting_read.extract_if(.., is_its) {
-            self.all.entry(request).and_modify(|open| open.unread = UnreadOutput::default());
+            self.all.entry(request).and_modify(|open| open.unread = UnreadWatchOutput::default());
         }
     }
 
@@ -259,7 +259,7 @@ impl Watches {
             notes.lacks.insert(request, rest);
         } else {
             notes.settle(request);
-            open.unread = UnreadOutput::default();
+            open.unread = UnreadWatchOutput::default();
             self.live.entry(H::MODE).or_default().add(request, open);
         }
         bytes

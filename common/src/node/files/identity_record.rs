@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use crate::cluster::hello::PROTOCOL;
 use crate::cluster::members::{MEMBER_BYTES_MAX, MEMBERS_MAX, REMOVED_BYTES_MAX, REMOVED_MAX};
 use crate::invitation::{INVITATION_BYTES_MAX, INVITATIONS_MAX};
-use crate::storage::DataDefect;
+use crate::storage::StorageCorruption;
 
 const MAGIC: [u8; 7] = *b"distdb\0";
 const FORMAT: u8 = 3;
@@ -73,28 +73,28 @@ pub(super) fn file(copy: &[u8]) -> Vec<u8> {
 }
 
 /// Reads the version and the record of the first intact copy in a file.
-pub(super) fn read<R: DeserializeOwned>(file: &[u8]) -> Result<(u32, R), DataDefect> {
+pub(super) fn read<R: DeserializeOwned>(file: &[u8]) -> Result<(u32, R), StorageCorruption> {
     match (decode(file), file.get(slot_bytes(file.len())..)) {
-        (Err(DataDefect::Damaged(what)), Some(second)) => {
-            decode(second).map_err(|_| DataDefect::Damaged(what))
+        (Err(StorageCorruption::Damaged(what)), Some(second)) => {
+            decode(second).map_err(|_| StorageCorruption::Damaged(what))
         }
         (first, _) => first,
     }
 }
 
 /// Decodes a copy. Damaged ones are refused, never repaired.
-fn decode<R: DeserializeOwned>(bytes: &[u8]) -> Result<(u32, R), DataDefect> {
+fn decode<R: DeserializeOwned>(bytes: &[u8]) -> Result<(u32, R), StorageCorruption> {
     let is_ours = bytes.starts_with(&MAGIC);
     let Some((format, rest)) = bytes.get(MAGIC.len()..).and_then(<[u8]>::split_first) else {
-        return Err(DataDefect::Damaged("it is too short"));
+        return Err(StorageCorruption::Damaged("it is too short"));
     };
     if !is_ours {
-        return Err(DataDefect::Foreign("it is not a distdb node file"));
+        return Err(StorageCorruption::Foreign("it is not a distdb node file"));
     }
     if ![FORMAT, FORMAT_WITH_VERSION].contains(format) {
-        return Err(DataDefect::Foreign("this version of distdbd can't read its format"));
+        return Err(StorageCorruption::Foreign("this version of distdbd can't read its format"));
     }
-    let damaged = DataDefect::Damaged("its checksum or its length is wrong");
+    let damaged = StorageCorruption::Damaged("its checksum or its length is wrong");
     let (crc, rest) = rest.split_first_chunk::<4>().ok_or(damaged)?;
     let (length, rest) = rest.split_first_chunk::<4>().ok_or(damaged)?;
     let body = rest.get(..u32::from_le_bytes(*length) as usize).ok_or(damaged)?;
@@ -106,7 +106,7 @@ fn decode<R: DeserializeOwned>(bytes: &[u8]) -> Result<(u32, R), DataDefect> {
         _ => postcard::take_from_bytes(body).map_err(|_| damaged)?,
     };
     if version > PROTOCOL {
-        return Err(DataDefect::Foreign(
+        return Err(StorageCorruption::Foreign(
             "the cluster was upgraded to a later version, and can't be downgraded; install the \
              newer distdbd",
         ));
@@ -145,6 +145,8 @@ mod tests {
     #[test]
     fn a_later_version_is_refused_and_not_taken_for_damage() {
         let read = read::<u8>(&file(&encode(&7_u8, PROTOCOL + 1)));
-        assert!(matches!(read, Err(DataDefect::Foreign(why)) if why.contains("newer distdbd")));
+        assert!(
+            matches!(read, Err(StorageCorruption::Foreign(why)) if why.contains("newer distdbd"))
+        );
     }
 }

@@ -4,13 +4,13 @@ use std::io::{self, BufReader, Read};
 
 use crate::broadcast::store::Store;
 use crate::identity::NodeName;
-use crate::node::files::commit::CommitPayload;
-use crate::node::files::{IdentityRecord, RECORD, Storage, identity_record};
+use crate::node::files::commit::WalCommitRecords;
+use crate::node::files::{NodeIdentityRecord, RECORD, Storage, identity_record};
 use crate::node::{Found, Identity};
-use crate::storage::extent::SnapshotMarks;
+use crate::storage::extent::SnapshotCoverage;
 use crate::storage::snapshot::{Content, Kind, SnapshotError};
 use crate::storage::wal::{self, Wal};
-use crate::storage::{DataDefect, Disk, Owner, StorageError, TEMPORARY, read};
+use crate::storage::{Disk, Owner, StorageCorruption, StorageError, TEMPORARY, read};
 use crate::{causal, raft, raft_mode};
 
 /// What [`Storage::scan`] has found: the same as [`Found`], but the records of the log are still on
@@ -30,13 +30,13 @@ pub struct Scanned {
 
 /// The name of the node that wrote these bytes to [`RECORD`]; `None` if they are damaged.
 pub fn name_in_record(bytes: &[u8]) -> Option<NodeName> {
-    identity_record::read::<IdentityRecord>(bytes)
+    identity_record::read::<NodeIdentityRecord>(bytes)
         .ok()
         .map(|(_, held)| held.identity.broadcast.name)
 }
 
 /// The content of a frame of the log.
-type FrameRecords = CommitPayload<raft::record::Record, causal::record::Record>;
+type WalFrameRecords = WalCommitRecords<raft::record::Record, causal::record::Record>;
 
 impl<D: Disk> Storage<D> {
     /// Reads the files of the node called `name`, and repairs what a crash has left. Segments of
@@ -87,7 +87,7 @@ impl<D: Disk> Storage<D> {
         let Some(log) = &self.log else { return Ok(()) };
         let mut failure = None;
         let read = log.read_again(&self.disk, &mut |payload| {
-            let commit: FrameRecords = postcard::from_bytes(payload).ok()?;
+            let commit: WalFrameRecords = postcard::from_bytes(payload).ok()?;
             let extent = commit.extent();
             failure = each(commit.raft, commit.causal).err();
             failure.is_none().then_some(extent)
@@ -99,14 +99,14 @@ impl<D: Disk> Storage<D> {
         disk: D,
         name: &NodeName,
         segment_bytes: u64,
-        keep: impl FnMut(FrameRecords),
+        keep: impl FnMut(WalFrameRecords),
     ) -> Result<(Self, Scanned, Vec<String>), StorageError> {
         let (owner, record_slot, log, vote) = (None, None, None, None);
         let mut storage = Self { disk, segment_bytes, owner, record_slot, log, vote };
         let mut files = storage.disk.files().map_err(StorageError::of("the directory"))?;
         let Some(held) = storage.read_record(&files)? else {
             storage
-                .clean(&files, SnapshotMarks::default())
+                .clean(&files, SnapshotCoverage::default())
                 .map_err(StorageError::of("a temporary file"))?;
             return Ok((storage, Scanned::default(), Vec::new()));
         };
@@ -117,7 +117,7 @@ impl<D: Disk> Storage<D> {
         let owner = Owner { cluster: broadcast.cluster, node: broadcast.node };
         storage.owner = Some(owner);
         let (mut found, mut warnings) = (Scanned::default(), Vec::new());
-        let mut newest = SnapshotMarks::default();
+        let mut newest = SnapshotCoverage::default();
         if mode.has_log() && !held.has_log {
             let created = storage.create_log(owner, &held.identity);
             created.map_err(StorageError::of("the log"))?;
@@ -137,17 +137,22 @@ impl<D: Disk> Storage<D> {
         Ok((storage, found, warnings))
     }
 
-    fn read_record(&mut self, files: &[String]) -> Result<Option<IdentityRecord>, StorageError> {
+    fn read_record(
+        &mut self,
+        files: &[String],
+    ) -> Result<Option<NodeIdentityRecord>, StorageError> {
         if files.iter().any(|file| file == RECORD) {
             let bytes = read(&self.disk, RECORD).map_err(StorageError::of(RECORD))?;
-            let read = identity_record::read::<IdentityRecord>(&bytes);
+            let read = identity_record::read::<NodeIdentityRecord>(&bytes);
             let (version, mut held) = read.map_err(|wrong| wrong.at(RECORD, 0))?;
             held.identity.broadcast.members.raise_version(version);
             self.record_slot = Some(identity_record::slot_bytes(bytes.len()));
             return Ok(Some(held));
         }
         if files.iter().any(|file| wal::number_of(file).is_some()) {
-            return Err(DataDefect::Damaged("it is missing, although there is a log").at(RECORD, 0));
+            return Err(
+                StorageCorruption::Damaged("it is missing, although there is a log").at(RECORD, 0)
+            );
         }
         Ok(None)
     }
@@ -184,13 +189,13 @@ impl<D: Disk> Storage<D> {
     fn read_log(
         &mut self,
         owner: Owner,
-        newest: SnapshotMarks,
-        mut keep: impl FnMut(FrameRecords),
+        newest: SnapshotCoverage,
+        mut keep: impl FnMut(WalFrameRecords),
         warnings: &mut Vec<String>,
     ) -> Result<(), StorageError> {
         let mut vote = None;
         let mut each = |payload: &[u8]| {
-            let mut commit: FrameRecords = postcard::from_bytes(payload).ok()?;
+            let mut commit: WalFrameRecords = postcard::from_bytes(payload).ok()?;
             let extent = commit.extent();
             // A repetition of the previous vote says nothing new.
             commit.raft.take_if(|record| vote.as_ref() == Some(record));
@@ -203,7 +208,7 @@ impl<D: Disk> Storage<D> {
         let disk = &mut self.disk;
         let (log, torn) = Wal::open(disk, owner, self.segment_bytes, newest, &mut each)?;
         (self.log, self.vote) = (Some(log), vote);
-        warnings.extend(torn.map(|wal::TornFrame { file, offset }| {
+        warnings.extend(torn.map(|wal::TornWalFrame { file, offset }| {
             format!(
                 "{file}: truncated at byte {offset}: the rest had not been synced before a crash"
             )
@@ -212,7 +217,7 @@ impl<D: Disk> Storage<D> {
     }
 
     /// Removes unfinished files, and all snapshots but the newest.
-    fn clean(&mut self, files: &[String], newest: SnapshotMarks) -> io::Result<()> {
+    fn clean(&mut self, files: &[String], newest: SnapshotCoverage) -> io::Result<()> {
         for file in files {
             let is_older = |kind: Kind, newest| kind.mark_of(file).is_some_and(|it| it < newest);
             let is_old = is_older(Kind::Raft, newest.raft) || is_older(Kind::Causal, newest.causal);

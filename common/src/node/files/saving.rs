@@ -2,8 +2,8 @@
 
 use std::io;
 
-use crate::node::files::commit::CommitPayload;
-use crate::node::files::{IdentityRecord, RECORD, Storage, identity_record};
+use crate::node::files::commit::WalCommitRecords;
+use crate::node::files::{NodeIdentityRecord, RECORD, Storage, identity_record};
 use crate::node::{Identity, Record};
 use crate::storage::snapshot::Kind;
 use crate::storage::wal::{self, Wal};
@@ -46,11 +46,12 @@ impl<D: Disk> Storage<D> {
         causal: Option<&causal::record::Record>,
     ) -> io::Result<()> {
         let vote = raft.map(raft::record::Record::without_tail);
-        let commit = CommitPayload { raft: raft.or(self.vote.as_ref()), causal };
+        let commit = WalCommitRecords { raft: raft.or(self.vote.as_ref()), causal };
         let log = self.log.as_mut().expect("the identity is persisted before the log");
         match wal::long_length(&commit) {
             Some(length) => {
-                let owned = CommitPayload { raft: commit.raft.cloned(), causal: causal.cloned() };
+                let owned =
+                    WalCommitRecords { raft: commit.raft.cloned(), causal: causal.cloned() };
                 log.append_long(&mut self.disk, owned, length, commit.extent())?;
             }
             None => log.append(&mut self.disk, &commit, commit.extent())?,
@@ -77,7 +78,7 @@ impl<D: Disk> Storage<D> {
     }
 
     fn write_record(&mut self, identity: &Identity, has_log: bool) -> io::Result<()> {
-        let held = IdentityRecord { identity: identity.clone(), has_log };
+        let held = NodeIdentityRecord { identity: identity.clone(), has_log };
         let copy = identity_record::encode(&held, identity.broadcast.members.version());
         let Some(slot) = self.record_slot.filter(|slot| copy.len() <= *slot) else {
             let file = identity_record::file(&copy);

@@ -118,7 +118,7 @@ fn d1_an_interrupted_first_start_is_finished() {
     let whole = with_entries(0).disk;
     let Record::Identity(identity) = identity(Mode::Raft) else { unreachable!() };
     let held = identity_record::file(&identity_record::encode(
-        &IdentityRecord { identity: *identity, has_log: false },
+        &NodeIdentityRecord { identity: *identity, has_log: false },
         1,
     ));
     let wal = whole.files().expect("names").into_iter().find(|file| file != RECORD);

@@ -1,7 +1,7 @@
 use super::*;
 use crate::access::{Actor, User};
 use crate::modes::Mode;
-use crate::node::mode_mismatch::tests::{NullStorage, founder};
+use crate::node::unsupported_in_mode::tests::{NullStorage, founder};
 use crate::ops::reply::Reply;
 use crate::ops::request::Call;
 use crate::protocol::{Answer, ReplyFacts, RequestId};

@@ -1,7 +1,7 @@
 use std::cell::Cell;
 
 use super::*;
-use crate::node::mode_mismatch::tests::{NullStorage, founder};
+use crate::node::unsupported_in_mode::tests::{NullStorage, founder};
 use crate::ops::request::Call;
 use crate::protocol::{Input, Protocol};
 
@@ -42,13 +42,13 @@ fn who_waits_for_a_key_hears_of_it_when_it_comes() {
 /// If thousands wait and one key changes, only that key and the lowest number are checked.
 #[test]
 fn who_waits_costs_nothing_until_it_comes() {
-    let mut waits = ConditionWaits::default();
+    let mut waits = ClientWaitConditions::default();
     for sequence in 0..10_000 {
         let conditions = [Condition::Key(key(sequence)), Condition::Revision(100 + sequence)];
         let condition = conditions[usize::from(sequence % 2 == 0)].clone();
         waits.add(
             RequestId { connection: 1, sequence },
-            WaitingClient { id: None, condition },
+            ConditionWaiter { id: None, condition },
             None,
         );
     }

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::kv::watch::newest::UNREAD_LINES_MAX;
-use crate::node::mode_mismatch::tests::{NullStorage, founder};
+use crate::node::unsupported_in_mode::tests::{NullStorage, founder};
 use crate::ops::request::Call;
 use crate::ops::scan::Page;
 use crate::ops::watching::{EventKind, WatchLine};
 use crate::protocol::{Input, Protocol};
 
 /// A single node, with the lines that its clients got.
-struct WatchedNode {
+struct WatchTestNode {
     node: Node,
     now: Time,
     requests: u64,
@@ -23,7 +23,7 @@ struct WatchedNode {
     pages: Vec<Option<Page>>,
 }
 
-impl WatchedNode {
+impl WatchTestNode {
     fn by(mode: Mode) -> Self {
         let (node, now) = (founder(mode), Time::default());
         let mut served = Self {
@@ -103,7 +103,7 @@ impl WatchedNode {
 #[test]
 fn a_watch_gets_each_key_however_many_change_at_once() {
     for mode in [Mode::Causal, Mode::Broadcast] {
-        let mut served = WatchedNode::by(mode);
+        let mut served = WatchTestNode::by(mode);
         let keys = 3 * UNREAD_LINES_MAX / 2;
         (0..keys).for_each(|n| served.put(&format!("k{n}")));
         served.submit(r#"{"op":"watch","prefix":"k"}"#);
@@ -127,7 +127,7 @@ fn a_watch_gets_each_key_however_many_change_at_once() {
 #[test]
 fn a_watch_that_goes_on_elsewhere_gets_all_existing_keys() {
     for mode in [Mode::Causal, Mode::Broadcast] {
-        let mut served = WatchedNode::by(mode);
+        let mut served = WatchTestNode::by(mode);
         ["a", "b", "c"].iter().for_each(|key| served.put(key));
         served.submit(r#"{"op":"delete","key":"b"}"#);
         served.submit(r#"{"op":"watch","prefix":"","from":1000}"#);
@@ -143,7 +143,7 @@ fn a_watch_that_goes_on_elsewhere_gets_all_existing_keys() {
 
 #[test]
 fn a_watch_of_all_keys_reports_those_of_each_mode() {
-    let mut served = WatchedNode::by(Mode::Raft);
+    let mut served = WatchTestNode::by(Mode::Raft);
     served.submit(r#"{"op":"mode_set","prefix":"c/","mode":"causal"}"#);
     served.submit(r#"{"op":"watch","prefix":""}"#);
     served.submit(r#"{"op":"mode_set","prefix":"b/","mode":"broadcast"}"#);
@@ -157,7 +157,7 @@ fn a_watch_of_all_keys_reports_those_of_each_mode() {
 }
 
 /// The keys of the events that the watch with this id got, each with the kind's first letter.
-fn got(served: &WatchedNode, watch: u64) -> String {
+fn got(served: &WatchTestNode, watch: u64) -> String {
     let events = served.lines.iter().filter_map(|line| match line {
         WatchLine::Events { id, events, .. } if *id == Some(Id::Unsigned(watch)) => Some(events),
         WatchLine::Events { .. } | WatchLine::Progress { .. } | WatchLine::End { .. } => None,
@@ -170,7 +170,7 @@ fn got(served: &WatchedNode, watch: u64) -> String {
 #[test]
 fn live_watches_get_only_their_kinds_of_events_in_each_mode() {
     for mode in [Mode::Raft, Mode::Causal, Mode::Broadcast] {
-        let mut served = WatchedNode::by(mode);
+        let mut served = WatchTestNode::by(mode);
         for (id, events) in
             [r#"["put"]"#, r#"["delete","delete"]"#, "[]", "null"].iter().enumerate()
         {
@@ -188,7 +188,7 @@ fn live_watches_get_only_their_kinds_of_events_in_each_mode() {
 
 #[test]
 fn a_filter_applies_to_history_and_to_what_follows_it() {
-    let mut served = WatchedNode::by(Mode::Raft);
+    let mut served = WatchTestNode::by(Mode::Raft);
     served.put("a");
     served.submit(r#"{"op":"put","key":"b","value":"v","ttl_ms":100}"#);
     served.submit(r#"{"op":"txn","then":[{"op":"delete","key":"a"},{"op":"incr","key":"n"}]}"#);
@@ -208,7 +208,7 @@ fn a_filter_applies_to_history_and_to_what_follows_it() {
 #[test]
 fn a_filter_applies_to_resumed_and_lagging_watches_without_history() {
     for mode in [Mode::Causal, Mode::Broadcast] {
-        let mut served = WatchedNode::by(mode);
+        let mut served = WatchTestNode::by(mode);
         let keys = 3 * UNREAD_LINES_MAX / 2;
         (0..keys).for_each(|n| served.put(&format!("k{n}")));
         served.submit(r#"{"id":0,"op":"watch","prefix":"k","from":1,"events":["delete"]}"#);
@@ -248,7 +248,7 @@ fn a_filtered_watch_is_a_watch_in_every_other_way() {
 
 #[test]
 fn a_watch_of_a_range_gets_complete_keys_in_raft_mode_live_and_from_history() {
-    let mut served = WatchedNode::by(Mode::Raft);
+    let mut served = WatchTestNode::by(Mode::Raft);
     served.rest();
     served.submit(r#"{"op":"watch_range","id":1,"start":"b","end":"d","previous":true}"#);
     served.submit(r#"{"op":"mode_set","prefix":"c","mode":"broadcast"}"#);
@@ -276,7 +276,7 @@ fn a_watch_of_a_range_gets_complete_keys_in_raft_mode_live_and_from_history() {
 
 #[test]
 fn progress_stays_behind_a_watch_that_is_catching_up() {
-    let mut served = WatchedNode::by(Mode::Raft);
+    let mut served = WatchTestNode::by(Mode::Raft);
     served.rest();
     served.submit(r#"{"op":"watch_range","id":1,"key":"quiet"}"#);
     ["a", "b", "c"].into_iter().for_each(|key| served.put(key));

@@ -32,11 +32,11 @@ impl VoterPlacement {
 ///
 /// The encoding is positional, and more data follows a configuration. So a bit of the version says
 /// whether a placement follows. Without one, the bytes are those of the earlier versions.
-pub(super) struct VersionAndPlacement(pub(super) u32, pub(super) VoterPlacement);
+pub(super) struct ConfigVersionAndPlacement(pub(super) u32, pub(super) VoterPlacement);
 
 const HAS_PLACEMENT: u32 = 1 << 31;
 
-impl Serialize for VersionAndPlacement {
+impl Serialize for ConfigVersionAndPlacement {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self(version, placement) = self;
         if *placement == VoterPlacement::default() {
@@ -46,36 +46,42 @@ impl Serialize for VersionAndPlacement {
     }
 }
 
-impl<'de> Deserialize<'de> for VersionAndPlacement {
+impl<'de> Deserialize<'de> for ConfigVersionAndPlacement {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {
-            deserializer.deserialize_any(VersionVisitor)
+            deserializer.deserialize_any(ConfigVersionVisitor)
         } else {
-            deserializer.deserialize_tuple(2, VersionVisitor)
+            deserializer.deserialize_tuple(2, ConfigVersionVisitor)
         }
     }
 }
 
-struct VersionVisitor;
+struct ConfigVersionVisitor;
 
-impl<'de> Visitor<'de> for VersionVisitor {
-    type Value = VersionAndPlacement;
+impl<'de> Visitor<'de> for ConfigVersionVisitor {
+    type Value = ConfigVersionAndPlacement;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a cluster version, with or without a placement")
     }
 
-    fn visit_u64<E: de::Error>(self, version: u64) -> Result<VersionAndPlacement, E> {
-        Ok(VersionAndPlacement(version.try_into().map_err(E::custom)?, VoterPlacement::default()))
+    fn visit_u64<E: de::Error>(self, version: u64) -> Result<ConfigVersionAndPlacement, E> {
+        Ok(ConfigVersionAndPlacement(
+            version.try_into().map_err(E::custom)?,
+            VoterPlacement::default(),
+        ))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut fields: A) -> Result<VersionAndPlacement, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(
+        self,
+        mut fields: A,
+    ) -> Result<ConfigVersionAndPlacement, A::Error> {
         let missing = <A::Error as de::Error>::missing_field;
         let version: u32 = fields.next_element()?.ok_or_else(|| missing("version"))?;
         if version & HAS_PLACEMENT == 0 {
-            return Ok(VersionAndPlacement(version, VoterPlacement::default()));
+            return Ok(ConfigVersionAndPlacement(version, VoterPlacement::default()));
         }
         let placement = fields.next_element()?.ok_or_else(|| missing("placement"))?;
-        Ok(VersionAndPlacement(version & !HAS_PLACEMENT, placement))
+        Ok(ConfigVersionAndPlacement(version & !HAS_PLACEMENT, placement))
     }
 }

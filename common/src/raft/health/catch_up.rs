@@ -36,7 +36,7 @@ const OLD_MESSAGES: Duration = Duration::from_millis(400);
 
 /// A node's position at the end of a batch.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct ProgressSample {
+pub(super) struct ApplyProgressSample {
     /// The term of the leader, if one is known.
     pub(super) led_in: Option<Term>,
     /// The commit index, by the leader's last message.
@@ -61,7 +61,7 @@ pub(crate) enum ApplyStatus {
 
 /// How close a node is to its leader. A node is ready from `Lagging` on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum CatchUpPhase {
+enum FollowerCatchUpPhase {
     #[default]
     Started,
     /// The node was stuck, paused, or without a leader.
@@ -71,8 +71,8 @@ enum CatchUpPhase {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct CatchUpGauge {
-    phase: CatchUpPhase,
+pub(super) struct FollowerLagGauge {
+    phase: FollowerCatchUpPhase,
     applying: ApplyStatus,
     is_stalled: bool,
     /// The highest commit index of the latest leader: a heartbeat can overtake older entries.
@@ -89,20 +89,20 @@ pub(super) struct CatchUpGauge {
     last_sync: Duration,
 }
 
-impl CatchUpGauge {
+impl FollowerLagGauge {
     pub(super) fn progress(&self) -> MemberProgress {
         match self.phase {
             _ if self.is_stalled => MemberProgress::Stalled,
-            CatchUpPhase::Level => MemberProgress::CaughtUp,
-            CatchUpPhase::Started | CatchUpPhase::Returning | CatchUpPhase::Lagging => {
-                MemberProgress::CatchingUp
-            }
+            FollowerCatchUpPhase::Level => MemberProgress::CaughtUp,
+            FollowerCatchUpPhase::Started
+            | FollowerCatchUpPhase::Returning
+            | FollowerCatchUpPhase::Lagging => MemberProgress::CatchingUp,
         }
     }
 
     /// Whether the node has caught up, and has kept advancing since then.
     pub(super) fn has_caught_up(&self) -> bool {
-        self.phase >= CatchUpPhase::Lagging
+        self.phase >= FollowerCatchUpPhase::Lagging
     }
 
     pub(super) fn applying(&self) -> ApplyStatus {
@@ -140,7 +140,7 @@ impl CatchUpGauge {
 
     /// The node has not run for some time, while others may have gone on.
     pub(super) fn on_paused(&mut self, now: Time, pause: Duration) {
-        if pause >= LAG_MAX && self.phase > CatchUpPhase::Started {
+        if pause >= LAG_MAX && self.phase > FollowerCatchUpPhase::Started {
             self.resumed = Some(now);
         }
     }
@@ -157,7 +157,7 @@ impl CatchUpGauge {
         }
     }
 
-    pub(super) fn update(&mut self, now: Time, sample: &ProgressSample) {
+    pub(super) fn update(&mut self, now: Time, sample: &ApplyProgressSample) {
         if let Some(term) = sample.led_in {
             self.committed = self.committed.max((term, sample.committed));
         }
@@ -173,7 +173,7 @@ impl CatchUpGauge {
             self.resumed.is_some_and(|at| now.since(at) < OLD_MESSAGES || sample.led_in.is_none());
         let is_cut_off = was_away || elapsed(now, self.leaderless_since) >= LAG_MAX;
         if is_cut_off || self.applying == ApplyStatus::Stuck {
-            (self.phase, self.round) = (self.phase.min(CatchUpPhase::Returning), None);
+            (self.phase, self.round) = (self.phase.min(FollowerCatchUpPhase::Returning), None);
         }
         match sample.led_in {
             Some(_) if was_away => {}
@@ -182,7 +182,7 @@ impl CatchUpGauge {
         }
     }
 
-    fn time_applying(&mut self, now: Time, sample: &ProgressSample) {
+    fn time_applying(&mut self, now: Time, sample: &ApplyProgressSample) {
         if std::mem::replace(&mut self.applied, sample.applied) < sample.applied {
             self.starved_since = None;
         }
@@ -202,7 +202,7 @@ impl CatchUpGauge {
         };
     }
 
-    fn time_round(&mut self, now: Time, term: Term, sample: &ProgressSample) {
+    fn time_round(&mut self, now: Time, term: Term, sample: &ApplyProgressSample) {
         let (position, committed) = (sample.applied.min(sample.stored), self.committed.1);
         // What it lacks may have been committed as soon as it lost its leader.
         let begun = self.leaderless_since.take().filter(|_| self.has_caught_up()).unwrap_or(now);
@@ -211,13 +211,13 @@ impl CatchUpGauge {
         let lag = now.since(since).saturating_sub(self.last_sync * 2);
         // A new leader knows the commit index only when an entry of its term is committed (Raft
         // §8).
-        let is_known = self.phase > CatchUpPhase::Started || sample.applied_term == term;
+        let is_known = self.phase > FollowerCatchUpPhase::Started || sample.applied_term == term;
         if is_known && (position >= committed || position >= target && lag <= LAG_REGAINED) {
-            self.phase = CatchUpPhase::Level;
-        } else if self.phase == CatchUpPhase::Returning && sample.applied >= committed {
-            self.phase = CatchUpPhase::Lagging; // Its clients need not wait for its disk.
+            self.phase = FollowerCatchUpPhase::Level;
+        } else if self.phase == FollowerCatchUpPhase::Returning && sample.applied >= committed {
+            self.phase = FollowerCatchUpPhase::Lagging; // Its clients need not wait for its disk.
         } else if lag >= LAG_MAX {
-            self.phase = self.phase.min(CatchUpPhase::Lagging);
+            self.phase = self.phase.min(FollowerCatchUpPhase::Lagging);
         }
         if position >= target.min(committed) {
             self.round = (position < committed).then_some((committed, now));

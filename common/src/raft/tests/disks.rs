@@ -2,11 +2,11 @@
 
 use super::*;
 use crate::protocol::Group;
-use crate::protocol::held_effects::{HeldEffects, SaveMode};
+use crate::protocol::held_effects::{EffectsAwaitingSync, FlushSaveMode};
 
 /// A disk that is synced beside its node.
 pub(crate) struct SlowDisk<P: TestMember> {
-    held: HeldEffects<P>,
+    held: EffectsAwaitingSync<P>,
     syncing: Option<Vec<Record>>,
 }
 
@@ -19,7 +19,7 @@ impl<P: TestMember> SlowDisk<P> {
         mut effects: crate::protocol::Effects<P>,
     ) -> Outbox<P> {
         let is_busy = self.syncing.is_some();
-        effects.saving = if is_busy { SaveMode::Postponed } else { SaveMode::Begun };
+        effects.saving = if is_busy { FlushSaveMode::Postponed } else { FlushSaveMode::Begun };
         node.flush(now, &mut effects);
         if !effects.records().is_empty() {
             self.syncing = Some(effects.records().to_vec());
@@ -31,7 +31,7 @@ impl<P: TestMember> SlowDisk<P> {
 
 impl<P: TestMember<Message: Clone + From<Message>>> TestCluster<P> {
     pub(crate) fn slow_down(&mut self, node: u64) {
-        self.slow.insert(node, SlowDisk { held: HeldEffects::default(), syncing: None });
+        self.slow.insert(node, SlowDisk { held: EffectsAwaitingSync::default(), syncing: None });
     }
 
     /// Ends the node's running sync, if there is one. The next one begins.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use crate::identity::NodeId;
 use crate::protocol::RequestId;
 use crate::raft_mode::message::{Ask, Message};
-use crate::raft_mode::responder::Responder;
+use crate::raft_mode::responder::SyncAwareResponder;
 use crate::term::Term;
 
 /// More requests than a process ever forwards, so that each process can have its own range of
@@ -21,14 +21,14 @@ const FORWARDS_MAX: u64 = 1_000_000_000;
 pub(super) struct ForwardedRequests {
     /// Reads that will be forwarded together, in one message.
     reads: Vec<RequestId>,
-    open: BTreeMap<u64, OpenForward>,
+    open: BTreeMap<u64, UnansweredForward>,
     /// The number of the last forward.
     last: u64,
 }
 
 /// A forward: one message to a leader, for one or more requests.
 #[derive(Debug)]
-struct OpenForward {
+struct UnansweredForward {
     node: NodeId,
     /// The term in which that node leads.
     term: Term,
@@ -57,12 +57,12 @@ impl ForwardedRequests {
         node: NodeId,
         requests: Vec<RequestId>,
         what: Ask,
-        out: &mut Responder<'_>,
+        out: &mut SyncAwareResponder<'_>,
     ) {
         self.last += 1;
         let (ask, term) = (self.last, Term(out.replica().raft().term()));
         if !requests.is_empty() {
-            self.open.insert(ask, OpenForward { node, term, requests });
+            self.open.insert(ask, UnansweredForward { node, term, requests });
         }
         out.send(node, Message::Ask { ask, term, what });
     }
@@ -92,7 +92,7 @@ impl ForwardedRequests {
         self.close(|forward| forward.term.0 < term && forward.requests.iter().all(&is_repeatable))
     }
 
-    fn close(&mut self, is_over: impl Fn(&OpenForward) -> bool) -> Vec<RequestId> {
+    fn close(&mut self, is_over: impl Fn(&UnansweredForward) -> bool) -> Vec<RequestId> {
         let closed = self.open.extract_if(.., |_, forward| is_over(forward));
         closed.flat_map(|(_, forward)| forward.requests).collect()
     }

@@ -20,12 +20,12 @@ use crate::key::Key;
 use crate::kv::command::{Command, Origin, Proposal};
 use crate::ops::Id;
 use crate::ops::etcd_auth::EtcdUser;
-use crate::ops::version::Feature;
+use crate::ops::version::VersionGatedFeature;
 use crate::protocol::RequestId;
 use crate::protocol::waiting_requests::WaitingRequests;
-use crate::raft_mode::partial_reply::ReplyForm;
+use crate::raft_mode::partial_reply::FullOrPartialReply;
 use crate::raft_mode::query::StateQuery;
-use crate::raft_mode::request_action::RequestAction;
+use crate::raft_mode::request_action::RequestDispatch;
 use crate::term::Index;
 use crate::time::Time;
 
@@ -50,10 +50,10 @@ pub(super) struct PendingRequest {
     name: Option<Id>,
     /// A cancelled claim is withdrawn as soon as it is in the log.
     pub(super) is_cancelled: bool,
-    pub(super) action: RequestAction,
-    pub(super) form: ReplyForm,
+    pub(super) action: RequestDispatch,
+    pub(super) form: FullOrPartialReply,
     /// What it uses that version 1 lacks.
-    pub(super) feature: Option<&'static Feature>,
+    pub(super) feature: Option<&'static VersionGatedFeature>,
     /// If rules can limit its user: the digest of those that have allowed it.
     pub(super) rules: Option<u64>,
     pub(super) etcd_user: Option<EtcdUser>,
@@ -78,9 +78,9 @@ pub(super) struct PendingRequest {
 impl PendingRequest {
     pub(super) fn new(
         name: Option<Id>,
-        action: RequestAction,
-        form: ReplyForm,
-        feature: Option<&'static Feature>,
+        action: RequestDispatch,
+        form: FullOrPartialReply,
+        feature: Option<&'static VersionGatedFeature>,
         session: Option<u64>,
         lock: Option<(Key, LeaseId)>,
     ) -> Self {
@@ -105,7 +105,7 @@ impl PendingRequest {
 
     /// Whether it is a write that stores copies of values.
     pub(super) fn copies(&self) -> bool {
-        let RequestAction::Write { command, .. } = &self.action else { return false };
+        let RequestDispatch::Write { command, .. } = &self.action else { return false };
         let request = Proposal::read(command).and_then(|it| it.command.into_request());
         request.is_some_and(|it| it.view().any(|access| access.copies()))
     }
@@ -135,7 +135,7 @@ impl PendingRequests {
     pub(super) fn take(&mut self, id: RequestId) -> Option<PendingRequest> {
         let pending = self.all.take(id)?;
         // The next write may have waited for this one.
-        self.may_go |= matches!(pending.action, RequestAction::Write { .. });
+        self.may_go |= matches!(pending.action, RequestDispatch::Write { .. });
         self.waiting.remove(&id);
         Some(pending)
     }
@@ -176,7 +176,7 @@ impl PendingRequests {
     pub(super) fn follows(&self, request: RequestId, term: u64) -> bool {
         let mut before = self.all.before(request).rev();
         let write =
-            before.find(|(_, pending)| matches!(pending.action, RequestAction::Write { .. }));
+            before.find(|(_, pending)| matches!(pending.action, RequestDispatch::Write { .. }));
         write.is_none_or(|(_, pending)| pending.given == Some(term))
     }
 
@@ -211,8 +211,8 @@ impl PendingRequests {
     /// The leader has reported the remaining times of the leases that a read shows.
     pub(super) fn on_lease_times(&mut self, id: RequestId, times: Vec<(LeaseId, u64)>) {
         self.change(id, |pending| {
-            if let RequestAction::Read(StateQuery::Client(request)) = &pending.action {
-                pending.action = RequestAction::Read(StateQuery::Timed(request.clone(), times));
+            if let RequestDispatch::Read(StateQuery::Client(request)) = &pending.action {
+                pending.action = RequestDispatch::Read(StateQuery::Timed(request.clone(), times));
             }
         });
     }
@@ -220,7 +220,7 @@ impl PendingRequests {
     /// A write was applied, and its answer is the result of a query.
     pub(super) fn become_read(&mut self, id: RequestId, query: StateQuery) {
         self.change(id, |pending| {
-            pending.action = RequestAction::Read(query);
+            pending.action = RequestDispatch::Read(query);
             pending.is_uncertain = true; // Then a failure never says that nothing was done.
         });
     }
@@ -231,7 +231,7 @@ impl PendingRequests {
         let (name, _) = pending.lock.clone()?;
         pending.given = None;
         pending.is_uncertain = true; // A failure must not say that nothing was done.
-        pending.action = RequestAction::Await(token);
+        pending.action = RequestDispatch::Await(token);
         if pending.is_cancelled {
             self.all.postpone(id, now);
         }
@@ -242,14 +242,14 @@ impl PendingRequests {
     /// token of that.
     pub(super) fn withdraw(&mut self, now: Time, id: RequestId) -> Option<u64> {
         let pending = self.all.get_mut(id)?;
-        let (&RequestAction::Await(token), Some((name, _))) =
+        let (&RequestDispatch::Await(token), Some((name, _))) =
             (&pending.action, pending.lock.clone())
         else {
             return None;
         };
         let command = Command::Withdraw { name, token }.encode(&Origin::default());
         // Withdrawing a claim twice is harmless.
-        pending.action = RequestAction::Write { command, is_tagged: true };
+        pending.action = RequestDispatch::Write { command, is_tagged: true };
         (pending.is_withdrawn, pending.rules) = (true, None);
         self.all.postpone(id, now + WITHDRAWAL);
         self.retry(id);
@@ -265,7 +265,7 @@ impl PendingRequests {
         let Some((id, pending)) = found else { return false };
         pending.is_cancelled = true;
         let is_under_way =
-            matches!(pending.action, RequestAction::Write { .. }) && pending.may_be_applied();
+            matches!(pending.action, RequestDispatch::Write { .. }) && pending.may_be_applied();
         all.postpone(id, if is_under_way { now + WITHDRAWAL } else { now });
         true
     }

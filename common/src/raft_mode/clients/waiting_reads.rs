@@ -16,7 +16,7 @@ use crate::protocol::RequestId;
 use crate::raft_mode::clients::pending::PendingRequest;
 use crate::raft_mode::query::StateQuery;
 use crate::raft_mode::replica::Replica;
-use crate::raft_mode::request_action::RequestAction;
+use crate::raft_mode::request_action::RequestDispatch;
 use crate::term::Index;
 
 /// The waiting reads, by what they wait for. Each is also a pending request.
@@ -52,7 +52,7 @@ impl WaitingReads {
         true
     }
 
-    pub(super) fn awaits_holder(&self, id: RequestId, action: &RequestAction) -> bool {
+    pub(super) fn awaits_holder(&self, id: RequestId, action: &RequestDispatch) -> bool {
         action.observed_lock().is_some_and(|name| self.at_holder.contains(&(name.clone(), id)))
     }
 

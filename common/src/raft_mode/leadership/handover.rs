@@ -5,29 +5,29 @@ use bytes::Bytes;
 
 use crate::access::Actor;
 use crate::kv::command::Origin;
-use crate::raft_mode::responder::Requester;
+use crate::raft_mode::responder::LeaderRequestOrigin;
 
 /// Invariant: `held_bytes` is the size of the commands in `held`.
 #[derive(Debug, Default)]
-pub(super) struct HandoverQueue {
+pub(super) struct LeaderHandoverQueue {
     /// The requests that asked for it.
-    requesters: Vec<Requester>,
+    requesters: Vec<LeaderRequestOrigin>,
     /// Writes forwarded by other nodes meanwhile, or while the leader's backlog is full.
-    held: Vec<(Bytes, Requester)>,
+    held: Vec<(Bytes, LeaderRequestOrigin)>,
     held_bytes: u64,
     /// The authors of `held`.
     users: Vec<Option<Actor>>,
     /// Requests that wait for the name of the next leader.
-    successor_awaited: Vec<Requester>,
+    successor_awaited: Vec<LeaderRequestOrigin>,
 }
 
-impl HandoverQueue {
+impl LeaderHandoverQueue {
     /// Adds a request that is answered at the end of the transfer.
-    pub(super) fn on_requested(&mut self, requester: Requester) {
+    pub(super) fn on_requested(&mut self, requester: LeaderRequestOrigin) {
         self.requesters.push(requester);
     }
 
-    pub(super) fn hold(&mut self, command: Bytes, requester: Requester) {
+    pub(super) fn hold(&mut self, command: Bytes, requester: LeaderRequestOrigin) {
         self.held_bytes += command.len() as u64;
         if !self.holds_user_of(&command) {
             self.users.push(user_of(&command));
@@ -40,7 +40,7 @@ impl HandoverQueue {
         !self.users.is_empty() && self.users.contains(&user_of(command))
     }
 
-    pub(super) fn take_held(&mut self) -> Vec<(Bytes, Requester)> {
+    pub(super) fn take_held(&mut self) -> Vec<(Bytes, LeaderRequestOrigin)> {
         self.held_bytes = 0;
         self.users.clear();
         std::mem::take(&mut self.held)
@@ -55,7 +55,7 @@ impl HandoverQueue {
     }
 
     /// Nobody has taken over in time. Returns the requests that asked for it.
-    pub(super) fn on_failed(&mut self) -> Vec<Requester> {
+    pub(super) fn on_failed(&mut self) -> Vec<LeaderRequestOrigin> {
         std::mem::take(&mut self.requesters)
     }
 
@@ -66,7 +66,7 @@ impl HandoverQueue {
     }
 
     /// Returns the requests that have waited for the next leader.
-    pub(super) fn on_successor(&mut self) -> Vec<Requester> {
+    pub(super) fn on_successor(&mut self) -> Vec<LeaderRequestOrigin> {
         std::mem::take(&mut self.successor_awaited)
     }
 }

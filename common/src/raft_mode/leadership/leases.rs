@@ -47,11 +47,11 @@ use crate::kv::page::PAGE_ITEMS_MAX;
 use crate::raft::Raft;
 use crate::raft_mode::leadership::leases::age_recovery::LeaseAgeRecovery;
 use crate::raft_mode::leadership::leases::deadlines::LeaseDeadlines;
-use crate::raft_mode::leadership::leases::pending_renewals::PendingRenewals;
+use crate::raft_mode::leadership::leases::pending_renewals::PendingLeaseRenewals;
 use crate::raft_mode::leadership::maintenance::expiry_pause;
 use crate::raft_mode::message::{Answered, LeaseRange};
 use crate::raft_mode::replica::Replica;
-use crate::raft_mode::responder::{Requester, Responder};
+use crate::raft_mode::responder::{LeaderRequestOrigin, SyncAwareResponder};
 use crate::term::{Index, Term};
 use crate::time::{Time, millis};
 
@@ -60,21 +60,21 @@ const EXPIRED_MAX: usize = 256;
 
 /// The unlogged leases during one term of a leader.
 #[derive(Debug, Default)]
-pub(super) struct UnloggedLeases {
+pub(super) struct UnloggedLeaseTracker {
     term: Term,
     deadlines: LeaseDeadlines,
-    renewing: PendingRenewals,
+    renewing: PendingLeaseRenewals,
     recall: LeaseAgeRecovery,
     /// The number of the last poll.
     polls: u64,
     /// The confirmed reads of remaining times, which wait for the recall.
-    readers: Vec<(Requester, LeaseRange)>,
+    readers: Vec<(LeaderRequestOrigin, LeaseRange)>,
     /// The next expiry waits until this entry is applied, and until this time.
     proposed: Index,
     expires_from: Time,
 }
 
-impl UnloggedLeases {
+impl UnloggedLeaseTracker {
     /// For a node that was just elected.
     pub(super) fn new(replica: &Replica) -> Self {
         Self {
@@ -85,14 +85,19 @@ impl UnloggedLeases {
     }
 
     /// Takes a write if it is a renewal that needs no entry. Spec: Renew.
-    pub(super) fn renew(&mut self, replica: &mut Replica, command: &[u8], by: Requester) -> bool {
+    pub(super) fn renew(
+        &mut self,
+        replica: &mut Replica,
+        command: &[u8],
+        by: LeaderRequestOrigin,
+    ) -> bool {
         let Some((lease, ttl)) = self.renewing.accept(replica, command, by) else { return false };
         self.deadlines.set(lease, replica.now() + ttl);
         replica.remember_renewal(lease);
         true
     }
 
-    pub(super) fn read(&mut self, reader: Requester, range: LeaseRange) {
+    pub(super) fn read(&mut self, reader: LeaderRequestOrigin, range: LeaseRange) {
         self.readers.push((reader, range));
     }
 
@@ -131,7 +136,7 @@ impl UnloggedLeases {
     }
 
     /// Polls the voters for the new renewals, and for the next page of the recall.
-    pub(super) fn poll(&mut self, out: &mut Responder<'_>) {
+    pub(super) fn poll(&mut self, out: &mut SyncAwareResponder<'_>) {
         if self.is_current(out.replica().raft()) {
             self.renewing.poll(&mut self.polls, out);
             self.recall.advance(&mut self.deadlines, &mut self.polls, out);
@@ -144,13 +149,16 @@ impl UnloggedLeases {
     }
 
     /// Repeats the polls that may have been lost.
-    pub(super) fn repeat(&mut self, out: &mut Responder<'_>) {
+    pub(super) fn repeat(&mut self, out: &mut SyncAwareResponder<'_>) {
         self.renewing.repeat(out);
         self.recall.repeat(out);
     }
 
     /// Removes the next request that can be answered.
-    pub(super) fn next_answer(&mut self, replica: &Replica) -> Option<(Requester, Answered)> {
+    pub(super) fn next_answer(
+        &mut self,
+        replica: &Replica,
+    ) -> Option<(LeaderRequestOrigin, Answered)> {
         if !self.is_current(replica.raft()) {
             return None;
         }
@@ -188,7 +196,7 @@ impl UnloggedLeases {
     }
 
     /// Ends the term. Returns all who wait for an answer.
-    pub(super) fn resign(&mut self) -> impl Iterator<Item = Requester> + use<> {
+    pub(super) fn resign(&mut self) -> impl Iterator<Item = LeaderRequestOrigin> + use<> {
         let Self { renewing, readers, .. } = std::mem::take(self);
         renewing.into_requesters().chain(readers.into_iter().map(|(reader, _)| reader))
     }

@@ -27,7 +27,7 @@ const FULL_TICK: Duration = Duration::from_secs(30);
 
 /// When a leader last proposed something on its own.
 #[derive(Debug, Default)]
-pub(super) struct MaintenanceSchedule {
+pub(super) struct LeaderMaintenanceTimes {
     ticked: Time,
     /// The first tick of a term comes early, so that the clock also advances in short terms.
     has_ticked: bool,
@@ -35,7 +35,7 @@ pub(super) struct MaintenanceSchedule {
     proposed: Index,
 }
 
-impl MaintenanceSchedule {
+impl LeaderMaintenanceTimes {
     pub(super) fn new(now: Time) -> Self {
         Self { ticked: now, has_ticked: false, proposed: Index(0) }
     }

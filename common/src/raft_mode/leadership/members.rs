@@ -25,7 +25,7 @@ use crate::time::Time;
 const PROMOTE_LAG_MAX: u64 = 1_000;
 
 /// What the leader does for a request.
-pub(super) enum MembershipPlan {
+pub(super) enum MembershipChangePlan {
     /// Nothing has to change.
     Answer(Answered),
     /// The leader proposes this configuration, and gives the answer once that is committed.
@@ -39,13 +39,13 @@ pub(super) enum MembershipPlan {
     Leave,
 }
 
-/// `trial` is the entry of an earlier [`MembershipPlan::Try`].
+/// `trial` is the entry of an earlier [`MembershipChangePlan::Try`].
 pub(super) fn plan(
     replica: &Replica,
     now: Time,
     request: &Request,
     trial: Option<Index>,
-) -> Result<MembershipPlan, Failure> {
+) -> Result<MembershipChangePlan, Failure> {
     request.check_version(replica.raft().configuration().version())?;
     match LeaderOp::of(request).ok_or_else(|| unknown(request.name()))? {
         LeaderOp::MemberRemove(it) => change_member(replica, now, Change::Remove, it, trial),
@@ -83,7 +83,7 @@ fn change_member(
     change: fn(NodeId) -> Change,
     OfMember { member, dry_run }: &OfMember,
     trial: Option<Index>,
-) -> Result<MembershipPlan, Failure> {
+) -> Result<MembershipChangePlan, Failure> {
     let node = member_called(replica, member)?;
     let change = change(node);
     let Some(next) = replica.raft().configuration().after(&change) else {
@@ -106,9 +106,9 @@ fn change_member(
         && replica.raft().check_reserves(now, &next).is_ok();
     if *dry_run {
         return Ok(if needs_trial {
-            MembershipPlan::Try(next)
+            MembershipChangePlan::Try(next)
         } else {
-            MembershipPlan::Answer(Answered::Member(change_report))
+            MembershipChangePlan::Answer(Answered::Member(change_report))
         });
     }
     replica.raft().check_change()?;
@@ -123,23 +123,29 @@ fn change_member(
         check_lag(replica, node, member)?;
     }
     if needs_trial {
-        return Ok(MembershipPlan::Try(next));
+        return Ok(MembershipChangePlan::Try(next));
     }
     if node == replica.config().node {
         // "... a leader that is removed": it hands over first, and the new leader gets the
         // request (M5).
-        return Ok(MembershipPlan::Leave);
+        return Ok(MembershipChangePlan::Leave);
     }
-    Ok(MembershipPlan::Configure(
+    Ok(MembershipChangePlan::Configure(
         next,
         Answered::Member(MemberChanged { changed: true, ..change_report }),
     ))
 }
 
-fn transfer(replica: &Replica, now: Time, member: Option<&str>) -> Result<MembershipPlan, Failure> {
+fn transfer(
+    replica: &Replica,
+    now: Time,
+    member: Option<&str>,
+) -> Result<MembershipChangePlan, Failure> {
     let target = member.map(|member| member_called(replica, member)).transpose()?;
     if target == Some(replica.config().node) {
-        return Ok(MembershipPlan::Answer(Answered::Transferred(replica.config().name.clone())));
+        return Ok(MembershipChangePlan::Answer(Answered::Transferred(
+            replica.config().name.clone(),
+        )));
     }
     if target.is_some_and(|target| !replica.raft().configuration().is_voter(target)) {
         return Err(Failure::bad_request("only a voter can become leader"));
@@ -148,22 +154,22 @@ fn transfer(replica: &Replica, now: Time, member: Option<&str>) -> Result<Member
     if let Some((node, member)) = target.zip(member) {
         check_progress(replica, node, member, "the leader")?;
     }
-    Ok(MembershipPlan::Transfer(target))
+    Ok(MembershipChangePlan::Transfer(target))
 }
 
 fn change_settings(
     replica: &Replica,
     now: Time,
     change: &Change,
-) -> Result<MembershipPlan, Failure> {
+) -> Result<MembershipChangePlan, Failure> {
     replica.raft().check_change()?;
     let current = replica.raft().configuration();
     let Some(next) = current.after(change) else {
-        return Ok(MembershipPlan::Answer(settings(current, false)));
+        return Ok(MembershipChangePlan::Answer(settings(current, false)));
     };
     check_reserves(replica, now, &next)?;
     let answer = settings(&next, true);
-    Ok(MembershipPlan::Configure(next, answer))
+    Ok(MembershipChangePlan::Configure(next, answer))
 }
 
 fn next_seats(replica: &Replica, seats: Option<usize>) -> Result<Change, Failure> {

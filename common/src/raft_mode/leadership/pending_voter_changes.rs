@@ -7,7 +7,7 @@ use crate::ops::request::Request;
 use crate::raft::Raft;
 use crate::raft::configuration::Configuration;
 use crate::raft_mode::leadership::members::defect_of;
-use crate::raft_mode::responder::Requester;
+use crate::raft_mode::responder::LeaderRequestOrigin;
 use crate::term::Index;
 use crate::time::Time;
 
@@ -24,7 +24,7 @@ pub(super) struct PendingVoterChanges {
 
 #[derive(Debug)]
 pub(super) struct PendingVoterChange {
-    pub(super) requester: Requester,
+    pub(super) requester: LeaderRequestOrigin,
     pub(super) request: Request,
     /// The members after the change.
     pub(super) next: Configuration,
@@ -58,7 +58,7 @@ impl PendingVoterChanges {
         self.waiting.iter().position(has_ended)
     }
 
-    pub(super) fn take_requesters(&mut self) -> Vec<Requester> {
+    pub(super) fn take_requesters(&mut self) -> Vec<LeaderRequestOrigin> {
         self.waiting.drain(..).map(|trial| trial.requester).collect()
     }
 }

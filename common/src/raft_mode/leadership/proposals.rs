@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::raft_mode::message::Answered;
-use crate::raft_mode::responder::Requester;
+use crate::raft_mode::responder::LeaderRequestOrigin;
 use crate::term::{EntryId, Index, Term};
 
 /// Proposals that wait to be applied, by their log positions. An entry that was removed from this
@@ -17,14 +17,19 @@ pub(super) struct PendingProposals {
 }
 
 impl PendingProposals {
-    pub(super) fn add(&mut self, entry: EntryId, requester: Requester, change: Option<Answered>) {
+    pub(super) fn add(
+        &mut self,
+        entry: EntryId,
+        requester: LeaderRequestOrigin,
+        change: Option<Answered>,
+    ) {
         let proposal = PendingProposal { requester, change: change.map(Box::new) };
         self.waiting.insert((entry.index, entry.term), proposal);
     }
 
     /// Whether another node waits for any of them.
     pub(super) fn has_forwarded(&self) -> bool {
-        self.waiting.values().any(|it| matches!(it.requester, Requester::Peer { .. }))
+        self.waiting.values().any(|it| matches!(it.requester, LeaderRequestOrigin::Peer { .. }))
     }
 
     /// Removes the next proposal at or before `index`.
@@ -40,7 +45,10 @@ impl PendingProposals {
     /// Removes the proposals that can never be applied, because an entry of a later `term` is
     /// committed at `index`: from there on no log can have entries of earlier terms (§5.4.3, Leader
     /// Completeness).
-    pub(super) fn take_outdated(&mut self, EntryId { term, index }: EntryId) -> Vec<Requester> {
+    pub(super) fn take_outdated(
+        &mut self,
+        EntryId { term, index }: EntryId,
+    ) -> Vec<LeaderRequestOrigin> {
         if term <= self.applied {
             return Vec::new();
         }
@@ -56,7 +64,7 @@ impl PendingProposals {
 
 #[derive(Debug)]
 pub(super) struct PendingProposal {
-    pub(super) requester: Requester,
+    pub(super) requester: LeaderRequestOrigin,
     /// What to answer if it changes the members.
     pub(super) change: Option<Box<Answered>>,
 }

@@ -8,21 +8,21 @@ use std::collections::VecDeque;
 
 use crate::raft::{Raft, Round};
 use crate::raft_mode::message::LeaseRange;
-use crate::raft_mode::responder::Requester;
+use crate::raft_mode::responder::LeaderRequestOrigin;
 
 /// Who reads, and the leases whose remaining times the read needs.
 #[derive(Debug)]
-pub(super) struct QueuedRead(pub(super) Requester, pub(super) Option<LeaseRange>);
+pub(super) struct QueuedRead(pub(super) LeaderRequestOrigin, pub(super) Option<LeaseRange>);
 
 /// The reads that wait at a leader.
 #[derive(Debug, Default)]
-pub(super) struct ReadRounds {
+pub(super) struct ReadIndexRounds {
     queued: Vec<QueuedRead>,
     /// In the order of their rounds.
     waiting: VecDeque<(Round, Vec<QueuedRead>)>,
 }
 
-impl ReadRounds {
+impl ReadIndexRounds {
     pub(super) fn queue(&mut self, reader: QueuedRead) {
         self.queued.push(reader);
     }

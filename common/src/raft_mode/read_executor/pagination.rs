@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
-use crate::kv::state::SortedScan;
+use crate::kv::state::CachedSortedScan;
 use crate::ops::keys::{Diff, Range, at_most};
 use crate::ops::reply::Reply;
 use crate::ops::request::Request;
 use crate::ops::scan::Scan;
 use crate::ops::transaction::StepDone;
-use crate::raft_mode::background_jobs::JobQueue;
+use crate::raft_mode::background_jobs::BackgroundJobQueue;
 use crate::raft_mode::history_retention::PAUSE_MAX;
 use crate::time::Time;
 
@@ -25,7 +25,7 @@ const SORTED_MAX: usize = 4;
 pub(super) struct PaginationCache {
     /// Each with whether its page was empty: the rest of such a list looks like a new one.
     revisions: VecDeque<(Time, (u64, bool))>,
-    sorted: VecDeque<(Time, Arc<SortedScan>)>,
+    sorted: VecDeque<(Time, Arc<CachedSortedScan>)>,
 }
 
 impl PaginationCache {
@@ -61,17 +61,17 @@ impl PaginationCache {
         })
     }
 
-    pub(super) fn keep(&mut self, now: Time, sorted: Arc<SortedScan>) {
+    pub(super) fn keep(&mut self, now: Time, sorted: Arc<CachedSortedScan>) {
         self.sorted.retain(|(_, other)| !Arc::ptr_eq(other, &sorted));
         self.sorted.push_back((now, sorted));
     }
 
-    pub(super) fn sorted_for(&self, request: &Request) -> Option<Arc<SortedScan>> {
+    pub(super) fn sorted_for(&self, request: &Request) -> Option<Arc<CachedSortedScan>> {
         let Request::Scan(scan) = request else { return None };
         self.sorted.iter().map(|(_, sorted)| sorted).find(|it| it.serves(scan)).cloned()
     }
 
-    pub(super) fn expire(&mut self, now: Time, jobs: &mut JobQueue) {
+    pub(super) fn expire(&mut self, now: Time, jobs: &mut BackgroundJobQueue) {
         while take_unused(&mut self.revisions, now, REVISIONS_MAX).is_some() {}
         while let Some(sorted) = take_unused(&mut self.sorted, now, SORTED_MAX) {
             jobs.discard(sorted);

@@ -73,18 +73,18 @@ fn a_proposal_of_a_former_leader_is_proposed_again_as_soon_as_the_next_one_leads
 #[test]
 fn writes_keep_their_order_whatever_becomes_of_leaders_and_links() {
     let seeds = crate::test_sampling::seeds(300);
-    let applied: usize = seeds.iter().map(|seed| WritePipelines::new(*seed).run()).sum();
+    let applied: usize = seeds.iter().map(|seed| PipelinedTestWriters::new(*seed).run()).sum();
     assert!(applied > seeds.len() * 50, "{applied} writes say too little");
 }
 
 /// A connection to each of three nodes. Each write has its own key, which contains its position.
-struct WritePipelines {
+struct PipelinedTestWriters {
     cluster: Cluster,
     dice: ChaCha8Rng,
     seed: u64,
 }
 
-impl WritePipelines {
+impl PipelinedTestWriters {
     fn new(seed: u64) -> Self {
         Self { cluster: Cluster::led(3), dice: ChaCha8Rng::seed_from_u64(seed), seed }
     }

@@ -12,17 +12,17 @@ const SEGMENT_BYTES: u64 = 4_096;
 
 /// The marks of Raft and of causal mode, one of which is a running number, so that all records
 /// differ; and the index after which the record has Raft's whole log.
-type TestRecord = (u64, u64, Option<u64>, Vec<u8>);
+type WalTestRecord = (u64, u64, Option<u64>, Vec<u8>);
 
 #[derive(Debug, Clone)]
-enum WalAction {
-    Append(CommitProtocols, Vec<u8>),
+enum WalCrashTestStep {
+    Append(ProtocolsInWalCommit, Vec<u8>),
     Reserve,
     Release(Kind),
     /// The power fails during an append, and again while the next start repairs the log. Each bit
     /// decides whether a sector survives.
     Crash {
-        of: CommitProtocols,
+        of: ProtocolsInWalCommit,
         value: Vec<u8>,
         kept: Vec<u64>,
     },
@@ -30,14 +30,14 @@ enum WalAction {
 
 /// The protocols with data in a commit.
 #[derive(Debug, Clone, Copy)]
-enum CommitProtocols {
+enum ProtocolsInWalCommit {
     One(Kind),
     Both,
     /// Raft's whole log after its snapshot, and a record of causal mode.
     Anew,
 }
 
-fn step() -> impl Strategy<Value = WalAction> {
+fn step() -> impl Strategy<Value = WalCrashTestStep> {
     let byte = prop_oneof![4 => Just(0_u8), 1 => any::<u8>()];
     let varied = prop::collection::vec(byte, 0..2_500);
     let blank = (0_usize..6_000).prop_map(|length| vec![0; length]);
@@ -45,15 +45,15 @@ fn step() -> impl Strategy<Value = WalAction> {
     let kept = prop::collection::vec(any::<u64>(), 1..4);
     let kind = prop::sample::select(Kind::ALL.as_slice());
     let of = prop_oneof![
-        4 => kind.clone().prop_map(CommitProtocols::One),
-        2 => Just(CommitProtocols::Both),
-        1 => Just(CommitProtocols::Anew)
+        4 => kind.clone().prop_map(ProtocolsInWalCommit::One),
+        2 => Just(ProtocolsInWalCommit::Both),
+        1 => Just(ProtocolsInWalCommit::Anew)
     ];
     prop_oneof![
-        6 => (of.clone(), value.clone()).prop_map(|(of, value)| WalAction::Append(of, value)),
-        1 => Just(WalAction::Reserve),
-        2 => kind.prop_map(WalAction::Release),
-        4 => (of, value, kept).prop_map(|(of, value, kept)| WalAction::Crash { of, value, kept }),
+        6 => (of.clone(), value.clone()).prop_map(|(of, value)| WalCrashTestStep::Append(of, value)),
+        1 => Just(WalCrashTestStep::Reserve),
+        2 => kind.prop_map(WalCrashTestStep::Release),
+        4 => (of, value, kept).prop_map(|(of, value, kept)| WalCrashTestStep::Crash { of, value, kept }),
     ]
 }
 
@@ -61,10 +61,10 @@ fn step() -> impl Strategy<Value = WalAction> {
 struct WalModel {
     disk: MemoryDisk,
     wal: Wal,
-    synced: Vec<TestRecord>,
-    count: SnapshotMarks,
+    synced: Vec<WalTestRecord>,
+    count: SnapshotCoverage,
     /// Records up to there may be missing.
-    released: SnapshotMarks,
+    released: SnapshotCoverage,
 }
 
 impl WalModel {
@@ -75,29 +75,31 @@ impl WalModel {
         Self { disk, wal, synced: Vec::new(), count, released }
     }
 
-    fn append(&mut self, of: CommitProtocols, value: Vec<u8>) -> TestRecord {
-        let next = SnapshotMarks { raft: self.count.raft + 1, causal: self.count.causal + 1 };
+    fn append(&mut self, of: ProtocolsInWalCommit, value: Vec<u8>) -> WalTestRecord {
+        let next = SnapshotCoverage { raft: self.count.raft + 1, causal: self.count.causal + 1 };
         let marks = match of {
-            CommitProtocols::One(Kind::Raft) => SnapshotMarks { causal: 0, ..next },
-            CommitProtocols::One(Kind::Causal) => SnapshotMarks { raft: 0, ..next },
-            CommitProtocols::Both => next,
-            CommitProtocols::Anew => SnapshotMarks { raft: self.count.raft, ..next },
+            ProtocolsInWalCommit::One(Kind::Raft) => SnapshotCoverage { causal: 0, ..next },
+            ProtocolsInWalCommit::One(Kind::Causal) => SnapshotCoverage { raft: 0, ..next },
+            ProtocolsInWalCommit::Both => next,
+            ProtocolsInWalCommit::Anew => SnapshotCoverage { raft: self.count.raft, ..next },
         };
         self.count.raise(marks);
         let behind = match of {
-            CommitProtocols::One(Kind::Raft) | CommitProtocols::Both => Some(marks.raft - 1),
-            CommitProtocols::One(Kind::Causal) => None,
-            CommitProtocols::Anew => Some(self.released.raft),
+            ProtocolsInWalCommit::One(Kind::Raft) | ProtocolsInWalCommit::Both => {
+                Some(marks.raft - 1)
+            }
+            ProtocolsInWalCommit::One(Kind::Causal) => None,
+            ProtocolsInWalCommit::Anew => Some(self.released.raft),
         };
         let record = (marks.raft, marks.causal, behind, value);
         self.wal.append(&mut self.disk, &record, extent(&record)).expect("free space");
         record
     }
 
-    fn open(&mut self) -> Vec<TestRecord> {
+    fn open(&mut self) -> Vec<WalTestRecord> {
         let mut records = Vec::new();
         let each = &mut |payload: &[u8]| {
-            let record: TestRecord = postcard::from_bytes(payload).ok()?;
+            let record: WalTestRecord = postcard::from_bytes(payload).ok()?;
             let extent = extent(&record);
             records.push(record);
             Some(extent)
@@ -107,31 +109,31 @@ impl WalModel {
         records
     }
 
-    fn step(&mut self, step: WalAction) {
+    fn step(&mut self, step: WalCrashTestStep) {
         match step {
-            WalAction::Append(of, value) => {
+            WalCrashTestStep::Append(of, value) => {
                 let record = self.append(of, value);
                 self.synced.push(record);
             }
-            WalAction::Reserve => {
+            WalCrashTestStep::Reserve => {
                 assert_eq!(
                     self.wal.reserve(&mut self.disk, 0, u64::MAX).expect("free space"),
                     FreeSpace::Free
                 );
             }
-            WalAction::Release(kind) => {
+            WalCrashTestStep::Release(kind) => {
                 let half = match kind {
                     Kind::Raft => self.count.raft / 2,
                     Kind::Causal => self.count.causal / 2,
                 };
-                self.released.raise(SnapshotMarks::of(kind, half));
+                self.released.raise(SnapshotCoverage::of(kind, half));
                 self.wal.release(&mut self.disk, kind, half).expect("removed");
             }
-            WalAction::Crash { of, value, kept } => self.crash(of, value, kept),
+            WalCrashTestStep::Crash { of, value, kept } => self.crash(of, value, kept),
         }
     }
 
-    fn crash(&mut self, of: CommitProtocols, value: Vec<u8>, kept: Vec<u64>) {
+    fn crash(&mut self, of: ProtocolsInWalCommit, value: Vec<u8>, kept: Vec<u64>) {
         self.disk.set_syncs(false);
         let record = self.append(of, value);
         for (n, kept) in kept.into_iter().enumerate() {
@@ -154,18 +156,18 @@ impl WalModel {
         let count = self.synced.len() - records.len();
         let (missing, rest) = self.synced.split_at(count);
         let has_all =
-            |(_, _, behind, _): &TestRecord| behind.is_some_and(|it| it <= self.released.raft);
+            |(_, _, behind, _): &WalTestRecord| behind.is_some_and(|it| it <= self.released.raft);
         let is_raft_anew = rest.iter().any(has_all);
-        let is_needed = |(raft, causal, ..): &&TestRecord| {
+        let is_needed = |(raft, causal, ..): &&WalTestRecord| {
             *causal > self.released.causal || *raft > self.released.raft && !is_raft_anew
         };
         assert_eq!(missing.iter().find(is_needed), None, "it was synced");
     }
 }
 
-fn extent((raft, causal, raft_behind, _): &TestRecord) -> LogExtent {
-    let marks = SnapshotMarks { raft: *raft, causal: *causal };
-    LogExtent { marks, raft_behind: *raft_behind }
+fn extent((raft, causal, raft_behind, _): &WalTestRecord) -> WalIndexCoverage {
+    let marks = SnapshotCoverage { raft: *raft, causal: *causal };
+    WalIndexCoverage { marks, raft_behind: *raft_behind }
 }
 
 proptest! {

@@ -2,11 +2,11 @@
 
 use std::io::{self, BufRead, BufReader, Read};
 
-use crate::storage::extent::LogExtent;
-use crate::storage::frame::{self, FrameLookup, FrameReader, SegmentIdentity};
+use crate::storage::extent::WalIndexCoverage;
+use crate::storage::frame::{self, WalFrameReadOutcome, WalFrameReader, WalSegmentIdentity};
 use crate::storage::header::{self, HEADER_BYTES};
-use crate::storage::wal::{KIND, PayloadVisitor, TornFrame, Wal, WalSegment, name};
-use crate::storage::{DataDefect, Disk, StorageError};
+use crate::storage::wal::{KIND, TornWalFrame, Wal, WalPayloadVisitor, WalSegment, name};
+use crate::storage::{Disk, StorageCorruption, StorageError};
 
 /// The bytes that are read at a time from a segment.
 const READ_BYTES: usize = 256 * 1024;
@@ -15,7 +15,7 @@ const READ_BYTES: usize = 256 * 1024;
 pub(super) struct WalRecovery {
     wal: Wal,
     /// The last frame, if it is torn: then nothing may follow.
-    torn: Option<TornFrame>,
+    torn: Option<TornWalFrame>,
     /// A segment without a header: it must be the last file.
     headerless: Option<HeaderlessSegment>,
     /// The last complete frame of the last segment.
@@ -40,7 +40,7 @@ impl WalRecovery {
         &mut self,
         disk: &impl Disk,
         number: u64,
-        each: &mut PayloadVisitor<'_>,
+        each: &mut WalPayloadVisitor<'_>,
     ) -> Result<(), StorageError> {
         if let Some(headerless) = &self.headerless {
             return Err(damaged(headerless.number, 0, "the header is missing"));
@@ -56,12 +56,12 @@ impl WalRecovery {
             let is_short = error.kind() == io::ErrorKind::UnexpectedEof;
             if is_short { damaged(number, 0, "it is too short") } else { failed(error) }
         })?;
-        let location = SegmentIdentity { owner: self.wal.owner, segment: number };
-        let mut reader = FrameReader::new(input, location, HEADER_BYTES);
+        let location = WalSegmentIdentity { owner: self.wal.owner, segment: number };
+        let mut reader = WalFrameReader::new(input, location, HEADER_BYTES);
         let has_header = !frame::is_blank(&head);
         let is_blank = !has_header && reader.read_rest().map_err(failed)?;
         // A segment is begun only after everything before it was synced.
-        if let Some(TornFrame { file, offset }) = self.torn.as_ref().filter(|_| !is_blank) {
+        if let Some(TornWalFrame { file, offset }) = self.torn.as_ref().filter(|_| !is_blank) {
             let what = "a frame in the middle of the log is incomplete";
             return Err(StorageError::Damaged { file: file.clone(), offset: *offset as u64, what });
         }
@@ -95,26 +95,26 @@ impl WalRecovery {
     fn frames(
         &mut self,
         number: u64,
-        mut reader: FrameReader<impl BufRead>,
-        each: &mut PayloadVisitor<'_>,
+        mut reader: WalFrameReader<impl BufRead>,
+        each: &mut WalPayloadVisitor<'_>,
     ) -> Result<(), StorageError> {
-        let mut extent = LogExtent::default();
+        let mut extent = WalIndexCoverage::default();
         loop {
             let (offset, found) = (reader.offset(), reader.next(self.wal.sequence + 1));
             match found.map_err(|error| StorageError::of(&name(number))(error))? {
-                FrameLookup::Frame(payload) => {
+                WalFrameReadOutcome::Frame(payload) => {
                     let Some(its) = each(payload) else {
                         return Err(damaged(number, offset, "a record can't be read"));
                     };
                     self.wal.sequence += 1;
                     extent.add(its);
                 }
-                FrameLookup::End => break,
-                FrameLookup::Torn => {
-                    self.torn = Some(TornFrame { file: name(number), offset });
+                WalFrameReadOutcome::End => break,
+                WalFrameReadOutcome::Torn => {
+                    self.torn = Some(TornWalFrame { file: name(number), offset });
                     break;
                 }
-                FrameLookup::Damaged(what) => return Err(damaged(number, offset, what)),
+                WalFrameReadOutcome::Damaged(what) => return Err(damaged(number, offset, what)),
             }
         }
         self.wal.offset = reader.offset() as u64;
@@ -127,7 +127,7 @@ impl WalRecovery {
     pub(super) fn finish(
         mut self,
         disk: &mut impl Disk,
-    ) -> Result<(Wal, Option<TornFrame>), StorageError> {
+    ) -> Result<(Wal, Option<TornWalFrame>), StorageError> {
         let Some(last) = self.wal.segments.back() else {
             return Err(damaged(1, 0, "the log is missing"));
         };
@@ -140,7 +140,7 @@ impl WalRecovery {
                 disk.remove(&name(number)).map_err(StorageError::of(&name(number)))?;
             }
             if !is_blank {
-                self.torn = Some(TornFrame { file: name(number), offset: 0 });
+                self.torn = Some(TornWalFrame { file: name(number), offset: 0 });
             }
         }
         Ok((self.wal, self.torn))
@@ -161,7 +161,7 @@ impl Wal {
     pub(crate) fn read_again(
         &self,
         disk: &impl Disk,
-        each: &mut PayloadVisitor<'_>,
+        each: &mut WalPayloadVisitor<'_>,
     ) -> Result<(), StorageError> {
         let mut again = WalRecovery::of(Self::empty(self.owner, self.segment_bytes, self.released));
         for segment in &self.segments {
@@ -176,5 +176,5 @@ impl Wal {
 }
 
 fn damaged(number: u64, offset: usize, what: &'static str) -> StorageError {
-    DataDefect::Damaged(what).at(&name(number), offset as u64)
+    StorageCorruption::Damaged(what).at(&name(number), offset as u64)
 }

@@ -7,14 +7,14 @@ use crate::storage::snapshot::Kind;
 const OWNER: Owner = Owner { cluster: ClusterId(1), node: NodeId(2) };
 const SEGMENT_BYTES: u64 = 4_096;
 
-type OpenedWal = (Wal, Vec<Vec<u8>>, Option<TornFrame>);
+type OpenedWal = (Wal, Vec<Vec<u8>>, Option<TornWalFrame>);
 
 fn open(disk: &mut MemoryDisk) -> Result<OpenedWal, StorageError> {
     let mut frames = Vec::new();
     let (wal, torn) =
-        Wal::open(disk, OWNER, SEGMENT_BYTES, SnapshotMarks::default(), &mut |payload| {
+        Wal::open(disk, OWNER, SEGMENT_BYTES, SnapshotCoverage::default(), &mut |payload| {
             frames.push(postcard::from_bytes(payload).ok()?);
-            Some(LogExtent::default())
+            Some(WalIndexCoverage::default())
         })?;
     Ok((wal, frames, torn))
 }
@@ -33,8 +33,8 @@ fn filled(frames: u64) -> (MemoryDisk, Wal) {
     (disk, wal)
 }
 
-fn raft(mark: u64) -> LogExtent {
-    LogExtent { marks: SnapshotMarks::of(Kind::Raft, mark), raft_behind: None }
+fn raft(mark: u64) -> WalIndexCoverage {
+    WalIndexCoverage { marks: SnapshotCoverage::of(Kind::Raft, mark), raft_behind: None }
 }
 
 fn payload(n: u64) -> Vec<u8> {
@@ -262,7 +262,7 @@ fn d8_a_foreign_log_is_refused_untouched() {
     let before = disk.clone();
     let stranger = Owner { node: NodeId(3), ..OWNER };
     let outcome =
-        Wal::open(&mut disk, stranger, SEGMENT_BYTES, SnapshotMarks::default(), &mut |_| None);
+        Wal::open(&mut disk, stranger, SEGMENT_BYTES, SnapshotCoverage::default(), &mut |_| None);
     assert!(matches!(outcome, Err(StorageError::Foreign { .. })));
     assert_eq!(disk, before);
     for format in [0, KIND.format + 1] {

@@ -12,7 +12,7 @@ use distdb_protocol::client::{Error, ErrorKind, Machine};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::reply::Revoked;
 
-use crate::blocking::{LocalLink, wait_for};
+use crate::blocking::{UnixSocketNodeLink, wait_for};
 use crate::lease::{self, LeaseValidity, Lock, not_renewed};
 use crate::raw::{Clock, Deadline};
 use crate::shared_methods::{lock, result};
@@ -21,7 +21,7 @@ use crate::shared_methods::{lock, result};
 #[derive(Debug)]
 #[must_use = "the lease is revoked when this is dropped"]
 pub struct Lease {
-    owner: RevokeOnDrop,
+    owner: RevokeLeaseOnDrop,
     shared: Arc<(Mutex<LeaseValidity>, Condvar)>,
     /// The thread ends when this is closed.
     _stop: UnixStream,
@@ -102,14 +102,14 @@ impl LockGuard {
 
 /// Revokes a lease, at the latest when it is dropped.
 #[derive(Debug)]
-struct RevokeOnDrop {
+struct RevokeLeaseOnDrop {
     id: LeaseId,
     ttl: Duration,
     /// Taken by the revocation.
-    link: Option<LocalLink>,
+    link: Option<UnixSocketNodeLink>,
 }
 
-impl RevokeOnDrop {
+impl RevokeLeaseOnDrop {
     fn revoke(&mut self) -> Result<(), Error> {
         let Some(mut link) = self.link.take() else { return Ok(()) };
         let deadline = link.deadline().min(Deadline::after(self.ttl));
@@ -117,7 +117,7 @@ impl RevokeOnDrop {
     }
 }
 
-impl Drop for RevokeOnDrop {
+impl Drop for RevokeLeaseOnDrop {
     fn drop(&mut self) {
         let _ = self.revoke(); // Else it expires.
     }
@@ -125,16 +125,16 @@ impl Drop for RevokeOnDrop {
 
 /// A lease and its connection.
 struct KeepAliveThread {
-    link: LocalLink,
+    link: UnixSocketNodeLink,
     keep_alive: KeepAlive,
 }
 
-pub(super) fn grant(link: LocalLink, ttl: Duration) -> Result<Lease, Error> {
+pub(super) fn grant(link: UnixSocketNodeLink, ttl: Duration) -> Result<Lease, Error> {
     let (renewer, owner) = KeepAliveThread::grant(link, ttl)?;
     renewer.spawn(owner)
 }
 
-pub(super) fn acquire(link: &LocalLink, lock: &Lock) -> Result<LockGuard, Error> {
+pub(super) fn acquire(link: &UnixSocketNodeLink, lock: &Lock) -> Result<LockGuard, Error> {
     let give_up_at = lock.give_up_at(link.policy());
     loop {
         let (mut renewer, owner) = match KeepAliveThread::grant(link.another(), lock.ttl) {
@@ -154,11 +154,14 @@ pub(super) fn acquire(link: &LocalLink, lock: &Lock) -> Result<LockGuard, Error>
 }
 
 impl KeepAliveThread {
-    fn grant(mut link: LocalLink, ttl: Duration) -> Result<(Self, RevokeOnDrop), Error> {
+    fn grant(
+        mut link: UnixSocketNodeLink,
+        ttl: Duration,
+    ) -> Result<(Self, RevokeLeaseOnDrop), Error> {
         let sent = Clock::Boot.now();
         let (granted, _) = link.run(link.lasting_attempts(lease::grant(ttl), link.deadline()))?;
         let keep_alive = KeepAlive::new(sent, &result(granted), link.policy());
-        let owner = RevokeOnDrop { id: keep_alive.lease(), ttl, link: Some(link.another()) };
+        let owner = RevokeLeaseOnDrop { id: keep_alive.lease(), ttl, link: Some(link.another()) };
         Ok((Self { link, keep_alive }, owner))
     }
 
@@ -184,7 +187,7 @@ impl KeepAliveThread {
     }
 
     /// Renews the lease until enough of it is left, and then leaves it to a thread.
-    fn spawn(mut self, mut owner: RevokeOnDrop) -> Result<Lease, Error> {
+    fn spawn(mut self, mut owner: RevokeLeaseOnDrop) -> Result<Lease, Error> {
         let deadline = self.link.deadline();
         while self.turn().map(|()| !self.keep_alive.is_fresh(Clock::Boot.now()))? {
             if deadline.remaining().is_zero() {

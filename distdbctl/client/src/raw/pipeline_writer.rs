@@ -13,12 +13,12 @@ const WRITE_BYTES: usize = 64 * 1024;
 
 /// Sends lines in large writes. It has no deadline: the thread that waits for the answers has.
 #[derive(Debug)]
-pub struct Writer {
+pub struct PipelinedRequestWriter {
     stream: UnixStream,
     unsent: Vec<u8>,
 }
 
-impl Writer {
+impl PipelinedRequestWriter {
     /// Writes to the socket of `connection`.
     pub fn of(connection: &Connection) -> io::Result<Self> {
         Ok(Self { stream: connection.stream().try_clone()?, unsent: Vec::new() })

@@ -24,7 +24,7 @@ const END: &[u8] = br#""end":true"#;
 /// Each call makes one system call, so the caller polls the descriptor. The caller also owns the
 /// buffers: requests are not copied, and many connections can read into the same memory.
 #[derive(Debug)]
-pub struct CountingConnection {
+pub struct ReplyCountingConnection {
     stream: UnixStream,
     /// How much was sent of lines that the socket did not take at once.
     sent: Option<usize>,
@@ -42,12 +42,12 @@ pub struct CountedReplies {
 
 /// The lines of watches that one read has completed.
 #[derive(Debug, PartialEq, Eq)]
-pub struct WatchLines {
+pub struct CountedWatchLines {
     pub changes: u64,
     pub ends: u64,
 }
 
-impl CountingConnection {
+impl ReplyCountingConnection {
     /// `stream` must not block.
     pub fn new(stream: UnixStream) -> Self {
         Self { stream, sent: None, unanswered: 0, head: Vec::new() }
@@ -102,11 +102,11 @@ impl CountingConnection {
 
     /// Reads the lines of watches that have begun, and report no progress. An end that is split
     /// between two reads may count as a change.
-    pub fn watch_lines(&mut self, buffer: &mut [u8]) -> Result<WatchLines, ReceiveError> {
+    pub fn watch_lines(&mut self, buffer: &mut [u8]) -> Result<CountedWatchLines, ReceiveError> {
         let bytes = self.read(buffer)?;
         let ends = memmem::find_iter(bytes, END).count() as u64;
         let changes = (memchr_iter(b'\n', bytes).count() as u64).saturating_sub(ends);
-        Ok(WatchLines { changes, ends })
+        Ok(CountedWatchLines { changes, ends })
     }
 
     fn read<'a>(&mut self, buffer: &'a mut [u8]) -> Result<&'a [u8], ReceiveError> {
@@ -130,7 +130,7 @@ impl CountingConnection {
     }
 }
 
-impl AsFd for CountingConnection {
+impl AsFd for ReplyCountingConnection {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.stream.as_fd()
     }

@@ -19,7 +19,7 @@ use crate::raw::discovery::SOCKET;
 
 /// Why there is no connection.
 #[derive(Debug)]
-pub enum OpenError {
+pub enum SocketOpenError {
     /// Nothing listens at the path.
     Absent(Errno),
     /// This user serves the socket, and is not trusted.
@@ -27,7 +27,7 @@ pub enum OpenError {
     Other(Error),
 }
 
-impl OpenError {
+impl SocketOpenError {
     /// The error of a request to `path`.
     pub fn into_error(self, path: &Path) -> Error {
         let path = path.display();
@@ -53,8 +53,8 @@ pub fn open(
     path: &Path,
     daemon_user: Option<&str>,
     deadline: Instant,
-) -> Result<UnixStream, OpenError> {
-    let address = UnixAddr::new(path).map_err(|_| OpenError::Other(too_long(path)))?;
+) -> Result<UnixStream, SocketOpenError> {
+    let address = UnixAddr::new(path).map_err(|_| SocketOpenError::Other(too_long(path)))?;
     let stream = connect_until(&address, deadline).map_err(|errno| no_answer(path, errno))?;
     let uid = getsockopt(&stream, sockopt::PeerCredentials).map_or(u32::MAX, |peer| peer.uid());
     if is_trusted(uid) || daemon_user.is_none() && was_given(path, uid) {
@@ -64,7 +64,7 @@ pub fn open(
     let name = user.map_or(uid.to_string(), |user| user.name);
     let is_named =
         [&name, &uid.to_string()].iter().any(|it| *it == daemon_user.unwrap_or("distdb"));
-    if is_named { Ok(stream) } else { Err(OpenError::Stranger(name)) }
+    if is_named { Ok(stream) } else { Err(SocketOpenError::Stranger(name)) }
 }
 
 /// A listener whose queue is full lets a client wait without end, were it not for the send
@@ -111,9 +111,9 @@ fn too_long(path: &Path) -> Error {
     Error::new(ErrorKind::Configuration, message).with_hint("choose a shorter runtime directory")
 }
 
-fn no_answer(path: &Path, errno: Errno) -> OpenError {
+fn no_answer(path: &Path, errno: Errno) -> SocketOpenError {
     let shown = path.display();
-    OpenError::Other(if errno == Errno::EAGAIN || errno == Errno::EINPROGRESS {
+    SocketOpenError::Other(if errno == Errno::EAGAIN || errno == Errno::EINPROGRESS {
         Error::new(ErrorKind::Node(ErrorCode::Timeout), format!("timed out connecting to {shown}"))
     } else if errno == Errno::EACCES || errno == Errno::EPERM {
         let message = format!("not allowed to connect to {shown}: {}", errno.desc());
@@ -127,6 +127,6 @@ fn no_answer(path: &Path, errno: Errno) -> OpenError {
         let hint = format!("try {}", path.join(SOCKET).display());
         Error::new(ErrorKind::NoDaemon, message).with_applied(Applied::No).with_hint(hint)
     } else {
-        return OpenError::Absent(errno);
+        return SocketOpenError::Absent(errno);
     })
 }

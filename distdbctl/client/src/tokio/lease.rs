@@ -25,7 +25,7 @@ use crate::tokio::{Client, Link};
 #[derive(Debug)]
 #[must_use = "the lease is revoked when this is dropped"]
 pub struct Lease {
-    owner: RevokeOnDrop,
+    owner: RevokeLeaseOnDrop,
     /// The task ends when this is dropped.
     validity: watch::Receiver<LeaseValidity>,
 }
@@ -107,19 +107,19 @@ impl LockGuard {
 
 /// Revokes a lease when it is dropped.
 #[derive(Debug)]
-struct RevokeOnDrop {
+struct RevokeLeaseOnDrop {
     id: LeaseId,
     client: Client,
     is_revoked: bool,
 }
 
-impl Drop for RevokeOnDrop {
+impl Drop for RevokeLeaseOnDrop {
     fn drop(&mut self) {
         if self.is_revoked {
             return;
         }
         let revocation =
-            PendingRevocation { id: self.id, client: self.client.clone(), is_done: false };
+            PendingLeaseRevocation { id: self.id, client: self.client.clone(), is_done: false };
         match Handle::try_current() {
             Ok(runtime) => drop(runtime.spawn(revocation.run())),
             Err(_) => drop(revocation),
@@ -129,20 +129,20 @@ impl Drop for RevokeOnDrop {
 
 /// The revocation of a dropped lease. A runtime that ends drops its tasks, so this blocks instead
 /// if it is dropped before it is done.
-struct PendingRevocation {
+struct PendingLeaseRevocation {
     id: LeaseId,
     client: Client,
     is_done: bool,
 }
 
-impl PendingRevocation {
+impl PendingLeaseRevocation {
     async fn run(mut self) {
         let _ = revoke(self.client.clone(), self.id).await; // Else it expires.
         self.is_done = true;
     }
 }
 
-impl Drop for PendingRevocation {
+impl Drop for PendingLeaseRevocation {
     fn drop(&mut self) {
         let Client { pool, policy, .. } = &self.client;
         if self.is_done || lock(&pool.given_up).is_some_and(|it| !it.remaining().is_zero()) {
@@ -199,12 +199,12 @@ pub(super) async fn acquire(client: &Client, lock: &Lock) -> Result<LockGuard, E
 }
 
 impl KeepAliveTask {
-    async fn grant(client: &Client, ttl: Duration) -> Result<(Self, RevokeOnDrop), Error> {
+    async fn grant(client: &Client, ttl: Duration) -> Result<(Self, RevokeLeaseOnDrop), Error> {
         let sent = Clock::Boot.now();
         let (granted, _) = client.request(lease::grant(ttl)).await?;
         let keep_alive = KeepAlive::new(sent, &result(granted), client.policy);
         let owner =
-            RevokeOnDrop { id: keep_alive.lease(), client: client.clone(), is_revoked: false };
+            RevokeLeaseOnDrop { id: keep_alive.lease(), client: client.clone(), is_revoked: false };
         Ok((Self { link: client.link(), keep_alive }, owner))
     }
 
@@ -225,7 +225,7 @@ impl KeepAliveTask {
     }
 
     /// Renews the lease until enough of it is left, and then leaves it to a task.
-    async fn spawn(mut self, owner: RevokeOnDrop) -> Result<Lease, Error> {
+    async fn spawn(mut self, owner: RevokeLeaseOnDrop) -> Result<Lease, Error> {
         let freshen = async {
             while !self.keep_alive.is_fresh(Clock::Boot.now()) {
                 self.link.next(&mut self.keep_alive, Clock::Boot).await?;

@@ -11,21 +11,21 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::timeout_at;
 
-use crate::config::{Config, LocalTransport};
+use crate::config::{Config, UnixSocketTransport};
 use crate::raw::{Clock, Connection, Deadline, ReceiveError, Transport, open_any};
 
 /// The lines and frames that a node sends.
 #[derive(Debug)]
-pub struct Lines {
+pub struct NodeLineReader {
     reader: BufReader<OwnedReadHalf>,
     /// The line of which a part has come.
     line: Vec<u8>,
 }
 
-impl Lines {
+impl NodeLineReader {
     /// Connects to the first socket that has a daemon, starting `at` that index.
     pub fn open(config: &Config, at: &mut usize) -> Result<(Self, OwnedWriteHalf), Error> {
-        let local = LocalTransport(config.clone());
+        let local = UnixSocketTransport(config.clone());
         // A Unix socket connects at once, unless the queue of its listener is full.
         let opened = open_any(config.sockets(), at, |socket| local.open(socket, Instant::now()));
         let stream = opened.map_err(|error| match error.code() {
@@ -102,7 +102,7 @@ pub struct Link {
     config: Config,
     /// The index of the socket in use, or of the next to try.
     at: usize,
-    connection: Option<(Lines, OwnedWriteHalf)>,
+    connection: Option<(NodeLineReader, OwnedWriteHalf)>,
     /// What is left to send, and by when.
     unsent: Option<(Vec<u8>, Deadline)>,
 }
@@ -148,7 +148,7 @@ impl Link {
 
     async fn flush(&mut self) -> Result<(), Error> {
         if self.unsent.is_some() && self.connection.is_none() {
-            let opened = Lines::open(&self.config, &mut self.at);
+            let opened = NodeLineReader::open(&self.config, &mut self.at);
             self.connection = Some(opened.inspect_err(|_| self.unsent = None)?);
         }
         while let (Some((line, deadline)), Some((_, writer))) =

@@ -16,7 +16,7 @@ use tokio::time::timeout_at;
 
 use crate::raw::{Deadline, ReceiveError};
 use crate::shared_methods::lock;
-use crate::tokio::link::Lines;
+use crate::tokio::link::NodeLineReader;
 
 /// The most requests without an answer. The node reads no more than [`OUTSTANDING_MAX`].
 const IN_FLIGHT_MAX: usize = OUTSTANDING_MAX - 24;
@@ -26,7 +26,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// A connection, and the task that serves it until this is dropped.
 #[derive(Debug)]
-pub(super) struct Multiplexer {
+pub(super) struct RequestMultiplexer {
     shared: Arc<MultiplexerShared>,
     permits: Arc<Semaphore>,
     last_id: AtomicU64,
@@ -52,10 +52,10 @@ struct MultiplexerState {
     silent_since: Option<Instant>,
 }
 
-impl Multiplexer {
-    pub(super) fn spawn(lines: Lines, writer: OwnedWriteHalf) -> Self {
+impl RequestMultiplexer {
+    pub(super) fn spawn(lines: NodeLineReader, writer: OwnedWriteHalf) -> Self {
         let shared = Arc::<MultiplexerShared>::default();
-        let serving = ConnectionTask(Arc::clone(&shared));
+        let serving = MultiplexerTask(Arc::clone(&shared));
         let task = tokio::spawn(serving.run(lines, writer)).abort_handle();
         let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
         Self { shared, permits, last_id: AtomicU64::new(0), task }
@@ -102,7 +102,7 @@ impl Multiplexer {
     }
 }
 
-impl Drop for Multiplexer {
+impl Drop for RequestMultiplexer {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -133,10 +133,10 @@ impl MultiplexerShared {
 }
 
 /// The task's side. However it ends, also with its runtime, the requests learn of it.
-struct ConnectionTask(Arc<MultiplexerShared>);
+struct MultiplexerTask(Arc<MultiplexerShared>);
 
-impl ConnectionTask {
-    async fn run(self, lines: Lines, writer: OwnedWriteHalf) {
+impl MultiplexerTask {
+    async fn run(self, lines: NodeLineReader, writer: OwnedWriteHalf) {
         let lost = tokio::select! {
             lost = self.read(lines) => lost,
             lost = self.write(writer) => lost,
@@ -155,7 +155,7 @@ impl ConnectionTask {
         }
     }
 
-    async fn read(&self, mut lines: Lines) -> ReceiveError {
+    async fn read(&self, mut lines: NodeLineReader) -> ReceiveError {
         loop {
             let line = match lines.next().await {
                 Ok(line) => line,
@@ -174,7 +174,7 @@ impl ConnectionTask {
     }
 }
 
-impl Drop for ConnectionTask {
+impl Drop for MultiplexerTask {
     fn drop(&mut self) {
         let mut state = lock(&self.0.state);
         state.lost.get_or_insert(ReceiveError::Closed);

@@ -16,8 +16,8 @@ use crate::config::Config;
 use crate::key_value::invalid;
 use crate::raw::{self, Clock, Deadline};
 use crate::shared_methods::lock;
-use crate::tokio::link::{Lines, Link};
-use crate::tokio::multiplexer::Multiplexer;
+use crate::tokio::link::{Link, NodeLineReader};
+use crate::tokio::multiplexer::RequestMultiplexer;
 
 #[derive(Debug)]
 pub(super) struct ConnectionPool {
@@ -25,17 +25,17 @@ pub(super) struct ConnectionPool {
     /// After a blocking revocation has failed, no other is tried until then: a program with many
     /// leases and no quorum must not wait for each.
     pub(super) given_up: Mutex<Option<Deadline>>,
-    current: Mutex<CurrentConnection>,
+    current: Mutex<ActivePoolConnection>,
     /// A node remembers only the latest writes of a client id, and a retry may be overtaken by
     /// thousands. So each request in flight has an id of its own. These are the unused ones.
     idle_ids: Mutex<Vec<RequestIds>>,
 }
 
 #[derive(Debug, Default)]
-struct CurrentConnection {
+struct ActivePoolConnection {
     /// The index of the socket in use, or of the next to try.
     at: usize,
-    connection: Option<Arc<Multiplexer>>,
+    connection: Option<Arc<RequestMultiplexer>>,
 }
 
 /// Request ids that go back to the pool, however the request ends.
@@ -126,7 +126,7 @@ impl ConnectionPool {
     async fn exchange(
         &self,
         at: usize,
-        connection: &Multiplexer,
+        connection: &RequestMultiplexer,
         attempts: &mut Attempts,
         policy: Policy,
     ) -> Result<Vec<u8>, Error> {
@@ -154,7 +154,7 @@ impl ConnectionPool {
         &self,
         awaits: Awaits,
         deadline: Deadline,
-    ) -> Result<(usize, Arc<Multiplexer>), Error> {
+    ) -> Result<(usize, Arc<RequestMultiplexer>), Error> {
         let mut pauses = raw::pauses();
         loop {
             let error = match self.open() {
@@ -166,8 +166,8 @@ impl ConnectionPool {
         }
     }
 
-    fn open(&self) -> Result<(usize, Arc<Multiplexer>), Error> {
-        let CurrentConnection { at, connection } = &mut *lock(&self.current);
+    fn open(&self) -> Result<(usize, Arc<RequestMultiplexer>), Error> {
+        let ActivePoolConnection { at, connection } = &mut *lock(&self.current);
         let count = self.config.sockets().len().max(1);
         if connection.take_if(|it| count > 1 && it.is_silent()).is_some() {
             *at = (*at + 1) % count;
@@ -175,9 +175,9 @@ impl ConnectionPool {
         if let Some(open) = connection.as_ref().filter(|it| it.is_open()) {
             return Ok((*at, Arc::clone(open)));
         }
-        let opened = Lines::open(&self.config, at);
+        let opened = NodeLineReader::open(&self.config, at);
         let (lines, writer) = opened.inspect_err(|_| *at = (*at + 1) % count)?;
-        Ok((*at, Arc::clone(connection.insert(Arc::new(Multiplexer::spawn(lines, writer))))))
+        Ok((*at, Arc::clone(connection.insert(Arc::new(RequestMultiplexer::spawn(lines, writer))))))
     }
 
     /// Later requests go to the next node, unless another request has moved on already. Those in
@@ -185,7 +185,7 @@ impl ConnectionPool {
     fn leave(&self, from: usize) {
         let (mut current, count) = (lock(&self.current), self.config.sockets().len());
         if current.at == from && count > 1 {
-            *current = CurrentConnection { at: (from + 1) % count, connection: None };
+            *current = ActivePoolConnection { at: (from + 1) % count, connection: None };
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::watch::{Changes, WatchSubscription};
 /// A running watch. It is a [`Stream`] that ends only after an error.
 #[derive(Debug)]
 pub struct Watcher {
-    items: ItemStream<WatchStreamState, Changes>,
+    items: TryUnfoldStream<WatchStreamState, Changes>,
     is_current: Arc<AtomicBool>,
 }
 
@@ -30,7 +30,7 @@ impl Watcher {
         let (client, is_current) = (client.with_timeout(CONNECT_MAX), Arc::new(true.into()));
         let watching =
             WatchStreamState { client, link, subscription, is_current: Arc::clone(&is_current) };
-        Self { items: ItemStream::new(watching, |it| Box::pin(it.next())), is_current }
+        Self { items: TryUnfoldStream::new(watching, |it| Box::pin(it.next())), is_current }
     }
 
     /// Waits for the next changes; `None` only after an error. It is cancel safe.
@@ -79,12 +79,12 @@ impl WatchStreamState {
 /// The leaders of [`Client::observe`]. It is a [`Stream`] that ends only after an error.
 #[derive(Debug)]
 pub struct Observer {
-    items: ItemStream<(Link, LeaderPoller), Option<Leader>>,
+    items: TryUnfoldStream<(Link, LeaderPoller), Option<Leader>>,
 }
 
 impl Observer {
     pub(super) fn new(link: Link, poller: LeaderPoller) -> Self {
-        let items = ItemStream::new((link, poller), |(mut link, mut poller)| {
+        let items = TryUnfoldStream::new((link, poller), |(mut link, mut poller)| {
             Box::pin(async move {
                 Ok((link.next(&mut poller, Clock::Monotonic).await?, (link, poller)))
             })
@@ -110,13 +110,13 @@ impl Stream for Observer {
 type NextItemFuture<S, T> = Pin<Box<dyn Future<Output = Result<(T, S), Error>> + Send>>;
 
 /// The items of one step after another, until one fails.
-struct ItemStream<S, T> {
+struct TryUnfoldStream<S, T> {
     /// The mutex is never locked. It makes the streams `Sync` and `UnwindSafe`.
     current: Option<Mutex<NextItemFuture<S, T>>>,
     step: fn(S) -> NextItemFuture<S, T>,
 }
 
-impl<S, T> ItemStream<S, T> {
+impl<S, T> TryUnfoldStream<S, T> {
     fn new(state: S, step: fn(S) -> NextItemFuture<S, T>) -> Self {
         Self { current: Some(Mutex::new(step(state))), step }
     }
@@ -133,7 +133,7 @@ impl<S, T> ItemStream<S, T> {
     }
 }
 
-impl<S, T> fmt::Debug for ItemStream<S, T> {
+impl<S, T> fmt::Debug for TryUnfoldStream<S, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.current.is_some() { "running" } else { "failed" })
     }

@@ -1,7 +1,7 @@
 //! Command lines of other tools: etcdctl (API versions 2 and 3), `consul kv` and `consul lock`.
 //!
 //! Only a line that distdbctl's own parser rejects comes here, so no valid line changes its
-//! meaning. A [`CommandLine`] is translated by the row of its command in [`RULES`]. The result is
+//! meaning. A [`RewritableCommandLine`] is translated by the row of its command in [`RULES`]. The result is
 //!
 //! - run, if it is unambiguous and has the same effect;
 //! - shown in the error message, if it differs, or if the line may mean something else.
@@ -16,7 +16,7 @@ mod watch_lock;
 
 use std::ffi::{OsStr, OsString};
 
-use crate::cli::args::translation::command_line::{CommandLine, FlagSyntax};
+use crate::cli::args::translation::command_line::{CliFlagSyntax, RewritableCommandLine};
 use crate::cli::args::{parse, usage_error};
 use crate::term::error::CliError;
 
@@ -25,23 +25,24 @@ pub(crate) const TOPIC: &str = "etcdctl";
 
 /// Why a line has no translation.
 #[derive(Debug)]
-enum TranslationError {
+enum CliTranslationError {
     /// No rule matches, so the parser's own message is the best.
     Unknown,
     /// No single command of distdbctl does that.
     Lacking(CliError),
 }
 
-type TranslationResult = Result<(), TranslationError>;
+type CliTranslationResult = Result<(), CliTranslationError>;
 
-fn lacking(message: impl Into<String>, hint: impl Into<String>) -> TranslationResult {
-    Err(TranslationError::Lacking(CliError::usage(message).with_hint(hint)))
+fn lacking(message: impl Into<String>, hint: impl Into<String>) -> CliTranslationResult {
+    Err(CliTranslationError::Lacking(CliError::usage(message).with_hint(hint)))
 }
 
 /// The words of a command elsewhere, those of the closest command here, and what else must change.
-type TranslationRule = (&'static str, &'static str, fn(&mut CommandLine) -> TranslationResult);
+type CliTranslationRule =
+    (&'static str, &'static str, fn(&mut RewritableCommandLine) -> CliTranslationResult);
 
-const RULES: &[TranslationRule] = &[
+const RULES: &[CliTranslationRule] = &[
     ("get", "get", keys::get),
     ("kv get", "get", keys::get),
     ("list", "list", keys::list),
@@ -108,12 +109,12 @@ const RULES: &[TranslationRule] = &[
     ("role", "access list", cluster::role),
 ];
 
-fn same(_: &mut CommandLine) -> TranslationResult {
+fn same(_: &mut RewritableCommandLine) -> CliTranslationResult {
     Ok(())
 }
 
-fn one_operand(line: &mut CommandLine) -> TranslationResult {
-    if line.operands.len() == 1 { Ok(()) } else { Err(TranslationError::Unknown) }
+fn one_operand(line: &mut RewritableCommandLine) -> CliTranslationResult {
+    if line.operands.len() == 1 { Ok(()) } else { Err(CliTranslationError::Unknown) }
 }
 
 /// Whether it is the first word of a command in the table.
@@ -131,16 +132,19 @@ pub(crate) fn has_false_help(words: &[OsString]) -> bool {
 /// The words to run in place of those that were refused, or the error for the user. `None` if the
 /// line is not that of another tool. The words lack the program's name.
 pub(crate) fn translate(words: &[OsString]) -> Option<Result<Vec<OsString>, CliError>> {
-    let leading = CommandLine::leading(words);
-    let is_typed = |(theirs, ..): &&TranslationRule| {
+    let leading = RewritableCommandLine::leading(words);
+    let is_typed = |(theirs, ..): &&CliTranslationRule| {
         (0..).zip(theirs.split(' ')).all(|(at, word)| leading.get(at).is_some_and(|it| it == word))
     };
     let (mut line, change) = match RULES.iter().filter(is_typed).max_by_key(|it| it.0.len()) {
         Some(&(theirs, ours, change)) => {
-            let syntax = FlagSyntax { theirs, ours, begins_program: watch_lock::begins(theirs) };
-            (CommandLine::foreign(words, &syntax), change)
+            let syntax = CliFlagSyntax { theirs, ours, begins_program: watch_lock::begins(theirs) };
+            (RewritableCommandLine::foreign(words, &syntax), change)
         }
-        None => (CommandLine::own(words)?, same as fn(&mut CommandLine) -> TranslationResult),
+        None => (
+            RewritableCommandLine::own(words)?,
+            same as fn(&mut RewritableCommandLine) -> CliTranslationResult,
+        ),
     };
     if line.is_foreign() && line.switch(&["-h", "--help"]) {
         return Some(Ok(vec!["help".into(), TOPIC.into()]));
@@ -148,14 +152,14 @@ pub(crate) fn translate(words: &[OsString]) -> Option<Result<Vec<OsString>, CliE
     let translated = common_flags::translate(&mut line).and_then(|()| change(&mut line));
     match translated.map(|()| check_value(&mut line, words)) {
         Ok(()) if line.is_foreign() => Some(conclude(&line)),
-        Err(TranslationError::Unknown) if line.is_renamed() => Some(Err(misused(&line))),
-        Ok(()) | Err(TranslationError::Unknown) => None,
-        Err(TranslationError::Lacking(error)) => Some(Err(error)),
+        Err(CliTranslationError::Unknown) if line.is_renamed() => Some(Err(misused(&line))),
+        Ok(()) | Err(CliTranslationError::Unknown) => None,
+        Err(CliTranslationError::Lacking(error)) => Some(Err(error)),
     }
 }
 
 /// A flag that was taken out may have been meant as the value, which would then come from stdin.
-fn check_value(line: &mut CommandLine, words: &[OsString]) {
+fn check_value(line: &mut RewritableCommandLine, words: &[OsString]) {
     let takes_value = ["put", "queue push", "conflicts resolve"].contains(&&*line.command);
     let is_run = line.is_changed() && line.reason().is_none();
     let follows_key = matches!(line.operands.as_slice(), [key] if Some(key) != words.last());
@@ -166,20 +170,20 @@ fn check_value(line: &mut CommandLine, words: &[OsString]) {
     }
 }
 
-fn conclude(line: &CommandLine) -> Result<Vec<OsString>, CliError> {
+fn conclude(line: &RewritableCommandLine) -> Result<Vec<OsString>, CliError> {
     let Some(reason) = line.reason() else { return Ok(line.words()) };
     check(line)?;
     Err(CliError::usage(reason).with_hint(format!("use: {line}")))
 }
 
 /// Whether our own definition accepts it.
-fn check(line: &CommandLine) -> Result<(), CliError> {
+fn check(line: &RewritableCommandLine) -> Result<(), CliError> {
     let whole: Vec<_> = ["distdbctl".into()].into_iter().chain(line.words()).collect();
     parse(&whole).map(drop).map_err(|error| usage_error(&error))
 }
 
 /// A command of another tool, with operands that fit neither tool.
-fn misused(line: &CommandLine) -> CliError {
+fn misused(line: &RewritableCommandLine) -> CliError {
     CliError::usage(format!("wrong arguments for a command that distdbctl calls {}", line.command))
         .with_hint(format!("see distdbctl {} -h, and distdbctl help {TOPIC}", line.command))
 }

@@ -15,15 +15,15 @@ use crate::cli::args::CommandParser;
 use crate::cmd::data::call;
 use crate::support::prepared_request::{PreparedRequest, ReplyDecoder};
 use crate::support::printing::truncation;
-use crate::term::answer::Printable;
+use crate::term::answer::PrintableAnswer;
 use crate::term::client::decode;
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::OutputFormat;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// How the answer is printed. A request for a list is kept, to find out whether that was cut.
-pub(super) enum ReplyFormat {
+pub(super) enum BatchReplyFormat {
     /// In the command's format, after these warnings.
     Command(ReplyDecoder, Vec<String>, Option<Box<Request>>),
     /// As it came, with the id that the line had.
@@ -31,7 +31,7 @@ pub(super) enum ReplyFormat {
 }
 
 /// A request of the protocol, with our id in place of its own.
-pub(super) fn request(line: &[u8], id: u64) -> Result<(Asked, ReplyFormat), CliError> {
+pub(super) fn request(line: &[u8], id: u64) -> Result<(Asked, BatchReplyFormat), CliError> {
     let members: Result<Map<String, Value>, _> = serde_json::from_slice(line);
     let mut members = members.map_err(|error| wrong(format!("not a JSON object: {error}")))?;
     let own_id = members.insert("id".to_owned(), Value::from(id));
@@ -45,19 +45,19 @@ pub(super) fn request(line: &[u8], id: u64) -> Result<(Asked, ReplyFormat), CliE
     let (request, may_change) = call::understand(&line);
     let list = request.filter(Request::lists).map(Box::new);
     line.push(b'\n');
-    Ok((Asked::Line { line, may_change }, ReplyFormat::Line(own_id, list)))
+    Ok((Asked::Line { line, may_change }, BatchReplyFormat::Line(own_id, list)))
 }
 
 pub(super) fn command(
     reader: &mut CommandParser,
     words: Vec<Vec<u8>>,
-) -> Result<(Asked, ReplyFormat), CliError> {
+) -> Result<(Asked, BatchReplyFormat), CliError> {
     let words = words.into_iter().map(OsString::from_vec).collect();
     let PreparedRequest { request, once, view, warnings, .. } =
         reader.read(words)?.into_request()?;
     let list = request.lists().then(|| Box::new(request.clone()));
     let call = Call { once, ..Call::new(request) };
-    Ok((Asked::Command(Box::new(call)), ReplyFormat::Command(view, warnings, list)))
+    Ok((Asked::Command(Box::new(call)), BatchReplyFormat::Command(view, warnings, list)))
 }
 
 fn wrong(message: String) -> CliError {
@@ -70,9 +70,13 @@ struct TxnVerdict {
     succeeded: Option<bool>,
 }
 
-impl ReplyFormat {
+impl BatchReplyFormat {
     /// Prints the result of the line that `reply` answers.
-    pub(super) fn print(self, reply: &[u8], output: &mut Output) -> Result<Exit, CliError> {
+    pub(super) fn print(
+        self,
+        reply: &[u8],
+        output: &mut CliOutputStreams,
+    ) -> Result<CliExitCode, CliError> {
         let (exit, id) = match self {
             Self::Command(view, mut warnings, list) => {
                 let outcome = view(reply);
@@ -100,19 +104,22 @@ impl ReplyFormat {
     }
 }
 
-fn verdict(reply: &[u8]) -> Exit {
+fn verdict(reply: &[u8]) -> CliExitCode {
     match decode::result(reply) {
-        Ok(TxnVerdict { succeeded: Some(false) }) => Exit::CONDITION_FAILED,
-        Ok(TxnVerdict { succeeded: Some(true) | None }) => Exit::DONE,
+        Ok(TxnVerdict { succeeded: Some(false) }) => CliExitCode::CONDITION_FAILED,
+        Ok(TxnVerdict { succeeded: Some(true) | None }) => CliExitCode::DONE,
         Err(error) => error.exit(),
     }
 }
 
-fn print_text(answer: &dyn Printable, output: &mut Output) -> Result<Exit, CliError> {
+fn print_text(
+    answer: &dyn PrintableAnswer,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let exit = answer.exit();
     let verdict = match exit {
-        Exit::DONE => "ok",
-        Exit::CONFLICT => "conflict",
+        CliExitCode::DONE => "ok",
+        CliExitCode::CONFLICT => "conflict",
         _ => "no",
     };
     let cells: Vec<_> = [verdict.into()].into_iter().chain(answer.text()?.into_cells()).collect();
@@ -122,7 +129,7 @@ fn print_text(answer: &dyn Printable, output: &mut Output) -> Result<Exit, CliEr
 
 /// What is printed in JSON for a line that was not sent.
 #[derive(Serialize)]
-struct RejectedLine {
+struct RejectedBatchLine {
     ok: bool,
     error: CliError,
 }
@@ -131,11 +138,11 @@ struct RejectedLine {
 pub(super) fn print_refusal(
     error: CliError,
     is_json: bool,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let exit = error.exit();
     if is_json || output.format() == OutputFormat::Json {
-        output.json(&RejectedLine { ok: false, error })?;
+        output.json(&RejectedBatchLine { ok: false, error })?;
     } else {
         output.cells(&["error", &error.code.to_string(), &error.message])?;
     }
@@ -209,7 +216,7 @@ mod tests {
             "lock l",
             "jump",
         ] {
-            assert_eq!(read(bad).expect_err(bad).exit(), Exit::USAGE, "{bad}");
+            assert_eq!(read(bad).expect_err(bad).exit(), CliExitCode::USAGE, "{bad}");
         }
     }
 }

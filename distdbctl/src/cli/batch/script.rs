@@ -11,12 +11,14 @@ use common::sizes::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
 use common::text::{self, CONVERT_HINT};
 
 use crate::cli::args::CommandParser;
-use crate::cli::batch::line::{self, ReplyFormat};
+use crate::cli::batch::line::{self, BatchReplyFormat};
 use crate::cli::batch::words::ShellWords;
 use crate::formats::json_nesting::JsonNesting;
-use crate::support::pipeline::{self, NextInput, PipelineInput, RefusedLine, RequestSource};
+use crate::support::pipeline::{
+    self, InvalidInputLine, PipelineInput, PipelineReadOutcome, PipelineRequestSource,
+};
 use crate::term::error::CliError;
-use crate::term::output::{MessageStyle, Output};
+use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 /// A value and its `--if-value`, where quoting takes up to five bytes for one, plus a margin.
 const COMMAND_BYTES_MAX: usize = 16 * VALUE_BYTES_MAX;
@@ -25,71 +27,71 @@ const COMMAND_BYTES_MAX: usize = 16 * VALUE_BYTES_MAX;
 pub(super) struct BatchScript {
     input: PipelineInput,
     reader: CommandParser,
-    style: MessageStyle,
+    style: StderrMessageStyle,
     /// The number of lines that were read.
     lines: u64,
     /// Whether the last command ended with CRLF.
     is_crlf: bool,
-    open: Option<PartialCommand>,
+    open: Option<PartialBatchCommand>,
 }
 
 /// A command whose end has not come yet.
-struct PartialCommand {
+struct PartialBatchCommand {
     first_line: u64,
     bytes: usize,
     /// The first line that is not UTF-8.
     foreign_line: Option<u64>,
-    form: CommandSyntax,
+    form: BatchCommandSyntax,
 }
 
-enum CommandSyntax {
+enum BatchCommandSyntax {
     Command(ShellWords),
     Request(Vec<u8>, JsonNesting),
 }
 
-impl RequestSource for BatchScript {
-    type Known = ReplyFormat;
+impl PipelineRequestSource for BatchScript {
+    type Known = BatchReplyFormat;
 
     fn is_ready(&self) -> bool {
         memchr::memchr(b'\n', self.input.buffer()).is_some()
     }
 
-    fn next(&mut self, id: u64) -> NextInput<ReplyFormat> {
+    fn next(&mut self, id: u64) -> PipelineReadOutcome<BatchReplyFormat> {
         let bytes_left = COMMAND_BYTES_MAX - self.open.as_ref().map_or(0, |open| open.bytes);
         let mut line = Vec::new();
         match self.input.by_ref().take(bytes_left as u64 + 1).read_until(b'\n', &mut line) {
-            Ok(0) => self.open.take().map_or(NextInput::End, |open| open.cut_off()),
+            Ok(0) => self.open.take().map_or(PipelineReadOutcome::End, |open| open.cut_off()),
             Ok(bytes) if bytes > bytes_left => {
                 let line = self.open.as_ref().map_or(self.lines + 1, |open| open.first_line);
                 let why =
                     "the command is longer than the limit of 16 MiB; check for an unclosed quote";
-                NextInput::Broken(at_line(line, why))
+                PipelineReadOutcome::Broken(at_line(line, why))
             }
             Ok(_) => self.take(&line, id),
-            Err(error) => NextInput::Broken(pipeline::unreadable(&error)),
+            Err(error) => PipelineReadOutcome::Broken(pipeline::unreadable(&error)),
         }
     }
 }
 
 impl BatchScript {
-    pub(super) fn new(input: PipelineInput, style: MessageStyle) -> Self {
+    pub(super) fn new(input: PipelineInput, style: StderrMessageStyle) -> Self {
         Self { input, reader: CommandParser::new(), style, lines: 0, is_crlf: false, open: None }
     }
 
-    fn take(&mut self, line: &[u8], id: u64) -> NextInput<ReplyFormat> {
+    fn take(&mut self, line: &[u8], id: u64) -> PipelineReadOutcome<BatchReplyFormat> {
         self.lines += 1;
         let (mut open, line) = match self.open.take() {
             Some(open) => (open, line),
             None => {
                 let line = text::unmarked(line).trim_ascii_start();
-                (PartialCommand::new(line, self.lines), line)
+                (PartialBatchCommand::new(line, self.lines), line)
             }
         };
         match open.read(line, self.lines) {
             Ok(true) => {}
             Ok(false) => {
                 self.open = Some(open);
-                return NextInput::Nothing;
+                return PipelineReadOutcome::Nothing;
             }
             Err(error) => return open.last(error),
         }
@@ -99,20 +101,24 @@ impl BatchScript {
         self.finish(open, id)
     }
 
-    fn finish(&mut self, open: PartialCommand, id: u64) -> NextInput<ReplyFormat> {
-        let is_json = matches!(open.form, CommandSyntax::Request(..));
+    fn finish(
+        &mut self,
+        open: PartialBatchCommand,
+        id: u64,
+    ) -> PipelineReadOutcome<BatchReplyFormat> {
+        let is_json = matches!(open.form, BatchCommandSyntax::Request(..));
         let (parsed, is_in_doubt) = match open.form {
-            CommandSyntax::Request(json, nesting) => {
+            BatchCommandSyntax::Request(json, nesting) => {
                 // A quote within the value has ended it, and the rest of the line is its text.
                 let has_value = memchr::memmem::find(&json, b"\"value\"").is_some();
                 let is_cut = nesting.is_open() && !json.trim_ascii_end().ends_with(b"\"");
                 (line::request(&json, id), has_value && is_cut)
             }
-            CommandSyntax::Command(words) => {
+            BatchCommandSyntax::Command(words) => {
                 let is_in_doubt = words.has_odd_quote();
                 let words = words.finish(self.is_crlf);
                 if words.is_empty() {
-                    return NextInput::Nothing;
+                    return PipelineReadOutcome::Nothing;
                 }
                 match open.foreign_line {
                     Some(line) if words.iter().any(|word| str::from_utf8(word).is_err()) => {
@@ -125,32 +131,35 @@ impl BatchScript {
         };
         for warning in self.reader.take_warnings() {
             let line = open.first_line;
-            Output::with_style(self.style).note(&format!("warning: line {line}: {warning}"));
+            CliOutputStreams::with_style(self.style)
+                .note(&format!("warning: line {line}: {warning}"));
         }
         match parsed {
             // Quotes and JSON make a request at most six times as long.
             Ok((outgoing, _)) if open.bytes > LINE_BYTES_MAX / 8 && is_too_long(&outgoing) => {
                 let why = "the request is longer than the limit of 4,194,304 bytes";
                 let error = at_line(open.first_line, why);
-                NextInput::Refused(RefusedLine { error, is_json, is_last: false })
+                PipelineReadOutcome::Refused(InvalidInputLine { error, is_json, is_last: false })
             }
-            Ok((outgoing, format)) => NextInput::Request(outgoing, format),
+            Ok((outgoing, format)) => PipelineReadOutcome::Request(outgoing, format),
             Err(error) if is_in_doubt => {
                 let line = open.first_line;
                 let message = format!("line {line}: {error}; a quote may need a backslash");
                 let error = CliError { message, ..error };
-                NextInput::Refused(RefusedLine { error, is_json, is_last: true })
+                PipelineReadOutcome::Refused(InvalidInputLine { error, is_json, is_last: true })
             }
-            Err(error) => NextInput::Refused(RefusedLine { error, is_json, is_last: false }),
+            Err(error) => {
+                PipelineReadOutcome::Refused(InvalidInputLine { error, is_json, is_last: false })
+            }
         }
     }
 }
 
-impl PartialCommand {
+impl PartialBatchCommand {
     fn new(line: &[u8], first_line: u64) -> Self {
         let form = match line {
-            [b'{', ..] => CommandSyntax::Request(Vec::new(), JsonNesting::default()),
-            _ => CommandSyntax::Command(ShellWords::default()),
+            [b'{', ..] => BatchCommandSyntax::Request(Vec::new(), JsonNesting::default()),
+            _ => BatchCommandSyntax::Command(ShellWords::default()),
         };
         Self { first_line, bytes: 0, foreign_line: None, form }
     }
@@ -160,10 +169,10 @@ impl PartialCommand {
         self.bytes += line.len();
         self.foreign_line = self.foreign_line.or(str::from_utf8(line).err().map(|_| number));
         match &mut self.form {
-            CommandSyntax::Command(words) => {
+            BatchCommandSyntax::Command(words) => {
                 words.read(line).map_err(|it| at_line(number, &it.to_string()))
             }
-            CommandSyntax::Request(json, nesting) => {
+            BatchCommandSyntax::Request(json, nesting) => {
                 json.extend(line);
                 line.iter().for_each(|byte| nesting.take(*byte));
                 // A request that merely lacks its last bracket is refused at once.
@@ -175,10 +184,10 @@ impl PartialCommand {
         }
     }
 
-    fn cut_off(&self) -> NextInput<ReplyFormat> {
+    fn cut_off(&self) -> PipelineReadOutcome<BatchReplyFormat> {
         let why = match &self.form {
-            CommandSyntax::Request(..) => "the JSON object is never closed".to_owned(),
-            CommandSyntax::Command(words) => match words.open_quote() {
+            BatchCommandSyntax::Request(..) => "the JSON object is never closed".to_owned(),
+            BatchCommandSyntax::Command(words) => match words.open_quote() {
                 Some(quote) => format!("missing closing quote; add {quote}, or write \\{quote}"),
                 None => "the input ends after a backslash; write \\\\ for a literal backslash"
                     .to_owned(),
@@ -187,9 +196,9 @@ impl PartialCommand {
         self.last(at_line(self.first_line, &why))
     }
 
-    fn last(&self, error: CliError) -> NextInput<ReplyFormat> {
-        let is_json = matches!(self.form, CommandSyntax::Request(..));
-        NextInput::Refused(RefusedLine { error, is_json, is_last: true })
+    fn last(&self, error: CliError) -> PipelineReadOutcome<BatchReplyFormat> {
+        let is_json = matches!(self.form, BatchCommandSyntax::Request(..));
+        PipelineReadOutcome::Refused(InvalidInputLine { error, is_json, is_last: true })
     }
 }
 

@@ -4,16 +4,16 @@ use std::ffi::{OsStr, OsString};
 use std::io::{IsTerminal, stdin};
 use std::path::Path;
 
-use crate::cli::args::translation::command_line::CommandLine;
+use crate::cli::args::translation::command_line::RewritableCommandLine;
 use crate::cli::command_table::Command;
-use crate::cli::usage_warnings::{KeyCondition, UsageWarning, WarnWhen};
+use crate::cli::usage_warnings::{UsageWarning, UsageWarningCondition, UsageWarningTiming};
 use crate::cmd::cluster::access::AccessCommand;
 use crate::cmd::cluster::backup::flags::{BACKUP_VERBS, BackupArgs};
 use crate::cmd::cluster::mode::ModeCommand;
 use crate::cmd::cluster::sync::SyncArgs;
 use crate::cmd::config::diff::DiffArgs;
 use crate::cmd::config::history::HistoryArgs;
-use crate::cmd::data::conflicts::{ConflictsCommand, ResolveArgs};
+use crate::cmd::data::conflicts::{ConflictsCommand, ResolveConflictArgs};
 use crate::cmd::data::delete::DeleteArgs;
 use crate::cmd::data::get::GetArgs;
 use crate::cmd::data::list::ListArgs;
@@ -30,21 +30,22 @@ const CONTENTS: &str = "json ndjson jsonl yaml yml toml conf cfg ini env propert
 
 /// Where the command runs.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct InvocationContext {
+pub(super) struct UsageWarningContext {
     /// Whether the output goes to a person.
     pub(super) is_watched: bool,
     pub(super) is_local: bool,
 }
 
 /// Makes the command for all keys with a prefix out of that for one key.
-type PrefixRewrite = fn(CommandLine, &str, &str) -> CommandLine;
+type PrefixCommandRewrite = fn(RewritableCommandLine, &str, &str) -> RewritableCommandLine;
 
-impl InvocationContext {
+impl UsageWarningContext {
     /// The likeliest comes first.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others refuse a wrong guess")]
     pub(super) fn warnings(self, command: &Command) -> Vec<UsageWarning> {
-        let list: PrefixRewrite = |line, _, prefix| line.another("list").with_operand(prefix);
-        let with_prefix: PrefixRewrite = |line, _, prefix| {
+        let list: PrefixCommandRewrite =
+            |line, _, prefix| line.another("list").with_operand(prefix);
+        let with_prefix: PrefixCommandRewrite = |line, _, prefix| {
             line.without_last_operand().with_flag("--prefix", Some(prefix.as_ref()))
         };
         match command {
@@ -63,16 +64,16 @@ impl InvocationContext {
             }
             Command::Get(get) => self.get(&get.key, list),
             Command::History(HistoryArgs { key: Some(key), .. }) => {
-                self.key(key, WarnWhen::End, with_prefix)
+                self.key(key, UsageWarningTiming::End, with_prefix)
             }
             Command::History(HistoryArgs { prefix, .. }) => {
-                self.prefix(prefix.as_deref(), WarnWhen::End)
+                self.prefix(prefix.as_deref(), UsageWarningTiming::End)
             }
             Command::Delete(DeleteArgs { key: Some(key), .. }) => {
-                self.key(key, WarnWhen::Miss, with_prefix)
+                self.key(key, UsageWarningTiming::Miss, with_prefix)
             }
             Command::Watch(WatchArgs { key: Some(key), prefix: false, .. }) => {
-                self.key(key, WarnWhen::Start, |line, key, prefix| {
+                self.key(key, UsageWarningTiming::Start, |line, key, prefix| {
                     line.replacing(key, prefix).with_flag("--prefix", None)
                 })
             }
@@ -82,26 +83,28 @@ impl InvocationContext {
             },
             Command::Watch(WatchArgs { key: prefix, .. })
             | Command::Sync(SyncArgs { prefix, .. }) => {
-                self.prefix(prefix.as_deref(), WarnWhen::Start)
+                self.prefix(prefix.as_deref(), UsageWarningTiming::Start)
             }
             Command::Delete(DeleteArgs { prefix, .. }) => {
-                self.prefix(prefix.as_deref(), WarnWhen::Miss)
+                self.prefix(prefix.as_deref(), UsageWarningTiming::Miss)
             }
             Command::List(list) => self.list(list),
             Command::Diff(DiffArgs { prefix, .. })
             | Command::Conflicts(ConflictsCommand::List { prefix }) => {
-                self.prefix(prefix.as_deref(), WarnWhen::End)
+                self.prefix(prefix.as_deref(), UsageWarningTiming::End)
             }
             Command::Export(export) => self.export(export.prefix.as_deref()),
-            Command::Mode(ModeCommand::Set { prefix, .. }) => pattern(prefix, WarnWhen::End),
+            Command::Mode(ModeCommand::Set { prefix, .. }) => {
+                pattern(prefix, UsageWarningTiming::End)
+            }
             Command::Access(AccessCommand::Allow { prefix: Some(prefix), .. }) => {
-                pattern(prefix.as_ref(), WarnWhen::Start)
+                pattern(prefix.as_ref(), UsageWarningTiming::Start)
             }
             Command::Put(put) => without_value(put).into_iter().chain(value(&put.source)).collect(),
             Command::Queue(QueueCommand::Push(QueuePushArgs { source, .. }))
-            | Command::Conflicts(ConflictsCommand::Resolve(ResolveArgs { source, .. })) => {
-                value(source).into_iter().collect()
-            }
+            | Command::Conflicts(ConflictsCommand::Resolve(ResolveConflictArgs {
+                source, ..
+            })) => value(source).into_iter().collect(),
             Command::Txn(TxnArgs { text: Some(text), .. }) => {
                 transaction(text).into_iter().collect()
             }
@@ -111,7 +114,7 @@ impl InvocationContext {
     }
 
     fn list(self, list: &ListArgs) -> Vec<UsageWarning> {
-        let mut warnings = self.prefix(list.prefix.as_deref(), WarnWhen::End);
+        let mut warnings = self.prefix(list.prefix.as_deref(), UsageWarningTiming::End);
         let name = list.prefix.as_deref().and_then(OsStr::to_str);
         warnings.extend(name.filter(|name| has_contents(name) && !list.count).map(output_file));
         warnings
@@ -122,11 +125,11 @@ impl InvocationContext {
         self.is_watched && self.is_local
     }
 
-    fn get(self, key: &OsStr, list: PrefixRewrite) -> Vec<UsageWarning> {
-        let mut warnings = self.key(key, WarnWhen::Miss, list);
+    fn get(self, key: &OsStr, list: PrefixCommandRewrite) -> Vec<UsageWarning> {
+        let mut warnings = self.key(key, UsageWarningTiming::Miss, list);
         if self.is_watched {
             warnings.push(UsageWarning::new(
-                WarnWhen::Miss,
+                UsageWarningTiming::Miss,
                 format!("there is no key {}", quoted(key)),
             ));
         }
@@ -134,7 +137,12 @@ impl InvocationContext {
     }
 
     /// An argument that is one key.
-    fn key(self, word: &OsStr, moment: WarnWhen, for_prefix: PrefixRewrite) -> Vec<UsageWarning> {
+    fn key(
+        self,
+        word: &OsStr,
+        moment: UsageWarningTiming,
+        for_prefix: PrefixCommandRewrite,
+    ) -> Vec<UsageWarning> {
         let is_odd =
             word.as_encoded_bytes().contains(&b'*') || word.as_encoded_bytes().ends_with(b"/");
         let Some(key) = word.to_str().filter(|_| is_odd || self.looks_closer()) else {
@@ -143,10 +151,10 @@ impl InvocationContext {
         let missing = |detail: &str| {
             let warning =
                 UsageWarning::new(moment, format!("there is no key {}{detail}", quoted(word)));
-            if moment == WarnWhen::Miss {
+            if moment == UsageWarningTiming::Miss {
                 warning
             } else {
-                warning.given(KeyCondition::Missing(key.into()))
+                warning.given(UsageWarningCondition::Missing(key.into()))
             }
         };
         let meaning = |warning: UsageWarning, prefix: &str| {
@@ -161,31 +169,31 @@ impl InvocationContext {
             }];
         }
         let folder = if is_odd { key.to_owned() } else { format!("{key}/") };
-        let below = if is_odd && moment == WarnWhen::Start {
+        let below = if is_odd && moment == UsageWarningTiming::Start {
             missing(", and without --prefix the keys below it are not watched")
         } else {
             missing(", but there are keys below it")
-                .given(KeyCondition::SomeKeyBegins(folder.clone()))
+                .given(UsageWarningCondition::SomeKeyBegins(folder.clone()))
         };
         let mut warnings = vec![meaning(below, &folder)];
         if self.looks_closer() {
             let (key, other) = (key.to_owned(), other_root(key));
-            let warning = missing("").given(KeyCondition::Exists(other.clone()));
+            let warning = missing("").given(UsageWarningCondition::Exists(other.clone()));
             warnings.push(warning.meaning(move |line| line.replacing(&key, &other)));
         }
         warnings
     }
 
     /// An argument that is a prefix.
-    fn prefix(self, word: Option<&OsStr>, moment: WarnWhen) -> Vec<UsageWarning> {
+    fn prefix(self, word: Option<&OsStr>, moment: UsageWarningTiming) -> Vec<UsageWarning> {
         let Some(word) = word.filter(|word| !word.is_empty()) else { return Vec::new() };
         let mut warnings = pattern(word, moment);
         if let Some(prefix) = word.to_str().filter(|_| self.looks_closer()) {
             let (prefix, other) = (prefix.to_owned(), other_root(prefix));
             let warning = no_key_begins(&prefix, moment, "")
-                .given(KeyCondition::SomeKeyBegins(other.clone()));
+                .given(UsageWarningCondition::SomeKeyBegins(other.clone()));
             // No warning suggests deleting everything.
-            if !other.is_empty() || moment != WarnWhen::Miss {
+            if !other.is_empty() || moment != UsageWarningTiming::Miss {
                 warnings.push(warning.meaning(move |line| line.replacing(&prefix, &other)));
             }
         }
@@ -194,7 +202,7 @@ impl InvocationContext {
 
     /// Nobody wants an empty export of a prefix that does not even end with a slash.
     fn export(self, word: Option<&OsStr>) -> Vec<UsageWarning> {
-        let mut warnings = self.prefix(word, WarnWhen::End);
+        let mut warnings = self.prefix(word, UsageWarningTiming::End);
         let Some(prefix) = word.and_then(OsStr::to_str) else { return warnings };
         if prefix.is_empty() || prefix.ends_with('/') {
             return warnings;
@@ -203,7 +211,7 @@ impl InvocationContext {
             warnings.push(output_file(prefix));
         } else if self.is_local {
             let detail = ", so the export is empty; export takes a prefix, and writes to stdout";
-            warnings.push(no_key_begins(prefix, WarnWhen::End, detail));
+            warnings.push(no_key_begins(prefix, UsageWarningTiming::End, detail));
         }
         warnings
     }
@@ -211,28 +219,30 @@ impl InvocationContext {
 
 fn revision_zero() -> UsageWarning {
     let message = "--rev 0 is not the latest revision, as it is in etcdctl".to_owned();
-    UsageWarning::new(WarnWhen::Start, message).meaning(|line| line.without_flag("--rev"))
+    UsageWarning::new(UsageWarningTiming::Start, message).meaning(|line| line.without_flag("--rev"))
 }
 
 /// `wait` has no form for a prefix.
 fn awaited(key: &str) -> Vec<UsageWarning> {
     let message = format!("waiting for exactly the key {}", quoted(key.as_ref()));
-    let warning =
-        UsageWarning::new(WarnWhen::Start, format!("{message}; wait has no prefixes or wildcards"));
+    let warning = UsageWarning::new(
+        UsageWarningTiming::Start,
+        format!("{message}; wait has no prefixes or wildcards"),
+    );
     let is_odd = key.contains('*') || key.ends_with('/');
-    is_odd.then(|| warning.given(KeyCondition::Missing(key.into()))).into_iter().collect()
+    is_odd.then(|| warning.given(UsageWarningCondition::Missing(key.into()))).into_iter().collect()
 }
 
-fn no_key_begins(prefix: &str, moment: WarnWhen, detail: &str) -> UsageWarning {
+fn no_key_begins(prefix: &str, moment: UsageWarningTiming, detail: &str) -> UsageWarning {
     let message = format!("no key begins with {}{detail}", quoted(prefix.as_ref()));
-    UsageWarning::new(moment, message).given(KeyCondition::NoKeyBegins(prefix.to_owned()))
+    UsageWarning::new(moment, message).given(UsageWarningCondition::NoKeyBegins(prefix.to_owned()))
 }
 
 /// A prefix that looks like the file to write to.
 fn output_file(prefix: &str) -> UsageWarning {
     let file = OsString::from(prefix);
     let detail = ", so the output is empty: the argument is a prefix, not a file";
-    let warning = no_key_begins(prefix, WarnWhen::End, detail);
+    let warning = no_key_begins(prefix, UsageWarningTiming::End, detail);
     // No suggestion overwrites a file.
     if Path::new(prefix).exists() {
         return warning;
@@ -244,7 +254,7 @@ fn output_file(prefix: &str) -> UsageWarning {
 }
 
 /// A prefix that looks like a pattern.
-fn pattern(word: &OsStr, moment: WarnWhen) -> Vec<UsageWarning> {
+fn pattern(word: &OsStr, moment: UsageWarningTiming) -> Vec<UsageWarning> {
     let Some(prefix) = word.to_str().filter(|it| it.contains('*')) else { return Vec::new() };
     let warning = no_key_begins(prefix, moment, ": * is not a wildcard in a prefix");
     let Some(stem) = stem(prefix).map(str::to_owned) else { return vec![warning] };
@@ -273,10 +283,14 @@ fn without_value(put: &PutArgs) -> Option<UsageWarning> {
         return None;
     }
     let warning = if stdin().is_terminal() {
-        UsageWarning::new(WarnWhen::Start, format!("{} is taken as the key", quoted(&put.key)))
+        UsageWarning::new(
+            UsageWarningTiming::Start,
+            format!("{} is taken as the key", quoted(&put.key)),
+        )
     } else {
         let message = format!("the key {} now has an empty value, from stdin", quoted(&put.key));
-        UsageWarning::new(WarnWhen::End, message).given(KeyCondition::Empty(word.to_owned()))
+        UsageWarning::new(UsageWarningTiming::End, message)
+            .given(UsageWarningCondition::Empty(word.to_owned()))
     };
     let (pair, file) =
         (pair.map(|(key, value)| (key.to_owned(), value.to_owned())), put.key.clone());
@@ -301,16 +315,18 @@ fn value(source: &ValueSourceArgs) -> Option<UsageWarning> {
     let message = format!("the value is the text {}, not the contents of that file", quoted(word));
     let file = OsString::from(file);
     let from_file =
-        move |line: CommandLine| line.without_last_operand().with_redirection('<', &file);
-    Some(UsageWarning::new(WarnWhen::End, message).meaning(from_file))
+        move |line: RewritableCommandLine| line.without_last_operand().with_redirection('<', &file);
+    Some(UsageWarning::new(UsageWarningTiming::End, message).meaning(from_file))
 }
 
 fn transaction(text: &OsStr) -> Option<UsageWarning> {
     let is_one_word = !text.as_encoded_bytes().iter().any(u8::is_ascii_whitespace);
     let file =
         (is_one_word && text != "-" && Path::new(text).is_file()).then(|| text.to_owned())?;
-    let warning =
-        UsageWarning::new(WarnWhen::Start, format!("{} is taken as the transaction", quoted(text)));
+    let warning = UsageWarning::new(
+        UsageWarningTiming::Start,
+        format!("{} is taken as the transaction", quoted(text)),
+    );
     Some(warning.meaning(move |line| line.without_last_operand().with_flag("--file", Some(&file))))
 }
 
@@ -325,5 +341,5 @@ fn verb(backup: &BackupArgs) -> Option<UsageWarning> {
     BACKUP_VERBS
         .split(' ')
         .any(|it| it == file)
-        .then(|| UsageWarning::new(WarnWhen::End, message()))
+        .then(|| UsageWarning::new(UsageWarningTiming::End, message()))
 }

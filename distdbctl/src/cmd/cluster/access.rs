@@ -9,7 +9,7 @@ use crate::support::changed_field::IfExistsFlag;
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::words;
 
 /// `access`.
@@ -99,7 +99,7 @@ pub(crate) fn access(access: AccessCommand) -> Result<PreparedRequest, CliError>
             return Ok(PreparedRequest::new(Request::AccessCheck(inquiry), |verdict: Verdict| {
                 let is_allowed = verdict.allowed;
                 CommandOutput::new(TextOutput::plain(&verdict.reason), verdict)
-                    .or(is_allowed, Exit::NOT_PERMITTED)
+                    .or(is_allowed, CliExitCode::NOT_PERMITTED)
             }));
         }
     };

@@ -24,20 +24,20 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use crate::cmd::cluster::backup::flags::{BackupArgs, BackupCommand};
 use crate::cmd::cluster::backup::format2::MigratedBackup;
 use crate::support::operands;
-use crate::term::atomic_file::destination::DestinationKind;
+use crate::term::atomic_file::destination::WriteDestinationKind;
 use crate::term::atomic_file::{AtomicFile, unwritable};
-use crate::term::client::{Client, decode};
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 use crate::term::{arguments, interrupt};
 
 pub(crate) fn run(
     globals: &GlobalFlags,
     args: &BackupArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let (read, no_history) = (args.freshness.read(), args.no_history);
     let spec = backup::Backup { read, no_history, ..backup::Backup::new() };
     let target = args.file.as_deref().or(args.follow.as_deref());
@@ -59,17 +59,18 @@ pub(crate) fn run(
             let file = args.file.as_deref().filter(|file| *file != Path::new("-"));
             let locks =
                 args.lock.iter().map(|name| arguments::key(name)).collect::<Result<Vec<_>, _>>()?;
-            once(&mut Client::new(globals)?, &spec, &locks, file, output).map(|()| Exit::DONE)
+            once(&mut CliNodeClient::new(globals)?, &spec, &locks, file, output)
+                .map(|()| CliExitCode::DONE)
         }
     }
 }
 
 fn once(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     spec: &backup::Backup,
     locks: &[Key],
     path: Option<&Path>,
-    output: &mut Output,
+    output: &mut CliOutputStreams,
 ) -> Result<(), CliError> {
     if path.is_none() && io::stdout().is_terminal() {
         return Err(CliError::usage(
@@ -110,7 +111,7 @@ fn once(
 fn store(
     MigratedBackup { contents, notes }: MigratedBackup,
     file: Option<AtomicFile>,
-    output: &mut Output,
+    output: &mut CliOutputStreams,
 ) -> Result<(), CliError> {
     let mut bytes = Vec::new();
     contents.write(true, &mut bytes).expect("memory takes every write");
@@ -137,7 +138,7 @@ fn replacement(path: &Path) -> Result<AtomicFile, CliError> {
             return Err(unwritable(path, &"it exists, and is not a backup"));
         }
         // An open descriptor is written where it stands.
-        if !matches!(DestinationKind::of(path), Ok(DestinationKind::File(_))) {
+        if !matches!(WriteDestinationKind::of(path), Ok(WriteDestinationKind::File(_))) {
             if !begin.is_empty() {
                 return Err(unwritable(
                     path,
@@ -153,7 +154,7 @@ fn replacement(path: &Path) -> Result<AtomicFile, CliError> {
 
 /// Requests a section, and passes its bytes on. Returns its revision.
 fn fetch(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     spec: &backup::Backup,
     mut take: impl FnMut(&[u8]) -> Result<(), CliError>,
 ) -> Result<u64, CliError> {
@@ -168,7 +169,7 @@ fn fetch(
 }
 
 /// Only the beginning of a backup can be requested again: the rest belongs to a connection.
-fn piece(client: &mut Client, request: Request) -> Result<BackupPiece, CliError> {
+fn piece(client: &mut CliNodeClient, request: Request) -> Result<BackupPiece, CliError> {
     if matches!(request, Request::Backup(_)) {
         return client.call(&request);
     }
@@ -178,7 +179,7 @@ fn piece(client: &mut Client, request: Request) -> Result<BackupPiece, CliError>
 /// Notifies the cluster that a backup is stored, and returns the leader's time. The backup is good
 /// even if that fails, and `health` then shows the age of an older one. A stale backup may be of
 /// any age, so it does not count.
-fn report(client: &mut Client, spec: &backup::Backup) -> Option<u64> {
+fn report(client: &mut CliNodeClient, spec: &backup::Backup) -> Option<u64> {
     let done = spec.is_linearizable().then(|| client.call::<BackedUp>(&Request::BackupDone))?;
     done.ok().map(|done| done.unix_ms)
 }

@@ -7,14 +7,17 @@ use std::time::Instant;
 use distdb_client::raw::discovery;
 
 use crate::term::client::connection::NodeConnection;
-use crate::term::client::connection::remote::BridgeGreeting;
+use crate::term::client::connection::remote::SshBridgeGreeting;
 use crate::term::client::sockets;
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
-pub(crate) fn bridge(globals: &GlobalFlags, output: &mut Output) -> Result<Exit, CliError> {
+pub(crate) fn bridge(
+    globals: &GlobalFlags,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let mut globals = globals.clone();
     // A command over ssh has no profile that would name the directory of the system's daemon.
     if globals.runtime_dir.is_none() && sockets::all(&globals).is_err() {
@@ -34,23 +37,23 @@ pub(crate) fn bridge(globals: &GlobalFlags, output: &mut Output) -> Result<Exit,
         let _ = io::copy(&mut io::stdin() as &mut dyn Read, &mut requests);
         let _ = requests.shutdown(Shutdown::Both);
     });
-    output.json(&BridgeGreeting::Connected)?;
+    output.json(&SshBridgeGreeting::Connected)?;
     let mut answers = vec![0; 64 * 1024];
     loop {
         output.flush()?;
-        let Ok(length @ 1..) = stream.read(&mut answers) else { return Ok(Exit::DONE) };
+        let Ok(length @ 1..) = stream.read(&mut answers) else { return Ok(CliExitCode::DONE) };
         output.bytes(&answers[..length])?;
     }
 }
 
-fn greeting(error: &CliError) -> BridgeGreeting {
+fn greeting(error: &CliError) -> SshBridgeGreeting {
     let hint = error.hint.as_ref().map_or(String::new(), |hint| format!("; {hint}"));
     let message = format!("{error}{hint}");
     match error.code {
-        CliErrorCode::Own(LocalErrorCode::NoDaemon) => BridgeGreeting::Absent(message),
-        CliErrorCode::Node(_) if error.exit() == Exit::NOT_PERMITTED => {
-            BridgeGreeting::Denied(message)
+        CliErrorCode::Own(LocalErrorCode::NoDaemon) => SshBridgeGreeting::Absent(message),
+        CliErrorCode::Node(_) if error.exit() == CliExitCode::NOT_PERMITTED => {
+            SshBridgeGreeting::Denied(message)
         }
-        CliErrorCode::Own(_) | CliErrorCode::Node(_) => BridgeGreeting::Failed(message),
+        CliErrorCode::Own(_) | CliErrorCode::Node(_) => SshBridgeGreeting::Failed(message),
     }
 }

@@ -11,11 +11,11 @@ use common::ops::status::Members;
 use serde_json::{Map, json};
 
 use crate::term::atomic_file::{AtomicFile, unwritable};
-use crate::term::client::{Client, call_each, sockets};
+use crate::term::client::{CliNodeClient, call_each, sockets};
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// `debug`.
 #[derive(Debug, Subcommand)]
@@ -37,8 +37,8 @@ pub(crate) fn bundle(
     globals: &GlobalFlags,
     path: &Path,
     keys: bool,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     if path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0) {
         return Err(unwritable(path, &"it already exists"));
     }
@@ -46,7 +46,7 @@ pub(crate) fn bundle(
     let (socket, members) = first_answer(globals)?;
     let call = |member| {
         let inspect = Request::Inspect(Inspect { member: Some(member), keys, activity: false });
-        Client::at(globals, &socket, STEP_TIME_MAX).call::<Report>(&inspect)
+        CliNodeClient::at(globals, &socket, STEP_TIME_MAX).call::<Report>(&inspect)
     };
     let names = members.members.iter().map(|member| member.name.to_string());
     let reports: Vec<_> = std::thread::scope(|scope| {
@@ -71,7 +71,7 @@ pub(crate) fn bundle(
         Some(mut file) => file.write(text.as_bytes()).and_then(|()| file.finish())?,
         None => output.bytes(text.as_bytes())?,
     }
-    Ok(Exit::DONE)
+    Ok(CliExitCode::DONE)
 }
 
 /// A node that answers, and the members that it knows.

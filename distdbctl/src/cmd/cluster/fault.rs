@@ -17,14 +17,14 @@ use crate::term::error::CliError;
 #[command(defer = true)]
 pub(crate) enum FaultCommand {
     /// Cut all links
-    Isolate(DirectionFlags),
+    Isolate(FaultDirectionFlags),
     /// Cut the links to some peers
     Partition {
         /// Their names
         #[arg(required = true)]
         peers: Vec<String>,
         #[command(flatten)]
-        ways: DirectionFlags,
+        ways: FaultDirectionFlags,
     },
     /// Drop messages
     Drop {
@@ -33,7 +33,7 @@ pub(crate) enum FaultCommand {
         /// The probability, 0 to 1
         probability: f64,
         #[command(flatten)]
-        ways: DirectionFlags,
+        ways: FaultDirectionFlags,
     },
     /// Delay messages
     Delay {
@@ -43,7 +43,7 @@ pub(crate) enum FaultCommand {
         #[arg(value_parser = duration_or_zero)]
         duration: Duration,
         #[command(flatten)]
-        ways: DirectionFlags,
+        ways: FaultDirectionFlags,
     },
     /// Deliver messages twice
     Duplicate {
@@ -52,7 +52,7 @@ pub(crate) enum FaultCommand {
         /// The probability, 0 to 1
         probability: f64,
         #[command(flatten)]
-        ways: DirectionFlags,
+        ways: FaultDirectionFlags,
     },
     /// Limit the node's outgoing bandwidth
     Rate {
@@ -85,7 +85,7 @@ pub(crate) enum FaultCommand {
 
 // Which way a fault works. Both, if none is named.
 #[derive(Debug, Clone, Copy, ClapArgs)]
-pub(crate) struct DirectionFlags {
+pub(crate) struct FaultDirectionFlags {
     /// Only messages from the peer
     #[arg(long = "in", conflicts_with = "outward")]
     pub(crate) inward: bool,
@@ -183,7 +183,7 @@ fn checked(probability: f64) -> Result<f64, CliError> {
     Err(CliError::usage(format!("expected a probability from 0 to 1, found {probability}")))
 }
 
-fn direction(ways: DirectionFlags) -> Direction {
+fn direction(ways: FaultDirectionFlags) -> Direction {
     match (ways.inward, ways.outward) {
         (true, false) => Direction::In,
         (false, true) => Direction::Out,

@@ -18,8 +18,8 @@ use crate::support::changed_field::IfExistsFlag;
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::error::{CliError, LocalErrorCode};
-use crate::term::exit::Exit;
-use crate::term::output::Output;
+use crate::term::exit::CliExitCode;
+use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct SecretArgs {
@@ -54,8 +54,8 @@ struct GeneratedSecret {
     id: InvitationId,
 }
 
-pub(crate) fn generate(output: &mut Output) -> Result<Exit, CliError> {
-    let mut secret = secret::Secret([0; 32]);
+pub(crate) fn generate(output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
+    let mut secret = secret::ClusterSecret([0; 32]);
     SystemRandom::new().fill(&mut secret.0).expect("the system has random numbers");
     let generated = GeneratedSecret { secret: secret.to_string(), id: verifier(secret).id() };
     output.answer(&CommandOutput::new(TextOutput::plain(secret), generated))
@@ -104,10 +104,10 @@ fn read(path: &Path) -> Result<Verifier, CliError> {
             format!("can't read a secret from {}: {why}", path.display()),
         )
     };
-    let secret = text.map_err(|error| wrong(error.to_string()))?.parse::<secret::Secret>();
+    let secret = text.map_err(|error| wrong(error.to_string()))?.parse::<secret::ClusterSecret>();
     secret.map(verifier).map_err(|error| wrong(error.to_string()))
 }
 
-fn verifier(secret: secret::Secret) -> Verifier {
+fn verifier(secret: secret::ClusterSecret) -> Verifier {
     Verifier(digest(&SHA256, &secret.0).as_ref().try_into().expect("256 bits"))
 }

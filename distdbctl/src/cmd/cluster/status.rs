@@ -16,11 +16,11 @@ use common::ops::urls::{ListedMember, MemberList};
 
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput, or_dash};
-use crate::term::client::{self, Client, decode, sockets};
+use crate::term::client::{self, CliNodeClient, decode, sockets};
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct StatusArgs {
@@ -79,12 +79,15 @@ pub(crate) fn status() -> PreparedRequest {
 }
 
 /// Scripts get the row of one node. A terminal gets the whole cluster, as that node sees it.
-pub(crate) fn status_of_one(globals: &GlobalFlags, output: &mut Output) -> Result<Exit, CliError> {
+pub(crate) fn status_of_one(
+    globals: &GlobalFlags,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let is_ambiguous = |error: CliError| error.code == CliErrorCode::Own(LocalErrorCode::Ambiguous);
     if output.is_for_people() && sockets::one(globals).is_err_and(is_ambiguous) {
         return status_of_all(globals, output);
     }
-    let mut client = Client::new(globals)?;
+    let mut client = CliNodeClient::new(globals)?;
     let found: Status = decode::result(&status().send(&mut client)?)?;
     // An agent without a member can't list the members.
     if !output.is_for_people() || found.role == AGENT && found.peers.is_empty() {
@@ -102,7 +105,10 @@ pub(crate) fn status_of_one(globals: &GlobalFlags, output: &mut Output) -> Resul
 }
 
 /// Of all nodes that have a socket.
-pub(crate) fn status_of_all(globals: &GlobalFlags, output: &mut Output) -> Result<Exit, CliError> {
+pub(crate) fn status_of_all(
+    globals: &GlobalFlags,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let (names, sockets): (Vec<_>, Vec<_>) = sockets::all(globals)?.into_iter().unzip();
     let answers = client::call_each::<Status>(globals, &sockets, &Request::Status, globals.timeout);
     let (mut found, mut issues) = (Vec::new(), Vec::new());
@@ -117,7 +123,11 @@ pub(crate) fn status_of_all(globals: &GlobalFlags, output: &mut Output) -> Resul
 }
 
 /// Scripts get all columns, people a verdict first. `issues` are those that no status shows.
-fn show(found: Vec<Status>, issues: &[String], output: &mut Output) -> Result<Exit, CliError> {
+fn show(
+    found: Vec<Status>,
+    issues: &[String],
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let is_ok = issues.is_empty() && found.iter().all(is_whole);
     if output.is_for_people() {
         output.answer(&CommandOutput::new(TextOutput::Prose(verdict(&found, issues)), ()))?;

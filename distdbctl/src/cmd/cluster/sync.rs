@@ -9,7 +9,7 @@ use common::ops::reply::Synced;
 use common::ops::request::Request;
 
 use crate::support::prepared_request::PreparedRequest;
-use crate::term::answer::{Printable, TextOutput};
+use crate::term::answer::{PrintableAnswer, TextOutput};
 use crate::term::arguments;
 use crate::term::error::CliError;
 
@@ -29,7 +29,7 @@ pub(crate) fn sync(sync: &SyncArgs) -> Result<PreparedRequest, CliError> {
 }
 
 /// How many keys have changed; of a dry run, which would.
-impl Printable for Synced {
+impl PrintableAnswer for Synced {
     fn text(&self) -> Result<TextOutput, CliError> {
         Ok(match &self.differing {
             Some(keys) => {

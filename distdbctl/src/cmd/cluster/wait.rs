@@ -11,12 +11,12 @@ use common::ops::status::Hello;
 
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::client::{Client, Deadline};
+use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::interrupt;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct WaitArgs {
@@ -29,9 +29,9 @@ pub(crate) struct WaitArgs {
 pub(crate) fn run(
     globals: &GlobalFlags,
     args: &WaitArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
-    let (prepared, mut client) = (wait(args)?, Client::new(globals)?);
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
+    let (prepared, mut client) = (wait(args)?, CliNodeClient::new(globals)?);
     catch_up(&mut client, &prepared.request)?;
     wait_across_members(globals, client, &prepared, output)
 }
@@ -55,7 +55,7 @@ fn timeout_as_answer(error: CliError) -> CliError {
 
 /// Lets the node catch up with the session before waiting for a key: a node that is behind may
 /// still have a deleted one.
-fn catch_up(client: &mut Client, request: &Request) -> Result<(), CliError> {
+fn catch_up(client: &mut CliNodeClient, request: &Request) -> Result<(), CliError> {
     if let Request::Wait(Condition::Key(key)) = request
         && client.has_session()
     {
@@ -67,10 +67,10 @@ fn catch_up(client: &mut Client, request: &Request) -> Result<(), CliError> {
 /// A wait fails when its node stops. At an agent, it goes on with the next member.
 fn wait_across_members(
     globals: &GlobalFlags,
-    mut client: Client,
+    mut client: CliNodeClient,
     prepared: &PreparedRequest,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let deadline = client.deadline();
     loop {
         let error = match prepared.send(&mut client) {
@@ -80,12 +80,13 @@ fn wait_across_members(
         if !has_moved(&mut client, error.clone(), deadline) {
             return Err(error);
         }
-        client = Client::new(&GlobalFlags { timeout: deadline.remaining(), ..globals.clone() })?;
+        client =
+            CliNodeClient::new(&GlobalFlags { timeout: deadline.remaining(), ..globals.clone() })?;
     }
 }
 
 /// Whether the node is an agent that answers again after this error.
-fn has_moved(client: &mut Client, mut error: CliError, deadline: Deadline) -> bool {
+fn has_moved(client: &mut CliNodeClient, mut error: CliError, deadline: Deadline) -> bool {
     /// This many tries take longer than an agent stays with a member that stops.
     const TRIES_MAX: usize = 50;
     for _ in 0..TRIES_MAX {

@@ -10,14 +10,14 @@ use std::path::{Path, PathBuf};
 use clap::Args as ClapArgs;
 use common::ops::failure::{ErrorCode, Failure};
 
-use crate::cmd::config::apply::file::SettingsFormat;
-use crate::support::prefix_update::{KeySetting, PrefixState};
+use crate::cmd::config::apply::file::ConfigFileFormat;
+use crate::support::prefix_update::{PrefixSnapshot, ValueWithLease};
 use crate::term::arguments;
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// The source is in memory as a whole. This is four times what one transaction can change.
 const SOURCE_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -37,14 +37,14 @@ pub(crate) struct ApplyArgs {
     dry_run: bool,
     /// The format of the file; default: by its name
     #[arg(long, value_enum, value_name = "FORMAT")]
-    from: Option<SettingsFormat>,
+    from: Option<ConfigFileFormat>,
 }
 
 pub(crate) fn apply(
     globals: &GlobalFlags,
     args: &ApplyArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let (path, prefix) = (&args.path, arguments::prefix(&args.prefix)?);
     // With `app`, it would write `appport`, and prune `apple/`.
     if prefix.ends_with(|it: char| it.is_alphanumeric() || it == '*') {
@@ -67,8 +67,8 @@ pub(crate) fn apply(
         }
         output.note(&format!("warning: {message}"));
     }
-    let client = &mut Client::new(globals)?;
-    let now = PrefixState::read(client, &prefix, None)?;
+    let client = &mut CliNodeClient::new(globals)?;
+    let now = PrefixSnapshot::read(client, &prefix, None)?;
     if args.prune && now.omits_any(client)? {
         output.note("binary keys stay as they are; list --binary shows them");
     }
@@ -78,7 +78,7 @@ pub(crate) fn apply(
         if lease.is_some() {
             output.note(&format!("warning: {key} keeps its lease, and expires with it"));
         }
-        wanted.insert(key, KeySetting { value, lease });
+        wanted.insert(key, ValueWithLease { value, lease });
     }
     now.change_to(&wanted, args.dry_run, client, output)
 }

@@ -9,15 +9,15 @@ use common::ops::request::Request;
 use common::ops::span::Span;
 
 use crate::support::flags::RevisionOrTime;
-use crate::support::prefix_update::{self, PrefixState};
+use crate::support::prefix_update::{self, PrefixSnapshot};
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::differences;
 use crate::support::{binary_keys, operands};
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct DiffArgs {
@@ -50,7 +50,7 @@ pub(crate) fn diff(diff: &DiffArgs) -> Result<PreparedRequest, CliError> {
     let request = Request::Diff(keys::Diff { prefix, to, ..keys::Diff::new(from) });
     Ok(PreparedRequest::trying(request, |reply: reply::Diff| {
         let is_same = reply.items.is_empty();
-        Ok(differences::listed(reply.items)?.or(is_same, Exit::NO))
+        Ok(differences::listed(reply.items)?.or(is_same, CliExitCode::NO))
     }))
 }
 
@@ -58,10 +58,10 @@ pub(crate) fn diff(diff: &DiffArgs) -> Result<PreparedRequest, CliError> {
 pub(crate) fn diff_any(
     globals: &GlobalFlags,
     diff: &DiffArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let span = Span::prefix(&operands::prefix(diff.prefix.as_deref())?);
-    let client = &mut Client::new(globals)?;
+    let client = &mut CliNodeClient::new(globals)?;
     let exit = match diff.revisions() {
         Some(_) => self::diff(diff)?.run(client, output)?,
         None => diff_times(client, diff, output)?,
@@ -72,11 +72,16 @@ pub(crate) fn diff_any(
 }
 
 /// A node compares only revisions, so both states are read.
-fn diff_times(client: &mut Client, diff: &DiffArgs, output: &mut Output) -> Result<Exit, CliError> {
+fn diff_times(
+    client: &mut CliNodeClient,
+    diff: &DiffArgs,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let prefix = operands::prefix(diff.prefix.as_deref())?;
-    let before = PrefixState::read(client, &prefix, Some(diff.from.warned(output)))?;
-    let after = PrefixState::read(client, &prefix, diff.to.as_ref().map(|to| to.warned(output)))?;
+    let before = PrefixSnapshot::read(client, &prefix, Some(diff.from.warned(output)))?;
+    let after =
+        PrefixSnapshot::read(client, &prefix, diff.to.as_ref().map(|to| to.warned(output)))?;
     let items = prefix_update::differences(&before.settings, &after.settings);
     let is_same = items.is_empty();
-    output.answer(&differences::listed(items)?.or(is_same, Exit::NO))
+    output.answer(&differences::listed(items)?.or(is_same, CliExitCode::NO))
 }

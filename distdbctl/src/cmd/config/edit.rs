@@ -16,15 +16,15 @@ use common::ops::reply::{self, Item, Written};
 use common::ops::request::Request;
 use tempfile::TempDir;
 
-use crate::process::child::{self, CommandRunner};
+use crate::process::child::{self, ChildCommandRunner};
 use crate::support::printing::items;
 use crate::support::{operands, pipeline, prefix_update};
 use crate::term::atomic_file::unwritable;
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 use crate::term::{answer, arguments};
 
 /// Editors add to the name for their own files, and a name has at most 255 bytes.
@@ -39,9 +39,9 @@ pub(crate) struct EditArgs {
 pub(crate) fn edit(
     globals: &GlobalFlags,
     args: &EditArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
-    let (key, mut client) = (arguments::key(&args.key)?, Client::new(globals)?);
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
+    let (key, mut client) = (arguments::key(&args.key)?, CliNodeClient::new(globals)?);
     let item = client.call::<reply::Get>(&Request::get(key.clone(), None))?.item;
     let mode = prefix_update::modes(&mut client)?.mode_of(key.as_str());
     if mode != Mode::Raft {
@@ -52,7 +52,7 @@ pub(crate) fn edit(
     let old = item.as_ref().map(answer::of).transpose()?.unwrap_or_default();
     let (mut folder, path) =
         draft(&key, &old).map_err(|it| unwritable(&std::env::temp_dir(), &it))?;
-    let exit = CommandRunner::new(&editor(&path), output.style())?.run_interactively()?;
+    let exit = ChildCommandRunner::new(&editor(&path), output.style())?.run_interactively()?;
     let new = fs::read(&path).map(|new| without_added_newline(new, &old));
     if new.as_ref().is_ok_and(|new| *new == old) {
         output.note("the text is unchanged; nothing was stored");
@@ -63,7 +63,7 @@ pub(crate) fn edit(
         new.map_err(|it| pipeline::unreadable(&it))?,
         format!("your text is in {}", path.display()),
     );
-    if exit != Exit::DONE {
+    if exit != CliExitCode::DONE {
         output.note(&format!("the editor failed, so nothing was stored; {kept}"));
         return Ok(exit);
     }
@@ -109,7 +109,7 @@ fn without_added_newline(mut new: Vec<u8>, old: &[u8]) -> Vec<u8> {
 }
 
 fn store(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     key: &Key,
     old: Option<&Item>,
     new: Vec<u8>,

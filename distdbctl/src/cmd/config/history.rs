@@ -11,7 +11,7 @@ use common::ops::keys;
 use common::ops::reply::{self, Version};
 use common::ops::request::Request;
 
-use crate::support::binary_keys::BinaryFlag;
+use crate::support::binary_keys::BinaryKeysFlag;
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{self, CommandOutput, TextOutput, or_dash};
 use crate::term::error::CliError;
@@ -28,7 +28,7 @@ pub(crate) struct HistoryArgs {
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
     #[command(flatten)]
-    pub(crate) binary: BinaryFlag,
+    pub(crate) binary: BinaryKeysFlag,
 }
 
 /// For a batch, which has only one request for it.

@@ -13,15 +13,15 @@ use common::ops::reply::{self, Item};
 use common::ops::request::Request;
 
 use crate::cmd::config::history::log;
-use crate::support::flags::{OnceFlag, RevisionOrTime};
-use crate::support::prefix_update::{self, KeySetting, PrefixState};
+use crate::support::flags::{IdempotencyFlag, RevisionOrTime};
+use crate::support::prefix_update::{self, PrefixSnapshot, ValueWithLease};
 use crate::support::printing::{differences, items};
 use crate::term::arguments;
-use crate::term::client::{Client, decode};
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct RevertArgs {
@@ -36,14 +36,14 @@ pub(crate) struct RevertArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    once: OnceFlag,
+    once: IdempotencyFlag,
 }
 
 pub(crate) fn revert(
     globals: &GlobalFlags,
     args: &RevertArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     // clap fills the operands from the left.
     let ((Some(name), Some(point), None) | (None, Some(name), Some(point))) =
         (&args.prefix, &args.key, &args.revision)
@@ -52,7 +52,7 @@ pub(crate) fn revert(
     };
     let wrong = |why| CliError::usage(format!("{point:?} is no revision or time: {why}"));
     let at = RevisionOrTime::read(&point.to_string_lossy()).map_err(wrong)?.warned(output);
-    let client = &mut Client::new(globals)?;
+    let client = &mut CliNodeClient::new(globals)?;
     if args.prefix.is_some() {
         all(client, &arguments::prefix(name)?, at, args.dry_run, output)
     } else {
@@ -61,19 +61,21 @@ pub(crate) fn revert(
 }
 
 fn all(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     prefix: &str,
     at: Moment,
     is_dry_run: bool,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     // It is what a script passes if its variable is not set.
     if prefix.is_empty() {
         let error = CliError::usage("an empty --prefix would revert every key");
         return Err(error.with_hint("name a prefix, such as app/"));
     }
-    let (mut then, mut now) =
-        (PrefixState::read(client, prefix, Some(at))?, PrefixState::read(client, prefix, None)?);
+    let (mut then, mut now) = (
+        PrefixSnapshot::read(client, prefix, Some(at))?,
+        PrefixSnapshot::read(client, prefix, None)?,
+    );
     // It must undo the deletion of a prefix, which includes binary keys.
     if then.omits_any(client)? || now.omits_any(client)? {
         then.add_binary(client)?;
@@ -107,15 +109,15 @@ fn all(
 
 /// The write is conditional on the revision that was read, so it undoes no concurrent write.
 fn one(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     key: &Key,
     at: Moment,
     args: &RevertArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
-    let then = old_item(client, key, at)?.as_ref().map(KeySetting::of).transpose()?;
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
+    let then = old_item(client, key, at)?.as_ref().map(ValueWithLease::of).transpose()?;
     let item = client.call::<reply::Get>(&Request::get(key.clone(), None))?.item;
-    let now = item.as_ref().map(KeySetting::of).transpose()?;
+    let now = item.as_ref().map(ValueWithLease::of).transpose()?;
     let wanted = then.as_ref().map(|then| restored(client, then, now.as_ref())).transpose()?;
     let warning = match (then.as_ref().zip(wanted.as_ref()), &now) {
         (Some((then, wanted)), _) => lost_ttl(key, then, now.as_ref(), wanted),
@@ -134,7 +136,7 @@ fn one(
     let if_revision = once.is_none().then(|| item.map_or(0, |item| item.mod_revision));
     let conditions = Conditions { if_revision, ..Conditions::default() };
     let request = match wanted {
-        Some(KeySetting { value, lease }) => {
+        Some(ValueWithLease { value, lease }) => {
             Request::Put(Put { conditions, lease, ..Put::new(key.clone(), value) })
         }
         None => Request::Delete(Delete { conditions, ..Delete::new(Selection::Key(key.clone())) }),
@@ -145,7 +147,7 @@ fn one(
 }
 
 /// The oldest value that `history` shows may have been written at a compacted revision.
-fn old_item(client: &mut Client, key: &Key, at: Moment) -> Result<Option<Item>, CliError> {
+fn old_item(client: &mut CliNodeClient, key: &Key, at: Moment) -> Result<Option<Item>, CliError> {
     match (log::item_at(client, key, at), at) {
         (Err(error), Moment::Revision(revision)) if error.floor.is_some() => {
             let (_, oldest) = log::at_oldest(revision, |at| log::item_at(client, key, at))?;
@@ -157,10 +159,10 @@ fn old_item(client: &mut Client, key: &Key, at: Moment) -> Result<Option<Item>, 
 
 /// A key that had a lease keeps its current one, or else gets the old one, if that still exists.
 fn restored(
-    client: &mut Client,
-    then: &KeySetting,
-    now: Option<&KeySetting>,
-) -> Result<KeySetting, CliError> {
+    client: &mut CliNodeClient,
+    then: &ValueWithLease,
+    now: Option<&ValueWithLease>,
+) -> Result<ValueWithLease, CliError> {
     let lease = match (then.lease, now.and_then(|now| now.lease)) {
         (None, _) => None,
         (Some(_), Some(current)) => Some(current),
@@ -175,14 +177,14 @@ fn restored(
             }
         }
     };
-    Ok(KeySetting { value: then.value.clone(), lease })
+    Ok(ValueWithLease { value: then.value.clone(), lease })
 }
 
 fn lost_ttl(
     key: &Key,
-    then: &KeySetting,
-    now: Option<&KeySetting>,
-    wanted: &KeySetting,
+    then: &ValueWithLease,
+    now: Option<&ValueWithLease>,
+    wanted: &ValueWithLease,
 ) -> Option<String> {
     let why = match (wanted.lease, then.lease, now.and_then(|now| now.lease)) {
         (Some(_), ..) | (None, None, None) => return None,
@@ -193,7 +195,7 @@ fn lost_ttl(
 }
 
 /// Fails if the name of a key that never existed is that of a folder.
-fn refuse_prefix(client: &mut Client, key: &Key, at: Moment) -> Result<(), CliError> {
+fn refuse_prefix(client: &mut CliNodeClient, key: &Key, at: Moment) -> Result<(), CliError> {
     let prefix = format!("{}/", key.as_str().trim_end_matches(['/', '*']));
     let has_keys = |at| {
         let range = Range { prefix: prefix.clone(), at, limit: Some(1), ..Range::new() };

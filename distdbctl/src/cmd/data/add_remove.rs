@@ -16,10 +16,10 @@ use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::items;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments;
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
-use crate::term::output::Output;
+use crate::term::exit::CliExitCode;
+use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct SetElementsArgs {
@@ -43,7 +43,7 @@ pub(crate) fn remove(remove: &SetElementsArgs) -> Result<Vec<PreparedRequest>, C
         PreparedRequest::new(Request::Remove(element), |reply: reply::Delete| {
             let is_any = reply.deleted > 0;
             CommandOutput::new(TextOutput::Extra(reply.written.revision.to_string()), reply)
-                .or(is_any, Exit::NO)
+                .or(is_any, CliExitCode::NO)
         })
     })
 }
@@ -70,16 +70,16 @@ pub(crate) fn only(mut requests: Vec<PreparedRequest>) -> Result<PreparedRequest
 
 /// Sends the requests in turn. Exits 0 if any of them does.
 pub(crate) fn all(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     requests: Vec<PreparedRequest>,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
-    let mut exit = Exit::NO;
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
+    let mut exit = CliExitCode::NO;
     for (done, prepared) in requests.into_iter().enumerate() {
         let element = OsStr::from_bytes(prepared.request.value().map_or(b"", Value::as_bytes));
         let line = prepared.send(client).map_err(|error| half_done(error, done, element))?;
-        if output.answer(&*(prepared.view)(&line)?)? == Exit::DONE {
-            exit = Exit::DONE;
+        if output.answer(&*(prepared.view)(&line)?)? == CliExitCode::DONE {
+            exit = CliExitCode::DONE;
         }
     }
     Ok(exit)
@@ -104,9 +104,9 @@ mod tests {
     #[test]
     fn what_was_half_done_is_never_called_surely_not_applied() {
         let error = || CliError::from(Failure::new(ErrorCode::NotReady, "it syncs"));
-        assert_eq!(half_done(error(), 0, OsStr::new("a")).exit(), Exit::UNAVAILABLE);
+        assert_eq!(half_done(error(), 0, OsStr::new("a")).exit(), CliExitCode::UNAVAILABLE);
         let half = half_done(error(), 2, OsStr::new("c"));
-        assert_eq!(half.exit(), Exit::OUTCOME_UNKNOWN);
+        assert_eq!(half.exit(), CliExitCode::OUTCOME_UNKNOWN);
         assert!(half.message.contains("at \"c\" after 2 elements"), "{half}");
     }
 }

@@ -10,10 +10,10 @@ use serde_json::{Map, Value};
 
 use crate::process::waiting;
 use crate::support::printing::truncation;
-use crate::term::client::{Client, decode};
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
-use crate::term::output::Output;
+use crate::term::exit::CliExitCode;
+use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct CallArgs {
@@ -32,10 +32,10 @@ struct ReplyStatusFields {
 }
 
 pub(crate) fn call(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     call: &CallArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let members = members(call)?;
     let mut line = serde_json::to_vec(&members).expect("it came from JSON");
     line.push(b'\n');
@@ -61,7 +61,7 @@ pub(crate) fn call(
             return Ok(error.exit());
         }
         if call.op != "watch" || outline.ok == Some(false) || outline.end == Some(true) {
-            return Ok(Exit::DONE);
+            return Ok(CliExitCode::DONE);
         }
         let connection = client.connect(Awaits::Nobody, deadline)?;
         // A node reads nothing after a watch without an id, so it would answer no probe.

@@ -16,10 +16,10 @@ use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::{items, siblings};
 use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::arguments;
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, LocalErrorCode};
-use crate::term::exit::Exit;
-use crate::term::output::Output;
+use crate::term::exit::CliExitCode;
+use crate::term::output::CliOutputStreams;
 
 /// `conflicts`.
 #[derive(Debug, Subcommand)]
@@ -37,11 +37,11 @@ pub(crate) enum ConflictsCommand {
         key: OsString,
     },
     /// Replace all concurrent values with one
-    Resolve(ResolveArgs),
+    Resolve(ResolveConflictArgs),
 }
 
 #[derive(Debug, ClapArgs)]
-pub(crate) struct ResolveArgs {
+pub(crate) struct ResolveConflictArgs {
     /// The key
     pub(crate) key: OsString,
     #[command(flatten)]
@@ -75,7 +75,7 @@ pub(crate) fn list(prefix: Option<&OsStr>) -> Result<PreparedRequest, CliError> 
         };
         let text = TextOutput::Cells(items.iter().map(cells).collect());
         let is_ok = items.is_empty();
-        CommandOutput::each(text, items).or(is_ok, Exit::CONFLICT)
+        CommandOutput::each(text, items).or(is_ok, CliExitCode::CONFLICT)
     }))
 }
 
@@ -83,7 +83,7 @@ pub(crate) fn show(key: &OsStr) -> Result<PreparedRequest, CliError> {
     Ok(PreparedRequest::trying(Request::get(arguments::key(key)?, None), siblings::shown))
 }
 
-pub(crate) fn resolve(resolve: ResolveArgs) -> Result<PreparedRequest, CliError> {
+pub(crate) fn resolve(resolve: ResolveConflictArgs) -> Result<PreparedRequest, CliError> {
     let (key, context) = (arguments::key(&resolve.key)?, resolve.context);
     let resolve = keys::Resolve::new(key, operands::value(&resolve.source)?);
     let request = Request::Resolve(keys::Resolve { context, ..resolve });
@@ -92,10 +92,10 @@ pub(crate) fn resolve(resolve: ResolveArgs) -> Result<PreparedRequest, CliError>
 
 /// Replaces the current siblings with one of them. A sibling written meanwhile is kept.
 pub(crate) fn take(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     (key, dot): (&OsStr, Dot),
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let key = arguments::key(key)?;
     let reply: reply::Get = client.call(&Request::get(key.clone(), None))?;
     let context = reply.context.as_deref().map(str::parse).transpose().map_err(|error| {

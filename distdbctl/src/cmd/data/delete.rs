@@ -11,16 +11,16 @@ use common::ops::request::Request;
 use common::ops::scan::{DeleteRange, RangeDeleted};
 use common::ops::span::Span;
 
-use crate::support::binary_keys::{self, BinaryFlag};
+use crate::support::binary_keys::{self, BinaryKeysFlag};
 use crate::support::flags::{ConditionFlags, WriteFlags, check_acks, conditions};
 use crate::support::operands::prefix;
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::ranges::{self, RangeFlags};
 use crate::term::answer::{self, CommandOutput, TextOutput};
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::Exit;
-use crate::term::output::Output;
+use crate::term::exit::CliExitCode;
+use crate::term::output::CliOutputStreams;
 
 /// The flags of `delete` that stand for its key.
 const MANY: [&str; 4] = ["prefix", "all", "start", "end"];
@@ -43,7 +43,7 @@ pub(crate) struct DeleteArgs {
     #[command(flatten)]
     pub(crate) writing: WriteFlags,
     #[command(flatten)]
-    pub(crate) binary: BinaryFlag,
+    pub(crate) binary: BinaryKeysFlag,
 }
 
 pub(crate) fn delete(delete: DeleteArgs) -> Result<PreparedRequest, CliError> {
@@ -89,15 +89,15 @@ fn deleted(reply: reply::Delete, previous: bool) -> Result<CommandOutput<reply::
     } else {
         TextOutput::Plain(count)
     };
-    Ok(CommandOutput::new(text, reply).or(is_any, Exit::NO))
+    Ok(CommandOutput::new(text, reply).or(is_any, CliExitCode::NO))
 }
 
 /// Outside a batch, a prefix may span several modes.
 pub(crate) fn delete_any(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     delete: DeleteArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let prepared = self::delete(delete)?;
     if let Some(span) = prepared.request.span() {
         return ranges::delete_and_list(client, &prepared, span, output);
@@ -117,7 +117,7 @@ pub(crate) fn delete_any(
 /// Deletes the keys one by one: a prefix that spans modes can't be deleted in one request, nor with
 /// `once`.
 fn delete_of_modes(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     request: &Request,
     refusal: CliError,
 ) -> Result<reply::Delete, CliError> {

@@ -20,11 +20,11 @@ use crate::formats::export_lines::{ExportLine, ExportTrailer, TTL_MS_MIN};
 use crate::support::prefix_update::modes;
 use crate::support::{binary_keys, operands};
 use crate::term::answer;
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::FreshnessFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ExportArgs {
@@ -50,10 +50,10 @@ enum ExportFormat {
 
 /// Page by page, all as of one revision where the mode has such.
 pub(crate) fn export(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     export: &ExportArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let (prefix, read) = (operands::prefix(export.prefix.as_deref())?, export.freshness.read());
     let range = Range { prefix: prefix.clone(), read, ..Range::new() };
     if export.format == ExportFormat::Env {
@@ -95,12 +95,12 @@ pub(crate) fn export(
             "not exported: modes, rules, locks, siblings, history; distdbctl backup includes them",
         );
     }
-    Ok(Exit::DONE)
+    Ok(CliExitCode::DONE)
 }
 
 /// Reads the text keys, and then the binary ones. Returns why they may be of several moments.
 fn read_all(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     range: Range,
     mut take: impl FnMut(Vec<Item>) -> Result<(), CliError>,
 ) -> Result<Option<&'static str>, CliError> {
@@ -128,11 +128,11 @@ fn read_all(
 
 /// Nothing marks such a file as complete, so it is printed only when all is read.
 fn export_variables(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     range: Range,
     naming: &EnvNamingFlags,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let (prefix, mut values) = (range.prefix.clone(), BTreeMap::new());
     client.pages(Request::List(range), |_, page: List| {
         for item in page.items {
@@ -142,11 +142,11 @@ fn export_variables(
     })?;
     binary_keys::note_omitted(client, &Span::prefix(&prefix), &[None], output);
     let text = env_variables::to_file(&naming.variables(&prefix, &values, output)?)?;
-    output.bytes(text.as_bytes()).map(|()| Exit::DONE)
+    output.bytes(text.as_bytes()).map(|()| CliExitCode::DONE)
 }
 
 /// The warning about keys of which only one value was exported, if there are any.
-fn lost_siblings(client: &mut Client, prefix: String) -> Option<String> {
+fn lost_siblings(client: &mut CliNodeClient, prefix: String) -> Option<String> {
     let (mut count, mut first) = (0, None);
     let request = Request::Conflicts(keys::Conflicts { prefix, ..keys::Conflicts::new() });
     let listed = client.pages(request, |_, page: Conflicts| {
@@ -166,7 +166,7 @@ fn lost_siblings(client: &mut Client, prefix: String) -> Option<String> {
 
 /// Looks up what a page lacks: the modes of keys, the elements of sets, and TTLs.
 struct KeyMetadataLookup {
-    client: Client,
+    client: CliNodeClient,
     read: Option<Read>,
     modes: Option<ModeTable>,
     ttls: BTreeMap<LeaseId, u64>,

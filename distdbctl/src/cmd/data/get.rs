@@ -7,13 +7,13 @@ use common::clock::context::Context;
 use common::ops::request::Request;
 use common::ops::{keys, reply};
 
-use crate::support::binary_keys::BinaryFlag;
+use crate::support::binary_keys::BinaryKeysFlag;
 use crate::support::flags::AsOfFlags;
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::siblings;
-use crate::term::answer::{self, Printable, TextOutput};
+use crate::term::answer::{self, PrintableAnswer, TextOutput};
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::FreshnessFlags;
 
 #[derive(Debug, ClapArgs)]
@@ -31,7 +31,7 @@ pub(crate) struct GetArgs {
     #[command(flatten)]
     pub(crate) freshness: FreshnessFlags,
     #[command(flatten)]
-    pub(crate) binary: BinaryFlag,
+    pub(crate) binary: BinaryKeysFlag,
 }
 
 pub(crate) fn get(get: GetArgs) -> Result<PreparedRequest, CliError> {
@@ -49,7 +49,7 @@ pub(crate) fn get(get: GetArgs) -> Result<PreparedRequest, CliError> {
 }
 
 /// The value and a newline; of a set the elements, a line each.
-impl Printable for reply::Get {
+impl PrintableAnswer for reply::Get {
     fn text(&self) -> Result<TextOutput, CliError> {
         let Some(item) = &self.item else { return Ok(TextOutput::NOTHING) };
         let value = answer::of(item)?;
@@ -69,11 +69,11 @@ impl Printable for reply::Get {
         ))
     }
 
-    fn exit(&self) -> Exit {
+    fn exit(&self) -> CliExitCode {
         match (self.found, self.conflict) {
-            (false, _) => Exit::NO,
-            (true, true) => Exit::CONFLICT,
-            (true, false) => Exit::DONE,
+            (false, _) => CliExitCode::NO,
+            (true, true) => CliExitCode::CONFLICT,
+            (true, false) => CliExitCode::DONE,
         }
     }
 }

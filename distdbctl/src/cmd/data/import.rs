@@ -22,20 +22,22 @@ use common::ops::reply;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
-use crate::cmd::data::import::documents::{DocumentSplitter, SplitOutcome};
-use crate::cmd::data::import::flags::{ImportArgs, ImportFormat, OnConflict};
-use crate::cmd::data::import::reader::DocumentReader;
-use crate::cmd::data::import::target::{ImportTarget, PendingImport};
+use crate::cmd::data::import::documents::{DocumentSplitOutcome, ImportDocumentSplitter};
+use crate::cmd::data::import::flags::{ImportArgs, ImportConflictPolicy, ImportFormat};
+use crate::cmd::data::import::reader::ImportDocumentReader;
+use crate::cmd::data::import::target::{ImportTarget, InFlightImportKey};
 use crate::formats::entries::ImportEntries;
 use crate::formats::import_warnings::{ImportWarning, ImportWarnings};
 use crate::support::operands;
-use crate::support::pipeline::{self, LineOutcome, NextInput, RefusedLine, RequestSource, WINDOW};
-use crate::term::answer::{Printable, TextOutput};
-use crate::term::client::{Client, decode};
+use crate::support::pipeline::{
+    self, InvalidInputLine, PipelineLineOutcome, PipelineReadOutcome, PipelineRequestSource, WINDOW,
+};
+use crate::term::answer::{PrintableAnswer, TextOutput};
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// What was done.
 #[derive(Debug, Default, Serialize)]
@@ -51,7 +53,7 @@ struct ImportSummary {
     remarks: ImportWarnings,
 }
 
-impl Printable for ImportSummary {
+impl PrintableAnswer for ImportSummary {
     fn text(&self) -> Result<TextOutput, CliError> {
         Ok(TextOutput::NOTHING)
     }
@@ -65,24 +67,24 @@ impl Printable for ImportSummary {
 pub(crate) fn import(
     globals: &GlobalFlags,
     import: &ImportArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let (file, on_conflict) = (import.file.as_deref(), import.on_conflict);
     let prefix = operands::prefix(import.prefix.as_deref())?;
     let mut entries = ImportEntries::new(prefix.clone(), import.partial);
-    let target = ImportTarget::new(Client::new(globals)?, on_conflict, prefix)?;
+    let target = ImportTarget::new(CliNodeClient::new(globals)?, on_conflict, prefix)?;
     entries.takes_binary = target.takes_binary;
     let documents =
-        DocumentSplitter::new(pipeline::open(file)?, import.from == Some(ImportFormat::Env));
+        ImportDocumentSplitter::new(pipeline::open(file)?, import.from == Some(ImportFormat::Env));
     let bytes = file.and_then(|path| fs::metadata(path).ok()).map(|data| data.len());
     let bar = progress(bytes, output);
-    let shared = Arc::new(Mutex::new((DocumentReader::new(import.from, entries), target)));
+    let shared = Arc::new(Mutex::new((ImportDocumentReader::new(import.from, entries), target)));
     let source =
         KeyImporter { documents, shared: shared.clone(), bar: bar.clone(), is_over: false };
     let mut done = ImportSummary::default();
     let outcome = pipeline::run(globals, source, output, |outcome, _| match outcome {
-        LineOutcome::Answered(pending, reply) => done.take(&pending, &reply, on_conflict),
-        LineOutcome::Refused(RefusedLine { error, .. }) => {
+        PipelineLineOutcome::Answered(pending, reply) => done.take(&pending, &reply, on_conflict),
+        PipelineLineOutcome::Refused(InvalidInputLine { error, .. }) => {
             let message = format!("{error}; keys stored before: {}", done.stored);
             Err(CliError { message, ..error })
         }
@@ -101,7 +103,7 @@ pub(crate) fn import(
             .into());
     }
     output.answer(&done)?;
-    done.refusal.map_or(Ok(Exit::DONE), |refusal| {
+    done.refusal.map_or(Ok(CliExitCode::DONE), |refusal| {
         let message = format!("keys not imported: {}; first error: {refusal}", done.refused);
         Err(CliError { message, ..refusal })
     })
@@ -109,61 +111,63 @@ pub(crate) fn import(
 
 /// The steps from the input to requests.
 struct KeyImporter {
-    documents: DocumentSplitter,
+    documents: ImportDocumentSplitter,
     /// Reported on at the end, when the sender may still wait for input. It holds no lock then.
-    shared: Arc<Mutex<(DocumentReader, ImportTarget)>>,
+    shared: Arc<Mutex<(ImportDocumentReader, ImportTarget)>>,
     bar: ProgressBar,
     is_over: bool,
 }
 
-impl RequestSource for KeyImporter {
-    type Known = PendingImport;
+impl PipelineRequestSource for KeyImporter {
+    type Known = InFlightImportKey;
 
     fn is_ready(&self) -> bool {
         self.documents.is_ready() || self.shared.lock().expect("no holder panics").0.has_entries()
     }
 
-    fn next(&mut self, _: u64) -> NextInput<PendingImport> {
+    fn next(&mut self, _: u64) -> PipelineReadOutcome<InFlightImportKey> {
         // Nothing behind a bad entry is stored.
-        let last = |error| NextInput::Refused(RefusedLine { error, is_json: false, is_last: true });
+        let last = |error| {
+            PipelineReadOutcome::Refused(InvalidInputLine { error, is_json: false, is_last: true })
+        };
         self.advance().unwrap_or_else(last)
     }
 }
 
 impl KeyImporter {
-    fn advance(&mut self) -> Result<NextInput<PendingImport>, CliError> {
+    fn advance(&mut self) -> Result<PipelineReadOutcome<InFlightImportKey>, CliError> {
         let shared = || self.shared.lock().expect("no holder panics");
         let entry = shared().0.next_entry();
         if let Some(entry) = entry {
             let request = shared().1.request(entry)?;
-            return Ok(request.map_or(NextInput::Nothing, |(outgoing, pending)| {
-                NextInput::Request(outgoing, pending)
+            return Ok(request.map_or(PipelineReadOutcome::Nothing, |(outgoing, pending)| {
+                PipelineReadOutcome::Request(outgoing, pending)
             }));
         }
         if self.is_over {
-            return Ok(NextInput::End);
+            return Ok(PipelineReadOutcome::End);
         }
         match self.documents.next()? {
-            SplitOutcome::Document(document) => {
+            DocumentSplitOutcome::Document(document) => {
                 self.bar.inc(document.text.len() as u64);
                 shared().0.read(&document)?;
             }
-            SplitOutcome::Nothing => {}
-            SplitOutcome::End => {
+            DocumentSplitOutcome::Nothing => {}
+            DocumentSplitOutcome::End => {
                 shared().0.finish();
                 self.is_over = true;
             }
         }
-        Ok(NextInput::Nothing)
+        Ok(PipelineReadOutcome::Nothing)
     }
 }
 
 impl ImportSummary {
     fn take(
         &mut self,
-        PendingImport { line: number, key, moved }: &PendingImport,
+        InFlightImportKey { line: number, key, moved }: &InFlightImportKey,
         reply: &[u8],
-        on_conflict: OnConflict,
+        on_conflict: ImportConflictPolicy,
     ) -> Result<(), CliError> {
         let Err(error) = decode::result::<reply::Written>(reply) else {
             self.stored += 1;
@@ -173,7 +177,7 @@ impl ImportSummary {
             return Ok(());
         };
         let is_there = error.code == CliErrorCode::Node(ErrorCode::ConditionFailed);
-        if is_there && on_conflict == OnConflict::Skip {
+        if is_there && on_conflict == ImportConflictPolicy::Skip {
             self.skipped += 1;
             return Ok(());
         }
@@ -198,7 +202,7 @@ fn is_about_the_key(error: &CliError) -> bool {
     lasting.map(CliErrorCode::Node).contains(&error.code)
 }
 
-fn progress(bytes: Option<u64>, output: &Output) -> ProgressBar {
+fn progress(bytes: Option<u64>, output: &CliOutputStreams) -> ProgressBar {
     let bar = ProgressBar::with_draw_target(bytes, ProgressDrawTarget::stderr());
     if !output.has_spectator() {
         bar.set_draw_target(ProgressDrawTarget::hidden());

@@ -11,17 +11,17 @@ use common::ops::request::Request;
 use common::ops::status::Hello;
 use common::time::millis;
 
-use crate::support::binary_keys::BinaryFlag;
+use crate::support::binary_keys::BinaryKeysFlag;
 use crate::support::changed_field::IfExistsFlag;
-use crate::support::flags::OnceFlag;
+use crate::support::flags::IdempotencyFlag;
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments::duration;
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::interrupt;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// `lease`.
 #[derive(Debug, Subcommand)]
@@ -36,14 +36,14 @@ pub(crate) enum LeaseCommand {
         #[arg(long, value_name = "ID")]
         id: Option<LeaseId>,
         #[command(flatten)]
-        once: OnceFlag,
+        once: IdempotencyFlag,
     },
     /// Show the remaining time and the keys of a lease
     Show {
         /// Its id
         id: LeaseId,
         #[command(flatten)]
-        binary: BinaryFlag,
+        binary: BinaryKeysFlag,
     },
     /// List all leases
     #[command(visible_alias = "ls")]
@@ -63,7 +63,7 @@ pub(crate) enum LeaseCommand {
         /// Its id
         id: LeaseId,
         #[command(flatten)]
-        once: OnceFlag,
+        once: IdempotencyFlag,
         #[command(flatten)]
         if_exists: IfExistsFlag,
     },
@@ -85,7 +85,7 @@ pub(crate) fn revoke(lease: LeaseId) -> PreparedRequest {
     PreparedRequest::new(Request::LeaseRevoke(NamedLease { lease }), to_output)
 }
 
-pub(crate) fn show(lease: LeaseId, binary: BinaryFlag) -> PreparedRequest {
+pub(crate) fn show(lease: LeaseId, binary: BinaryKeysFlag) -> PreparedRequest {
     let show = if binary.is_on { LeaseShow::from_bytes(lease, b"") } else { LeaseShow::new(lease) };
     PreparedRequest::new(Request::LeaseShow(show), shown)
 }
@@ -100,11 +100,11 @@ fn shown(lease: reply::Lease) -> CommandOutput<reply::Lease> {
 
 /// Shows a lease with all pages of its keys.
 pub(crate) fn show_all(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     lease: LeaseId,
-    binary: BinaryFlag,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    binary: BinaryKeysFlag,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let mut all: Option<reply::Lease> = None;
     client.pages(show(lease, binary).request, |_, page: reply::Lease| {
         match &mut all {
@@ -132,7 +132,10 @@ fn listed(leases: Vec<reply::Lease>) -> CommandOutput<reply::Lease> {
 }
 
 /// Lists all pages of leases.
-pub(crate) fn list_all(client: &mut Client, output: &mut Output) -> Result<Exit, CliError> {
+pub(crate) fn list_all(
+    client: &mut CliNodeClient,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let mut leases = Vec::new();
     client.pages(list().request, |_, page: Leases| {
         leases.extend(page.leases);
@@ -148,17 +151,18 @@ fn row(lease: &reply::Lease) -> Vec<String> {
 }
 
 /// Renews it again and again, each time when a third of its time is over.
-pub(crate) fn keep(client: &mut Client, id: LeaseId) -> Result<Exit, CliError> {
-    let renew = |client: &mut Client| client.call::<reply::Lease>(&renew(id).request);
-    let cluster =
-        |client: &mut Client| client.call::<Hello>(&Request::Hello).map(|hello| hello.cluster);
+pub(crate) fn keep(client: &mut CliNodeClient, id: LeaseId) -> Result<CliExitCode, CliError> {
+    let renew = |client: &mut CliNodeClient| client.call::<reply::Lease>(&renew(id).request);
+    let cluster = |client: &mut CliNodeClient| {
+        client.call::<Hello>(&Request::Hello).map(|hello| hello.cluster)
+    };
     let mut ttl = Duration::from_millis(renew(client)?.ttl_ms);
     let mut kept = Instant::now();
     let mut pause = ttl / 3;
     let ours = cluster(client)?;
     loop {
         if interrupt::pause(pause).is_err() {
-            return Ok(Exit::DONE); // Ctrl-C: it was asked to.
+            return Ok(CliExitCode::DONE); // Ctrl-C: it was asked to.
         }
         let sent_at = Instant::now();
         // One that was founded anew may have a lease of the same name.

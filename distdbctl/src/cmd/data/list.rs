@@ -10,7 +10,7 @@ use common::ops::scan::{Page, Sort};
 use common::ops::span::Span;
 use serde::Serialize;
 
-use crate::support::binary_keys::{self, BinaryFlag};
+use crate::support::binary_keys::{self, BinaryKeysFlag};
 use crate::support::flags::AsOfFlags;
 use crate::support::operands::prefix;
 use crate::support::prepared_request::PreparedRequest;
@@ -18,11 +18,11 @@ use crate::support::printing::items::listed;
 use crate::support::ranges::SortBy;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments;
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::{FreshnessFlags, GlobalFlags};
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ListArgs {
@@ -57,7 +57,7 @@ pub(crate) struct ListArgs {
     #[command(flatten)]
     pub(crate) freshness: FreshnessFlags,
     #[command(flatten)]
-    pub(crate) binary: BinaryFlag,
+    pub(crate) binary: BinaryKeysFlag,
 }
 
 impl ListArgs {
@@ -117,9 +117,9 @@ fn counted(count: u64) -> CommandOutput<KeyCountOutput> {
 pub(crate) fn list_any(
     globals: &GlobalFlags,
     list: &ListArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
-    let (prepared, client) = (self::list(list)?, &mut Client::new(globals)?);
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
+    let (prepared, client) = (self::list(list)?, &mut CliNodeClient::new(globals)?);
     let exit = prepared.run(client, output)?;
     output.flush()?;
     binary_keys::note_omitted(client, &list.span()?, &[list.when.moment()], output);

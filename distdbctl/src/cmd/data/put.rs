@@ -10,7 +10,7 @@ use common::ops::{keys, reply};
 use common::time::millis;
 use common::value::Value;
 
-use crate::support::binary_keys::BinaryFlag;
+use crate::support::binary_keys::BinaryKeysFlag;
 use crate::support::flags::{
     ConditionFlags, PutConditionFlags, ValueSourceArgs, WriteFlags, check_acks, conditions,
 };
@@ -34,7 +34,7 @@ pub(crate) struct PutArgs {
     #[command(flatten)]
     pub(crate) writing: WriteFlags,
     #[command(flatten)]
-    pub(crate) binary: BinaryFlag,
+    pub(crate) binary: BinaryKeysFlag,
 }
 
 impl PutArgs {

@@ -20,7 +20,7 @@ use common::ops::request::{Call, Request};
 use common::{client, text};
 
 use crate::formats::dollar_quote;
-use crate::support::flags::OnceFlag;
+use crate::support::flags::IdempotencyFlag;
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::arguments;
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
@@ -36,7 +36,7 @@ pub(crate) struct TxnArgs {
     #[arg(long, value_name = "TOKEN")]
     pub(crate) fence: Option<u64>,
     #[command(flatten)]
-    pub(crate) once: OnceFlag,
+    pub(crate) once: IdempotencyFlag,
 }
 
 impl TxnArgs {

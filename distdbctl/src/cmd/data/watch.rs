@@ -22,43 +22,43 @@ use common::ops::watching::EventKind;
 use nix::sys::signal::Signal;
 use serde::de::IgnoredAny;
 
-use crate::cmd::data::watch::cursor::WatchCursor;
-use crate::cmd::data::watch::delivery::{ChangeBatch, ChangeConsumer};
-use crate::cmd::data::watch::flags::{DeliveryUnit, WatchArgs};
-use crate::cmd::data::watch::initial_state::InitialKeys;
+use crate::cmd::data::watch::cursor::WatchCursorFile;
+use crate::cmd::data::watch::delivery::{WatchChangeBatch, WatchChangeConsumer};
+use crate::cmd::data::watch::flags::{WatchArgs, WatchExecGranularity};
+use crate::cmd::data::watch::initial_state::InitialWatchKeysPager;
 use crate::cmd::data::watch::stream::{ResumingWatch, WatchStreamItem};
-use crate::process::signals::Termination;
+use crate::process::signals::ProcessTermination;
 use crate::process::{child, waiting};
 use crate::support::binary_keys;
 use crate::term::arguments;
-use crate::term::client::{Client, Deadline};
+use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 pub(crate) fn watch(
     globals: &GlobalFlags,
     watch: &WatchArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     if !watch.command.is_empty() {
         child::close_inherited();
     }
     let (selection, span) = watched(watch)?;
-    let mut client = Client::lasting(globals)?;
+    let mut client = CliNodeClient::lasting(globals)?;
     let mut cursor = match &watch.cursor {
-        Some(path) => Some(WatchCursor::open(path, &mut client)?),
+        Some(path) => Some(WatchCursorFile::open(path, &mut client)?),
         None => None,
     };
-    let mut consumer = ChangeConsumer::new(watch, output)?;
-    let mut from = match cursor.as_ref().and_then(WatchCursor::position) {
+    let mut consumer = WatchChangeConsumer::new(watch, output)?;
+    let mut from = match cursor.as_ref().and_then(WatchCursorFile::position) {
         Some(handled) => Some(handled + 1),
         None => watch.from,
     };
     let range = span.clone().unwrap_or_else(|| selection.clone().into());
     let spec = WatchRequestSpec::new(selection, span, watch);
-    if let Some(handled) = cursor.as_ref().and_then(WatchCursor::position) {
+    if let Some(handled) = cursor.as_ref().and_then(WatchCursorFile::position) {
         let deadline = client.deadline();
         check_reached(&mut client, &spec, handled, deadline)?;
     }
@@ -67,8 +67,8 @@ pub(crate) fn watch(
         // A cursor has no place amid what is there: that is delivered as a whole.
         consumer.is_whole = cursor.is_some();
         match take_initial(&mut client, &spec, &mut consumer, output)? {
-            InitialDeliveryOutcome::At(revision) => from = Some(revision + 1),
-            InitialDeliveryOutcome::Over(end) => return Ok(end.reach()),
+            InitialWatchKeysOutcome::At(revision) => from = Some(revision + 1),
+            InitialWatchKeysOutcome::Over(end) => return Ok(end.reach()),
         }
         consumer.is_whole = false;
     }
@@ -90,7 +90,7 @@ pub(crate) fn watch(
     } else if output.is_verbose() {
         output.note(&format!("watching from revision {}", begun.from));
     }
-    RunningWatch { watch, stream, consumer, cursor }.follow(output).map(Termination::reach)
+    RunningWatch { watch, stream, consumer, cursor }.follow(output).map(ProcessTermination::reach)
 }
 
 /// Corrects the hint of a watch that can't begin after the initial keys. Only version 0.1 refuses
@@ -108,7 +108,7 @@ fn after_initial(error: CliError) -> CliError {
 /// Fails if the cluster is behind the revision already handled. It was then restored from an older
 /// copy, and its next revisions don't continue ours.
 fn check_reached(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     spec: &WatchRequestSpec,
     handled: u64,
     deadline: Deadline,
@@ -183,40 +183,41 @@ impl WatchRequestSpec {
 }
 
 /// The outcome of delivering the initial keys.
-enum InitialDeliveryOutcome {
+enum InitialWatchKeysOutcome {
     /// All up to this revision was delivered.
     At(u64),
     /// More is not wanted, or was not handled.
-    Over(Termination),
+    Over(ProcessTermination),
 }
 
 /// Delivers the existing keys of raft mode, page by page, all as of one revision. The other modes'
 /// keys come with the watch.
 fn take_initial(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     spec: &WatchRequestSpec,
-    consumer: &mut ChangeConsumer<'_>,
-    output: &mut Output,
-) -> Result<InitialDeliveryOutcome, CliError> {
-    let mut initial = InitialKeys::new(&spec.selection, spec.span.clone());
+    consumer: &mut WatchChangeConsumer<'_>,
+    output: &mut CliOutputStreams,
+) -> Result<InitialWatchKeysOutcome, CliError> {
+    let mut initial = InitialWatchKeysPager::new(&spec.selection, spec.span.clone());
     while let Some(mut events) = initial.page(client)? {
         if !spec.has(EventKind::Put) {
             events.clear();
         }
-        if let Some(end) = consumer.take(ChangeBatch::new(events, initial.revision()), output)?.end
+        if let Some(end) =
+            consumer.take(WatchChangeBatch::new(events, initial.revision()), output)?.end
         {
-            return Ok(InitialDeliveryOutcome::Over(end));
+            return Ok(InitialWatchKeysOutcome::Over(end));
         }
     }
-    Ok(InitialDeliveryOutcome::At(initial.revision()))
+    Ok(InitialWatchKeysOutcome::At(initial.revision()))
 }
 
 /// A running watch.
 struct RunningWatch<'a> {
     watch: &'a WatchArgs,
     stream: ResumingWatch,
-    consumer: ChangeConsumer<'a>,
-    cursor: Option<WatchCursor>,
+    consumer: WatchChangeConsumer<'a>,
+    cursor: Option<WatchCursorFile>,
 }
 
 /// Waiting changes that are delivered at once; more are left to the node, and to the socket.
@@ -226,11 +227,12 @@ const EVENTS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 
 impl RunningWatch<'_> {
-    fn follow(mut self, output: &mut Output) -> Result<Termination, CliError> {
+    fn follow(mut self, output: &mut CliOutputStreams) -> Result<ProcessTermination, CliError> {
         while !self.consumer.is_done() {
             match self.stream.ready(output)? {
                 Some(WatchStreamItem::Events { events, revision, bytes }) => {
-                    let batch = self.gather(ChangeBatch::new(events, revision), bytes, output)?;
+                    let batch =
+                        self.gather(WatchChangeBatch::new(events, revision), bytes, output)?;
                     if let Some(end) = self.deliver(batch, output)? {
                         return Ok(end);
                     }
@@ -238,22 +240,22 @@ impl RunningWatch<'_> {
                 Some(WatchStreamItem::Progress(revision)) => self.on_progress(revision, output)?,
                 None => {
                     if let Some(signal) = self.wait()? {
-                        return Ok(Termination::By(signal));
+                        return Ok(ProcessTermination::By(signal));
                     }
                 }
             }
         }
-        Ok(Termination::With(Exit::DONE))
+        Ok(ProcessTermination::With(CliExitCode::DONE))
     }
 
     /// Collects further pending changes, if the command takes them in batches.
     fn gather(
         &mut self,
-        mut batch: ChangeBatch,
+        mut batch: WatchChangeBatch,
         mut bytes: usize,
-        output: &Output,
-    ) -> Result<ChangeBatch, CliError> {
-        let is_gathered = self.watch.deliver != DeliveryUnit::Each;
+        output: &CliOutputStreams,
+    ) -> Result<WatchChangeBatch, CliError> {
+        let is_gathered = self.watch.deliver != WatchExecGranularity::Each;
         while is_gathered && batch.events.len() < EVENTS_MAX && bytes < BYTES_MAX {
             match self.stream.ready(output)? {
                 Some(WatchStreamItem::Events { events, revision, bytes: more }) => {
@@ -271,9 +273,9 @@ impl RunningWatch<'_> {
 
     fn deliver(
         &mut self,
-        batch: ChangeBatch,
-        output: &mut Output,
-    ) -> Result<Option<Termination>, CliError> {
+        batch: WatchChangeBatch,
+        output: &mut CliOutputStreams,
+    ) -> Result<Option<ProcessTermination>, CliError> {
         let taken = self.consumer.take(batch, output)?;
         if let (Some(cursor), Some((revision, last))) = (&mut self.cursor, taken.handled) {
             cursor.advance(revision, last)?;
@@ -281,7 +283,11 @@ impl RunningWatch<'_> {
         Ok(taken.end)
     }
 
-    fn on_progress(&mut self, revision: u64, output: &mut Output) -> Result<(), CliError> {
+    fn on_progress(
+        &mut self,
+        revision: u64,
+        output: &mut CliOutputStreams,
+    ) -> Result<(), CliError> {
         if self.watch.progress {
             delivery::print_progress(revision, output)?;
         }

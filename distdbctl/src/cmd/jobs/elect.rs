@@ -11,9 +11,9 @@ use crate::support::locking::{LockSpec, hold};
 use crate::support::operands::value_of;
 use crate::term::arguments;
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ElectArgs {
@@ -35,8 +35,8 @@ pub(crate) struct ElectArgs {
 pub(crate) fn elect(
     globals: &GlobalFlags,
     elect: &ElectArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let name = arguments::key(&elect.name)?;
     let Some(value) = elect.value.as_ref().filter(|_| !elect.observe) else {
         return leader::observe(globals, &name, output);

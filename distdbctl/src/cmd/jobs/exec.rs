@@ -13,18 +13,18 @@ use clap::Args as ClapArgs;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::cmd::jobs::exec::updates::KeyUpdates;
+use crate::cmd::jobs::exec::updates::ExecKeyUpdateReceiver;
 use crate::formats::env_variables::EnvNamingFlags;
 use crate::process::forward::ForwardedSignal;
-use crate::process::helper::{ChildSetup, LaunchSpec, descendants, not_run};
-use crate::process::signals::Signals;
+use crate::process::helper::{ChildLaunchSpec, ChildSetup, descendants, not_run};
+use crate::process::signals::UnixSignalReader;
 use crate::process::{child, waiting};
 use crate::term::arguments::{self, duration};
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ExecArgs {
@@ -46,13 +46,13 @@ pub(crate) struct ExecArgs {
 pub(crate) fn exec(
     globals: &GlobalFlags,
     args: &ExecArgs,
-    output: &Output,
-) -> Result<Exit, CliError> {
+    output: &CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let (prefix, program) = (arguments::prefix(&args.prefix)?, &args.command[0]);
     if args.restart {
         child::close_inherited();
     }
-    let mut snapshot = updates::read(Client::new(globals)?, &prefix)?;
+    let mut snapshot = updates::read(CliNodeClient::new(globals)?, &prefix)?;
     snapshot.note_omitted(output);
     let values = snapshot.into_values();
     let variables = args.naming.variables(&prefix, &values, output)?;
@@ -61,8 +61,8 @@ pub(crate) fn exec(
         let error = Command::new(program).args(&args.command[1..]).envs(variables).exec();
         return Err(not_run(program, &error));
     }
-    let signals = Signals::catch()?;
-    let updates = KeyUpdates::follow(globals, prefix.clone(), values, output.style())?;
+    let signals = UnixSignalReader::catch()?;
+    let updates = ExecKeyUpdateReceiver::follow(globals, prefix.clone(), values, output.style())?;
     let mut service = RestartingCommand { args, prefix, variables, updates, signals, output };
     loop {
         if let Some(exit) = service.run().map_err(|error| not_run(program, &error))? {
@@ -76,20 +76,20 @@ struct RestartingCommand<'a> {
     args: &'a ExecArgs,
     prefix: String,
     variables: BTreeMap<String, OsString>,
-    updates: KeyUpdates,
-    signals: &'static Signals,
-    output: &'a Output,
+    updates: ExecKeyUpdateReceiver,
+    signals: &'static UnixSignalReader,
+    output: &'a CliOutputStreams,
 }
 
 impl RestartingCommand<'_> {
     /// Runs it once. Returns `None` if it was stopped for a restart.
-    fn run(&mut self) -> io::Result<Option<Exit>> {
+    fn run(&mut self) -> io::Result<Option<CliExitCode>> {
         let setup = ChildSetup::new(self.output.style());
         let mut launched =
-            LaunchSpec::spawn(setup, Signal::SIGTERM, &self.args.command, |command| {
+            ChildLaunchSpec::spawn(setup, Signal::SIGTERM, &self.args.command, |command| {
                 command.envs(&self.variables);
             })?;
-        let (mut stop, mut is_ending) = (None::<GracefulStop>, false);
+        let (mut stop, mut is_ending) = (None::<ProcessTreeShutdown>, false);
         loop {
             let running = launched.gate.is_none().then_some(launched.pid);
             let status = launched.process.try_wait()?;
@@ -105,15 +105,15 @@ impl RestartingCommand<'_> {
             let status = launched.process.try_wait()?;
             if self.has_changed() && stop.is_none() && status.is_none() && !is_ending {
                 self.output.note("the variables have changed; restarting the command");
-                stop = Some(GracefulStop::begin(launched.pid, self.args.kill_after));
+                stop = Some(ProcessTreeShutdown::begin(launched.pid, self.args.kill_after));
             }
             if let (true, Some(status)) =
-                (stop.as_mut().is_none_or(GracefulStop::is_complete), status)
+                (stop.as_mut().is_none_or(ProcessTreeShutdown::is_complete), status)
             {
                 if std::process::id() == 1 {
                     descendants::reap();
                 }
-                return Ok((stop.is_none() || is_ending).then(|| Exit::of_child(status)));
+                return Ok((stop.is_none() || is_ending).then(|| CliExitCode::of_child(status)));
             }
             let look_at = stop.as_ref().map(|_| Instant::now() + LOOK_PAUSE);
             waiting::until_readable_by([self.signals.as_fd(), self.updates.as_fd()], look_at);
@@ -137,12 +137,12 @@ impl RestartingCommand<'_> {
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
 
 /// Ends a command and its descendants, so that the next run finds its ports and files free.
-struct GracefulStop {
+struct ProcessTreeShutdown {
     left: BTreeSet<Pid>,
     kill_at: Instant,
 }
 
-impl GracefulStop {
+impl ProcessTreeShutdown {
     fn begin(command: Pid, grace_period: Duration) -> Self {
         let left = descendants::of(command).into_iter().chain([command]).collect();
         ForwardedSignal::to_group(Signal::SIGTERM).send(command);

@@ -15,12 +15,12 @@ use crate::process::waiting;
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::arguments;
-use crate::term::client::{Client, decode};
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode};
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::outage::OutageReporter;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct LeaderArgs {
@@ -40,10 +40,10 @@ pub(crate) fn leader(leader: &LeaderArgs) -> Result<PreparedRequest, CliError> {
 pub(crate) fn show(
     globals: &GlobalFlags,
     leader: &LeaderArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let prepared = self::leader(leader)?;
-    prepared.run(&mut Client::lasting(globals)?, output)
+    prepared.run(&mut CliNodeClient::lasting(globals)?, output)
 }
 
 fn request(name: &Key, after: Option<u64>) -> Request {
@@ -54,10 +54,10 @@ fn request(name: &Key, after: Option<u64>) -> Request {
 fn to_output(holder: Holder) -> Result<CommandOutput<Holder>, CliError> {
     let (value, is_found) = (answer::value(&holder.value, &holder.value_b64)?, holder.found);
     let lines = if is_found { vec![vec![value.unwrap_or_default()]] } else { Vec::new() };
-    Ok(CommandOutput::new(TextOutput::Cells(lines), holder).or(is_found, Exit::NO))
+    Ok(CommandOutput::new(TextOutput::Cells(lines), holder).or(is_found, CliExitCode::NO))
 }
 
-fn print(holder: Holder, output: &mut Output) -> Result<(), CliError> {
+fn print(holder: Holder, output: &mut CliOutputStreams) -> Result<(), CliError> {
     output.answer(&to_output(holder)?)?;
     output.flush()
 }
@@ -66,9 +66,9 @@ fn print(holder: Holder, output: &mut Output) -> Result<(), CliError> {
 pub(crate) fn observe(
     globals: &GlobalFlags,
     name: &Key,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
-    let (mut client, mut outage) = (Client::lasting(globals)?, OutageReporter::default());
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
+    let (mut client, mut outage) = (CliNodeClient::lasting(globals)?, OutageReporter::default());
     let first: Holder = client.call(&request(name, None))?;
     // With no token, the next request is answered at once; zero was never anybody's.
     let mut token = first.token.unwrap_or(0);
@@ -98,7 +98,7 @@ pub(crate) fn observe(
 }
 
 /// The holder after the one of `token`.
-fn next(client: &mut Client, name: &Key, token: u64) -> Result<Holder, CliError> {
+fn next(client: &mut CliNodeClient, name: &Key, token: u64) -> Result<Holder, CliError> {
     let asked_at = Instant::now();
     let call = Call { timeout: Some(POLL), ..Call::new(request(name, Some(token))) };
     client.send(&call, client.deadline())?;

@@ -10,9 +10,9 @@ use crate::support::locking::{LockSpec, hold, host_and_pid};
 use crate::support::operands::value_of;
 use crate::term::arguments;
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct LockArgs {
@@ -46,8 +46,8 @@ pub(crate) struct LockArgs {
 pub(crate) fn lock(
     globals: &GlobalFlags,
     lock: &LockArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let command = lock.line.as_deref().map_or_else(|| lock.command.clone(), in_users_shell);
     // Who wants a list would wait for one, and hold it.
     if command.is_empty() && ["list", "ls"].iter().any(|name| lock.name == *name) {

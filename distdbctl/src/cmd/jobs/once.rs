@@ -18,7 +18,7 @@ use common::ops::reply::{Get, Written};
 use common::ops::request::Request;
 use humantime::{format_rfc3339_millis, parse_rfc3339};
 
-use crate::cmd::jobs::once::period::PeriodRecord;
+use crate::cmd::jobs::once::period::LastRunPeriods;
 use crate::process::child;
 use crate::support::job_flags::name;
 use crate::support::locking::flags::LockClaimFlags;
@@ -27,11 +27,11 @@ use crate::support::locking::{self, AcquiredLock, LockSpec};
 use crate::support::operands;
 use crate::term::answer;
 use crate::term::arguments::{self, duration};
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct OnceArgs {
@@ -54,8 +54,8 @@ pub(crate) struct OnceArgs {
 pub(crate) fn once(
     globals: &GlobalFlags,
     once: &OnceArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     child::close_inherited();
     let (name, called) =
         (arguments::key(OsStr::new(&format!("once/{}", once.name)))?, SystemTime::now());
@@ -78,18 +78,20 @@ fn run_if_due(
     name: &Key,
     once: &OnceArgs,
     (per, called): (Duration, SystemTime),
-    output: &Output,
+    output: &CliOutputStreams,
 ) -> Result<ChildOutcome, CliError> {
     let tried_key = arguments::key(OsStr::new(&format!("once/{}/tried", once.name)))?;
     let mut client = held.held_lease.another_client();
     let (done, tried) = (read(&mut client, name)?, read(&mut client, &tried_key)?);
-    let record = PeriodRecord { done: start_in(&done), tried: start_in(&tried) };
+    let record = LastRunPeriods { done: start_in(&done), tried: start_in(&tried) };
     let Some(period) = record.due(per, called, SystemTime::now()) else {
         // Cron would send it as a mail from all other machines.
         if output.has_spectator() || output.is_verbose() {
             output.note(&format!("{} has already run in this period: {done}", once.name));
         }
-        return Ok(ChildOutcome::Ended(Exit::of_code(Some(once.claim.conflict_exit_code.into()))));
+        return Ok(ChildOutcome::Ended(CliExitCode::of_code(Some(
+            once.claim.conflict_exit_code.into(),
+        ))));
     };
     let period = format!("{} ", format_rfc3339_millis(period));
     let period = [period.as_bytes(), locking::host_and_pid().as_bytes()].concat();
@@ -98,17 +100,17 @@ fn run_if_due(
     write(held, &tried_key, period.clone())?;
     held.held_lease.freshen()?;
     if let Some(signal) = held.signals.ending() {
-        return Ok(ChildOutcome::Ended(Exit::of_signal(signal as i32)));
+        return Ok(ChildOutcome::Ended(CliExitCode::of_signal(signal as i32)));
     }
     let ending = held.run(&once.command, output.style())?;
-    if ending == ChildOutcome::Ended(Exit::DONE) {
+    if ending == ChildOutcome::Ended(CliExitCode::DONE) {
         write(held, name, period).map_err(|error| locking::unrecorded(&error))?;
     }
     Ok(ending)
 }
 
 /// Empty if the key is missing.
-fn read(client: &mut Client, key: &Key) -> Result<String, CliError> {
+fn read(client: &mut CliNodeClient, key: &Key) -> Result<String, CliError> {
     let read: Get = client.call(&Request::get(key.clone(), None))?;
     let value = read.item.as_ref().map(answer::of).transpose()?.unwrap_or_default();
     Ok(String::from_utf8_lossy(&value).into_owned())

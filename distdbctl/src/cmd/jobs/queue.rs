@@ -38,22 +38,22 @@ use serde::Serialize;
 use crate::cmd::jobs::queue::flags::QueuePushArgs;
 use crate::support::operands;
 use crate::term::answer::{self, CommandOutput, TextOutput};
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 pub(crate) fn queue(
     globals: &GlobalFlags,
     queue: &flags::QueueCommand,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     match queue {
-        flags::QueueCommand::Push(args) => push(&mut Client::new(globals)?, args, output),
+        flags::QueueCommand::Push(args) => push(&mut CliNodeClient::new(globals)?, args, output),
         flags::QueueCommand::Take(take) => worker::take(globals, take, output),
         flags::QueueCommand::List { name } => {
-            list(&mut Client::new(globals)?, &QueueKeys::named(name), output)
+            list(&mut CliNodeClient::new(globals)?, &QueueKeys::named(name), output)
         }
     }
 }
@@ -90,7 +90,7 @@ impl QueueKeys {
     }
 
     /// An id that sorts after all earlier ones.
-    fn next_id(&self, client: &mut Client) -> Result<String, CliError> {
+    fn next_id(&self, client: &mut CliNodeClient) -> Result<String, CliError> {
         let count: Count = client.call(&Request::Incr(Incr::new(self.key("last", ""))))?;
         Ok(format!("{:012}", count.value))
     }
@@ -98,7 +98,7 @@ impl QueueKeys {
     /// The values of a part, by id.
     fn values(
         &self,
-        client: &mut Client,
+        client: &mut CliNodeClient,
         part: &str,
     ) -> Result<BTreeMap<String, String>, CliError> {
         let mut values = BTreeMap::new();
@@ -116,11 +116,15 @@ impl QueueKeys {
 
 /// What `push` prints as JSON.
 #[derive(Serialize)]
-struct PushOutput {
+struct QueuePushOutput {
     id: String,
 }
 
-fn push(client: &mut Client, push: &QueuePushArgs, output: &mut Output) -> Result<Exit, CliError> {
+fn push(
+    client: &mut CliNodeClient,
+    push: &QueuePushArgs,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let (queue, value) = (QueueKeys::named(&push.name), operands::value(&push.source)?);
     // An id that is lost costs nothing.
     let id = queue.next_id(client).map_err(|error| error.applied(Applied::No))?;
@@ -137,7 +141,7 @@ fn push(client: &mut Client, push: &QueuePushArgs, output: &mut Output) -> Resul
     let conditions = Conditions { if_absent: true, ..Conditions::default() };
     let put = Put { conditions, ..Put::new(queue.key("items/", &id), value) };
     client.call::<Written>(&Request::Put(put))?;
-    output.answer(&CommandOutput::new(TextOutput::Extra(id.clone()), PushOutput { id }))
+    output.answer(&CommandOutput::new(TextOutput::Extra(id.clone()), QueuePushOutput { id }))
 }
 
 /// What `list` prints as JSON.
@@ -156,7 +160,11 @@ struct QueueItemRow<'a> {
     value_b64: &'a Option<Base64Bytes>,
 }
 
-fn list(client: &mut Client, queue: &QueueKeys, output: &mut Output) -> Result<Exit, CliError> {
+fn list(
+    client: &mut CliNodeClient,
+    queue: &QueueKeys,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let (taken, tries) = (queue.values(client, "taken/")?, queue.values(client, "tries/")?);
     client.pages(Request::List(queue.range("items/")), |_, page: List| {
         for item @ Item { value, value_b64, .. } in &page.items {
@@ -174,5 +182,5 @@ fn list(client: &mut Client, queue: &QueueKeys, output: &mut Output) -> Result<E
         }
         Ok(())
     })?;
-    Ok(Exit::DONE)
+    Ok(CliExitCode::DONE)
 }

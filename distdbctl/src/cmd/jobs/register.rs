@@ -22,19 +22,19 @@ use nix::errno::Errno;
 use crate::cmd::jobs::register::draining::ServiceDrain;
 use crate::cmd::jobs::register::entry::{ServiceEntry, ServiceEvent};
 use crate::cmd::jobs::register::health_check::ServiceHealthCheck;
-use crate::process::boottime::BootTime;
+use crate::process::boottime::BootClockInstant;
 use crate::process::child;
 use crate::process::helper::guard::KillDeadlines;
-use crate::process::signals::Signals;
+use crate::process::signals::UnixSignalReader;
 use crate::support::job_flags::{name, shell_line};
 use crate::support::locking::supervised_child::SupervisedChild;
 use crate::support::operands;
 use crate::term::arguments::{self, duration, duration_or_zero, ttl};
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct RegisterArgs {
@@ -75,23 +75,23 @@ const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
 pub(crate) fn register(
     globals: &GlobalFlags,
     args: &RegisterArgs,
-    output: &Output,
-) -> Result<Exit, CliError> {
+    output: &CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     child::close_inherited();
     child::check(&args.command[0])?;
     let value = operands::checked_value(args.value.as_encoded_bytes().to_vec())?;
-    let mut client = Client::lasting(globals)?;
+    let mut client = CliNodeClient::lasting(globals)?;
     let Hello { node, cluster, .. } = client.call(&Request::Hello)?;
     // Of several nodes, the one that answers may be another machine's.
     let first = globals.node.first().filter(|_| globals.node.len() > 1);
     let instance = args.instance.as_ref().or(first).map_or(node.as_str(), String::as_str);
     let key = arguments::key(OsStr::new(&format!("services/{}/{instance}", args.name)))?;
-    let signals = Signals::catch()?;
+    let signals = UnixSignalReader::catch()?;
     let (is_healthy, style) = (args.check.is_none(), output.style());
     let (has_left, leaving) = io::pipe().map_err(|_| CliError::broken(Errno::last(), "a pipe"))?;
     let mut entry = ServiceEntry::new(client, cluster, key.clone(), value, args.ttl);
     entry.begin(is_healthy)?;
-    let never = BootTime::now() + CENTURY;
+    let never = BootClockInstant::now() + CENTURY;
     let (variables, deadlines) =
         ([("DISTDB_KEY", key.to_string())], KillDeadlines { term_at: never, kill_at: never });
     let supervised = SupervisedChild::begin(&args.command, &variables, None, deadlines, style);
@@ -99,7 +99,7 @@ pub(crate) fn register(
     let draining = ServiceDrain::new(sender.clone(), has_left, entry.request_timeout(), args.drain);
     entry::watch(globals, key.clone(), sender.clone());
     let keeper = thread::spawn(move || {
-        entry.follow(is_healthy, &events, leaving, &Output::with_style(style))
+        entry.follow(is_healthy, &events, leaving, &CliOutputStreams::with_style(style))
     });
     if let Some(line) = args.check.clone() {
         let (pause, timeout, failures) = (args.check_every, args.check_timeout, args.failures);

@@ -1,6 +1,6 @@
 //! `render`: keeps a file up to date with keys.
 //!
-//! Each pass reads a [`KeySnapshot`] of the keys, fills the [`template_file`] with it, and gives
+//! Each pass reads a [`LazyKeyValueSnapshot`] of the keys, fills the [`template_file`] with it, and gives
 //! the text to the [`output_file`]. The keys that the pass has read are watched until the next one.
 
 mod flags;
@@ -14,17 +14,17 @@ use common::ops::keys::Selection;
 use common::ops::request::Request;
 use common::ops::status::Hello;
 
-use crate::cmd::jobs::render::output_file::{FileUpdateOutcome, OutputFile};
+use crate::cmd::jobs::render::output_file::{RenderOutputFile, RenderWriteOutcome};
 use crate::cmd::jobs::render::template_file::TemplateFile;
 use crate::jinja::render_error::RenderError;
-use crate::process::child::{self, CommandRunner};
+use crate::process::child::{self, ChildCommandRunner};
 use crate::process::signals;
-use crate::support::change_watcher::{ChangeWatcher, WakeCause};
-use crate::support::key_snapshot::KeySnapshot;
+use crate::support::change_watcher::{ChangeWaitOutcome, KeyChangeWatcher};
+use crate::support::key_snapshot::LazyKeyValueSnapshot;
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 pub(crate) use flags::RenderArgs;
 
@@ -37,15 +37,15 @@ const LOOK_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) fn render(
     globals: &GlobalFlags,
     args: &RenderArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     // Before inherited descriptors are closed: the template may be one.
     let source = TemplateFile::load(args, output)?;
-    let target = OutputFile::new(args)?;
+    let target = RenderOutputFile::new(args)?;
     let watched = source.selections();
-    let changes = ChangeWatcher::new(globals, watched.clone())?;
+    let changes = KeyChangeWatcher::new(globals, watched.clone())?;
     let shell = child::shell("");
-    let runner = CommandRunner::new(&shell, output.style())?;
+    let runner = ChildCommandRunner::new(&shell, output.style())?;
     let (hello, retry, last_warning) = Default::default();
     let is_first = true;
     let mut render_loop = RenderLoop {
@@ -67,10 +67,10 @@ pub(crate) fn render(
 struct RenderLoop<'a> {
     args: &'a RenderArgs,
     source: TemplateFile,
-    target: OutputFile<'a>,
-    changes: ChangeWatcher,
+    target: RenderOutputFile<'a>,
+    changes: KeyChangeWatcher,
     /// For the check and the reload.
-    runner: CommandRunner<'a>,
+    runner: ChildCommandRunner<'a>,
     watched: Vec<Selection>,
     /// From the first node that has answered, so that `node` stays the same after a failover.
     hello: Option<Hello>,
@@ -83,26 +83,26 @@ struct RenderLoop<'a> {
 }
 
 impl RenderLoop<'_> {
-    fn once(&mut self, output: &mut Output) -> Result<Exit, CliError> {
+    fn once(&mut self, output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
         let text = self.fill(output).map_err(RenderError::into_cli_error)?;
         Ok(match self.target.update(text, self.source.mode(), &self.runner, output)? {
-            FileUpdateOutcome::Done => Exit::DONE,
-            FileUpdateOutcome::ReloadFailed(exit) => exit,
-            FileUpdateOutcome::Rejected(exit) => {
+            RenderWriteOutcome::Done => CliExitCode::DONE,
+            RenderWriteOutcome::ReloadFailed(exit) => exit,
+            RenderWriteOutcome::Rejected(exit) => {
                 if let Some(signal) = self.runner.signals.ending() {
                     return Ok(signals::die_of(signal));
                 }
                 output.note(&self.rejection(exit));
-                Exit::FOUND_SOMETHING
+                CliExitCode::FOUND_SOMETHING
             }
         })
     }
 
-    fn follow(&mut self, output: &mut Output) -> Result<Exit, CliError> {
+    fn follow(&mut self, output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
         self.runner.signals.keep_hangups();
         loop {
             let cause = self.wait(output)?;
-            if let WakeCause::Interrupted(signal) = cause {
+            if let ChangeWaitOutcome::Interrupted(signal) = cause {
                 return Ok(signals::die_of(signal));
             }
             let has_hung_up = self.runner.signals.take_hangup();
@@ -111,31 +111,31 @@ impl RenderLoop<'_> {
             }
             let is_restored = self.target.restore(self.source.mode(), output);
             let is_due = self.retry.is_some_and(|(at, _)| at <= Instant::now());
-            if cause == WakeCause::Changed || has_hung_up || is_restored || is_due {
+            if cause == ChangeWaitOutcome::Changed || has_hung_up || is_restored || is_due {
                 self.pass(output)?;
             }
         }
     }
 
     /// Waits for a change, and then for the end of its burst; or until it is time to look again.
-    fn wait(&mut self, output: &Output) -> Result<WakeCause, CliError> {
+    fn wait(&mut self, output: &CliOutputStreams) -> Result<ChangeWaitOutcome, CliError> {
         let look_at = Instant::now() + LOOK_PAUSE;
         let until = self.retry.map_or(look_at, |(at, _)| at.min(look_at));
         let cause = self.changes.wait(Some(until), self.runner.signals, output)?;
         let latest = Instant::now() + self.args.settle * 10;
-        while !self.is_first && cause == WakeCause::Changed && Instant::now() < latest {
+        while !self.is_first && cause == ChangeWaitOutcome::Changed && Instant::now() < latest {
             let until = latest.min(Instant::now() + self.args.settle);
             match self.changes.wait(Some(until), self.runner.signals, output)? {
-                WakeCause::Changed => {}
-                WakeCause::Due => break,
-                interrupted @ WakeCause::Interrupted(_) => return Ok(interrupted),
+                ChangeWaitOutcome::Changed => {}
+                ChangeWaitOutcome::Due => break,
+                interrupted @ ChangeWaitOutcome::Interrupted(_) => return Ok(interrupted),
             }
         }
         Ok(cause)
     }
 
     /// Brings the file up to date, or says why it can't. Fails only if waiting would not help.
-    fn pass(&mut self, output: &mut Output) -> Result<(), CliError> {
+    fn pass(&mut self, output: &mut CliOutputStreams) -> Result<(), CliError> {
         let pause = self.retry.take().map_or(RETRY_PAUSES.0, |(_, it)| RETRY_PAUSES.1.min(it * 2));
         let file = self.target.name();
         let (warning, needs_retry) = match self.fill(output) {
@@ -148,7 +148,7 @@ impl RenderLoop<'_> {
             Err(RenderError::Template(error)) if self.is_first => return Err(error),
             Err(RenderError::Template(error) | RenderError::Data(error)) => {
                 let reloaded = self.target.reload_if_due(&self.runner);
-                (Some(format!("{error}; {file} stays as it is")), reloaded != Ok(Exit::DONE))
+                (Some(format!("{error}; {file} stays as it is")), reloaded != Ok(CliExitCode::DONE))
             }
         };
         self.retry = needs_retry.then(|| (Instant::now() + pause, pause));
@@ -161,14 +161,15 @@ impl RenderLoop<'_> {
     }
 
     /// Reads the keys and fills the template. From then on, the keys that it has read are watched.
-    fn fill(&mut self, output: &Output) -> Result<Vec<u8>, RenderError> {
+    fn fill(&mut self, output: &CliOutputStreams) -> Result<Vec<u8>, RenderError> {
         let mut client = self.changes.client.another();
         let hello = match self.hello.take() {
             Some(hello) => hello,
             None => client.call(&Request::Hello).map_err(RenderError::Read)?,
         };
         let hello = self.hello.insert(hello);
-        let (filled, mut snapshot) = self.source.fill(KeySnapshot::new(client, hello), &hello.node);
+        let (filled, mut snapshot) =
+            self.source.fill(LazyKeyValueSnapshot::new(client, hello), &hello.node);
         if self.is_first && filled.is_ok() {
             snapshot.note_omitted(output);
         }
@@ -182,11 +183,15 @@ impl RenderLoop<'_> {
     }
 
     /// Returns a warning if the update failed, but may succeed later.
-    fn deliver(&mut self, text: Vec<u8>, output: &mut Output) -> Result<Option<String>, CliError> {
+    fn deliver(
+        &mut self,
+        text: Vec<u8>,
+        output: &mut CliOutputStreams,
+    ) -> Result<Option<String>, CliError> {
         match self.target.update(text, self.source.mode(), &self.runner, output) {
-            Ok(FileUpdateOutcome::Done) => Ok(None),
-            Ok(FileUpdateOutcome::Rejected(exit)) => Ok(Some(self.rejection(exit))),
-            Ok(FileUpdateOutcome::ReloadFailed(exit)) => {
+            Ok(RenderWriteOutcome::Done) => Ok(None),
+            Ok(RenderWriteOutcome::Rejected(exit)) => Ok(Some(self.rejection(exit))),
+            Ok(RenderWriteOutcome::ReloadFailed(exit)) => {
                 Ok(Some(format!("the reload failed with exit code {}; retrying", exit.code())))
             }
             // At the start it is a mistake; later, a full disk.
@@ -199,7 +204,7 @@ impl RenderLoop<'_> {
         }
     }
 
-    fn rejection(&self, exit: Exit) -> String {
+    fn rejection(&self, exit: CliExitCode) -> String {
         let (code, file) = (exit.code(), self.target.name());
         format!("the check failed with exit code {code}; {file} stays as it is")
     }

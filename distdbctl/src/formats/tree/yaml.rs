@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
 
-use crate::formats::tree::{SettingsParseError, SettingsTree, SettingsValue, check_depth};
+use crate::formats::tree::{ConfigTreeNode, ConfigTreeParseError, ConfigTreeValue, check_depth};
 
 /// The memory for copies of anchored values. A few lines of aliases could otherwise fill all of it.
 const COPIED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// An empty document is an empty scalar.
-pub(crate) fn read(text: &str) -> Result<SettingsTree, SettingsParseError> {
+pub(crate) fn read(text: &str) -> Result<ConfigTreeNode, ConfigTreeParseError> {
     // To the parser, it is the end of the text.
     if let Some((before, _)) = text.split_once('\0') {
-        return Err(SettingsParseError::new(
+        return Err(ConfigTreeParseError::new(
             before.split('\n').count() as u64,
             "it has a NUL byte",
         ));
@@ -26,31 +26,31 @@ pub(crate) fn read(text: &str) -> Result<SettingsTree, SettingsParseError> {
     let mut found = None;
     while let Some(tree) = reader.next(0)? {
         let line = tree.line;
-        let is_empty = matches!(&tree.shape, SettingsValue::Bare(text) if text.is_empty());
+        let is_empty = matches!(&tree.shape, ConfigTreeValue::Bare(text) if text.is_empty());
         if !is_empty && found.replace(tree).is_some() {
-            return Err(SettingsParseError::new(
+            return Err(ConfigTreeParseError::new(
                 line,
                 "a second document begins; only one is supported",
             ));
         }
     }
-    Ok(found.unwrap_or(SettingsTree { line: 1, shape: SettingsValue::Bare(String::new()) }))
+    Ok(found.unwrap_or(ConfigTreeNode { line: 1, shape: ConfigTreeValue::Bare(String::new()) }))
 }
 
 struct YamlReader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     /// The line and column at which the text ends, if it lacks a final newline.
     open_end: Option<(usize, usize)>,
-    anchors: BTreeMap<usize, SettingsTree>,
+    anchors: BTreeMap<usize, ConfigTreeNode>,
     copied_bytes: usize,
 }
 
 impl YamlReader<'_> {
     /// `None` at the end of a list, a map or the text.
-    fn next(&mut self, depth: usize) -> Result<Option<SettingsTree>, SettingsParseError> {
+    fn next(&mut self, depth: usize) -> Result<Option<ConfigTreeNode>, ConfigTreeParseError> {
         while let Some(next) = self.parser.next_event() {
             let (event, span) =
-                next.map_err(|it| SettingsParseError::new(it.marker().line() as u64, it.info()))?;
+                next.map_err(|it| ConfigTreeParseError::new(it.marker().line() as u64, it.info()))?;
             let line = span.start.line() as u64;
             check_depth(depth, line)?;
             let (shape, anchor, tag) = match event {
@@ -61,13 +61,14 @@ impl YamlReader<'_> {
                 Event::StreamEnd | Event::SequenceEnd | Event::MappingEnd => break,
                 Event::Alias(anchor) => {
                     let tree = self.anchors.get(&anchor).cloned();
-                    let tree = tree
-                        .ok_or_else(|| SettingsParseError::new(line, "an alias contains itself"))?;
+                    let tree = tree.ok_or_else(|| {
+                        ConfigTreeParseError::new(line, "an alias contains itself")
+                    })?;
                     self.count_copy(&tree, depth, line)?;
                     (tree.shape, 0, None)
                 }
                 Event::Scalar(text, ScalarStyle::Plain, anchor, None) => {
-                    (SettingsValue::Bare(text.into_owned()), anchor, None)
+                    (ConfigTreeValue::Bare(text.into_owned()), anchor, None)
                 }
                 // The parser adds the newline that the text lacks; PyYAML does not.
                 Event::Scalar(text, ScalarStyle::Literal | ScalarStyle::Folded, anchor, tag)
@@ -76,22 +77,22 @@ impl YamlReader<'_> {
                         .is_some_and(|end| end <= (span.end.line(), span.end.col())) =>
                 {
                     (
-                        SettingsValue::Text(text.strip_suffix('\n').unwrap_or(&text).to_owned()),
+                        ConfigTreeValue::Text(text.strip_suffix('\n').unwrap_or(&text).to_owned()),
                         anchor,
                         tag,
                     )
                 }
                 Event::Scalar(text, _, anchor, tag) => {
-                    (SettingsValue::Text(text.into_owned()), anchor, tag)
+                    (ConfigTreeValue::Text(text.into_owned()), anchor, tag)
                 }
                 Event::SequenceStart(anchor, tag) => {
                     let items = std::iter::from_fn(|| self.next(depth + 1).transpose());
-                    (SettingsValue::List(items.collect::<Result<_, _>>()?), anchor, tag)
+                    (ConfigTreeValue::List(items.collect::<Result<_, _>>()?), anchor, tag)
                 }
                 Event::MappingStart(anchor, tag) => (self.map(depth + 1)?, anchor, tag),
             };
             tag.map_or(Ok(()), |tag| check_tag(&tag, line))?;
-            let tree = SettingsTree { line, shape };
+            let tree = ConfigTreeNode { line, shape };
             if anchor != 0 {
                 self.count_copy(&tree, depth, line)?;
                 self.anchors.insert(anchor, tree.clone());
@@ -103,18 +104,18 @@ impl YamlReader<'_> {
 
     /// Own fields override merged ones, and earlier merged maps override later ones. The order is
     /// that of PyYAML.
-    fn map(&mut self, depth: usize) -> Result<SettingsValue, SettingsParseError> {
+    fn map(&mut self, depth: usize) -> Result<ConfigTreeValue, ConfigTreeParseError> {
         let (mut own, mut merged, mut names) = (Vec::new(), Vec::new(), BTreeSet::new());
         while let Some(name) = self.next(depth)? {
-            let wrong = |why: &str| SettingsParseError::new(name.line, why);
+            let wrong = |why: &str| ConfigTreeParseError::new(name.line, why);
             let value = self.next(depth)?.ok_or_else(|| wrong("a value is missing"))?;
             let text = name.as_scalar();
             let text = text.ok_or_else(|| wrong("a name must be a scalar; put {{ in quotes"))?;
-            if matches!(name.shape, SettingsValue::Bare(_)) && text == "<<" {
+            if matches!(name.shape, ConfigTreeValue::Bare(_)) && text == "<<" {
                 let maps =
-                    if let SettingsValue::List(maps) = value.shape { maps } else { vec![value] };
+                    if let ConfigTreeValue::List(maps) = value.shape { maps } else { vec![value] };
                 for map in maps.into_iter().rev() {
-                    let SettingsValue::Map(fields) = map.shape else {
+                    let ConfigTreeValue::Map(fields) = map.shape else {
                         return Err(wrong("<< takes maps"));
                     };
                     merged.extend(fields);
@@ -134,26 +135,26 @@ impl YamlReader<'_> {
                 None => fields.push(field),
             }
         }
-        Ok(SettingsValue::Map(fields))
+        Ok(ConfigTreeValue::Map(fields))
     }
 
     fn count_copy(
         &mut self,
-        tree: &SettingsTree,
+        tree: &ConfigTreeNode,
         depth: usize,
         line: u64,
-    ) -> Result<(), SettingsParseError> {
+    ) -> Result<(), ConfigTreeParseError> {
         check_depth(depth, line)?;
-        self.copied_bytes += size_of::<SettingsTree>() + tree.as_scalar().map_or(0, str::len);
+        self.copied_bytes += size_of::<ConfigTreeNode>() + tree.as_scalar().map_or(0, str::len);
         if self.copied_bytes > COPIED_BYTES_MAX {
             let why = format!("its aliases expand to more than {COPIED_BYTES_MAX} bytes");
-            return Err(SettingsParseError::new(line, why));
+            return Err(ConfigTreeParseError::new(line, why));
         }
         let count = |part| self.count_copy(part, depth + 1, line);
         match &tree.shape {
-            SettingsValue::Text(_) | SettingsValue::Bare(_) => Ok(()),
-            SettingsValue::List(items) => items.iter().try_for_each(count),
-            SettingsValue::Map(fields) => {
+            ConfigTreeValue::Text(_) | ConfigTreeValue::Bare(_) => Ok(()),
+            ConfigTreeValue::List(items) => items.iter().try_for_each(count),
+            ConfigTreeValue::Map(fields) => {
                 fields.iter().flat_map(|it| [&it.0, &it.1]).try_for_each(count)
             }
         }
@@ -161,10 +162,10 @@ impl YamlReader<'_> {
 }
 
 /// Other tags, such as `!vault` and `!!binary`, mean that the text is not the value.
-fn check_tag(tag: &Tag, line: u64) -> Result<(), SettingsParseError> {
+fn check_tag(tag: &Tag, line: u64) -> Result<(), ConfigTreeParseError> {
     if tag.is_yaml_core_schema() && ["str", "seq", "map"].contains(&tag.suffix.as_str()) {
         return Ok(());
     }
     let why = format!("the tag !{} is not supported; if it is text, put it in quotes", tag.suffix);
-    Err(SettingsParseError::new(line, why))
+    Err(ConfigTreeParseError::new(line, why))
 }

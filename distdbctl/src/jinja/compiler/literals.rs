@@ -16,23 +16,23 @@ const VARIABLE: &str = "__distdb_literal_";
 
 /// A template whose literals are set aside.
 #[derive(Debug, Default)]
-pub(crate) struct ExtractedLiterals {
+pub(crate) struct ExtractedJinjaLiterals {
     /// The template without its literals. It has the same lines as the original.
     pub(crate) source: String,
     values: Vec<Value>,
-    pub(crate) arguments: Vec<LiteralArgument>,
+    pub(crate) arguments: Vec<JinjaLiteralArgument>,
 }
 
 /// A string among the first arguments of a filter or a function.
 #[derive(Debug)]
-pub(crate) struct LiteralArgument {
+pub(crate) struct JinjaLiteralArgument {
     pub(crate) line: usize,
     pub(crate) callee: String,
     pub(crate) position: usize,
     pub(crate) text: String,
 }
 
-impl ExtractedLiterals {
+impl ExtractedJinjaLiterals {
     pub(crate) fn extract(source: &str, syntax: &SyntaxConfig) -> Result<Self, TemplateError> {
         parse(source, "", syntax.clone())?;
         let tokens = tokenize(source, false, syntax.clone()).collect::<Result<Vec<_>, _>>()?;
@@ -68,7 +68,7 @@ impl ExtractedLiterals {
                 (value.as_str(), callee(before), &tokens[next..])
             {
                 let (callee, text) = (callee.to_owned(), text.to_owned());
-                literals.arguments.push(LiteralArgument { line, callee, position, text });
+                literals.arguments.push(JinjaLiteralArgument { line, callee, position, text });
             }
             let (number, newlines) =
                 (literals.values.len(), String::from_iter(written.matches('\n')));

@@ -8,7 +8,7 @@ use minijinja::machinery::Instruction;
 use minijinja::tests::{is_filter, is_test};
 
 use crate::formats::template_syntax;
-use crate::jinja::compiler::literals::{ExtractedLiterals, LiteralArgument};
+use crate::jinja::compiler::literals::{ExtractedJinjaLiterals, JinjaLiteralArgument};
 use crate::jinja::compiler::program::{COLLECTION, CompiledTemplate};
 use crate::jinja::{TemplateError, functions, methods};
 
@@ -21,10 +21,10 @@ pub(crate) struct TemplateWarnings {
 
 pub(crate) fn check(
     program: &CompiledTemplate<'_>,
-    literals: &ExtractedLiterals,
+    literals: &ExtractedJinjaLiterals,
     environment: &Environment<'_>,
 ) -> Result<TemplateWarnings, TemplateError> {
-    let names = TemplateNames::new(program, environment);
+    let names = JinjaNameChecker::new(program, environment);
     let mut blocks = BTreeSet::new();
     for (instruction, line) in program.instructions() {
         // The block would see the variables around the call, unlike in Jinja2.
@@ -47,7 +47,7 @@ pub(crate) fn check(
     Ok(TemplateWarnings { warnings: names.undefined_in_loops(program), suspect_prefixes })
 }
 
-struct TemplateNames<'a> {
+struct JinjaNameChecker<'a> {
     environment: &'a Environment<'a>,
     /// The template's variables and macros.
     own: BTreeSet<&'a str>,
@@ -59,7 +59,7 @@ struct TemplateNames<'a> {
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "other instructions have no such names")]
-impl<'a> TemplateNames<'a> {
+impl<'a> JinjaNameChecker<'a> {
     fn new(program: &'a CompiledTemplate<'_>, environment: &'a Environment<'a>) -> Self {
         let [mut own, mut fields, mut optional] = [const { BTreeSet::new() }; 3];
         let mut last_string = None;
@@ -98,7 +98,7 @@ impl<'a> TemplateNames<'a> {
         }
     }
 
-    fn check_argument(&self, argument: &LiteralArgument) -> Result<(), String> {
+    fn check_argument(&self, argument: &JinjaLiteralArgument) -> Result<(), String> {
         let text = argument.text.as_str();
         let wrong = |error| format!("{text:?}: {error}");
         match (argument.callee.as_str(), argument.position) {

@@ -6,8 +6,8 @@ use minijinja::machinery::{self, Instruction, Instructions};
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, Value};
 
-use crate::jinja::compiler::literals::ExtractedLiterals;
-use crate::jinja::compiler::statements::StatementCompiler;
+use crate::jinja::compiler::literals::ExtractedJinjaLiterals;
+use crate::jinja::compiler::statements::JinjaStatementCompiler;
 use crate::jinja::operators::{
     CHAIN, CHAIN_IN, CONCAT, FIELD, IN, INDEX, ITERABLE, LIKE, MAP, POWER, PRODUCT, REMAINDER,
     SLICE, SUM, UNCACHED,
@@ -24,10 +24,10 @@ pub(crate) struct CompiledTemplate<'a> {
 
 impl<'a> CompiledTemplate<'a> {
     pub(crate) fn compile(
-        literals: &'a ExtractedLiterals,
+        literals: &'a ExtractedJinjaLiterals,
         syntax: &SyntaxConfig,
     ) -> Result<Self, TemplateError> {
-        let mut compiler = StatementCompiler::new(&literals.source);
+        let mut compiler = JinjaStatementCompiler::new(&literals.source);
         compiler.statement(&machinery::parse(&literals.source, "", syntax.clone())?)?;
         let (mut main, mut blocks) = compiler.finish();
         blocks.values_mut().chain([&mut main]).for_each(|code| adapt(code, literals));
@@ -67,7 +67,7 @@ impl<'a> CompiledTemplate<'a> {
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others work as in Jinja2")]
-fn adapt<'a>(code: &mut Instructions<'a>, literals: &ExtractedLiterals) {
+fn adapt<'a>(code: &mut Instructions<'a>, literals: &ExtractedJinjaLiterals) {
     let test = |name| Instruction::PerformTest(name, Some(2), UNCACHED);
     let filter = |name| Instruction::ApplyFilter(name, Some(2), UNCACHED);
     // The program ends here. Detours are added behind it.

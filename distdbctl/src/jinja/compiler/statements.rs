@@ -22,7 +22,7 @@ const TAKES_CALLER: u8 = 2;
 const HAS_VARIABLE: u8 = 1;
 const RECURSIVE: u8 = 2;
 
-pub(crate) struct StatementCompiler<'a> {
+pub(crate) struct JinjaStatementCompiler<'a> {
     source: &'a str,
     code: CodeGenerator<'a>,
     blocks: BTreeMap<&'a str, Instructions<'a>>,
@@ -37,7 +37,7 @@ pub(crate) struct StatementCompiler<'a> {
     unwanted: Vec<u32>,
 }
 
-impl<'a> StatementCompiler<'a> {
+impl<'a> JinjaStatementCompiler<'a> {
     pub(crate) fn new(source: &'a str) -> Self {
         let code = CodeGenerator::new("", source);
         Self {

@@ -3,12 +3,12 @@
 use minijinja::value::ValueKind;
 use minijinja::{Error, Value};
 
-use crate::formats::tree::{self, SettingsTree, SettingsValue};
+use crate::formats::tree::{self, ConfigTreeNode, ConfigTreeValue};
 use crate::jinja::arguments::{bind, check_length, invalid, only};
-use crate::jinja::filters::NamedFilter;
+use crate::jinja::filters::NamedJinjaFilter;
 use crate::jinja::{python, range};
 
-pub(crate) const FILTERS: &[NamedFilter] = &[
+pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
     ("from_json fromjson", read),
     ("to_json", |it| write(it, None, false).map(Value::from)),
     ("to_nice_json", |it| write(it, Some(4), true).map(Value::from)),
@@ -31,17 +31,17 @@ fn scalar(text: &str) -> Option<Value> {
 
 /// `scalar` reads what has no quotes.
 pub(crate) fn value_of(
-    tree: &SettingsTree,
+    tree: &ConfigTreeNode,
     scalar: fn(&str) -> Option<Value>,
 ) -> Result<Value, Error> {
     let part = |it| value_of(it, scalar);
     match &tree.shape {
-        SettingsValue::Text(text) => Ok(text.as_str().into()),
-        SettingsValue::Bare(text) => scalar(text).ok_or_else(|| {
+        ConfigTreeValue::Text(text) => Ok(text.as_str().into()),
+        ConfigTreeValue::Bare(text) => scalar(text).ok_or_else(|| {
             invalid(format!("{text}, in line {} of the value, needs quotes", tree.line))
         }),
-        SettingsValue::List(items) => items.iter().map(part).collect(),
-        SettingsValue::Map(fields) => {
+        ConfigTreeValue::List(items) => items.iter().map(part).collect(),
+        ConfigTreeValue::Map(fields) => {
             let pairs = fields.iter().map(|(name, value)| Ok((part(name)?, part(value)?)));
             pairs.collect::<Result<Vec<_>, _>>().map(Value::from_pairs)
         }

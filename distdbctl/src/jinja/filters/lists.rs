@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use minijinja::value::Tuple;
 use minijinja::{Error, ErrorKind, Value};
 
-use crate::jinja::arguments::{BoundArgument, bind, check_length, invalid};
-use crate::jinja::filters::NamedFilter;
+use crate::jinja::arguments::{JinjaCallArgument, bind, check_length, invalid};
+use crate::jinja::filters::NamedJinjaFilter;
 use crate::jinja::python;
 
-pub(crate) const FILTERS: &[NamedFilter] = &[
+pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
     ("batch", batch),
     ("flatten", flatten),
     ("max", |it| extreme(it, Ordering::Greater)),
@@ -22,8 +22,8 @@ pub(crate) const FILTERS: &[NamedFilter] = &[
 
 /// The items, or this attribute of each.
 pub(crate) fn attributes(
-    all: &BoundArgument,
-    attribute: &BoundArgument,
+    all: &JinjaCallArgument,
+    attribute: &JinjaCallArgument,
 ) -> Result<Vec<Value>, Error> {
     let Some(path) = attribute.optional() else { return all.items() };
     all.items()?.iter().map(|item| follow(item, &path.to_string())).collect()
@@ -38,7 +38,7 @@ fn follow(item: &Value, path: &str) -> Result<Value, Error> {
 }
 
 /// What a value is compared by.
-pub(crate) fn folded(value: &Value, case_sensitive: &BoundArgument) -> Value {
+pub(crate) fn folded(value: &Value, case_sensitive: &JinjaCallArgument) -> Value {
     let text = value.as_str().filter(|_| !case_sensitive.flag_or(false));
     let folded = text.map(|it| it.to_lowercase().into()).or_else(|| python::number(value));
     folded.unwrap_or_else(|| value.clone())

@@ -4,10 +4,10 @@ use minijinja::value::{Rest, ValueOrKwargs};
 use minijinja::{Error, State, Value};
 
 use crate::jinja::arguments::{self, bind, invalid};
-use crate::jinja::filters::{NamedFilter, lists};
+use crate::jinja::filters::{NamedJinjaFilter, lists};
 use crate::jinja::python::{self, is_list, is_map};
 
-pub(crate) const FILTERS: &[NamedFilter] = &[
+pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
     ("combine", combine),
     ("dict2items", dict2items),
     ("dictsort", dictsort),

@@ -3,11 +3,11 @@
 use minijinja::value::Kwargs;
 use minijinja::{Error, Value};
 
-use crate::jinja::arguments::{BoundArgument, bind, invalid, only};
-use crate::jinja::filters::NamedFilter;
+use crate::jinja::arguments::{JinjaCallArgument, bind, invalid, only};
+use crate::jinja::filters::NamedJinjaFilter;
 use crate::jinja::python;
 
-pub(crate) const FILTERS: &[NamedFilter] = &[
+pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
     ("filesizeformat", filesizeformat),
     ("float", float),
     ("int", int),
@@ -76,7 +76,7 @@ fn filesizeformat(arguments: &[Value]) -> Result<Value, Error> {
 }
 
 /// Python allows white space around a number, and `_` between its digits.
-fn digits(value: &BoundArgument) -> Result<String, Error> {
+fn digits(value: &JinjaCallArgument) -> Result<String, Error> {
     let text =
         python::number(value.value()?).map_or_else(|| value.text(), |it| python::text(&it))?;
     if text.chars().any(|it| it.is_numeric() && !it.is_ascii()) {
@@ -88,14 +88,18 @@ fn digits(value: &BoundArgument) -> Result<String, Error> {
     Ok(if text.match_indices('_').all(is_between) { text.replace('_', "") } else { text })
 }
 
-fn fallback(value: &BoundArgument, default: BoundArgument, zero: Value) -> Result<Value, Error> {
+fn fallback(
+    value: &JinjaCallArgument,
+    default: JinjaCallArgument,
+    zero: Value,
+) -> Result<Value, Error> {
     let default = default.given.or(value.optional().is_none().then_some(zero));
     default.ok_or_else(|| {
         invalid("the value is not a number; to allow that, give a default, as in int(0)")
     })
 }
 
-fn real(value: &BoundArgument) -> Result<f64, Error> {
+fn real(value: &JinjaCallArgument) -> Result<f64, Error> {
     f64::try_from(python::number(value.value()?).ok_or_else(|| value.expected("a number"))?)
 }
 

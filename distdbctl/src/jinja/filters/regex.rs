@@ -4,10 +4,10 @@ use minijinja::value::Tuple;
 use minijinja::{Error, Value};
 use regex_lite::{Captures, Regex, RegexBuilder};
 
-use crate::jinja::arguments::{self, BoundArgument, bind, check_length, invalid, only};
-use crate::jinja::filters::NamedFilter;
+use crate::jinja::arguments::{self, JinjaCallArgument, bind, check_length, invalid, only};
+use crate::jinja::filters::NamedJinjaFilter;
 
-pub(crate) const FILTERS: &[NamedFilter] = &[
+pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
     ("regex_escape", escape),
     ("regex_findall", find_all),
     ("regex_replace", replace),
@@ -21,7 +21,9 @@ struct RegexSearch {
 }
 
 impl RegexSearch {
-    fn new([value, pattern, ignorecase, multiline]: [&BoundArgument; 4]) -> Result<Self, Error> {
+    fn new(
+        [value, pattern, ignorecase, multiline]: [&JinjaCallArgument; 4],
+    ) -> Result<Self, Error> {
         let (text, pattern) = (value.text()?, pattern.string()?);
         let wrong = |why: &str| invalid(format!("the pattern {pattern:?}: {why}"));
         let has_flag = |rest: &str, flag| {

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use minijinja::{Error, Value};
 
 use crate::jinja::arguments::bind;
-use crate::jinja::filters::NamedFilter;
+use crate::jinja::filters::NamedJinjaFilter;
 use crate::jinja::filters::lists::identity;
 use crate::jinja::python;
 
-pub(crate) const FILTERS: &[NamedFilter] = &[
+pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
     ("difference", |it| combine(it, PythonSetTable::difference, |left, right| left && !right)),
     ("intersect", |it| combine(it, PythonSetTable::intersection, |left, right| left && right)),
     ("symmetric_difference", |it| combine(it, PythonSetTable::either, |left, right| left != right)),
@@ -63,12 +63,12 @@ fn hash(value: &Value) -> Option<u64> {
 }
 
 /// An item after its hash.
-type HashedItem = (u64, Value);
+type PythonSetEntry = (u64, Value);
 
 /// A hash table that probes and grows as a set of CPython does. Its size is a power of two.
 #[derive(Clone)]
 struct PythonSetTable {
-    slots: Vec<Option<HashedItem>>,
+    slots: Vec<Option<PythonSetEntry>>,
     /// The empty slots that have had an entry.
     vacated: BTreeSet<usize>,
     count: usize,
@@ -76,19 +76,19 @@ struct PythonSetTable {
 
 impl PythonSetTable {
     /// A table of these entries that starts with more than `size` slots.
-    fn of<'a>(size: usize, entries: impl IntoIterator<Item = &'a HashedItem>) -> Self {
+    fn of<'a>(size: usize, entries: impl IntoIterator<Item = &'a PythonSetEntry>) -> Self {
         let slots = vec![None; (size + 1).next_power_of_two().max(8)];
         let mut table = Self { slots, vacated: BTreeSet::new(), count: 0 };
         entries.into_iter().for_each(|it| table.insert(it));
         table
     }
 
-    fn entries(&self) -> impl Iterator<Item = &HashedItem> {
+    fn entries(&self) -> impl Iterator<Item = &PythonSetEntry> {
         self.slots.iter().flatten()
     }
 
     /// The slot that has the entry, or else the one that would get it.
-    fn find(&self, entry: &HashedItem) -> Result<usize, usize> {
+    fn find(&self, entry: &PythonSetEntry) -> Result<usize, usize> {
         let (mut next, mut rest, mut vacated) = (entry.0, entry.0, None);
         loop {
             let first = usize::try_from(next % self.slots.len() as u64).expect("it is an index");
@@ -106,7 +106,7 @@ impl PythonSetTable {
         }
     }
 
-    fn insert(&mut self, entry: &HashedItem) {
+    fn insert(&mut self, entry: &PythonSetEntry) {
         let Err(at) = self.find(entry) else { return };
         self.slots[at] = Some(entry.clone());
         self.count += 1;
@@ -116,7 +116,7 @@ impl PythonSetTable {
     }
 
     /// Whether it was there.
-    fn remove(&mut self, entry: &HashedItem) -> bool {
+    fn remove(&mut self, entry: &PythonSetEntry) -> bool {
         let Ok(at) = self.find(entry) else { return false };
         self.slots[at] = None;
         self.count -= 1;

@@ -6,10 +6,10 @@ use minijinja::{Error, Value};
 use ring::digest;
 
 use crate::jinja::arguments::{bind, check_length, invalid, only};
-use crate::jinja::filters::{NamedFilter, wordwrap};
+use crate::jinja::filters::{NamedJinjaFilter, wordwrap};
 use crate::jinja::{methods, python};
 
-pub(crate) const FILTERS: &[NamedFilter] = &[
+pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
     ("b64decode", b64decode),
     ("b64encode", |it| Ok(BASE64_STANDARD.encode(only(it)?.text()?).into())),
     ("basename", |it| Ok(split_path(only(it)?.string()?).1.into())),

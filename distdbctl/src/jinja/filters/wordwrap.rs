@@ -10,7 +10,7 @@ use crate::jinja::python;
 pub(crate) fn wordwrap(arguments: &[Value]) -> Result<Value, Error> {
     let [value, width, long_words, newline, hyphens] =
         bind(arguments, "value width break_long_words wrapstring break_on_hyphens")?;
-    let layout = WrapOptions {
+    let layout = WordWrapOptions {
         width: if width.given.is_some() { width.size()? } else { 79 },
         breaks_long_words: long_words.flag_or(true),
         breaks_at_hyphens: hyphens.flag_or(true),
@@ -28,13 +28,13 @@ pub(crate) fn wordwrap(arguments: &[Value]) -> Result<Value, Error> {
     Ok(text.replace('\n', newline).into())
 }
 
-struct WrapOptions {
+struct WordWrapOptions {
     width: usize,
     breaks_long_words: bool,
     breaks_at_hyphens: bool,
 }
 
-impl WrapOptions {
+impl WordWrapOptions {
     fn wrap(&self, paragraph: &str) -> String {
         let paragraph = Vec::from_iter(paragraph.chars());
         let (mut pieces, mut text) = (self.pieces(&paragraph), String::new());

@@ -9,9 +9,9 @@ use regex_lite::Regex;
 
 use crate::formats::tree;
 use crate::jinja::arguments::{invalid, only};
-use crate::jinja::filters::{NamedFilter, json};
+use crate::jinja::filters::{NamedJinjaFilter, json};
 
-pub(crate) const FILTERS: &[NamedFilter] = &[
+pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
     ("from_yaml", read),
     ("to_nice_yaml", |it| writer::write(it, 4, Some(false))),
     ("to_yaml", |it| writer::write(it, 2, None)),

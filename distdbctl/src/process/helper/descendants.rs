@@ -10,7 +10,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
 use nix::unistd::{Pid, getpid};
 
-use crate::process::boottime::BootTime;
+use crate::process::boottime::BootClockInstant;
 
 /// How often to check whether all have exited.
 const LOOK: Duration = Duration::from_millis(2);
@@ -19,12 +19,12 @@ const LOOK: Duration = Duration::from_millis(2);
 const KILL_MAX: Duration = Duration::from_secs(2);
 
 /// Ends all of them: with SIGTERM until `kill_at`, and then with SIGKILL.
-pub(crate) fn end(kill_at: BootTime) {
-    if !reap() && BootTime::now() < kill_at {
+pub(crate) fn end(kill_at: BootClockInstant) {
+    if !reap() && BootClockInstant::now() < kill_at {
         signal(Signal::SIGTERM);
         // A stopped process could not end.
         signal(Signal::SIGCONT);
-        while !reap() && BootTime::now() < kill_at {
+        while !reap() && BootClockInstant::now() < kill_at {
             std::thread::sleep(LOOK);
         }
     }
@@ -51,7 +51,7 @@ pub(crate) fn kill_except(spared: &[Pid]) {
             let _ = kill(pid, Signal::SIGKILL);
         }
         // The limit is checked after the kill, because this process may be paused at any time.
-        let now = BootTime::now();
+        let now = BootClockInstant::now();
         if now >= *first_kill.get_or_insert(now) + KILL_MAX {
             return;
         }

@@ -43,15 +43,15 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::setsid;
 use serde::{Deserialize, Serialize};
 
-use crate::process::boottime::{BootTime, BootTimer};
+use crate::process::boottime::{BootClockInstant, BootClockTimer};
 use crate::process::forward::ForwardedSignal;
 use crate::process::helper::{
-    self, ChildSetup, GUARD, LaunchSpec, LaunchedChild, descendants, take_over,
+    self, ChildLaunchSpec, ChildSetup, GUARD, LaunchedChild, descendants, take_over,
 };
-use crate::process::signals::Signals;
+use crate::process::signals::UnixSignalReader;
 use crate::process::waiting;
-use crate::term::exit::Exit;
-use crate::term::output::{MessageStyle, Output};
+use crate::term::exit::CliExitCode;
+use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 /// How long the command's leftover processes get to exit.
 const GRACE: Duration = Duration::from_secs(1);
@@ -60,14 +60,14 @@ const GRACE: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KillDeadlines {
     /// When the command gets SIGTERM.
-    pub(crate) term_at: BootTime,
+    pub(crate) term_at: BootClockInstant,
     /// When the command gets SIGKILL.
-    pub(crate) kill_at: BootTime,
+    pub(crate) kill_at: BootClockInstant,
 }
 
 /// What the guard must know.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct GuardSettings {
+pub(crate) struct GuardProcessSettings {
     /// The descriptor that orders come from.
     orders: i32,
     /// The descriptor that reports go to.
@@ -76,7 +76,7 @@ pub(crate) struct GuardSettings {
     setup: ChildSetup,
 }
 
-impl GuardSettings {
+impl GuardProcessSettings {
     pub(crate) fn new(
         (orders, reports): (BorrowedFd<'_>, BorrowedFd<'_>),
         deadlines: KillDeadlines,
@@ -95,7 +95,7 @@ impl GuardSettings {
 /// A message from the holder to the guard, on one line.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum GuardOrder {
+pub(crate) enum GuardProcessInstruction {
     /// The lock is safe for longer.
     Until(KillDeadlines),
     Signal(ForwardedSignal),
@@ -106,7 +106,7 @@ pub(crate) enum GuardOrder {
 /// A message from the guard to the holder, on one line.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum GuardReport {
+pub(crate) enum GuardProcessReport {
     /// The process of the command exists, with this pid.
     Started(i32),
     /// The command and all its descendants have ended.
@@ -119,45 +119,47 @@ pub(crate) enum GuardReport {
 }
 
 /// Guards a command until it has ended.
-pub(crate) fn run(settings: &GuardSettings, words: &[OsString]) -> Exit {
-    if BootTime::now() >= settings.deadlines.kill_at {
+pub(crate) fn run(settings: &GuardProcessSettings, words: &[OsString]) -> CliExitCode {
+    if BootClockInstant::now() >= settings.deadlines.kill_at {
         // The holder was paused before it started us: another may have the lock by now.
-        return Exit::LEASE_LOST;
+        return CliExitCode::LEASE_LOST;
     }
-    match CommandGuard::begin(settings, words) {
+    match LockGuardProcess::begin(settings, words) {
         Ok(guard) => guard.watch(),
         Err(error) => {
             let program = words.first().cloned().unwrap_or_default();
-            Output::with_style(settings.setup.style).fail(&helper::not_run(&program, &error))
+            CliOutputStreams::with_style(settings.setup.style)
+                .fail(&helper::not_run(&program, &error))
         }
     }
 }
 
-struct CommandGuard {
+struct LockGuardProcess {
     orders: File,
     /// The beginning of an order whose end has not come.
     line: Vec<u8>,
     reports: File,
-    signals: &'static Signals,
-    alarm: BootTimer,
+    signals: &'static UnixSignalReader,
+    alarm: BootClockTimer,
     deadlines: KillDeadlines,
     command: LaunchedChild,
     may_begin: bool,
-    style: MessageStyle,
+    style: StderrMessageStyle,
     /// Whether the command was terminated because its time was over.
     is_late: bool,
 }
 
-impl CommandGuard {
-    fn begin(settings: &GuardSettings, words: &[OsString]) -> io::Result<Self> {
+impl LockGuardProcess {
+    fn begin(settings: &GuardProcessSettings, words: &[OsString]) -> io::Result<Self> {
         let (mut reading, mut writing) = (OpenOptions::new(), OpenOptions::new());
         let orders = take_over(settings.orders, reading.read(true).custom_flags(O_NONBLOCK))?;
         let reports = take_over(settings.reports, writing.write(true).custom_flags(O_NONBLOCK))?;
         prctl::set_child_subreaper(true)?;
-        let (signals, alarm) = (Signals::catch(), BootTimer::new());
+        let (signals, alarm) = (UnixSignalReader::catch(), BootClockTimer::new());
         let (signals, alarm) =
             (signals.map_err(io::Error::other)?, alarm.map_err(io::Error::other)?);
-        let command = LaunchSpec::spawn(settings.setup.clone(), Signal::SIGKILL, words, |_| {})?;
+        let command =
+            ChildLaunchSpec::spawn(settings.setup.clone(), Signal::SIGKILL, words, |_| {})?;
         if settings.setup.shares_group {
             // Not just a new group: a parent in another group of the same session would keep the
             // job from ever being orphaned, and Ctrl-Z would stop it where no shell can resume it.
@@ -175,15 +177,15 @@ impl CommandGuard {
             style: settings.setup.style,
             is_late: false,
         };
-        guard.report(&GuardReport::Started(guard.command.pid.as_raw()));
+        guard.report(&GuardProcessReport::Started(guard.command.pid.as_raw()));
         Ok(guard)
     }
 
-    fn watch(mut self) -> Exit {
+    fn watch(mut self) -> CliExitCode {
         let exit = loop {
             if !self.take_orders() {
                 self.kill();
-                return Exit::BROKEN;
+                return CliExitCode::BROKEN;
             }
             self.enforce_deadlines();
             if self.may_begin && !self.is_late {
@@ -195,15 +197,15 @@ impl CommandGuard {
             self.wait();
         };
         let grace = if self.is_late { Duration::ZERO } else { GRACE };
-        descendants::end((BootTime::now() + grace).min(self.deadlines.kill_at));
-        self.report(&GuardReport::Ended { code: exit.code(), is_late: self.is_late });
+        descendants::end((BootClockInstant::now() + grace).min(self.deadlines.kill_at));
+        self.report(&GuardProcessReport::Ended { code: exit.code(), is_late: self.is_late });
         exit
     }
 
     /// Waits until there is something to do.
     fn wait(&self) {
         let KillDeadlines { term_at, kill_at } = self.deadlines;
-        let now = BootTime::now();
+        let now = BootClockInstant::now();
         let next = if self.is_late { kill_at } else { term_at };
         // What was killed and lives on is killed again and again.
         let _ = self.alarm.set(next.max(now + Duration::from_millis(5)));
@@ -229,13 +231,15 @@ impl CommandGuard {
         while let Some(end) = memchr::memchr(b'\n', &self.line) {
             let line: Vec<_> = self.line.drain(..=end).collect();
             match serde_json::from_slice(&line) {
-                Ok(GuardOrder::Until(deadlines)) if !self.is_late => self.deadlines = deadlines,
+                Ok(GuardProcessInstruction::Until(deadlines)) if !self.is_late => {
+                    self.deadlines = deadlines
+                }
                 // There is no way back from there, only a shorter one ahead.
-                Ok(GuardOrder::Until(KillDeadlines { kill_at, .. })) => {
+                Ok(GuardProcessInstruction::Until(KillDeadlines { kill_at, .. })) => {
                     self.deadlines.kill_at = self.deadlines.kill_at.min(kill_at);
                 }
-                Ok(GuardOrder::Signal(forward)) => forward.send(self.command.pid),
-                Ok(GuardOrder::Begin) => self.may_begin = true,
+                Ok(GuardProcessInstruction::Signal(forward)) => forward.send(self.command.pid),
+                Ok(GuardProcessInstruction::Begin) => self.may_begin = true,
                 Err(_) => return false,
             }
         }
@@ -243,7 +247,7 @@ impl CommandGuard {
     }
 
     fn enforce_deadlines(&mut self) {
-        let now = BootTime::now();
+        let now = BootClockInstant::now();
         if now >= self.deadlines.kill_at {
             self.is_late = true;
             self.signal(Signal::SIGKILL);
@@ -261,24 +265,24 @@ impl CommandGuard {
     /// Kills the command and all its descendants.
     fn kill(&self) {
         self.signal(Signal::SIGKILL);
-        descendants::end(BootTime::now());
+        descendants::end(BootClockInstant::now());
     }
 
     /// Reaps exited processes. Returns the command's exit code if it is among them.
-    fn reap(&mut self) -> Option<Exit> {
+    fn reap(&mut self) -> Option<CliExitCode> {
         loop {
             // nix can't say who has died of a real-time signal: it reaps it, and reports EINVAL.
             match self.command.process.try_wait() {
-                Ok(Some(status)) => return Some(Exit::of_child(status)),
+                Ok(Some(status)) => return Some(CliExitCode::of_child(status)),
                 Ok(None) => {}
                 Err(error) => return Some(self.unknown_exit(&error)),
             }
             match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
                 Ok(WaitStatus::Exited(pid, code)) if pid == self.command.pid => {
-                    return Some(Exit::of_code(Some(code)));
+                    return Some(CliExitCode::of_code(Some(code)));
                 }
                 Ok(WaitStatus::Signaled(pid, signal, _)) if pid == self.command.pid => {
-                    return Some(Exit::of_signal(signal as i32));
+                    return Some(CliExitCode::of_signal(signal as i32));
                 }
                 Ok(WaitStatus::StillAlive) => return None,
                 Err(Errno::EINTR | Errno::EINVAL) | Ok(_) => {}
@@ -287,12 +291,13 @@ impl CommandGuard {
         }
     }
 
-    fn unknown_exit(&self, error: &io::Error) -> Exit {
+    fn unknown_exit(&self, error: &io::Error) -> CliExitCode {
         let message = format!("can't learn the command's exit code: {error}");
-        Output::with_style(self.style).fail(&Failure::new(ErrorCode::Internal, message).into())
+        CliOutputStreams::with_style(self.style)
+            .fail(&Failure::new(ErrorCode::Internal, message).into())
     }
 
-    fn report(&mut self, report: &GuardReport) {
+    fn report(&mut self, report: &GuardProcessReport) {
         let mut line = serde_json::to_vec(report).expect("numbers serialize");
         line.push(b'\n');
         // If nobody reads it, the pipe of the orders will end soon, too.
@@ -306,20 +311,20 @@ mod tests {
 
     #[test]
     fn orders_and_reports_are_read_as_they_were_written() {
-        let now = BootTime::now();
-        let until = GuardOrder::Until(KillDeadlines { term_at: now, kill_at: now });
+        let now = BootClockInstant::now();
+        let until = GuardProcessInstruction::Until(KillDeadlines { term_at: now, kill_at: now });
         for order in [
             until,
-            GuardOrder::Signal(ForwardedSignal::to_group(Signal::SIGTERM)),
-            GuardOrder::Begin,
+            GuardProcessInstruction::Signal(ForwardedSignal::to_group(Signal::SIGTERM)),
+            GuardProcessInstruction::Begin,
         ] {
             let line = serde_json::to_vec(&order).unwrap();
-            assert_eq!(serde_json::from_slice::<GuardOrder>(&line).unwrap(), order);
+            assert_eq!(serde_json::from_slice::<GuardProcessInstruction>(&line).unwrap(), order);
         }
-        let ended = GuardReport::Ended { code: 3, is_late: true };
-        for report in [GuardReport::Started(7), ended] {
+        let ended = GuardProcessReport::Ended { code: 3, is_late: true };
+        for report in [GuardProcessReport::Started(7), ended] {
             let line = serde_json::to_vec(&report).unwrap();
-            assert_eq!(serde_json::from_slice::<GuardReport>(&line).unwrap(), report);
+            assert_eq!(serde_json::from_slice::<GuardProcessReport>(&line).unwrap(), report);
         }
     }
 }

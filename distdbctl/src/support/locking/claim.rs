@@ -9,14 +9,14 @@ use common::ops::request::Request;
 use distdb_client::raw::Clock;
 use nix::sys::signal::Signal;
 
-use crate::process::boottime::{BootTime, BootTimer};
-use crate::process::signals::Signals;
+use crate::process::boottime::{BootClockInstant, BootClockTimer};
+use crate::process::signals::UnixSignalReader;
 use crate::process::waiting;
 use crate::support::locking::held_lease::{HeldLease, not_renewed};
 use crate::support::locking::holder;
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// A shorter wait is not worth a message.
 const NOTE_AFTER: Duration = Duration::from_millis(300);
@@ -39,9 +39,9 @@ pub(super) struct PendingLockClaim<'a> {
     no_wait: bool,
     claim: lock::Claim,
     held_lease: &'a mut HeldLease,
-    signals: &'a Signals,
+    signals: &'a UnixSignalReader,
     /// Separate from the lease's client, whose keep-alives must not be blocked.
-    client: Client,
+    client: CliNodeClient,
     /// The lease's count of reconnections when the claim was sent.
     reconnects: u64,
 }
@@ -50,9 +50,9 @@ impl<'a> PendingLockClaim<'a> {
     pub(super) fn new(
         lock: Request,
         no_wait: bool,
-        give_up_at: Option<BootTime>,
+        give_up_at: Option<BootClockInstant>,
         held_lease: &'a mut HeldLease,
-        signals: &'a Signals,
+        signals: &'a UnixSignalReader,
     ) -> Self {
         let (client, now) = (held_lease.another_client(), Clock::Boot.now());
         let name = lock.key().expect("a lock has a name").clone();
@@ -62,11 +62,11 @@ impl<'a> PendingLockClaim<'a> {
     }
 
     /// Waits until the lock is granted and enough of the lease is left to start a command.
-    pub(super) fn wait(mut self, output: &Output) -> Result<LockClaimOutcome, CliError> {
-        let alarm = BootTimer::new()?;
+    pub(super) fn wait(mut self, output: &CliOutputStreams) -> Result<LockClaimOutcome, CliError> {
+        let alarm = BootClockTimer::new()?;
         let (mut token, mut renew_by, mut was_overdue) = (None, None, false);
         let is_watched = !self.no_wait && output.has_spectator();
-        let mut note_at = is_watched.then(|| BootTime::now() + NOTE_AFTER);
+        let mut note_at = is_watched.then(|| BootClockInstant::now() + NOTE_AFTER);
         loop {
             if let Err(error) = self.held_lease.turn() {
                 return lapsed(error);
@@ -95,10 +95,10 @@ impl<'a> PendingLockClaim<'a> {
             {
                 return Err(not_renewed());
             }
-            if token.is_none() && note_at.take_if(|at| BootTime::now() >= *at).is_some() {
+            if token.is_none() && note_at.take_if(|at| BootClockInstant::now() >= *at).is_some() {
                 self.note_holder(output);
             }
-            let is_overdue = BootTime::now() >= self.held_lease.deadlines().kill_at;
+            let is_overdue = BootClockInstant::now() >= self.held_lease.deadlines().kill_at;
             if !std::mem::replace(&mut was_overdue, is_overdue) && is_overdue && token.is_none() {
                 output.note(
                     "still waiting, but the lease is not renewed; distdbctl explain shows why",
@@ -108,7 +108,7 @@ impl<'a> PendingLockClaim<'a> {
         }
     }
 
-    fn note_holder(&self, output: &Output) {
+    fn note_holder(&self, output: &CliOutputStreams) {
         let client = self.held_lease.another_client();
         if let Some(holder) = holder::describe(client, &self.name, self.held_lease.id) {
             output.note(&format!("{holder}; waiting"));
@@ -125,10 +125,10 @@ impl<'a> PendingLockClaim<'a> {
         Ok(self.client.turn(&mut self.claim, Clock::Boot)?.map(|claimed| claimed.token))
     }
 
-    fn sleep(&self, alarm: &BootTimer, is_granted: bool, note_at: Option<BootTime>) {
-        let send_at = self.claim.wake_at().map(BootTime::from);
+    fn sleep(&self, alarm: &BootClockTimer, is_granted: bool, note_at: Option<BootClockInstant>) {
+        let send_at = self.claim.wake_at().map(BootClockInstant::from);
         let others = [send_at, note_at].into_iter().flatten().filter(|_| !is_granted);
-        let _ = alarm.set(others.fold(self.held_lease.wake_at(), BootTime::min));
+        let _ = alarm.set(others.fold(self.held_lease.wake_at(), BootClockInstant::min));
         let link = self.client.as_fd().filter(|_| !is_granted);
         let ours = [Some(alarm.as_fd()), Some(self.signals.as_fd())];
         let fds = ours.into_iter().chain([self.held_lease.as_fd(), link]);

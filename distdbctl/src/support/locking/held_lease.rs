@@ -15,11 +15,11 @@ use common::time::millis;
 use distdb_client::raw::Clock;
 use serde::de::DeserializeOwned;
 
-use crate::process::boottime::BootTime;
+use crate::process::boottime::BootClockInstant;
 use crate::process::helper::guard::KillDeadlines;
-use crate::process::signals::Signals;
+use crate::process::signals::UnixSignalReader;
 use crate::process::waiting;
-use crate::term::client::{Client, Deadline};
+use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 
 /// A live node accepts a connection at once.
@@ -31,14 +31,14 @@ const GRANT_MIN: Duration = Duration::from_secs(1);
 /// A lease, with the client that keeps it alive.
 #[derive(Debug)]
 pub(crate) struct HeldLease {
-    client: Client,
+    client: CliNodeClient,
     pub(crate) id: LeaseId,
     keep_alive: KeepAlive,
 }
 
 impl HeldLease {
     /// Begins a lease.
-    pub(crate) fn begin(mut client: Client, ttl: Duration) -> Result<Self, CliError> {
+    pub(crate) fn begin(mut client: CliNodeClient, ttl: Duration) -> Result<Self, CliError> {
         let deadline = client.deadline();
         let (lease, keep_alive) = grant(&mut client, ttl, deadline)?;
         Ok(Self { client, id: lease, keep_alive })
@@ -47,12 +47,12 @@ impl HeldLease {
     /// Like [`Self::begin`], but retries through an outage: until `give_up_at`, or a terminating
     /// signal among `signals`.
     pub(super) fn begin_with_retries(
-        mut client: Client,
+        mut client: CliNodeClient,
         ttl: Duration,
-        give_up_at: Option<BootTime>,
-        signals: Option<&Signals>,
+        give_up_at: Option<BootClockInstant>,
+        signals: Option<&UnixSignalReader>,
     ) -> Result<Self, CliError> {
-        let left = || give_up_at.map_or(Duration::MAX, BootTime::remaining);
+        let left = || give_up_at.map_or(Duration::MAX, BootClockInstant::remaining);
         loop {
             // In rounds, because the lease counts from the start of the request that gets it.
             let deadline = Deadline::after(left().max(GRANT_MIN).min(client.timeout()));
@@ -69,11 +69,14 @@ impl HeldLease {
             if is_mistyped
                 || !client.may_pass(&error, Patience::Lasting)
                 || pause >= left()
-                || signals.and_then(Signals::ending).is_some()
+                || signals.and_then(UnixSignalReader::ending).is_some()
             {
                 return Err(error);
             }
-            waiting::until_readable_by(signals.map(Signals::as_fd), Some(Instant::now() + pause));
+            waiting::until_readable_by(
+                signals.map(UnixSignalReader::as_fd),
+                Some(Instant::now() + pause),
+            );
         }
     }
 
@@ -113,7 +116,7 @@ impl HeldLease {
     }
 
     /// When there is something to do, even if nothing has come.
-    pub(crate) fn wake_at(&self) -> BootTime {
+    pub(crate) fn wake_at(&self) -> BootClockInstant {
         self.keep_alive.wake_at().expect("a keep-alive is always due or awaited").into()
     }
 
@@ -128,7 +131,7 @@ impl HeldLease {
     }
 
     /// A second client that starts with the lease's current node.
-    pub(crate) fn another_client(&self) -> Client {
+    pub(crate) fn another_client(&self) -> CliNodeClient {
         self.client.another()
     }
 
@@ -168,7 +171,7 @@ impl HeldLease {
 }
 
 fn grant(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     ttl: Duration,
     deadline: Deadline,
 ) -> Result<(LeaseId, KeepAlive), CliError> {

@@ -9,7 +9,7 @@ use common::ops::reply::Holder;
 use common::ops::request::{Call, Request};
 
 use crate::term::answer;
-use crate::term::client::{Client, Deadline, decode};
+use crate::term::client::{CliNodeClient, Deadline, decode};
 
 /// The answer only improves a message, and no lease is renewed while we wait for it.
 const LOOKUP_MAX: Duration = Duration::from_millis(500);
@@ -18,7 +18,7 @@ const LOOKUP_MAX: Duration = Duration::from_millis(500);
 const VALUE_CHARS_MAX: usize = 100;
 
 /// Says who holds `name`. `None` if it is free, is ours, or the node does not answer in time.
-pub(super) fn describe(mut client: Client, name: &Key, ours: LeaseId) -> Option<String> {
+pub(super) fn describe(mut client: CliNodeClient, name: &Key, ours: LeaseId) -> Option<String> {
     let call = Call::new(Request::Leader(Leader::new(name.clone())));
     let line = client.call_once(&call, Deadline::after(LOOKUP_MAX)).ok()?;
     let holder: Holder = decode::result(&line).ok()?;

@@ -18,16 +18,18 @@ use nix::sys::prctl;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::process::boottime::{BootTime, BootTimer};
+use crate::process::boottime::{BootClockInstant, BootClockTimer};
 use crate::process::forward::ForwardedSignal;
-use crate::process::helper::guard::{GuardOrder, GuardReport, GuardSettings, KillDeadlines};
+use crate::process::helper::guard::{
+    GuardProcessInstruction, GuardProcessReport, GuardProcessSettings, KillDeadlines,
+};
 use crate::process::helper::{ChildSetup, descendants, not_run, pid_of};
-use crate::process::signals::{ReceivedSignal, Signals};
+use crate::process::signals::{ReceivedSignal, UnixSignalReader};
 use crate::process::{terminal, waiting};
 use crate::support::locking::held_lease::{self, HeldLease};
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
-use crate::term::output::MessageStyle;
+use crate::term::exit::CliExitCode;
+use crate::term::output::StderrMessageStyle;
 
 /// A guard that has not reported the command's end by then is stopped or hung.
 const GUARD_LATE: Duration = Duration::from_millis(200);
@@ -54,7 +56,7 @@ pub(crate) struct SupervisedChild {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ChildOutcome {
     /// The command ended by itself.
-    Ended(Exit),
+    Ended(CliExitCode),
     /// The command was stopped because the lock was no longer safe, for this reason.
     Lost(String),
     /// The guard process was killed, and the command with it.
@@ -63,7 +65,7 @@ pub(crate) enum ChildOutcome {
 
 impl ChildOutcome {
     /// The command's exit code, or why it was ended. `name` is what was held.
-    pub(crate) fn exit(self, name: &Key) -> Result<Exit, CliError> {
+    pub(crate) fn exit(self, name: &Key) -> Result<CliExitCode, CliError> {
         match self {
             Self::Ended(exit) => Ok(exit),
             Self::Lost(why) => Err(held_lease::lost(name, &why)),
@@ -82,7 +84,7 @@ impl SupervisedChild {
         variables: &[(&str, String)],
         input: Option<&[u8]>,
         deadlines: KillDeadlines,
-        style: MessageStyle,
+        style: StderrMessageStyle,
     ) -> Result<Self, CliError> {
         Self::spawn(words, variables, input, deadlines, style)
             .map_err(|error| not_run(&words[0], &error))
@@ -93,7 +95,7 @@ impl SupervisedChild {
         variables: &[(&str, String)],
         input: Option<&[u8]>,
         deadlines: KillDeadlines,
-        style: MessageStyle,
+        style: StderrMessageStyle,
     ) -> io::Result<Self> {
         // Should the guard be killed, its children become ours.
         prctl::set_child_subreaper(true)?;
@@ -107,7 +109,7 @@ impl SupervisedChild {
         }
         let pipes = (theirs.as_fd(), their_reports.as_fd());
         let mut command =
-            GuardSettings::new(pipes, deadlines, ChildSetup::new(style)).command(words);
+            GuardProcessSettings::new(pipes, deadlines, ChildSetup::new(style)).command(words);
         command.envs(variables.iter().map(|(name, value)| (name, value)));
         if let Some(input) = input {
             // Unlike a pipe, it is whole even if we die.
@@ -124,9 +126,9 @@ impl SupervisedChild {
     pub(crate) fn supervise(
         mut self,
         held_lease: &mut HeldLease,
-        signals: &Signals,
+        signals: &UnixSignalReader,
     ) -> Result<ChildOutcome, CliError> {
-        let alarm = BootTimer::new()?;
+        let alarm = BootClockTimer::new()?;
         loop {
             // Before anything else: we may have been stopped for long.
             self.check_deadlines();
@@ -135,7 +137,7 @@ impl SupervisedChild {
                     Ok(true) => self.extend(held_lease.deadlines()),
                     Ok(false) => {}
                     Err(error) => {
-                        let (term_at, kill_at) = (BootTime::now(), BootTime::now());
+                        let (term_at, kill_at) = (BootClockInstant::now(), BootClockInstant::now());
                         self.extend(KillDeadlines { term_at, kill_at });
                         self.lost = Some(error.message);
                     }
@@ -157,7 +159,7 @@ impl SupervisedChild {
         let ending = self.read_reports();
         while let Some(received) = next() {
             if let Some(forward) = ForwardedSignal::of(received, running) {
-                self.order(&GuardOrder::Signal(forward));
+                self.order(&GuardProcessInstruction::Signal(forward));
             }
         }
         match (running, self.command, &ending) {
@@ -166,7 +168,7 @@ impl SupervisedChild {
                 let _ = self.guard.wait();
                 terminal::reclaim();
             }
-            (None, Some(_), None) => self.order(&GuardOrder::Begin),
+            (None, Some(_), None) => self.order(&GuardProcessInstruction::Begin),
             // If it was stopped with our group just as it left, nobody else resumes it.
             (None, None, None) => _ = kill(pid_of(&self.guard), Signal::SIGCONT),
             (Some(_), _, None) => {}
@@ -179,10 +181,15 @@ impl SupervisedChild {
         self.reports.as_fd()
     }
 
-    fn sleep(&self, alarm: &BootTimer, held_lease: Option<&HeldLease>, signals: &Signals) {
+    fn sleep(
+        &self,
+        alarm: &BootClockTimer,
+        held_lease: Option<&HeldLease>,
+        signals: &UnixSignalReader,
+    ) {
         let mut next = self.deadlines.kill_at;
-        if BootTime::now() >= next {
-            next = BootTime::now().max(next + GUARD_LATE) + Duration::from_millis(10);
+        if BootClockInstant::now() >= next {
+            next = BootClockInstant::now().max(next + GUARD_LATE) + Duration::from_millis(10);
         }
         let _ = alarm.set(held_lease.map_or(next, |held_lease| next.min(held_lease.wake_at())));
         let ours = [alarm.as_fd(), signals.as_fd(), self.reports.as_fd()];
@@ -192,7 +199,7 @@ impl SupervisedChild {
     /// Kills what the guard should have killed. The deadlines passed in between may have been
     /// confirmed anew while nobody looked; then this comes too early for none.
     fn check_deadlines(&mut self) {
-        let now = BootTime::now();
+        let now = BootClockInstant::now();
         if now < self.deadlines.kill_at {
             return;
         }
@@ -207,11 +214,11 @@ impl SupervisedChild {
 
     fn extend(&mut self, deadlines: KillDeadlines) {
         self.deadlines = deadlines;
-        self.order(&GuardOrder::Until(deadlines));
+        self.order(&GuardProcessInstruction::Until(deadlines));
     }
 
     /// Errors are ignored: a guard that gets no orders still kills at its deadline.
-    fn order(&mut self, order: &GuardOrder) {
+    fn order(&mut self, order: &GuardProcessInstruction) {
         let mut line = serde_json::to_vec(order).expect("numbers serialize");
         line.push(b'\n');
         let _ = self.orders.write_all(&line);
@@ -231,15 +238,15 @@ impl SupervisedChild {
         while let Some(end) = memchr::memchr(b'\n', &self.line) {
             let line: Vec<_> = self.line.drain(..=end).collect();
             match serde_json::from_slice(&line) {
-                Ok(GuardReport::Started(pid)) => self.command = Some(Pid::from_raw(pid)),
-                Ok(GuardReport::Ended { is_late: true, .. }) => {
+                Ok(GuardProcessReport::Started(pid)) => self.command = Some(Pid::from_raw(pid)),
+                Ok(GuardProcessReport::Ended { is_late: true, .. }) => {
                     let why = "the lease could not be renewed in time; the command was terminated";
                     return Some(ChildOutcome::Lost(
                         self.lost.take().unwrap_or_else(|| why.to_owned()),
                     ));
                 }
-                Ok(GuardReport::Ended { code, .. }) => {
-                    return Some(ChildOutcome::Ended(Exit::of_code(Some(code.into()))));
+                Ok(GuardProcessReport::Ended { code, .. }) => {
+                    return Some(ChildOutcome::Ended(CliExitCode::of_code(Some(code.into()))));
                 }
                 Err(_) => {}
             }
@@ -251,13 +258,13 @@ impl SupervisedChild {
     fn bury_guard(&mut self) -> ChildOutcome {
         let status = self.guard.wait();
         descendants::kill_except(&self.bystanders);
-        let is_late = BootTime::now() >= self.deadlines.kill_at;
+        let is_late = BootClockInstant::now() >= self.deadlines.kill_at;
         match (self.command, status, self.lost.take()) {
             // A guard that was killed may have started the command without reporting it.
             (None, Ok(status), None)
                 if !is_late && status.signal() != Some(Signal::SIGKILL as i32) =>
             {
-                ChildOutcome::Ended(Exit::of_child(status))
+                ChildOutcome::Ended(CliExitCode::of_child(status))
             }
             (_, _, Some(why)) => ChildOutcome::Lost(why),
             (_, _, None) if is_late => ChildOutcome::Lost("its lease expired".to_owned()),

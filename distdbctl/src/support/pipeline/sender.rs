@@ -7,38 +7,40 @@ use std::time::Duration;
 use common::client::pipeline::{Asked, Order};
 use common::ops::Id;
 use common::ops::request::Call;
-use distdb_client::raw::Writer;
+use distdb_client::raw::PipelinedRequestWriter;
 
-use crate::support::pipeline::source::{NextInput, RefusedLine, RequestSource};
+use crate::support::pipeline::source::{
+    InvalidInputLine, PipelineReadOutcome, PipelineRequestSource,
+};
 use crate::term::client::session::pipelined::PipelinedSession;
 use crate::term::error::CliError;
 
 /// A line of input, on its way from the sender to the receiver.
-pub(super) enum InFlightLine<T> {
+pub(super) enum InFlightPipelineLine<T> {
     /// The request was sent, and will be answered.
     Sent {
         id: u64,
         known: T,
         may_change: bool,
     },
-    Refused(RefusedLine),
+    Refused(InvalidInputLine),
     /// The input can't be read any further.
     Unreadable(CliError),
 }
 
-impl<T> InFlightLine<T> {
+impl<T> InFlightPipelineLine<T> {
     pub(super) fn may_change(&self) -> bool {
         matches!(self, Self::Sent { may_change: true, .. })
     }
 }
 
 /// The sender stops early, because nobody takes what it sends.
-struct ReceiverGone;
+struct PipelineReceiverGone;
 
 /// The sending half.
-pub(super) struct RequestSender<T> {
-    writer: Writer,
-    queue: SyncSender<InFlightLine<T>>,
+pub(super) struct PipelineRequestSender<T> {
+    writer: PipelinedRequestWriter,
+    queue: SyncSender<InFlightPipelineLine<T>>,
     /// Has an element for each answer that the receiver has taken.
     answered: Receiver<()>,
     /// Requests without an answer, as far as is known.
@@ -49,10 +51,10 @@ pub(super) struct RequestSender<T> {
     id: u64,
 }
 
-impl<T> RequestSender<T> {
+impl<T> PipelineRequestSender<T> {
     pub(super) fn new(
-        writer: Writer,
-        (queue, answered): (SyncSender<InFlightLine<T>>, Receiver<()>),
+        writer: PipelinedRequestWriter,
+        (queue, answered): (SyncSender<InFlightPipelineLine<T>>, Receiver<()>),
         timeout: Duration,
         session: Option<Arc<PipelinedSession>>,
     ) -> Self {
@@ -61,45 +63,52 @@ impl<T> RequestSender<T> {
     }
 
     /// Sends all requests. Once it returns, the queue has an end.
-    pub(super) fn run(mut self, mut source: impl RequestSource<Known = T>) {
+    pub(super) fn run(mut self, mut source: impl PipelineRequestSource<Known = T>) {
         // Nobody takes what is left: then nobody needs to know.
         let _ = self.send_all(&mut source).and_then(|()| self.flush());
     }
 
-    fn send_all(&mut self, source: &mut impl RequestSource<Known = T>) -> Result<(), ReceiverGone> {
+    fn send_all(
+        &mut self,
+        source: &mut impl PipelineRequestSource<Known = T>,
+    ) -> Result<(), PipelineReceiverGone> {
         loop {
             if !source.is_ready() {
                 self.flush()?; // The next line may be long in coming.
             }
             self.id += 1;
             match source.next(self.id) {
-                NextInput::Request(outgoing, known) => self.send(outgoing, known)?,
-                NextInput::Nothing => {}
-                NextInput::Refused(last) if last.is_last => {
-                    return self.queue(InFlightLine::Refused(last));
+                PipelineReadOutcome::Request(outgoing, known) => self.send(outgoing, known)?,
+                PipelineReadOutcome::Nothing => {}
+                PipelineReadOutcome::Refused(last) if last.is_last => {
+                    return self.queue(InFlightPipelineLine::Refused(last));
                 }
-                NextInput::Refused(refused) => self.queue(InFlightLine::Refused(refused))?,
-                NextInput::Broken(error) => return self.queue(InFlightLine::Unreadable(error)),
-                NextInput::End => return Ok(()),
+                PipelineReadOutcome::Refused(refused) => {
+                    self.queue(InFlightPipelineLine::Refused(refused))?
+                }
+                PipelineReadOutcome::Broken(error) => {
+                    return self.queue(InFlightPipelineLine::Unreadable(error));
+                }
+                PipelineReadOutcome::End => return Ok(()),
             }
         }
     }
 
-    fn send(&mut self, outgoing: Asked, known: T) -> Result<(), ReceiverGone> {
+    fn send(&mut self, outgoing: Asked, known: T) -> Result<(), PipelineReceiverGone> {
         self.keep_order(&outgoing)?;
         let may_change = outgoing.may_change();
-        self.queue(InFlightLine::Sent { id: self.id, known, may_change })?;
+        self.queue(InFlightPipelineLine::Sent { id: self.id, known, may_change })?;
         let line = self.line(outgoing);
-        self.writer.send(&line).map_err(|_| ReceiverGone)
+        self.writer.send(&line).map_err(|_| PipelineReceiverGone)
     }
 
     /// Waits for the earlier answers, if the request must see what those lines did.
-    fn keep_order(&mut self, outgoing: &Asked) -> Result<(), ReceiverGone> {
+    fn keep_order(&mut self, outgoing: &Asked) -> Result<(), PipelineReceiverGone> {
         self.unanswered -= self.answered.try_iter().count();
         if self.order.add(outgoing) {
             self.flush()?;
             while self.unanswered > 0 {
-                self.answered.recv().map_err(|_| ReceiverGone)?;
+                self.answered.recv().map_err(|_| PipelineReceiverGone)?;
                 self.unanswered -= 1;
             }
         }
@@ -122,18 +131,18 @@ impl<T> RequestSender<T> {
 
     /// Queues what the receiver is to wait for. If the queue is full, all answers that could
     /// drain it must have been requested.
-    fn queue(&mut self, pending: InFlightLine<T>) -> Result<(), ReceiverGone> {
+    fn queue(&mut self, pending: InFlightPipelineLine<T>) -> Result<(), PipelineReceiverGone> {
         match self.queue.try_send(pending) {
             Ok(()) => Ok(()),
-            Err(TrySendError::Disconnected(_)) => Err(ReceiverGone),
+            Err(TrySendError::Disconnected(_)) => Err(PipelineReceiverGone),
             Err(TrySendError::Full(pending)) => {
                 self.flush()?;
-                self.queue.send(pending).map_err(|_| ReceiverGone)
+                self.queue.send(pending).map_err(|_| PipelineReceiverGone)
             }
         }
     }
 
-    fn flush(&mut self) -> Result<(), ReceiverGone> {
-        self.writer.flush().map_err(|_| ReceiverGone) // The receiver finds out, and says so.
+    fn flush(&mut self) -> Result<(), PipelineReceiverGone> {
+        self.writer.flush().map_err(|_| PipelineReceiverGone) // The receiver finds out, and says so.
     }
 }

@@ -5,7 +5,7 @@ use common::client::pipeline::Asked;
 use crate::term::error::CliError;
 
 /// Where the requests come from.
-pub(crate) trait RequestSource: Send + 'static {
+pub(crate) trait PipelineRequestSource: Send + 'static {
     /// What the caller needs to know of a request when its answer comes.
     type Known: Send + 'static;
 
@@ -13,22 +13,22 @@ pub(crate) trait RequestSource: Send + 'static {
     fn is_ready(&self) -> bool;
 
     /// Reads a little further. A request is sent with this id.
-    fn next(&mut self, id: u64) -> NextInput<Self::Known>;
+    fn next(&mut self, id: u64) -> PipelineReadOutcome<Self::Known>;
 }
 
 /// What a step through the input has brought.
-pub(crate) enum NextInput<T> {
+pub(crate) enum PipelineReadOutcome<T> {
     Request(Asked, T),
     /// A comment, or a part of something longer.
     Nothing,
-    Refused(RefusedLine),
+    Refused(InvalidInputLine),
     /// The input can't be read any further.
     Broken(CliError),
     End,
 }
 
 /// A line that is not a valid request.
-pub(crate) struct RefusedLine {
+pub(crate) struct InvalidInputLine {
     pub(crate) error: CliError,
     pub(crate) is_json: bool,
     /// Whether the rest of the input is left out.

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use common::ops::conflict::Sibling;
 use common::ops::reply;
 
-use crate::term::answer::{self, CommandOutput, Printable, TextOutput};
+use crate::term::answer::{self, CommandOutput, PrintableAnswer, TextOutput};
 use crate::term::error::CliError;
 
 /// The elements of a set, each once, in the order of their bytes.

@@ -11,7 +11,7 @@ const LINKS_MAX: usize = 40;
 
 /// The kinds of targets.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum DestinationKind {
+pub(crate) enum WriteDestinationKind {
     /// A regular file, or none yet. This path is no symbolic link, so that links stay what they are.
     File(PathBuf),
     /// Our own, by a name such as `/dev/stdout`.
@@ -23,7 +23,7 @@ pub(crate) enum DestinationKind {
     Special,
 }
 
-impl DestinationKind {
+impl WriteDestinationKind {
     pub(crate) fn of(path: &Path) -> io::Result<Self> {
         // A link that the kernel refuses to follow, as a stranger's in /tmp, is refused here, too.
         let is_special = match path.metadata() {
@@ -69,10 +69,19 @@ mod tests {
         for (link, target) in [("a", "b"), ("b", "c"), ("out", "/dev/stdout"), ("loop", "loop")] {
             symlink(target, at(link)).unwrap();
         }
-        assert_eq!(DestinationKind::of(&at("a")).unwrap(), DestinationKind::File(at("c")));
-        assert_eq!(DestinationKind::of(&at("out")).unwrap(), DestinationKind::Stdout);
-        assert_eq!(DestinationKind::of(Path::new("/dev/fd/2")).unwrap(), DestinationKind::Stderr);
-        assert_eq!(DestinationKind::of(Path::new("/dev/null")).unwrap(), DestinationKind::Special);
-        assert!(DestinationKind::of(&at("loop")).is_err());
+        assert_eq!(
+            WriteDestinationKind::of(&at("a")).unwrap(),
+            WriteDestinationKind::File(at("c"))
+        );
+        assert_eq!(WriteDestinationKind::of(&at("out")).unwrap(), WriteDestinationKind::Stdout);
+        assert_eq!(
+            WriteDestinationKind::of(Path::new("/dev/fd/2")).unwrap(),
+            WriteDestinationKind::Stderr
+        );
+        assert_eq!(
+            WriteDestinationKind::of(Path::new("/dev/null")).unwrap(),
+            WriteDestinationKind::Special
+        );
+        assert!(WriteDestinationKind::of(&at("loop")).is_err());
     }
 }

@@ -13,7 +13,7 @@ use common::client::{Error, ErrorKind};
 use common::ops::Id;
 use common::ops::failure::Applied;
 use common::ops::request::Call;
-use distdb_client::raw::{self, Channel, OpenError, ReceiveError};
+use distdb_client::raw::{self, Channel, ReceiveError, SocketOpenError};
 
 use crate::term::client::connection::probe::SshLivenessProbe;
 use crate::term::client::connection::remote::SshProcess;
@@ -149,14 +149,14 @@ impl Channel for NodeConnection {
 }
 
 /// Adds the flags and the other nodes that may have been meant.
-fn not_open(error: OpenError, path: &Path, globals: &GlobalFlags) -> CliError {
+fn not_open(error: SocketOpenError, path: &Path, globals: &GlobalFlags) -> CliError {
     match &error {
-        OpenError::Other(_) => error.into_error(path).into(),
-        OpenError::Stranger(name) => {
+        SocketOpenError::Other(_) => error.into_error(path).into(),
+        SocketOpenError::Stranger(name) => {
             let hint = format!("if distdbd runs as that user, use --daemon-user {name}");
             error.into_error(path).with_hint(hint).into()
         }
-        OpenError::Absent(_) => absent(error.into_error(path).into(), path, globals),
+        SocketOpenError::Absent(_) => absent(error.into_error(path).into(), path, globals),
     }
 }
 

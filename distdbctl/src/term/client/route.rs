@@ -11,7 +11,7 @@ use crate::term::client::connection::NodeConnection;
 use crate::term::client::sockets;
 use crate::term::flags::GlobalFlags;
 use crate::term::interrupt;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// How a command reaches the nodes that its flags name.
 #[derive(Debug, Clone)]
@@ -42,6 +42,7 @@ impl Transport for NodeConnector {
 
     fn on_absent(&self, error: &Error) {
         let (what, timeout) = (error.message(), humantime::format_duration(self.globals.timeout));
-        Output::new(&self.globals).note(&format!("{what}; waiting for it for up to {timeout}"));
+        CliOutputStreams::new(&self.globals)
+            .note(&format!("{what}; waiting for it for up to {timeout}"));
     }
 }

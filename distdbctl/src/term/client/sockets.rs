@@ -150,7 +150,7 @@ fn runtime_dir_of(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::term::exit::Exit;
+    use crate::term::exit::CliExitCode;
 
     fn globals(dir: &Path) -> GlobalFlags {
         GlobalFlags { runtime_dir: Some(dir.into()), ..GlobalFlags::default() }
@@ -165,10 +165,10 @@ mod tests {
     fn the_only_socket_is_taken() {
         let dir = tempfile::tempdir().unwrap();
         let missing = one(&globals(&dir.path().join("nowhere"))).unwrap_err();
-        assert_eq!(missing.exit(), Exit::NO_DAEMON);
+        assert_eq!(missing.exit(), CliExitCode::NO_DAEMON);
         fs::create_dir(dir.path().join("no-socket")).unwrap();
         add_socket(dir.path(), "-no-name");
-        assert_eq!(one(&globals(dir.path())).unwrap_err().exit(), Exit::NO_DAEMON);
+        assert_eq!(one(&globals(dir.path())).unwrap_err().exit(), CliExitCode::NO_DAEMON);
         add_socket(dir.path(), "node1");
         assert_eq!(one(&globals(dir.path())), Ok(dir.path().join("node1/control.sock")));
     }
@@ -179,7 +179,7 @@ mod tests {
         add_socket(dir.path(), "node2");
         add_socket(dir.path(), "node1");
         let error = one(&globals(dir.path())).unwrap_err();
-        assert_eq!(error.exit(), Exit::NO_DAEMON);
+        assert_eq!(error.exit(), CliExitCode::NO_DAEMON);
         assert!(error.message.contains("node1, node2"), "{error}");
     }
 
@@ -200,7 +200,7 @@ mod tests {
     fn a_name_that_could_leave_the_directory_is_refused() {
         for name in ["..", "a/b", "-a"] {
             let globals = GlobalFlags { node: vec![name.to_owned()], ..globals(Path::new("/r")) };
-            assert_eq!(one(&globals).unwrap_err().exit(), Exit::USAGE, "{name}");
+            assert_eq!(one(&globals).unwrap_err().exit(), CliExitCode::USAGE, "{name}");
         }
     }
 
@@ -208,7 +208,7 @@ mod tests {
     fn two_names_are_too_many_for_most() {
         let node = vec!["a".to_owned(), "b".to_owned()];
         let globals = GlobalFlags { node, ..globals(Path::new("/r")) };
-        assert_eq!(one(&globals).unwrap_err().exit(), Exit::USAGE);
+        assert_eq!(one(&globals).unwrap_err().exit(), CliExitCode::USAGE);
         assert_eq!(several(&globals).unwrap().len(), 2);
     }
 

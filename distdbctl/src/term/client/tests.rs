@@ -11,7 +11,7 @@ use common::ops::{cluster, reply};
 use common::value::Value;
 
 use super::*;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 
 const PUT: &str = r#"{"ok":true,"header":{"node":"n"},"result":{"revision":7,"duplicate":true}}"#;
 
@@ -81,7 +81,8 @@ fn request() -> Request {
 }
 
 fn put(path: &std::path::Path, timeout_ms: u64) -> Result<reply::Written, CliError> {
-    Client::at(&GlobalFlags::default(), path, Duration::from_millis(timeout_ms)).call(&request())
+    CliNodeClient::at(&GlobalFlags::default(), path, Duration::from_millis(timeout_ms))
+        .call(&request())
 }
 
 /// The tags of the writes among what a daemon got.
@@ -118,7 +119,9 @@ fn an_incr_whose_reply_was_lost_is_retried_with_its_request_id() {
     let (_dir, path, daemon) = daemon(script);
     let incr = Request::Incr(Incr::new(Key::try_from("k").unwrap()));
     let counted: reply::Count =
-        Client::at(&GlobalFlags::default(), &path, Duration::from_secs(10)).call(&incr).unwrap();
+        CliNodeClient::at(&GlobalFlags::default(), &path, Duration::from_secs(10))
+            .call(&incr)
+            .unwrap();
     assert_eq!(counted.value, 1);
     let tags = tags(daemon.join().unwrap());
     assert_eq!((tags.len(), &tags[0]), (2, &tags[1]));
@@ -145,7 +148,7 @@ fn a_leader_that_was_lost_is_no_reason_to_give_up() {
 fn in_broadcast_mode_an_unknown_outcome_stays_unknown() {
     let (_dir, path, daemon) = daemon(vec![FakeDaemonAction::Hang, status("broadcast", true)]);
     let error = put(&path, 10_000).unwrap_err();
-    assert_eq!(error.exit(), Exit::OUTCOME_UNKNOWN);
+    assert_eq!(error.exit(), CliExitCode::OUTCOME_UNKNOWN);
     assert_eq!(error.code, CliErrorCode::Own(LocalErrorCode::Disconnected));
     assert_eq!(tags(daemon.join().unwrap()).len(), 1);
 }
@@ -163,14 +166,14 @@ fn what_was_surely_not_applied_is_retried_when_the_node_says() {
 #[test]
 fn at_the_deadline_the_exit_code_tells_whether_a_try_may_have_been_applied() {
     let (_dir, path, not_applied) = daemon(vec![failure("no_leader", "no", 60_000)]);
-    assert_eq!(put(&path, 5_000).unwrap_err().exit(), Exit::UNAVAILABLE);
+    assert_eq!(put(&path, 5_000).unwrap_err().exit(), CliExitCode::UNAVAILABLE);
     not_applied.join().unwrap();
 
     let script =
         vec![FakeDaemonAction::Hang, status("raft", true), failure("no_leader", "no", 60_000)];
     let (_dir, path, unknown) = daemon(script);
     let error = put(&path, 5_000).unwrap_err();
-    assert_eq!(error.exit(), Exit::OUTCOME_UNKNOWN);
+    assert_eq!(error.exit(), CliExitCode::OUTCOME_UNKNOWN);
     assert_eq!(error.applied, Some(Applied::Unknown));
     unknown.join().unwrap();
 }
@@ -197,7 +200,7 @@ fn an_unknown_name_among_known_nodes_fails_at_once() {
     let _other = UnixListener::bind(dir.path().join("node1/control.sock")).unwrap();
     let began = Instant::now();
     let error = put(&dir.path().join("nod1/control.sock"), 60_000).unwrap_err();
-    assert_eq!(error.exit(), Exit::NO_DAEMON);
+    assert_eq!(error.exit(), CliExitCode::NO_DAEMON);
     assert!(error.hint.unwrap().contains("node1"));
     assert!(began.elapsed() < Duration::from_secs(30));
 }
@@ -224,7 +227,7 @@ fn a_daemon_that_restarts_gets_what_the_one_before_may_have_done() {
 fn a_daemon_that_died_and_stays_away_leaves_the_outcome_unknown() {
     let (_dir, path, daemon) = daemon(vec![FakeDaemonAction::Die]);
     let error = put(&path, 3_000).unwrap_err();
-    assert_eq!(error.exit(), Exit::OUTCOME_UNKNOWN);
+    assert_eq!(error.exit(), CliExitCode::OUTCOME_UNKNOWN);
     daemon.join().unwrap();
 }
 
@@ -243,16 +246,16 @@ fn a_permanent_error_is_not_retried() {
 fn a_change_of_the_members_waits_for_a_leader_alone() {
     let request = || Request::MemberRemove(OfMember::new("n2".to_owned()));
     let call = |path: &std::path::Path| -> Result<cluster::MemberChanged, CliError> {
-        Client::at(&GlobalFlags::default(), path, Duration::from_secs(60)).call(&request())
+        CliNodeClient::at(&GlobalFlags::default(), path, Duration::from_secs(60)).call(&request())
     };
     let passing = ["no_leader", "not_ready", "busy"].map(|code| failure(code, "no", 1));
     let script = passing.into_iter().chain([failure("no_quorum", "no", 1)]).collect();
     let (_dir, path, slow_daemon) = daemon(script);
-    assert_eq!(call(&path).unwrap_err().exit(), Exit::UNAVAILABLE);
+    assert_eq!(call(&path).unwrap_err().exit(), CliExitCode::UNAVAILABLE);
     assert_eq!(slow_daemon.join().unwrap().len(), 4);
 
     let (_dir, path, unknown) = daemon(vec![failure("leader_lost", "unknown", 1)]);
-    assert_eq!(call(&path).unwrap_err().exit(), Exit::OUTCOME_UNKNOWN);
+    assert_eq!(call(&path).unwrap_err().exit(), CliExitCode::OUTCOME_UNKNOWN);
     assert_eq!(unknown.join().unwrap().len(), 1);
 }
 
@@ -261,7 +264,7 @@ fn a_change_of_the_members_waits_for_a_leader_alone() {
 fn each_write_has_a_tag_of_its_own() {
     let (_dir, path, daemon) =
         daemon([PUT; 3].map(|it| FakeDaemonAction::Answer(it.to_owned())).into());
-    let client = || Client::at(&GlobalFlags::default(), &path, Duration::from_secs(60));
+    let client = || CliNodeClient::at(&GlobalFlags::default(), &path, Duration::from_secs(60));
     let first = client();
     for mut client in [first.another(), first, client()] {
         client.call::<reply::Written>(&request()).unwrap();

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use common::ops::failure::{Applied, ErrorCode, Failure};
-use distdb_client::raw::{CountedReplies, CountingConnection};
+use distdb_client::raw::{CountedReplies, ReplyCountingConnection};
 use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 
@@ -49,7 +49,7 @@ pub(super) struct BenchEngine {
 struct BenchClient {
     /// The index of the socket that the client is connected to, or tries next.
     socket: usize,
-    connection: Option<CountingConnection>,
+    connection: Option<ReplyCountingConnection>,
     request: Vec<u8>,
     sent_at: Instant,
 }
@@ -116,7 +116,7 @@ impl BenchEngine {
         let client = &mut self.clients[at];
         let (path, deadline) = (&self.sockets[client.socket], Instant::now() + timeout);
         let stream = NodeConnection::open(&self.globals, path, deadline)?.into_stream();
-        let connection = client.connection.insert(CountingConnection::new(stream));
+        let connection = client.connection.insert(ReplyCountingConnection::new(stream));
         self.epoll.add(connection, EpollEvent::new(EpollFlags::EPOLLIN, at as u64)).map_err(broken)
     }
 

@@ -13,7 +13,7 @@ use common::ops::admin::Watch;
 use common::ops::keys::Selection;
 use common::ops::request::{Call, Request};
 use common::value::Value;
-use distdb_client::raw::{Channel, CountingConnection};
+use distdb_client::raw::{Channel, ReplyCountingConnection};
 use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 use serde::Serialize;
@@ -62,7 +62,7 @@ struct FanoutBench<'a> {
     bench: &'a BenchArgs,
     epoll: Epoll,
     /// The writer's first, then the watchers'.
-    connections: Vec<CountingConnection>,
+    connections: Vec<ReplyCountingConnection>,
     buffer: Vec<u8>,
     /// The last puts that the writer has begun to send.
     lines: Vec<u8>,
@@ -148,7 +148,7 @@ impl<'a> FanoutBench<'a> {
     fn add(&mut self, stream: UnixStream) -> Result<(), CliError> {
         let event = EpollEvent::new(EpollFlags::EPOLLIN, self.connections.len() as u64);
         self.epoll.add(&stream, event).map_err(broken)?;
-        self.connections.push(CountingConnection::new(stream));
+        self.connections.push(ReplyCountingConnection::new(stream));
         Ok(())
     }
 

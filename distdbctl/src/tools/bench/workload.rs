@@ -27,12 +27,12 @@ pub(super) struct BenchWorkload {
     digits_at: usize,
     digits: usize,
     keys: u32,
-    order: KeyOrder,
+    order: BenchKeyOrder,
 }
 
 /// In which order keys have their turn.
 #[derive(Debug)]
-enum KeyOrder {
+enum BenchKeyOrder {
     /// Each once; the next one.
     Each(u32),
     /// At random; the state of the dice (xorshift64*, Vigna 2016), never zero.
@@ -42,21 +42,21 @@ enum KeyOrder {
 impl BenchWorkload {
     /// Writes every key once.
     pub(super) fn fill(bench: &BenchArgs) -> Self {
-        Self::new(bench, KeyOrder::Each(1), |key| request(BenchOperation::Put, bench, key))
+        Self::new(bench, BenchKeyOrder::Each(1), |key| request(BenchOperation::Put, bench, key))
     }
 
     /// Removes every key once.
     pub(super) fn clear(bench: &BenchArgs) -> Self {
-        Self::new(bench, KeyOrder::Each(1), |key| Request::delete(Selection::Key(key)))
+        Self::new(bench, BenchKeyOrder::Each(1), |key| Request::delete(Selection::Key(key)))
     }
 
     /// What is measured. The same keys in the same order in each run.
     pub(super) fn random(bench: &BenchArgs) -> Self {
-        let order = KeyOrder::Random(0x9e37_79b9_7f4a_7c15);
+        let order = BenchKeyOrder::Random(0x9e37_79b9_7f4a_7c15);
         Self::new(bench, order, |key| request(bench.op, bench, key))
     }
 
-    fn new(bench: &BenchArgs, order: KeyOrder, request: impl FnOnce(Key) -> Request) -> Self {
+    fn new(bench: &BenchArgs, order: BenchKeyOrder, request: impl FnOnce(Key) -> Request) -> Self {
         let digits = bench.keys.to_string().len().max(DIGITS_MIN);
         let name = format!("{}{}", bench.key_prefix, "0".repeat(digits));
         let key = Key::try_from(name.as_str()).expect("the command line bounds the prefix");
@@ -85,12 +85,12 @@ impl BenchWorkload {
 
     fn next_key(&mut self) -> Option<u32> {
         match &mut self.order {
-            KeyOrder::Each(next) => {
+            BenchKeyOrder::Each(next) => {
                 let key = *next;
                 *next += 1;
                 (key <= self.keys).then_some(key)
             }
-            KeyOrder::Random(state) => {
+            BenchKeyOrder::Random(state) => {
                 *state ^= *state >> 12;
                 *state ^= *state << 25;
                 *state ^= *state >> 27;

@@ -17,11 +17,11 @@ use common::ops::reply::{self, Delete, Get};
 use common::ops::request::Request;
 
 use crate::term::error::CliError;
-use crate::tools::check::converge::{self, NodeContents};
-use crate::tools::check::diagram::{DiagramOperation, ms};
-use crate::tools::check::nodes::{NodeClients, RequestOutcome};
-use crate::tools::check::report::{CheckFindings, Verdict, Violation};
-use crate::tools::check::run::{self, CheckRun, ClientResults, OutcomeCounts, below};
+use crate::tools::check::converge::{self, NodeKeyValues};
+use crate::tools::check::diagram::{HistoryDiagramOperation, ms};
+use crate::tools::check::nodes::{CheckRequestOutcome, NodeClients};
+use crate::tools::check::report::{CheckFindings, ConsistencyViolation, Verdict};
+use crate::tools::check::run::{self, CheckClientResults, CheckRun, OutcomeCounts, below};
 
 use checker::CausalChecker;
 
@@ -41,7 +41,7 @@ pub(super) fn check(run: &CheckRun) -> Result<CheckFindings, CliError> {
         return Err(CliError::from(failure).with_hint(hint));
     }
     let began = Instant::now();
-    let ClientResults { counts, noted: events, injected, ran } = run.gather(|number, pace| {
+    let CheckClientResults { counts, noted: events, injected, ran } = run.gather(|number, pace| {
         let mut session = CausalSession::new(run, number, began);
         while pace.next() {
             session.operate();
@@ -52,8 +52,8 @@ pub(super) fn check(run: &CheckRun) -> Result<CheckFindings, CliError> {
     let last = settled.and_then(|()| last_state(run, &run.spared(&injected)));
     let (began, names) = (Instant::now(), run.names());
     let judged = CausalChecker::of(&names, events).and_then(|judge| match &last {
-        Ok(FinalState::One(state)) => judge.judge_last(state),
-        Ok(FinalState::Different(violation)) => Err(violation.clone()),
+        Ok(ConvergenceOutcome::One(state)) => judge.judge_last(state),
+        Ok(ConvergenceOutcome::Different(violation)) => Err(violation.clone()),
         Err(_) => Ok(()),
     });
     let verdict = match (judged, last) {
@@ -66,24 +66,26 @@ pub(super) fn check(run: &CheckRun) -> Result<CheckFindings, CliError> {
 }
 
 /// What the nodes hold once all is quiet.
-enum FinalState {
-    One(NodeContents),
-    Different(Violation),
+enum ConvergenceOutcome {
+    One(NodeKeyValues),
+    Different(ConsistencyViolation),
 }
 
-fn last_state(run: &CheckRun, nodes: &[usize]) -> Result<FinalState, String> {
+fn last_state(run: &CheckRun, nodes: &[usize]) -> Result<ConvergenceOutcome, String> {
     let deadline = Instant::now() + run.settle_timeout;
     let mut wire = run.wire();
     loop {
         let states = nodes.iter().map(|node| converge::state(&mut wire, *node, &run.prefix));
-        let states = states.collect::<Option<Vec<NodeContents>>>();
+        let states = states.collect::<Option<Vec<NodeKeyValues>>>();
         let is_late = Instant::now() >= deadline;
         match states {
             Some(mut states) if states.windows(2).all(|pair| pair[0] == pair[1]) => {
-                return Ok(FinalState::One(states.swap_remove(0)));
+                return Ok(ConvergenceOutcome::One(states.swap_remove(0)));
             }
             Some(states) if is_late => {
-                return Ok(FinalState::Different(converge::difference(run, nodes, &states)));
+                return Ok(ConvergenceOutcome::Different(converge::difference(
+                    run, nodes, &states,
+                )));
             }
             None if is_late => return Err("could not read the keys of a node".to_owned()),
             Some(_) | None => {}
@@ -96,42 +98,42 @@ fn last_state(run: &CheckRun, nodes: &[usize]) -> Result<FinalState, String> {
 
 /// What a session did or saw.
 #[derive(Debug, Clone)]
-struct SessionEvent {
+struct CausalHistoryEvent {
     client: usize,
     node: usize,
     key: Key,
     invoked: Duration,
     /// None where nobody knows whether it took effect.
     returned: Option<Duration>,
-    operation: SessionOperation,
+    operation: CausalSessionOperation,
 }
 
 #[derive(Debug, Clone)]
-enum SessionOperation {
+enum CausalSessionOperation {
     /// All concurrent values.
     Read(Vec<String>),
     /// A write that replaces the values in `seen`; `None` deletes them.
     Write { value: Option<String>, seen: Vec<String> },
 }
 
-impl SessionEvent {
-    fn shown(&self, names: &[String], contradicts: bool) -> DiagramOperation {
+impl CausalHistoryEvent {
+    fn shown(&self, names: &[String], contradicts: bool) -> HistoryDiagramOperation {
         let (asked, result) = match &self.operation {
-            SessionOperation::Read(values) if values.is_empty() => {
+            CausalSessionOperation::Read(values) if values.is_empty() => {
                 ("get".to_owned(), "nothing".to_owned())
             }
-            SessionOperation::Read(values) => ("get".to_owned(), values.join(" | ")),
-            SessionOperation::Write { value: None, .. } => {
+            CausalSessionOperation::Read(values) => ("get".to_owned(), values.join(" | ")),
+            CausalSessionOperation::Write { value: None, .. } => {
                 ("delete".to_owned(), "removed".to_owned())
             }
-            SessionOperation::Write { value: Some(value), .. } => {
+            CausalSessionOperation::Write { value: Some(value), .. } => {
                 (format!("put {value}"), "stored".to_owned())
             }
         };
         let key = self.key.as_str();
         // All keys of a run begin alike.
         let own = key.rsplit_once('/').map_or(key, |(_, own)| own);
-        DiagramOperation {
+        HistoryDiagramOperation {
             client: self.client,
             node: names[self.node].clone(),
             key: key.to_owned(),
@@ -153,7 +155,7 @@ struct CausalSession<'a> {
     context: Context,
     writes: u64,
     counts: OutcomeCounts,
-    events: Vec<SessionEvent>,
+    events: Vec<CausalHistoryEvent>,
 }
 
 impl<'a> CausalSession<'a> {
@@ -174,12 +176,12 @@ impl<'a> CausalSession<'a> {
             let value = format!("{}.{}", self.number, self.writes);
             let put = keys::Put::new(key.clone(), run::value(&value));
             let request = Request::Put(keys::Put { context: Some(context), ..put });
-            let operation = SessionOperation::Write { value: Some(value), seen: values };
+            let operation = CausalSessionOperation::Write { value: Some(value), seen: values };
             self.write::<reply::Written>(node, key, request, operation, |put| put.context);
         } else {
             let delete = keys::Delete::new(Selection::Key(key.clone()));
             let request = Request::Delete(keys::Delete { context: Some(context), ..delete });
-            let operation = SessionOperation::Write { value: None, seen: values };
+            let operation = CausalSessionOperation::Write { value: None, seen: values };
             self.write::<Delete>(node, key, request, operation, |delete| delete.written.context);
         }
     }
@@ -200,9 +202,9 @@ impl<'a> CausalSession<'a> {
         self.counts.answered += 1;
         let values = values_of(&get);
         let context = self.see(get.context);
-        let operation = SessionOperation::Read(values.clone());
+        let operation = CausalSessionOperation::Read(values.clone());
         let (client, key) = (self.number, key.clone());
-        self.events.push(SessionEvent { client, node, key, invoked, returned, operation });
+        self.events.push(CausalHistoryEvent { client, node, key, invoked, returned, operation });
         Some((values, context))
     }
 
@@ -211,27 +213,27 @@ impl<'a> CausalSession<'a> {
         node: usize,
         key: Key,
         request: Request,
-        operation: SessionOperation,
+        operation: CausalSessionOperation,
         context: impl FnOnce(R) -> Option<String>,
     ) {
         let (client, invoked) = (self.number, self.began.elapsed());
         let returned = match self.wire.send::<R>(node, request) {
-            RequestOutcome::Answered(_, result) => {
+            CheckRequestOutcome::Answered(_, result) => {
                 self.see(context(result));
                 self.counts.answered += 1;
                 Some(self.began.elapsed())
             }
-            RequestOutcome::Unknown => {
+            CheckRequestOutcome::Unknown => {
                 self.counts.unknown += 1;
                 None
             }
-            RequestOutcome::Refused(_) => {
+            CheckRequestOutcome::Refused(_) => {
                 self.counts.refused += 1;
                 return run::pause();
             }
         };
         self.writes += 1;
-        self.events.push(SessionEvent { client, node, key, invoked, returned, operation });
+        self.events.push(CausalHistoryEvent { client, node, key, invoked, returned, operation });
     }
 
     /// Adds a context to what the session has seen.

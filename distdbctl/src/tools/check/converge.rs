@@ -12,8 +12,8 @@ use common::ops::status::Status;
 use serde_json::Value;
 
 use crate::tools::check::nodes::NodeClients;
-use crate::tools::check::report::{CheckFindings, Verdict, Violation};
-use crate::tools::check::run::{CheckRun, ClientResults};
+use crate::tools::check::report::{CheckFindings, ConsistencyViolation, Verdict};
+use crate::tools::check::run::{CheckClientResults, CheckRun};
 use crate::tools::check::writer::{self, RecordedWrite};
 
 /// The interval for polling the nodes.
@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const QUIET: Duration = Duration::from_secs(1);
 
 pub(super) fn check(run: &CheckRun) -> CheckFindings {
-    let ClientResults { counts, noted, injected, ran } = writer::write(run);
+    let CheckClientResults { counts, noted, injected, ran } = writer::write(run);
     let settled = run.settle(&injected);
     let began = Instant::now();
     let verdict = match settled {
@@ -34,21 +34,21 @@ pub(super) fn check(run: &CheckRun) -> CheckFindings {
 }
 
 /// What may be there: each value that was not refused, of each key.
-type PossibleValues = BTreeSet<(Key, String)>;
+type PossibleValuesByKey = BTreeSet<(Key, String)>;
 
-fn values_put(writes: Vec<RecordedWrite>) -> PossibleValues {
+fn values_put(writes: Vec<RecordedWrite>) -> PossibleValuesByKey {
     writes.into_iter().filter_map(|write| Some((write.key, write.value?))).collect()
 }
 
 /// What a node holds below the prefix.
-pub(super) type NodeContents = BTreeMap<Key, Value>;
+pub(super) type NodeKeyValues = BTreeMap<Key, Value>;
 
-fn judge(run: &CheckRun, nodes: &[usize], written: &PossibleValues) -> Verdict {
+fn judge(run: &CheckRun, nodes: &[usize], written: &PossibleValuesByKey) -> Verdict {
     let deadline = Instant::now() + run.settle_timeout;
     let mut wire = run.wire();
     let mut quiet = QuiescenceCheck::default();
     loop {
-        let states: Option<Vec<NodeContents>> =
+        let states: Option<Vec<NodeKeyValues>> =
             nodes.iter().map(|node| state(&mut wire, *node, &run.prefix)).collect();
         let Some(states) = states else {
             if Instant::now() >= deadline || run.stop.wait(POLL_INTERVAL) {
@@ -113,7 +113,7 @@ fn hashes(wire: &mut NodeClients, nodes: &[usize]) -> Vec<String> {
 }
 
 /// All that a node itself holds below a prefix; none if it does not say.
-pub(super) fn state(wire: &mut NodeClients, node: usize, prefix: &str) -> Option<NodeContents> {
+pub(super) fn state(wire: &mut NodeClients, node: usize, prefix: &str) -> Option<NodeKeyValues> {
     let read = Some(Read::Stale);
     let range = Range { prefix: prefix.to_owned(), keys_only: true, read, ..Range::default() };
     let list: List = wire.send(node, Request::List(range)).answered()?;
@@ -137,17 +137,21 @@ fn comparable(get: &Get) -> Value {
     json
 }
 
-fn invented(state: &NodeContents, written: &PossibleValues) -> Option<Violation> {
+fn invented(state: &NodeKeyValues, written: &PossibleValuesByKey) -> Option<ConsistencyViolation> {
     let values = state
         .iter()
         .flat_map(|(key, json)| values(json).into_iter().map(move |value| (key.clone(), value)));
     let mut strange = values.filter(|held| !written.contains(held));
     let (key, value) = strange.next()?;
     let what = format!("{key} holds {value}, which nobody wrote");
-    Some(Violation { property: "nothing invented", what, ..Violation::default() })
+    Some(ConsistencyViolation {
+        property: "nothing invented",
+        what,
+        ..ConsistencyViolation::default()
+    })
 }
 
-fn other_keys(run: &CheckRun, nodes: &[usize], hashes: &[String]) -> Violation {
+fn other_keys(run: &CheckRun, nodes: &[usize], hashes: &[String]) -> ConsistencyViolation {
     let described =
         nodes.iter().zip(hashes).map(|(node, hash)| format!("{} {hash}", run.nodes[*node].name));
     let what = format!(
@@ -155,11 +159,15 @@ fn other_keys(run: &CheckRun, nodes: &[usize], hashes: &[String]) -> Violation {
         run.prefix,
         described.collect::<Vec<_>>().join(", "),
     );
-    Violation { property: "one state", what, ..Violation::default() }
+    ConsistencyViolation { property: "one state", what, ..ConsistencyViolation::default() }
 }
 
 /// A line for each key and node.
-pub(super) fn difference(run: &CheckRun, nodes: &[usize], states: &[NodeContents]) -> Violation {
+pub(super) fn difference(
+    run: &CheckRun,
+    nodes: &[usize],
+    states: &[NodeKeyValues],
+) -> ConsistencyViolation {
     let keys: BTreeSet<&Key> = states.iter().flat_map(BTreeMap::keys).collect();
     let mut what = format!("after {} s nodes still differ\n", run.settle_timeout.as_secs());
     for key in keys {
@@ -172,7 +180,7 @@ pub(super) fn difference(run: &CheckRun, nodes: &[usize], states: &[NodeContents
     if run.rule.mode() == Mode::Broadcast {
         what += "Broadcast mode does not resend writes lost to a fault; run distdbctl sync";
     }
-    Violation { property: "convergence", what, ..Violation::default() }
+    ConsistencyViolation { property: "convergence", what, ..ConsistencyViolation::default() }
 }
 
 fn describe(json: &Value) -> String {

@@ -11,7 +11,7 @@ const VALUE_CHARS: usize = 20;
 
 /// An operation that is shown.
 #[derive(Debug, Clone, Serialize)]
-pub(super) struct DiagramOperation {
+pub(super) struct HistoryDiagramOperation {
     pub(super) client: usize,
     pub(super) node: String,
     pub(super) key: String,
@@ -27,7 +27,7 @@ pub(super) struct DiagramOperation {
     pub(super) contradicts: bool,
 }
 
-impl DiagramOperation {
+impl HistoryDiagramOperation {
     pub(super) fn new(operation: &Operation, node: &str, contradicts: bool) -> Self {
         let asked = match &operation.action {
             Action::Put(value) => format!("put {value:.VALUE_CHARS$}"),
@@ -65,21 +65,25 @@ pub(super) fn ms(time: Duration) -> f64 {
 }
 
 /// A moment of an operation: its invocation, or its return.
-struct DiagramPoint<'a> {
+struct HistoryDiagramMoment<'a> {
     at_ms: f64,
     is_return: bool,
-    shown: &'a DiagramOperation,
+    shown: &'a HistoryDiagramOperation,
 }
 
 /// Draws them.
-pub(super) fn draw(operations: &[DiagramOperation]) -> String {
+pub(super) fn draw(operations: &[HistoryDiagramOperation]) -> String {
     let clients: BTreeSet<usize> = operations.iter().map(|shown| shown.client).collect();
     let clients: Vec<usize> = clients.into_iter().collect();
     let mut moments = Vec::new();
     for shown in operations {
-        moments.push(DiagramPoint { at_ms: shown.invoked_ms, is_return: false, shown });
+        moments.push(HistoryDiagramMoment { at_ms: shown.invoked_ms, is_return: false, shown });
         let returned = shown.returned_ms;
-        moments.extend(returned.map(|at_ms| DiagramPoint { at_ms, is_return: true, shown }));
+        moments.extend(returned.map(|at_ms| HistoryDiagramMoment {
+            at_ms,
+            is_return: true,
+            shown,
+        }));
     }
     // At one time, invocations first: operations that share a moment are concurrent.
     moments.sort_by(|one, other| {
@@ -135,8 +139,8 @@ mod tests {
         from: f64,
         to: Option<f64>,
         result: &str,
-    ) -> DiagramOperation {
-        DiagramOperation {
+    ) -> HistoryDiagramOperation {
+        HistoryDiagramOperation {
             client,
             node: format!("node{client}"),
             key: "k".to_owned(),

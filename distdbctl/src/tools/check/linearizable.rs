@@ -17,10 +17,10 @@ use common::ops::request::Request;
 use serde::de::DeserializeOwned;
 
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
-use crate::tools::check::diagram::DiagramOperation;
-use crate::tools::check::nodes::{NodeClients, RequestOutcome};
-use crate::tools::check::report::{CheckFindings, Verdict, Violation};
+use crate::term::exit::CliExitCode;
+use crate::tools::check::diagram::HistoryDiagramOperation;
+use crate::tools::check::nodes::{CheckRequestOutcome, NodeClients};
+use crate::tools::check::report::{CheckFindings, ConsistencyViolation, Verdict};
 use crate::tools::check::run::{self, CheckRun, OutcomeCounts, below};
 
 /// The percentages of puts, gets and swaps; the rest are deletes.
@@ -32,7 +32,7 @@ pub(super) fn check(run: &CheckRun, read: Option<Read>) -> Result<CheckFindings,
     run.require(Mode::Raft)?;
     let log = HistoryRecorder::start();
     let (injected, ran) = run.load(|number, pace| {
-        let mut caller = HistoryClient::new(run, read, number, &log);
+        let mut caller = LinearizabilityClient::new(run, read, number, &log);
         while pace.next() {
             caller.operate();
         }
@@ -40,7 +40,7 @@ pub(super) fn check(run: &CheckRun, read: Option<Read>) -> Result<CheckFindings,
     let settled = run.settle(&injected);
     if settled.is_ok() {
         // What was lost shows at the latest here.
-        let mut caller = HistoryClient::new(run, read, run.clients, &log);
+        let mut caller = LinearizabilityClient::new(run, read, run.clients, &log);
         for key in &run.keys {
             (0..run.nodes.len()).for_each(|node| caller.perform(node, key, Action::Get));
         }
@@ -76,12 +76,16 @@ fn judge(
         Ok(()) => Verdict::Pass,
         Err(found) => {
             let (property, what) = (found.property, found.what);
-            Verdict::Violation(Violation { property, what, operations: Vec::new() })
+            Verdict::Violation(ConsistencyViolation { property, what, operations: Vec::new() })
         }
     }
 }
 
-fn violation(explanation: &Explanation, nodes: &NodeByInvocation, run: &CheckRun) -> Violation {
+fn violation(
+    explanation: &Explanation,
+    nodes: &NodeByInvocation,
+    run: &CheckRun,
+) -> ConsistencyViolation {
     let (client, returned) = explanation.last;
     let mut what = format!(
         "key {}: the answer to client {client} at {:.3} ms fits no order of the operations\n",
@@ -96,9 +100,9 @@ fn violation(explanation: &Explanation, nodes: &NodeByInvocation, run: &CheckRun
     let operations = needed.map(|row| {
         let node = nodes.get(&(row.operation.client, row.operation.invoked));
         let node = node.map_or("?", |node| run.nodes[*node].name.as_str());
-        DiagramOperation::new(&row.operation, node, row.is_core)
+        HistoryDiagramOperation::new(&row.operation, node, row.is_core)
     });
-    Violation { property: "linearizable", what, operations: operations.collect() }
+    ConsistencyViolation { property: "linearizable", what, operations: operations.collect() }
 }
 
 fn counts(history: &History) -> OutcomeCounts {
@@ -146,7 +150,7 @@ impl HistoryRecorder {
 }
 
 /// A client.
-struct HistoryClient<'a> {
+struct LinearizabilityClient<'a> {
     run: &'a CheckRun,
     read: Option<Read>,
     number: usize,
@@ -160,7 +164,7 @@ struct HistoryClient<'a> {
 /// What an operation saw, and at which revision.
 type ObservedAtRevision = (Observed, Option<u64>);
 
-impl<'a> HistoryClient<'a> {
+impl<'a> LinearizabilityClient<'a> {
     fn new(run: &'a CheckRun, read: Option<Read>, number: usize, log: &'a HistoryRecorder) -> Self {
         let (wire, seen) = (run.wire(), BTreeMap::new());
         Self { run, read, number, wire, log, writes: 0, seen }
@@ -212,7 +216,7 @@ impl<'a> HistoryClient<'a> {
         };
         let returned = self.log.began.elapsed();
         let outcome = match reply {
-            RequestOutcome::Answered(_, (observed, revision)) => {
+            CheckRequestOutcome::Answered(_, (observed, revision)) => {
                 let value = match &observed {
                     Observed::Got(value) => value.clone(),
                     Observed::Stored => action.value().map(str::to_owned),
@@ -224,14 +228,15 @@ impl<'a> HistoryClient<'a> {
                 };
                 Outcome::Known(Answer { returned, observed, revision })
             }
-            RequestOutcome::Refused(error) => {
+            CheckRequestOutcome::Refused(error) => {
                 // What was seen there is not there any more, or the node is not well.
-                if self.seen.remove(key).is_none() || error.exit() != Exit::CONDITION_FAILED {
+                if self.seen.remove(key).is_none() || error.exit() != CliExitCode::CONDITION_FAILED
+                {
                     run::pause();
                 }
                 Outcome::Failed
             }
-            RequestOutcome::Unknown => Outcome::Unknown,
+            CheckRequestOutcome::Unknown => Outcome::Unknown,
         };
         self.log.lock().history.finish(ticket, outcome);
     }
@@ -241,7 +246,7 @@ impl<'a> HistoryClient<'a> {
         node: usize,
         request: Request,
         see: impl FnOnce(R) -> ObservedAtRevision,
-    ) -> RequestOutcome<ObservedAtRevision> {
+    ) -> CheckRequestOutcome<ObservedAtRevision> {
         self.wire.send(node, request).map(see)
     }
 }

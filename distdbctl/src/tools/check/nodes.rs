@@ -14,10 +14,10 @@ use nix::unistd::Pid;
 use serde::de::DeserializeOwned;
 
 use crate::term::client::connection::NodeConnection;
-use crate::term::client::{Client, decode, sockets};
+use crate::term::client::{CliNodeClient, decode, sockets};
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// A node of the cluster under test.
 #[derive(Debug)]
@@ -31,19 +31,23 @@ pub(super) struct CheckedNode {
 }
 
 /// The nodes that are named, or else all that answer in the runtime directory.
-pub(super) fn find(globals: &GlobalFlags, output: &Output) -> Result<Vec<CheckedNode>, CliError> {
+pub(super) fn find(
+    globals: &GlobalFlags,
+    output: &CliOutputStreams,
+) -> Result<Vec<CheckedNode>, CliError> {
     let mut nodes = Vec::new();
     let mut clusters = Vec::new();
     let mut silent = None;
     for path in sockets::named_or_all(globals)? {
-        let hello: Hello = match Client::at(globals, &path, globals.timeout).call(&Request::Hello) {
-            Ok(hello) => hello,
-            Err(error) => {
-                output.note(&format!("skipping a node: {error}"));
-                silent = Some(error);
-                continue;
-            }
-        };
+        let hello: Hello =
+            match CliNodeClient::at(globals, &path, globals.timeout).call(&Request::Hello) {
+                Ok(hello) => hello,
+                Err(error) => {
+                    output.note(&format!("skipping a node: {error}"));
+                    silent = Some(error);
+                    continue;
+                }
+            };
         let has_faults = hello.features.iter().any(|feature| feature == "faults");
         clusters.push(hello.cluster);
         nodes.push(CheckedNode { name: hello.node, path, globals: globals.clone(), has_faults });
@@ -60,8 +64,8 @@ pub(super) fn find(globals: &GlobalFlags, output: &Output) -> Result<Vec<Checked
 }
 
 impl CheckedNode {
-    pub(super) fn client(&self, timeout: Duration) -> Client {
-        Client::at(&self.globals, &self.path, timeout)
+    pub(super) fn client(&self, timeout: Duration) -> CliNodeClient {
+        CliNodeClient::at(&self.globals, &self.path, timeout)
     }
 
     /// The process that listens at the socket, as the kernel says; none unless it is a daemon.
@@ -78,7 +82,7 @@ impl CheckedNode {
 
 /// What is known of a request.
 #[derive(Debug)]
-pub(super) enum RequestOutcome<R> {
+pub(super) enum CheckRequestOutcome<R> {
     Answered(Header, R),
     /// The request surely took no effect.
     Refused(CliError),
@@ -86,13 +90,13 @@ pub(super) enum RequestOutcome<R> {
     Unknown,
 }
 
-impl<R> RequestOutcome<R> {
+impl<R> CheckRequestOutcome<R> {
     /// Converts the answer, if there is one.
-    pub(super) fn map<S>(self, see: impl FnOnce(R) -> S) -> RequestOutcome<S> {
+    pub(super) fn map<S>(self, see: impl FnOnce(R) -> S) -> CheckRequestOutcome<S> {
         match self {
-            Self::Answered(header, result) => RequestOutcome::Answered(header, see(result)),
-            Self::Refused(error) => RequestOutcome::Refused(error),
-            Self::Unknown => RequestOutcome::Unknown,
+            Self::Answered(header, result) => CheckRequestOutcome::Answered(header, see(result)),
+            Self::Refused(error) => CheckRequestOutcome::Refused(error),
+            Self::Unknown => CheckRequestOutcome::Unknown,
         }
     }
 
@@ -108,7 +112,7 @@ impl<R> RequestOutcome<R> {
 /// A client for each node. No request is retried.
 #[derive(Debug)]
 pub(super) struct NodeClients {
-    clients: Vec<Client>,
+    clients: Vec<CliNodeClient>,
 }
 
 impl NodeClients {
@@ -121,7 +125,7 @@ impl NodeClients {
         &mut self,
         node: usize,
         request: Request,
-    ) -> RequestOutcome<R> {
+    ) -> CheckRequestOutcome<R> {
         let (client, is_write) = (&mut self.clients[node], request.is_write());
         let line = client.call_once(&Call::new(request), client.deadline());
         classify(line, is_write)
@@ -131,14 +135,14 @@ impl NodeClients {
 fn classify<R: DeserializeOwned>(
     line: Result<Vec<u8>, CliError>,
     is_write: bool,
-) -> RequestOutcome<R> {
+) -> CheckRequestOutcome<R> {
     match line.and_then(|line| decode::reply(&line)) {
-        Ok(reply) => RequestOutcome::Answered(
+        Ok(reply) => CheckRequestOutcome::Answered(
             reply.header,
             reply.result.expect("a successful reply has a result"),
         ),
-        Err(error) if is_write && !is_surely_not_applied(&error) => RequestOutcome::Unknown,
-        Err(error) => RequestOutcome::Refused(error),
+        Err(error) if is_write && !is_surely_not_applied(&error) => CheckRequestOutcome::Unknown,
+        Err(error) => CheckRequestOutcome::Refused(error),
     }
 }
 
@@ -160,9 +164,9 @@ mod tests {
     fn outcome_of(error: &str, is_write: bool) -> &'static str {
         let line = format!(r#"{{"ok":false,"header":{{"node":"n"}},"error":{error}}}"#);
         match classify::<reply::Written>(Ok(line.into_bytes()), is_write) {
-            RequestOutcome::Answered(..) => "answered",
-            RequestOutcome::Refused(_) => "refused",
-            RequestOutcome::Unknown => "unknown",
+            CheckRequestOutcome::Answered(..) => "answered",
+            CheckRequestOutcome::Refused(_) => "refused",
+            CheckRequestOutcome::Unknown => "unknown",
         }
     }
 

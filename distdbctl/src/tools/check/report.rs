@@ -6,10 +6,10 @@ use std::time::Duration;
 use common::time::millis;
 use serde::Serialize;
 
-use crate::term::answer::{Printable, TextOutput};
+use crate::term::answer::{PrintableAnswer, TextOutput};
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
-use crate::tools::check::diagram::{self, DiagramOperation};
+use crate::term::exit::CliExitCode;
+use crate::tools::check::diagram::{self, HistoryDiagramOperation};
 use crate::tools::check::faults::InjectedFaults;
 use crate::tools::check::run::{CheckRun, OutcomeCounts};
 
@@ -30,7 +30,7 @@ const ANSWERS_MIN: u64 = 20;
 #[derive(Debug)]
 pub(super) enum Verdict {
     Pass,
-    Violation(Violation),
+    Violation(ConsistencyViolation),
     /// No verdict, for this reason.
     Inconclusive(String),
 }
@@ -49,14 +49,14 @@ impl Verdict {
 
 /// What is not as it should be.
 #[derive(Debug, Clone, Default, Serialize)]
-pub(super) struct Violation {
+pub(super) struct ConsistencyViolation {
     /// The guarantee that is violated.
     pub(super) property: &'static str,
     /// How, in some lines.
     pub(super) what: String,
     /// The operations that demonstrate it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) operations: Vec<DiagramOperation>,
+    pub(super) operations: Vec<HistoryDiagramOperation>,
 }
 
 /// All of it, as JSON has it.
@@ -74,7 +74,7 @@ pub(super) struct CheckReport<'a> {
     run_ms: u64,
     judged_ms: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    violation: Option<&'a Violation>,
+    violation: Option<&'a ConsistencyViolation>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'a str>,
 }
@@ -104,7 +104,7 @@ impl<'a> CheckReport<'a> {
     }
 }
 
-impl Printable for CheckReport<'_> {
+impl PrintableAnswer for CheckReport<'_> {
     fn text(&self) -> Result<TextOutput, CliError> {
         let Self { check, keys, clients, operations, .. } = self;
         let mut text = format!("{} {check}", self.verdict.to_uppercase());
@@ -127,7 +127,7 @@ impl Printable for CheckReport<'_> {
         }
         text +=
             &format!("ran for {}, judged in {}\n", seconds(self.run_ms), seconds(self.judged_ms));
-        if let Some(Violation { property, what, operations }) = self.violation {
+        if let Some(ConsistencyViolation { property, what, operations }) = self.violation {
             text += &format!("\n{property}: {}\n", what.trim_end());
             if !operations.is_empty() {
                 text += &format!("\n{}", diagram::draw(operations));
@@ -137,11 +137,11 @@ impl Printable for CheckReport<'_> {
     }
 
     /// The exit code for the verdict.
-    fn exit(&self) -> Exit {
+    fn exit(&self) -> CliExitCode {
         match (self.violation, self.reason) {
-            (Some(_), _) => Exit::FOUND_SOMETHING,
-            (None, Some(_)) => Exit::UNAVAILABLE,
-            (None, None) => Exit::DONE,
+            (Some(_), _) => CliExitCode::FOUND_SOMETHING,
+            (None, Some(_)) => CliExitCode::UNAVAILABLE,
+            (None, None) => CliExitCode::DONE,
         }
     }
 }

@@ -18,7 +18,7 @@ use common::value::Value;
 use nix::sys::signal::Signal;
 use serde::Serialize;
 
-use crate::process::signals::Signals;
+use crate::process::signals::UnixSignalReader;
 use crate::process::waiting;
 use crate::term::arguments;
 use crate::term::error::CliError;
@@ -154,7 +154,7 @@ impl CheckRun {
     pub(super) fn gather<T: Send>(
         &self,
         client: impl Fn(usize, &RequestPacer) -> (OutcomeCounts, Vec<T>) + Sync,
-    ) -> ClientResults<T> {
+    ) -> CheckClientResults<T> {
         let total = Mutex::new((OutcomeCounts::default(), Vec::new()));
         let (injected, ran) = self.load(|number, pace| {
             let (counts, mut noted) = client(number, pace);
@@ -163,7 +163,7 @@ impl CheckRun {
             total.1.append(&mut noted);
         });
         let (counts, noted) = total.into_inner().unwrap_or_else(PoisonError::into_inner);
-        ClientResults { counts, noted, injected, ran }
+        CheckClientResults { counts, noted, injected, ran }
     }
 
     /// The nodes that were not killed.
@@ -249,7 +249,7 @@ impl OutcomeCounts {
 
 /// What the clients of a run leave.
 #[derive(Debug)]
-pub(super) struct ClientResults<T> {
+pub(super) struct CheckClientResults<T> {
     pub(super) counts: OutcomeCounts,
     /// In the order of each client's own.
     pub(super) noted: Vec<T>,
@@ -311,13 +311,13 @@ impl<'a> RequestPacer<'a> {
 /// Ctrl-C and its like, which must not end a run before it has healed what it broke.
 #[derive(Debug)]
 pub(super) struct StopSignal {
-    signals: &'static Signals,
+    signals: &'static UnixSignalReader,
     is_over: AtomicBool,
 }
 
 impl StopSignal {
     fn new() -> Result<Self, CliError> {
-        Ok(Self { signals: Signals::catch()?, is_over: AtomicBool::new(false) })
+        Ok(Self { signals: UnixSignalReader::catch()?, is_over: AtomicBool::new(false) })
     }
 
     /// Whether a signal has been noticed.

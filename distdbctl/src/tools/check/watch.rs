@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use checker::KnownWrites;
+use checker::ExpectedWatchWrites;
 use common::client::watch::{Event, Watches};
 use common::key::Key;
 use common::modes::Mode;
@@ -21,11 +21,11 @@ use common::ops::request::Request;
 use distdb_client::raw::Clock;
 
 use crate::process::waiting;
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
-use crate::tools::check::nodes::RequestOutcome;
+use crate::tools::check::nodes::CheckRequestOutcome;
 use crate::tools::check::report::{CheckFindings, Verdict};
-use crate::tools::check::run::{self, CheckRun, ClientResults};
+use crate::tools::check::run::{self, CheckClientResults, CheckRun};
 use crate::tools::check::writer::{self, RecordedWrite};
 
 /// How often a quiet watch says how far it is.
@@ -50,16 +50,17 @@ pub(super) fn check(run: &CheckRun) -> Result<CheckFindings, CliError> {
         let settled = run.settle(&written.injected).and_then(|()| mark(run, &mut written.noted));
         let last = settled.as_ref().map_or(0, |revision| *revision);
         let deadline = Instant::now() + run.settle_timeout;
-        *end.lock().unwrap_or_else(PoisonError::into_inner) = Some(WatchEnd { last, deadline });
+        *end.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(WatchStopRevision { last, deadline });
         let delivered = watches.into_iter().map(|watch| watch.join().expect("a watch ends"));
-        (delivered.collect::<Vec<DeliveredEvents>>(), written, settled)
+        (delivered.collect::<Vec<DeliveredWatchEvents>>(), written, settled)
     });
-    let ClientResults { counts, noted: writes, injected, ran } = written;
+    let CheckClientResults { counts, noted: writes, injected, ran } = written;
     let began = Instant::now();
     let verdict = match settled {
         Err(why) => Verdict::Inconclusive(format!("the cluster did not settle: {why}")),
         Ok(last) => {
-            let known = KnownWrites::of(&writes);
+            let known = ExpectedWatchWrites::of(&writes);
             checker::judge(&run.names(), &known, &delivered, last)
                 .map_or_else(Verdict::Violation, |()| Verdict::Pass)
         }
@@ -78,8 +79,10 @@ fn revision(run: &CheckRun) -> Option<u64> {
     let mut wire = run.wire();
     (0..run.nodes.len()).find_map(|node| {
         match wire.send::<Get>(node, Request::get(run.keys[0].clone(), None)) {
-            RequestOutcome::Answered(header, _) => header.revision.map(|revision| revision + 1),
-            RequestOutcome::Refused(_) | RequestOutcome::Unknown => None,
+            CheckRequestOutcome::Answered(header, _) => {
+                header.revision.map(|revision| revision + 1)
+            }
+            CheckRequestOutcome::Refused(_) | CheckRequestOutcome::Unknown => None,
         }
     })
 }
@@ -94,12 +97,12 @@ fn mark(run: &CheckRun, writes: &mut Vec<RecordedWrite>) -> Result<u64, String> 
         let put = Request::put(key.clone(), run::value(&value));
         let write = |revision| RecordedWrite { revision, key: key.clone(), value: Some(value) };
         let why = match wire.send::<reply::Written>(attempt % run.nodes.len(), put) {
-            RequestOutcome::Answered(_, put) => {
+            CheckRequestOutcome::Answered(_, put) => {
                 writes.push(write(Some(put.revision)));
                 return Ok(put.revision);
             }
-            RequestOutcome::Refused(error) => error.message,
-            RequestOutcome::Unknown => {
+            CheckRequestOutcome::Refused(error) => error.message,
+            CheckRequestOutcome::Unknown => {
                 writes.push(write(None));
                 "a write was not answered".to_owned()
             }
@@ -113,19 +116,19 @@ fn mark(run: &CheckRun, writes: &mut Vec<RecordedWrite>) -> Result<u64, String> 
 
 /// The revision at which the watches stop.
 #[derive(Debug, Clone, Copy)]
-struct WatchEnd {
+struct WatchStopRevision {
     last: u64,
     deadline: Instant,
 }
 
 /// What a watch has delivered, in order.
 #[derive(Debug, Default)]
-struct DeliveredEvents {
-    lines: Vec<DeliveredLine>,
+struct DeliveredWatchEvents {
+    lines: Vec<DeliveredWatchLine>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum DeliveredLine {
+enum DeliveredWatchLine {
     Change { revision: u64, node: usize, key: Key, value: Option<String> },
     Progress { revision: u64, node: usize },
 }
@@ -136,10 +139,10 @@ fn follow(
     run: &CheckRun,
     from: u64,
     node: usize,
-    end: &Mutex<Option<WatchEnd>>,
-) -> DeliveredEvents {
+    end: &Mutex<Option<WatchStopRevision>>,
+) -> DeliveredWatchEvents {
     let sockets = run.nodes.iter().map(|node| node.path.clone()).collect();
-    let mut client = Client::among(&run.nodes[node].globals, sockets, run.timeout);
+    let mut client = CliNodeClient::among(&run.nodes[node].globals, sockets, run.timeout);
     (0..node).for_each(|_| client.leave());
     let selection = Selection::Prefix(run.prefix.clone());
     let (policy, progress) = (client.policy(), Some(PROGRESS));
@@ -148,7 +151,7 @@ fn follow(
         Watches::new(Clock::Monotonic.now() + after, vec![Request::Watch(watch)], policy)
     };
     let (mut watches, mut from) = (begin(from, Duration::ZERO), from);
-    let mut delivered = DeliveredEvents::default();
+    let mut delivered = DeliveredWatchEvents::default();
     loop {
         let end = *end.lock().unwrap_or_else(PoisonError::into_inner);
         match client.turn(&mut watches, Clock::Monotonic) {
@@ -169,22 +172,24 @@ fn follow(
     }
 }
 
-impl DeliveredEvents {
+impl DeliveredWatchEvents {
     fn take(&mut self, node: usize, event: Event) {
         if let Event::Progress(_, revision) = event {
-            self.lines.push(DeliveredLine::Progress { revision, node });
+            self.lines.push(DeliveredWatchLine::Progress { revision, node });
         } else if let Event::Changes(_, changes) = event {
             self.lines.extend(changes.events.into_iter().map(|event| {
                 let value = event.value.map(|text| text.as_str().to_owned());
-                DeliveredLine::Change { revision: event.revision, node, key: event.key, value }
+                DeliveredWatchLine::Change { revision: event.revision, node, key: event.key, value }
             }));
         }
     }
 
     fn reaches(&self, last: u64) -> bool {
         let revision =
-            |(DeliveredLine::Change { revision, .. }
-             | DeliveredLine::Progress { revision, .. }): &DeliveredLine| *revision;
+            |(DeliveredWatchLine::Change { revision, .. }
+             | DeliveredWatchLine::Progress { revision, .. }): &DeliveredWatchLine| {
+                *revision
+            };
         self.lines.last().map_or(0, revision) >= last
     }
 }

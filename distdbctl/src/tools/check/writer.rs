@@ -5,8 +5,8 @@ use common::ops::keys::Selection;
 use common::ops::reply::{self, Delete};
 use common::ops::request::Request;
 
-use crate::tools::check::nodes::{NodeClients, RequestOutcome};
-use crate::tools::check::run::{self, CheckRun, ClientResults, OutcomeCounts, below};
+use crate::tools::check::nodes::{CheckRequestOutcome, NodeClients};
+use crate::tools::check::run::{self, CheckClientResults, CheckRun, OutcomeCounts, below};
 
 /// The percentage of puts; the rest are deletes.
 const PUTS: usize = 85;
@@ -22,9 +22,9 @@ pub(super) struct RecordedWrite {
 }
 
 /// All that was not refused, once the clients are done.
-pub(super) fn write(run: &CheckRun) -> ClientResults<RecordedWrite> {
+pub(super) fn write(run: &CheckRun) -> CheckClientResults<RecordedWrite> {
     run.gather(|number, pace| {
-        let mut writer = WritingClient {
+        let mut writer = CheckWriterClient {
             run,
             wire: run.wire(),
             number,
@@ -38,7 +38,7 @@ pub(super) fn write(run: &CheckRun) -> ClientResults<RecordedWrite> {
     })
 }
 
-struct WritingClient<'a> {
+struct CheckWriterClient<'a> {
     run: &'a CheckRun,
     wire: NodeClients,
     number: usize,
@@ -46,7 +46,7 @@ struct WritingClient<'a> {
     writes: Vec<RecordedWrite>,
 }
 
-impl WritingClient<'_> {
+impl CheckWriterClient<'_> {
     fn write(&mut self) {
         let (node, key) = (below(self.run.nodes.len()), below(self.run.keys.len()));
         let key = self.run.keys[key].clone();
@@ -61,17 +61,17 @@ impl WritingClient<'_> {
             outcome.map(|delete| (delete.deleted > 0).then_some(delete.written.revision))
         };
         match outcome {
-            RequestOutcome::Answered(_, revision) => {
+            CheckRequestOutcome::Answered(_, revision) => {
                 self.counts.answered += 1;
                 let write =
                     revision.map(|revision| RecordedWrite { revision: Some(revision), key, value });
                 self.writes.extend(write);
             }
-            RequestOutcome::Unknown => {
+            CheckRequestOutcome::Unknown => {
                 self.counts.unknown += 1;
                 self.writes.push(RecordedWrite { revision: None, key, value });
             }
-            RequestOutcome::Refused(_) => {
+            CheckRequestOutcome::Refused(_) => {
                 self.counts.refused += 1;
                 run::pause();
             }

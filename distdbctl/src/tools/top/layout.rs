@@ -10,7 +10,7 @@ use serde::Serialize;
 use textwrap::core::display_width;
 
 use crate::term::answer::or_dash;
-use crate::tools::top::{ClusterSample, NodeReport};
+use crate::tools::top::{ClusterSample, TopNodeReport};
 use crate::tools::trace::event::{NodeNames, TraceEvent};
 
 /// The columns of a member, and the widths of those with numbers.
@@ -25,7 +25,7 @@ const OTHER_LINES: usize = 5;
 
 /// A member. Figures are those of its own clients, since the update before.
 #[derive(Debug, Serialize)]
-pub(super) struct MemberRow {
+pub(super) struct TopMemberRow {
     node: NodeName,
     role: String,
     state: &'static str,
@@ -47,11 +47,11 @@ struct RequestRate {
     p99_ms: Option<f64>,
 }
 
-pub(super) fn rows(cluster: &ClusterSample) -> Vec<MemberRow> {
+pub(super) fn rows(cluster: &ClusterSample) -> Vec<TopMemberRow> {
     cluster.own.members.members.iter().map(|member| row(cluster, member)).collect()
 }
 
-fn row(cluster: &ClusterSample, member: &MemberStatus) -> MemberRow {
+fn row(cluster: &ClusterSample, member: &MemberStatus) -> TopMemberRow {
     let (report, before) = (cluster.reports.get(&member.name), cluster.before.get(&member.name));
     let rate = |of: fn(&Activity) -> Histogram| {
         let (now, before) = (&report?.activity, &before?.activity);
@@ -83,7 +83,7 @@ fn row(cluster: &ClusterSample, member: &MemberStatus) -> MemberRow {
         }
         (state, _) => state.as_str(),
     };
-    MemberRow {
+    TopMemberRow {
         node: member.name.clone(),
         role: member.role.clone(),
         state,
@@ -123,7 +123,7 @@ pub(super) fn lines(cluster: &ClusterSample, (width, height): (usize, usize)) ->
     lines.iter().map(|line| cut(line.trim_end(), width)).collect()
 }
 
-fn members(rows: &[MemberRow], width: usize) -> Vec<String> {
+fn members(rows: &[TopMemberRow], width: usize) -> Vec<String> {
     let longest = rows.iter().map(|row| row.node.as_str().len()).fold("NODE".len(), usize::max);
     let name_width = longest.min(width.saturating_sub(ROW_WIDTH).max(8));
     let line = |cells: Vec<String>| {
@@ -205,7 +205,7 @@ fn prefixes_and_locks(cluster: &ClusterSample, width: usize, rows_max: usize) ->
 /// The newest first.
 fn events(cluster: &ClusterSample, rows_max: usize) -> Vec<String> {
     let mut events = Vec::new();
-    for NodeReport { news, activity, .. } in cluster.reports.values() {
+    for TopNodeReport { news, activity, .. } in cluster.reports.values() {
         let read = |line: &serde_json::Value| TraceEvent::read(line.clone(), Some(activity.now_us));
         events.extend(news.iter().rev().filter_map(read));
     }

@@ -14,7 +14,7 @@ use super::event::{NodeNames, TraceEvent};
 const WIDTH_MIN: usize = 11;
 
 /// An event, and how many follow that are like it.
-struct DiagramRow<'a> {
+struct TraceDiagramRow<'a> {
     event: &'a TraceEvent,
     more: usize,
 }
@@ -34,7 +34,7 @@ pub(super) fn draw(
     let age = rows.iter().map(|row| row.event.age().len()).max().unwrap_or(0);
     let head: String = nodes.iter().map(|node| format!("{node:width$}")).collect();
     let mut lines = vec![format!("{:clock$} {:age$} {}", "", "", head.trim_end())];
-    lines.extend(rows.iter().map(|DiagramRow { event, more }| {
+    lines.extend(rows.iter().map(|TraceDiagramRow { event, more }| {
         let picture = picture(event, &nodes, names, width);
         let times = if *more > 0 { format!(" ×{}", more + 1) } else { String::new() };
         let what = say(event);
@@ -45,17 +45,17 @@ pub(super) fn draw(
 
 /// Events that follow each other on a node, of the same kind and from the same node, are one row,
 /// that of the last.
-fn rows(events: &[TraceEvent]) -> Vec<DiagramRow<'_>> {
-    let mut rows: Vec<DiagramRow<'_>> = Vec::new();
+fn rows(events: &[TraceEvent]) -> Vec<TraceDiagramRow<'_>> {
+    let mut rows: Vec<TraceDiagramRow<'_>> = Vec::new();
     for event in events {
         let kind = |event: &TraceEvent| {
             (event.node.clone(), event.name.clone(), event.sender().map(str::to_owned))
         };
         match rows.last_mut() {
             Some(row) if kind(row.event) == kind(event) => {
-                *row = DiagramRow { event, more: row.more + 1 };
+                *row = TraceDiagramRow { event, more: row.more + 1 };
             }
-            Some(_) | None => rows.push(DiagramRow { event, more: 0 }),
+            Some(_) | None => rows.push(TraceDiagramRow { event, more: 0 }),
         }
     }
     rows

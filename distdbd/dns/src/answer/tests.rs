@@ -63,7 +63,7 @@ fn server(instances: u16) -> DnsServer {
         let address = format!("10.0.{high}.{low}:80");
         catalog.set(&format!("services/web/{address}"), Some(address.as_bytes()));
     }
-    let server = DnsServer::new(vec![Zone::new("distdb").expect("a domain")], Ttl::SECOND);
+    let server = DnsServer::new(vec![DnsZone::new("distdb").expect("a domain")], Ttl::SECOND);
     *server.catalog_mut() = Some(catalog);
     server
 }

@@ -28,13 +28,13 @@ const RANGES: [(&[u8], &[u8]); 10] = [
 ];
 
 /// Sends the requests for which etcd would overlook a missing permission.
-pub(crate) struct RootClients {
+pub(crate) struct RootUserClients {
     pub(crate) servers: [Client; 2],
     /// Whether etcd lacks the checks of later patch releases, as Debian's 3.5.16 does.
     is_lax: bool,
 }
 
-impl RootClients {
+impl RootUserClients {
     pub(crate) fn must_send(&self, method: &str, request: &impl Json) -> bool {
         if has_reversed_range(&json_of(request)) && method.starts_with("KV/") {
             return true;
@@ -71,7 +71,7 @@ impl ComparedServers {
         }
         let leases = self.servers[0].unary("Lease/LeaseLeases", &LeaseLeasesRequest {}).await;
         let is_lax = matches!(leases, Ok(LeaseLeasesResponse { .. }));
-        self.root = Some(RootClients { servers: logins[0].clone(), is_lax });
+        self.root = Some(RootUserClients { servers: logins[0].clone(), is_lax });
         for _ in 0..count {
             let who = self.generator.pick(&[0, 0, 0, 1, 1, 1, 2, 2, 2, 3]);
             self.servers = logins[who].clone();

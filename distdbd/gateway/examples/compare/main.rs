@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use distdb_etcd::client::{Client, Refusal, TlsFiles};
+use distdb_etcd::client::{Client, EtcdCallError, TlsFiles};
 use distdb_etcd::proto::*;
 use serde_json::{Value, json};
 
@@ -26,7 +26,7 @@ struct ComparedServers {
     servers: [Client; 2],
     generator: RequestGenerator,
     /// While authentication is enabled.
-    root: Option<accounts::RootClients>,
+    root: Option<accounts::RootUserClients>,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -122,7 +122,7 @@ impl ComparedServers {
     ) -> Result<bool> {
         let call = async |server: &Client| match server.unary::<R>(method, request).await {
             Ok(response) => Ok(comparable(json_of(&response))),
-            Err(error) => error.downcast().map(|it: Refusal| json!([it.code, it.message])),
+            Err(error) => error.downcast().map(|it: EtcdCallError| json!([it.code, it.message])),
         };
         let root = self.root.as_ref().filter(|it| it.must_send(method, request));
         let [etcd, gateway] = root.map_or(&self.servers, |it| &it.servers);
@@ -137,7 +137,7 @@ impl ComparedServers {
 
 /// A stream of watches, and what each has delivered, by its id.
 struct ComparedWatchStream {
-    call: distdb_etcd::client::Call,
+    call: distdb_etcd::client::InFlightEtcdCall,
     delivered: BTreeMap<i64, Vec<Value>>,
 }
 

@@ -28,7 +28,7 @@ type AuthChangeResult = Result<AuthResponse, Status>;
 
 /// What a method requires before its handler runs, while authentication is enabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum AccessRule {
+pub(crate) enum MethodAuthRequirement {
     /// Nothing, and the client stays anonymous.
     Open,
     /// Nothing, because the daemon checks all of its requests.
@@ -38,12 +38,15 @@ pub(crate) enum AccessRule {
 }
 
 /// As in etcd, this needs no majority.
-pub(crate) async fn require(context: &CallContext, rule: AccessRule) -> Result<(), Status> {
+pub(crate) async fn require(
+    context: &CallContext,
+    rule: MethodAuthRequirement,
+) -> Result<(), Status> {
     let question = match rule {
         _ if matches!(context.caller, CallPrincipal::Gateway) => return Ok(()),
-        AccessRule::Open | AccessRule::Checked => return Ok(()),
-        AccessRule::Login => AuthQuestion::Identity,
-        AccessRule::Root => AuthQuestion::Status,
+        MethodAuthRequirement::Open | MethodAuthRequirement::Checked => return Ok(()),
+        MethodAuthRequirement::Login => AuthQuestion::Identity,
+        MethodAuthRequirement::Root => AuthQuestion::Status,
     };
     match query_locally(context, question.clone()).await {
         // The node may have yet to apply the change that allows it.

@@ -6,7 +6,7 @@ use common::ops::request::Request;
 use common::ops::status::Status as NodeStatus;
 use common::ops::urls::{ListedMember, MemberList};
 
-use crate::api::auth::{self, AccessRule};
+use crate::api::auth::{self, MethodAuthRequirement};
 use crate::api::kv;
 use crate::api::version::EtcdVersion;
 use crate::node::CallContext;
@@ -86,7 +86,7 @@ pub(crate) async fn alarm(
     request: AlarmRequest,
 ) -> Result<AlarmResponse, Status> {
     if request.action != AlarmAction::GET {
-        auth::require(&context, AccessRule::Root).await?;
+        auth::require(&context, MethodAuthRequirement::Root).await?;
     }
     let is_raised = match request.action {
         AlarmAction::GET => {

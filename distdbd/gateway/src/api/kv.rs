@@ -10,7 +10,7 @@ use common::ops::scan::{DeleteRange, Page, RangeDeleted, Scan};
 use common::ops::transaction::{Assign, Step, StepDone, Transacted, Transaction};
 use common::value::Value;
 
-use crate::api::paged_scan::PagedReader;
+use crate::api::paged_scan::PagedRangeReader;
 use crate::api::range;
 use crate::api::validation::{TxnOperation, check_size};
 use crate::api::{keys, lease};
@@ -32,7 +32,7 @@ pub(crate) async fn range(
 ) -> Result<RangeResponse, Status> {
     TxnOperation::Range(&request).check()?;
     let mut restarts = if request.revision > 0 { 0 } else { RESTARTS_MAX };
-    let mut reader = PagedReader::new(&context);
+    let mut reader = PagedRangeReader::new(&context);
     loop {
         let (page, revision) = first_page(&context, &request).await?;
         if page.cut
@@ -136,7 +136,7 @@ async fn put_alone(context: CallContext, request: PutRequest) -> Result<PutRespo
     };
     let prev_kv = match done.results.pop() {
         Some(StepDone::Put { previous: page @ Some(_) }) => {
-            let mut reader = PagedReader::new(&context);
+            let mut reader = PagedRangeReader::new(&context);
             previous(&mut reader, page, &request.key, b"").await.map_err(after_write)?.pop()
         }
         _ => None,
@@ -169,7 +169,7 @@ pub(crate) async fn delete_range(
 ) -> Result<DeleteRangeResponse, Status> {
     TxnOperation::Delete(&request).check().and(check_size(&request))?;
     let done: RangeDeleted = context.request(Request::DeleteRange(deletion(&request)?)).await?;
-    let mut reader = PagedReader::new(&context);
+    let mut reader = PagedRangeReader::new(&context);
     let prev_kvs = previous(&mut reader, done.previous, &request.key, &request.range_end).await;
     Ok(DeleteRangeResponse {
         header: context.node.header(done.revision),
@@ -186,7 +186,7 @@ pub(super) fn deletion(request: &DeleteRangeRequest) -> Result<DeleteRange, Stat
 
 /// All pairs that a write has replaced, from their first page on.
 pub(super) async fn previous(
-    reader: &mut PagedReader<'_>,
+    reader: &mut PagedRangeReader<'_>,
     page: Option<Page>,
     key: &[u8],
     range_end: &[u8],

@@ -9,7 +9,7 @@ use common::ops::reply::{Lease, Leases, Revoked};
 use common::ops::request::Request;
 use tokio::task::JoinHandle;
 
-use crate::api::auth::{self, AccessRule};
+use crate::api::auth::{self, MethodAuthRequirement};
 use crate::api::keys;
 use crate::node::{CallContext, TIMEOUT};
 use crate::proto::{
@@ -54,7 +54,9 @@ pub(crate) async fn revoke(
     request: LeaseRevokeRequest,
 ) -> Result<LeaseRevokeResponse, Status> {
     let Some(lease) = keys::lease(request.id).map(NamedLease::new) else {
-        return auth::require(&context, AccessRule::Login).await.and(Err(Status::LEASE_NOT_FOUND));
+        return auth::require(&context, MethodAuthRequirement::Login)
+            .await
+            .and(Err(Status::LEASE_NOT_FOUND));
     };
     let revoked = if_alive(context.request::<Revoked>(Request::LeaseRevoke(lease)).await)?;
     let revision = revoked.ok_or(Status::LEASE_NOT_FOUND)?.revision;
@@ -101,7 +103,9 @@ async fn renew(
         Some(lease) => {
             if_alive(context.request(unlogged(&context, Request::LeaseKeepAlive(lease))).await)?
         }
-        None => Box::pin(auth::require(&context, AccessRule::Login)).await.map(|()| None)?,
+        None => {
+            Box::pin(auth::require(&context, MethodAuthRequirement::Login)).await.map(|()| None)?
+        }
     };
     Ok(LeaseKeepAliveResponse { header, id, ttl: renewed.as_ref().map_or(0, granted) })
 }

@@ -70,7 +70,7 @@ impl LockClaim {
         name: &[u8],
     ) -> Result<Option<ResponseHeader>, Status> {
         let arm = || (CallContext::new(&context.node, TIMEOUT), self.clone());
-        let mut waiting = ClaimGuard(self.is_new.then(arm));
+        let mut waiting = LockClaimGuard(self.is_new.then(arm));
         loop {
             let last = RangeRequest {
                 sort_order: SortOrder::DESCEND,
@@ -134,9 +134,9 @@ impl LockClaim {
 }
 
 /// Withdraws a claim that nobody waits for any more.
-struct ClaimGuard(Option<(CallContext, LockClaim)>);
+struct LockClaimGuard(Option<(CallContext, LockClaim)>);
 
-impl Drop for ClaimGuard {
+impl Drop for LockClaimGuard {
     fn drop(&mut self) {
         // When the port closes, the client asks another member for the same claim.
         let Some((context, claim)) = self.0.take().filter(|it| !it.0.node.stopping.is_cancelled())

@@ -11,20 +11,20 @@ use crate::api::keys;
 use crate::node::CallContext;
 use crate::proto::{KeyValue, Message, RangeResponse};
 use crate::status::{Code, Status};
-use crate::wire::read_budget::{ReadBudget, ReadReservation};
+use crate::wire::read_budget::{ReadMemoryBudget, ReadMemoryReservation};
 
 /// The most pairs that one call reads, in bytes. They are in memory until they are sent.
 pub(super) const ANSWER_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
 /// Where pages come from: the daemon, or a test.
-pub(super) trait PageSource: Sync {
-    fn budget(&self) -> &ReadBudget;
+pub(super) trait RangePageSource: Sync {
+    fn budget(&self) -> &ReadMemoryBudget;
 
     fn page(&self, scan: Scan) -> impl Future<Output = Result<Page, Status>> + Send;
 }
 
-impl PageSource for CallContext {
-    fn budget(&self) -> &ReadBudget {
+impl RangePageSource for CallContext {
+    fn budget(&self) -> &ReadMemoryBudget {
         &self.node.budget
     }
 
@@ -36,16 +36,16 @@ impl PageSource for CallContext {
 
 /// Reads the pages of one call.
 #[derive(Debug)]
-pub(super) struct PagedReader<'a, S = CallContext> {
+pub(super) struct PagedRangeReader<'a, S = CallContext> {
     source: &'a S,
-    reservation: ReadReservation<'a>,
+    reservation: ReadMemoryReservation<'a>,
     /// The call's earlier results that had several pages.
-    held: AnswerSize,
+    held: RangeResponseSize,
 }
 
-impl<'a, S: PageSource> PagedReader<'a, S> {
+impl<'a, S: RangePageSource> PagedRangeReader<'a, S> {
     pub(super) fn new(source: &'a S) -> Self {
-        Self { source, reservation: source.budget().open(), held: AnswerSize::default() }
+        Self { source, reservation: source.budget().open(), held: RangeResponseSize::default() }
     }
 
     /// Reserves memory for the scan of this first page. If that is not free, returns its amount.
@@ -88,7 +88,7 @@ impl<'a, S: PageSource> PagedReader<'a, S> {
         loop {
             let (rest, before) = (scan.rest(&page), kvs.len());
             kvs.extend(page.items.into_iter().map(keys::pair));
-            let size = AnswerSize::of(&kvs[before..]);
+            let size = RangeResponseSize::of(&kvs[before..]);
             held = held.plus(size);
             let Some(rest) = rest else {
                 self.held = held;
@@ -109,7 +109,7 @@ impl<'a, S: PageSource> PagedReader<'a, S> {
         while bytes <= ANSWER_BYTES_MAX {
             let page = self.source.page(scan.clone()).await?;
             let Some(rest) = scan.rest(&page) else { return Ok(()) };
-            (bytes, scan) = (bytes + AnswerSize::of(&pairs(page.items)).bytes, rest);
+            (bytes, scan) = (bytes + RangeResponseSize::of(&pairs(page.items)).bytes, rest);
         }
         Err(too_long())
     }
@@ -129,8 +129,8 @@ fn limit_of(scan: &Scan) -> usize {
 }
 
 /// The size of a few items from all over a page.
-fn sample(page: &Page) -> AnswerSize {
-    AnswerSize::of(&pairs(page.items.iter().step_by(page.items.len() / 32 + 1).cloned()))
+fn sample(page: &Page) -> RangeResponseSize {
+    RangeResponseSize::of(&pairs(page.items.iter().step_by(page.items.len() / 32 + 1).cloned()))
 }
 
 fn pairs(items: impl IntoIterator<Item = Item>) -> Vec<KeyValue> {
@@ -144,12 +144,12 @@ fn too_long() -> Status {
 
 /// A number of pairs, and their length in protobuf.
 #[derive(Debug, Clone, Copy, Default)]
-struct AnswerSize {
+struct RangeResponseSize {
     pairs: usize,
     bytes: usize,
 }
 
-impl AnswerSize {
+impl RangeResponseSize {
     fn of(pairs: &[KeyValue]) -> Self {
         Self { pairs: pairs.len(), bytes: pairs.iter().map(Message::encoded_len).sum() }
     }

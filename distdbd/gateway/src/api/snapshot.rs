@@ -8,7 +8,7 @@ use common::client::decode;
 use common::ops::backup::{BackedUp, Backup, BackupMore, BackupPiece};
 use common::ops::keys::Read;
 use common::ops::request::{Call, Request};
-use distdb_client::tokio::Lines;
+use distdb_client::tokio::NodeLineReader;
 use ring::digest::{self, SHA256, SHA256_OUTPUT_LEN};
 use tokio::io::AsyncWriteExt;
 use tokio::net::unix::OwnedWriteHalf;
@@ -38,8 +38,8 @@ pub(crate) async fn snapshot(
 ) -> Result<(), Status> {
     let SnapshotRequest {} = requests.only().await?;
     let _running = RUNNING.acquire().await.expect("it is never closed");
-    let (lines, writer) = Lines::open(&context.node.settings.config, &mut 0)?;
-    let mut source = BackupSource { lines, writer };
+    let (lines, writer) = NodeLineReader::open(&context.node.settings.config, &mut 0)?;
+    let mut source = BackupChunkReader { lines, writer };
     let (mut piece, is_current) = source.begin().await?;
     let header = context.node.header(piece.revision);
     let version = EtcdVersion::of(context.node.cluster_version()).storage.unwrap_or_default();
@@ -74,12 +74,12 @@ pub(crate) async fn snapshot(
 }
 
 /// A backup belongs to one connection. Nothing is retried, because that could skip a piece.
-struct BackupSource {
-    lines: Lines,
+struct BackupChunkReader {
+    lines: NodeLineReader,
     writer: OwnedWriteHalf,
 }
 
-impl BackupSource {
+impl BackupChunkReader {
     /// The first piece, and whether the backup has all that is committed. As in etcd, the last
     /// member of a cluster still gives what it has.
     async fn begin(&mut self) -> Result<(BackupPiece, bool), Status> {

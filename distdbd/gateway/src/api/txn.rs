@@ -5,7 +5,7 @@ use common::ops::request::Request;
 use common::ops::transaction::{Comparison, Step, StepDone, Transacted, Transaction};
 use common::value::Value;
 
-use crate::api::paged_scan::PagedReader;
+use crate::api::paged_scan::PagedRangeReader;
 use crate::api::range;
 use crate::api::validation::{TxnOperation, check_size};
 use crate::api::{keys, kv};
@@ -24,8 +24,8 @@ pub(crate) async fn txn(context: CallContext, request: TxnRequest) -> Result<Txn
     }
     let done: Transacted = context.request(Request::Transact(transaction)).await?;
     let has_written = done.results.iter().any(has_written);
-    let mut answers = TxnResponses {
-        reader: PagedReader::new(&context),
+    let mut answers = TxnResponseConverter {
+        reader: PagedRangeReader::new(&context),
         revision: done.revision - u64::from(has_written),
         last: done.revision,
     };
@@ -99,14 +99,14 @@ fn has_written(result: &StepDone) -> bool {
 }
 
 /// Turns the results of steps into etcd's, in their order.
-struct TxnResponses<'a> {
-    reader: PagedReader<'a>,
+struct TxnResponseConverter<'a> {
+    reader: PagedRangeReader<'a>,
     /// What the header of an operation has: the revision before the transaction, until it writes.
     revision: u64,
     last: u64,
 }
 
-impl TxnResponses<'_> {
+impl TxnResponseConverter<'_> {
     async fn of_branch(
         &mut self,
         request: &TxnRequest,

@@ -37,7 +37,7 @@ impl<'a> TxnOperation<'a> {
     pub(super) fn check(self) -> Result<(), Status> {
         self.check_within(OPS_MAX, 1)?;
         let Self::Txn(txn) = self else { return Ok(()) };
-        BranchWrites::of(&txn.success).and(BranchWrites::of(&txn.failure)).map(drop)
+        TxnBranchWriteSet::of(&txn.success).and(TxnBranchWriteSet::of(&txn.failure)).map(drop)
     }
 
     fn check_within(self, ops_max: usize, depth: usize) -> Result<(), Status> {
@@ -86,12 +86,12 @@ pub(super) fn check_size(request: &impl Message) -> Result<(), Status> {
 
 /// What a branch may write, whichever way its nested transactions go.
 #[derive(Debug, Default)]
-struct BranchWrites<'a> {
+struct TxnBranchWriteSet<'a> {
     puts: BTreeSet<&'a [u8]>,
     deletes: Vec<&'a DeleteRangeRequest>,
 }
 
-impl<'a> BranchWrites<'a> {
+impl<'a> TxnBranchWriteSet<'a> {
     /// Fails if a key is put twice, or put and deleted. As in etcd, a nested put is not compared
     /// with the deletions of later nested transactions.
     fn of(branch: &'a [RequestOp]) -> Result<Self, Status> {

@@ -30,11 +30,11 @@ use common::ops::range_watch::{Progressed, RangeEvent};
 use common::ops::request::Request;
 use tokio::time::{Instant, sleep_until};
 
-use crate::api::watch::feeds::StreamFeeds;
-use crate::api::watch::watcher::Watcher;
+use crate::api::watch::feeds::WatchFeedSubscriptions;
+use crate::api::watch::watcher::EtcdWatchState;
 use crate::metrics;
 use crate::node::caller::CallPrincipal;
-use crate::node::watch_inbox::{FeedId, FeedRequestId, WatchUpdate};
+use crate::node::watch_inbox::{WatchFeedId, WatchFeedRequestId, WatchUpdate};
 use crate::node::{CallContext, NodeHandle};
 use crate::proto::{WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::status::{Code, Status};
@@ -97,14 +97,14 @@ struct WatchStream {
     node: Arc<NodeHandle>,
     caller: CallPrincipal,
     sink: ResponseSink,
-    feeds: StreamFeeds,
-    watchers: BTreeMap<i64, Box<Watcher>>,
+    feeds: WatchFeedSubscriptions,
+    watchers: BTreeMap<i64, Box<EtcdWatchState>>,
     paused: BTreeSet<i64>,
     /// The watch whose create was not answered yet.
     creating: Option<PendingWatch>,
     /// Where the search for a free id begins.
     next_id: i64,
-    owed: Option<OwedProgress>,
+    owed: Option<PendingProgressRequests>,
     retry_at: Option<Instant>,
 }
 
@@ -119,19 +119,19 @@ struct PendingWatch {
 
 /// Progress requests that were not answered yet.
 #[derive(Debug)]
-struct OwedProgress {
+struct PendingProgressRequests {
     count: usize,
     /// The answer must not be older than this.
     revision: u64,
     until: Instant,
     /// The feeds that have reached it, each with the revision that it has reported.
-    reached: BTreeMap<FeedId, u64>,
+    reached: BTreeMap<WatchFeedId, u64>,
 }
 
 impl WatchStream {
     fn new(CallContext { node, caller, .. }: CallContext, sink: ResponseSink) -> Self {
         Self {
-            feeds: StreamFeeds::default(),
+            feeds: WatchFeedSubscriptions::default(),
             node,
             caller,
             sink,
@@ -157,7 +157,7 @@ impl WatchStream {
             }
         } else if request.progress_request.is_some() && !self.watchers.is_empty() {
             let earlier = self.owed.as_ref().map_or(0, |owed| owed.count);
-            self.owed = Some(OwedProgress {
+            self.owed = Some(PendingProgressRequests {
                 count: PROGRESS_REQUESTS_MAX.min(earlier + 1),
                 revision: self.node.revision(),
                 until: Instant::now() + PROGRESS_WAIT_MAX,
@@ -177,7 +177,7 @@ impl WatchStream {
         let is_free = |id: &i64| !self.watchers.contains_key(id);
         let chosen = (request.watch_id == 0).then(|| (self.next_id..).find(is_free)).flatten();
         let id = chosen.unwrap_or(request.watch_id);
-        let watcher = Watcher::new(&self.node, id, request)?;
+        let watcher = EtcdWatchState::new(&self.node, id, request)?;
         if !is_free(&id) {
             return Err("mvcc: duplicate watch ID provided on the WatchStream".to_owned());
         }
@@ -312,7 +312,7 @@ impl WatchStream {
         Ok(())
     }
 
-    fn on_tick(&mut self, ticket: FeedRequestId, progress: &Progressed, has_capacity: bool) {
+    fn on_tick(&mut self, ticket: WatchFeedRequestId, progress: &Progressed, has_capacity: bool) {
         for id in self.feeds.watches_before(ticket) {
             self.watchers.entry(*id).and_modify(|watcher| watcher.on_tick());
         }
@@ -324,7 +324,12 @@ impl WatchStream {
     }
 
     /// Progress also moves the positions of quiet watchers, so that they can resume.
-    fn on_progress(&mut self, ticket: FeedRequestId, progress: &Progressed, has_capacity: bool) {
+    fn on_progress(
+        &mut self,
+        ticket: WatchFeedRequestId,
+        progress: &Progressed,
+        has_capacity: bool,
+    ) {
         let (revision, latest) = (progress.revision, progress.latest);
         self.node.note_revision(latest);
         self.feeds.on_answered(ticket);
@@ -347,7 +352,7 @@ impl WatchStream {
 
     /// Answers the progress requests, if all feeds have reported and no watcher is behind.
     fn answer_progress(&mut self) {
-        let Some(OwedProgress { count, reached, .. }) = &self.owed else { return };
+        let Some(PendingProgressRequests { count, reached, .. }) = &self.owed else { return };
         let lowest = self.feeds.ids().map(|feed| reached.get(&feed).copied()).min().flatten();
         let Some(revision) = lowest else { return };
         if !self.watchers.values().all(|it| it.is_running() && it.is_past(revision)) {

@@ -109,7 +109,7 @@ impl TlsSettings {
             .with_safe_default_protocol_versions()?;
         let builder = match self.skips_verification {
             true => {
-                builder.dangerous().with_custom_certificate_verifier(Arc::new(InsecureVerifier))
+                builder.dangerous().with_custom_certificate_verifier(Arc::new(InsecureCertVerifier))
             }
             false => builder.with_root_certificates(self.roots()?),
         };
@@ -136,9 +136,9 @@ impl TlsSettings {
 /// For `--insecure-skip-tls-verify`. A signature by an unknown key proves nothing, so it is not
 /// checked either. That admits P-521, which `etcd --auto-tls` uses.
 #[derive(Debug)]
-struct InsecureVerifier;
+struct InsecureCertVerifier;
 
-impl ServerCertVerifier for InsecureVerifier {
+impl ServerCertVerifier for InsecureCertVerifier {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

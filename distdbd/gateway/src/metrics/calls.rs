@@ -11,7 +11,7 @@ use crate::status::Code;
 
 /// The calls of one method.
 #[derive(Debug)]
-struct MethodCalls {
+struct MethodCallMetrics {
     /// The labels of gRPC; `None` for unknown methods.
     labels: Option<String>,
     started: u64,
@@ -20,8 +20,8 @@ struct MethodCalls {
     histogram: Histogram,
 }
 
-fn methods() -> MutexGuard<'static, BTreeMap<&'static str, MethodCalls>> {
-    static METHODS: Mutex<BTreeMap<&str, MethodCalls>> = Mutex::new(BTreeMap::new());
+fn methods() -> MutexGuard<'static, BTreeMap<&'static str, MethodCallMetrics>> {
+    static METHODS: Mutex<BTreeMap<&str, MethodCallMetrics>> = Mutex::new(BTreeMap::new());
     METHODS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -43,7 +43,7 @@ pub(crate) fn begin_call(path: &'static str) -> &'static str {
         format!(r#"grpc_method="{method}",grpc_service="{service}",grpc_type="{kind}""#)
     };
     // Dashboards subtract the ended streams from the started ones, so both series must exist.
-    let first = || MethodCalls {
+    let first = || MethodCallMetrics {
         labels: parts.map(labels),
         started: 0,
         ended: [(Code::Ok, 0)].into(),
@@ -55,7 +55,7 @@ pub(crate) fn begin_call(path: &'static str) -> &'static str {
 
 /// Counts a call that has ended.
 pub(crate) fn count_call(method: &'static str, code: Code, took: Option<Duration>) {
-    methods().entry(method).and_modify(|MethodCalls { ended, histogram, .. }| {
+    methods().entry(method).and_modify(|MethodCallMetrics { ended, histogram, .. }| {
         *ended.entry(code).or_default() += 1;
         took.into_iter().for_each(|took| histogram.add(took));
     });

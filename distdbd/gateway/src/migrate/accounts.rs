@@ -5,7 +5,7 @@ use common::kv::accounts::Accounts;
 use common::ops::etcd_auth::{AuthChange, AuthRefusal, ROOT};
 
 use crate::api::auth::permission_of;
-use crate::client::{Client, Refusal};
+use crate::client::{Client, EtcdCallError};
 use crate::password;
 use crate::proto::{AuthNameRequest, AuthRequest, AuthRoleGetResponse, AuthRoleRequest};
 use crate::proto::{AuthRolesResponse, AuthStatusResponse, AuthUserListResponse};
@@ -14,15 +14,18 @@ use crate::status::Code;
 
 /// Invariant: authentication is enabled if it is in etcd, however little else could be read.
 #[derive(Default)]
-pub(super) struct CopiedAccounts {
+pub(super) struct MigratedEtcdAccounts {
     pub(super) accounts: Accounts,
     /// For the administrator.
     pub(super) notices: Vec<String>,
 }
 
 /// `login` has the name and the password with which `client` has logged in.
-pub(super) async fn copy(client: &Client, login: Option<(&str, &str)>) -> Result<CopiedAccounts> {
-    let (mut copied, is_enabled) = (CopiedAccounts::default(), is_enabled(client).await?);
+pub(super) async fn copy(
+    client: &Client,
+    login: Option<(&str, &str)>,
+) -> Result<MigratedEtcdAccounts> {
+    let (mut copied, is_enabled) = (MigratedEtcdAccounts::default(), is_enabled(client).await?);
     // Otherwise etcd has not checked it.
     let login = login.filter(|_| is_enabled);
     let (mut users, roles) = copied.names(client, login.map(|(name, _)| name)).await?;
@@ -62,7 +65,7 @@ pub(super) async fn copy(client: &Client, login: Option<(&str, &str)>) -> Result
 /// A user's name and roles.
 type UserRoles = (String, Vec<String>);
 
-impl CopiedAccounts {
+impl MigratedEtcdAccounts {
     /// The users and the roles that the client may see.
     async fn names(
         &mut self,
@@ -168,5 +171,5 @@ async fn is_enabled(client: &Client) -> Result<bool> {
 }
 
 fn is(error: &anyhow::Error, code: Code) -> bool {
-    error.downcast_ref().is_some_and(|it: &Refusal| it.code == code as u32)
+    error.downcast_ref().is_some_and(|it: &EtcdCallError| it.code == code as u32)
 }

@@ -8,7 +8,7 @@ use clap::builder::BoolishValueParser;
 use distdb_input::duration;
 use tokio::time::timeout;
 
-use crate::client::{Client, Refusal, SILENCE_MAX, TlsFiles, TlsSettings};
+use crate::client::{Client, EtcdCallError, SILENCE_MAX, TlsFiles, TlsSettings};
 use crate::proto::{StatusRequest, StatusResponse};
 
 #[derive(Debug, clap::Args)]
@@ -89,7 +89,7 @@ impl EndpointArgs {
         let status: StatusResponse =
             match client.unary("Maintenance/Status", &StatusRequest {}).await {
                 // The status may need a login.
-                Err(error) if error.is::<Refusal>() => return Ok(client),
+                Err(error) if error.is::<EtcdCallError>() => return Ok(client),
                 answer => {
                     answer.context("is it etcd's client port, and does it need https or --cert?")?
                 }

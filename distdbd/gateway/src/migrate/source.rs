@@ -48,17 +48,17 @@ pub(super) struct EtcdContents {
     pub(super) leases: usize,
     /// The leases that are longer than distdb allows, with their TTLs.
     pub(super) shortened: Vec<(i64, i64)>,
-    pub(super) refused: RefusedKeys,
+    pub(super) refused: UnmigratableKeys,
 }
 
 /// The keys that distdb can't hold.
 #[derive(Default)]
-pub(super) struct RefusedKeys {
+pub(super) struct UnmigratableKeys {
     lines: Vec<String>,
     count: usize,
 }
 
-impl RefusedKeys {
+impl UnmigratableKeys {
     fn add(&mut self, key: &[u8], why: &anyhow::Error) {
         self.count += 1;
         if self.lines.len() < NAMED_MAX {
@@ -94,7 +94,7 @@ pub(super) async fn copy(client: &Client, lease_owner: &str) -> Result<EtcdConte
     source.lease_owner = Some(Actor::new(uid, lease_owner, &source.node));
     source.revision = header.revision.try_into()?;
     let (builder, revision, refused) =
-        (Builder::new(source), header.revision, RefusedKeys::default());
+        (Builder::new(source), header.revision, UnmigratableKeys::default());
     let mut copy = EtcdContents {
         builder,
         revision,

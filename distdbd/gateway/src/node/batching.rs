@@ -32,24 +32,26 @@ pub(crate) const VALUE_BYTES_MAX: usize = 4 * 1024;
 const TIMEOUT_STEP: Duration = Duration::from_millis(100);
 
 /// What the calls of a batch share: their timeout in steps, and their user.
-type BatchKey = (u128, Option<EtcdUser>);
+type CallBatchGroupKey = (u128, Option<EtcdUser>);
 
 /// The calls that wait for the end of the round.
 #[derive(Debug)]
-pub(crate) struct PendingBatches<P: BatchPart>(Mutex<BTreeMap<BatchKey, CallBatch<P>>>);
+pub(crate) struct PendingBatches<P: BatchableCall>(
+    Mutex<BTreeMap<CallBatchGroupKey, CallBatch<P>>>,
+);
 
 #[derive(Debug)]
-struct CallBatch<P: BatchPart> {
+struct CallBatch<P: BatchableCall> {
     parts: Vec<P>,
-    callers: Vec<oneshot::Sender<BatchOutcome<P>>>,
+    callers: Vec<oneshot::Sender<BatchedCallOutcome<P>>>,
     timeout: Duration,
 }
 
 /// `None` if nothing was done, and the call has to send its own request.
-type BatchOutcome<P> = Option<Result<<P as BatchPart>::Done, Error>>;
+type BatchedCallOutcome<P> = Option<Result<<P as BatchableCall>::Done, Error>>;
 
 /// What one call adds to a batch.
-pub(crate) trait BatchPart: Sized + Send + 'static {
+pub(crate) trait BatchableCall: Sized + Send + 'static {
     type Done: std::fmt::Debug + Send;
 
     fn batches(node: &NodeHandle) -> &PendingBatches<Self>;
@@ -61,32 +63,38 @@ pub(crate) trait BatchPart: Sized + Send + 'static {
     ) -> impl Future<Output = Result<Vec<Self::Done>, Error>> + Send;
 }
 
-impl<P: BatchPart> Default for PendingBatches<P> {
+impl<P: BatchableCall> Default for PendingBatches<P> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<P: BatchPart> Default for CallBatch<P> {
+impl<P: BatchableCall> Default for CallBatch<P> {
     fn default() -> Self {
         Self { parts: Vec::new(), callers: Vec::new(), timeout: Duration::ZERO }
     }
 }
 
-impl<P: BatchPart> PendingBatches<P> {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<BatchKey, CallBatch<P>>> {
+impl<P: BatchableCall> PendingBatches<P> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<CallBatchGroupKey, CallBatch<P>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Adds a call's part to the next batch, and waits for its result.
-pub(crate) async fn join<P: BatchPart>(context: &CallContext, part: P) -> BatchOutcome<P> {
+pub(crate) async fn join<P: BatchableCall>(
+    context: &CallContext,
+    part: P,
+) -> BatchedCallOutcome<P> {
     // The sender is dropped only if the task has panicked, or the process ends.
     let lost = || Error::new(ErrorKind::Interrupted, "the gateway has dropped the request");
     add(context, part).await.unwrap_or_else(|_| Some(Err(lost().with_applied(Applied::Unknown))))
 }
 
-fn add<P: BatchPart>(context: &CallContext, part: P) -> oneshot::Receiver<BatchOutcome<P>> {
+fn add<P: BatchableCall>(
+    context: &CallContext,
+    part: P,
+) -> oneshot::Receiver<BatchedCallOutcome<P>> {
     let (caller, outcome) = oneshot::channel();
     let step = context.timeout.as_millis() / TIMEOUT_STEP.as_millis();
     let mut batches = P::batches(&context.node).lock();
@@ -104,7 +112,7 @@ fn add<P: BatchPart>(context: &CallContext, part: P) -> oneshot::Receiver<BatchO
     outcome
 }
 
-async fn end_round<P: BatchPart>(context: CallContext, group: BatchKey) {
+async fn end_round<P: BatchableCall>(context: CallContext, group: CallBatchGroupKey) {
     let batch = P::batches(&context.node).lock().remove(&group).expect("only this task removes it");
     if batch.parts.len() > 1 {
         return Box::pin(batch.send(context)).await;
@@ -112,7 +120,7 @@ async fn end_round<P: BatchPart>(context: CallContext, group: BatchKey) {
     batch.callers.into_iter().for_each(|caller| drop(caller.send(None)));
 }
 
-impl<P: BatchPart> CallBatch<P> {
+impl<P: BatchableCall> CallBatch<P> {
     async fn send(self, context: CallContext) {
         let Self { parts, mut callers, timeout } = self;
         let context = CallContext { timeout, ..context };
@@ -145,7 +153,7 @@ fn concerns_all(error: &Error) -> bool {
 }
 
 /// A put results in its revision.
-impl BatchPart for PlainPut {
+impl BatchableCall for PlainPut {
     type Done = u64;
 
     fn batches(node: &NodeHandle) -> &PendingBatches<Self> {
@@ -160,7 +168,7 @@ impl BatchPart for PlainPut {
 }
 
 /// A linearizable read results in its first page, and the revision of the state.
-impl BatchPart for Scan {
+impl BatchableCall for Scan {
     type Done = (Page, u64);
 
     fn batches(node: &NodeHandle) -> &PendingBatches<Self> {

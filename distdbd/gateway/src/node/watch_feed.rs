@@ -17,7 +17,7 @@ use common::ops::request::{Call, Request};
 use common::ops::watching::WatchBegun;
 use common::ops::{Id, OUTSTANDING_MAX, frame};
 use distdb_client::Config;
-use distdb_client::tokio::Lines;
+use distdb_client::tokio::NodeLineReader;
 use serde::Deserialize;
 use serde::de::Error as _;
 use serde_json::value::RawValue;
@@ -27,7 +27,7 @@ use tokio::sync::Notify;
 use tokio::task::{AbortHandle, yield_now};
 use tokio::time::sleep;
 
-use crate::node::watch_inbox::{FeedId, FeedRequestId, WatchInbox, WatchUpdate};
+use crate::node::watch_inbox::{WatchFeedId, WatchFeedRequestId, WatchInbox, WatchUpdate};
 
 /// With so many open requests, a feed takes no subscription: the daemon must still read others.
 const REQUESTS_MAX: usize = OUTSTANDING_MAX - 24;
@@ -43,14 +43,14 @@ const CANCEL_ID: u64 = 0;
 
 /// Hands out feeds.
 #[derive(Debug)]
-pub(crate) struct FeedPool {
+pub(crate) struct WatchFeedPool {
     config: Config,
     progress_interval: Duration,
     last_id: AtomicU64,
     shared: Mutex<Vec<Weak<WatchFeed>>>,
 }
 
-impl FeedPool {
+impl WatchFeedPool {
     pub(crate) fn new(config: Config, progress_interval: Duration) -> Self {
         Self { config, progress_interval, last_id: AtomicU64::new(0), shared: Mutex::default() }
     }
@@ -68,9 +68,9 @@ impl FeedPool {
 
     /// A feed for one stream.
     pub(crate) fn open(&self) -> Result<Arc<WatchFeed>, Error> {
-        let (lines, writer) = Lines::open(&self.config, &mut 0)?;
-        let id = FeedId(self.last_id.fetch_add(1, Ordering::Relaxed));
-        let router = Arc::new(FeedRouter {
+        let (lines, writer) = NodeLineReader::open(&self.config, &mut 0)?;
+        let id = WatchFeedId(self.last_id.fetch_add(1, Ordering::Relaxed));
+        let router = Arc::new(WatchFeedRouter {
             id,
             config: self.config.clone(),
             state: Mutex::default(),
@@ -84,7 +84,7 @@ impl FeedPool {
 /// A connection, and the task that serves it until this is dropped.
 #[derive(Debug)]
 pub(crate) struct WatchFeed {
-    router: Arc<FeedRouter>,
+    router: Arc<WatchFeedRouter>,
     task: AbortHandle,
 }
 
@@ -100,11 +100,11 @@ impl WatchFeed {
     }
 
     /// Sends a `watch_range` or a `progress`, whose updates go to `inbox`.
-    pub(crate) fn submit(&self, request: Request, inbox: &Arc<WatchInbox>) -> FeedRequestId {
+    pub(crate) fn submit(&self, request: Request, inbox: &Arc<WatchInbox>) -> WatchFeedRequestId {
         let route = if request.is_watch() {
-            LineDestination::Subscription
+            WatchReplyDestination::Subscription
         } else {
-            LineDestination::Progress
+            WatchReplyDestination::Progress
         };
         self.router.submit(&mut self.router.state(), request, route(Arc::clone(inbox)))
     }
@@ -122,17 +122,17 @@ impl Drop for WatchFeed {
 }
 
 #[derive(Debug)]
-struct FeedRouter {
-    id: FeedId,
+struct WatchFeedRouter {
+    id: WatchFeedId,
     config: Config,
-    state: Mutex<RouterState>,
+    state: Mutex<WatchFeedRouterState>,
     has_unsent: Notify,
 }
 
 #[derive(Debug, Default)]
-struct RouterState {
+struct WatchFeedRouterState {
     /// The requests whose last line has not come.
-    routes: BTreeMap<u64, LineDestination>,
+    routes: BTreeMap<u64, WatchReplyDestination>,
     last_id: u64,
     /// At most two lines for each of them.
     unsent: Vec<u8>,
@@ -142,7 +142,7 @@ struct RouterState {
 
 /// Where the lines of a request go.
 #[derive(Debug)]
-enum LineDestination {
+enum WatchReplyDestination {
     Subscription(Arc<WatchInbox>),
     Progress(Arc<WatchInbox>),
     Tick,
@@ -151,7 +151,7 @@ enum LineDestination {
 
 /// The fields of replies and of `WatchLine`. As untagged enums they would be parsed several times.
 #[derive(Deserialize)]
-struct FeedLine<'a> {
+struct WatchFeedMessage<'a> {
     id: Option<u64>,
     #[serde(borrow)]
     result: Option<&'a RawValue>,
@@ -166,8 +166,13 @@ struct FeedLine<'a> {
     resume: Option<u64>,
 }
 
-impl FeedRouter {
-    async fn run(self: Arc<Self>, lines: Lines, writer: OwnedWriteHalf, interval: Duration) {
+impl WatchFeedRouter {
+    async fn run(
+        self: Arc<Self>,
+        lines: NodeLineReader,
+        writer: OwnedWriteHalf,
+        interval: Duration,
+    ) {
         let failure = tokio::select! {
             failure = self.read(lines) => failure,
             never = self.write(writer) => match never {},
@@ -181,7 +186,7 @@ impl FeedRouter {
     }
 
     /// Returns why it has ended, as the streams are to take it.
-    async fn read(&self, mut lines: Lines) -> Failure {
+    async fn read(&self, mut lines: NodeLineReader) -> Failure {
         // If the daemon turns the connection away, another would fare no better.
         let (mut code, mut bytes) = (ErrorCode::ShuttingDown, 0);
         while let Ok(line) = lines.next().await {
@@ -206,36 +211,38 @@ impl FeedRouter {
 
     /// Returns whether the line answers a request.
     fn on_line(&self, bytes: &[u8]) -> serde_json::Result<bool> {
-        let FeedLine { id, result, error, events, revision, more, end, resume } =
+        let WatchFeedMessage { id, result, error, events, revision, more, end, resume } =
             frame::read(bytes, serde_json::from_slice).map_err(serde_json::Error::custom)??;
         let (Some(id), mut state) = (id, self.state()) else { return Ok(false) };
         let Some(route) = state.routes.get(&id) else { return Ok(true) };
-        let ticket = FeedRequestId { feed: self.id, id };
-        let has_one_line = matches!(route, LineDestination::Progress(_) | LineDestination::Tick);
+        let ticket = WatchFeedRequestId { feed: self.id, id };
+        let has_one_line =
+            matches!(route, WatchReplyDestination::Progress(_) | WatchReplyDestination::Tick);
         let is_slow = error.as_ref().is_some_and(|it| it.code == ErrorCode::SlowConsumer);
-        if let (LineDestination::Subscription(inbox), Some(resume), true) = (route, resume, is_slow)
+        if let (WatchReplyDestination::Subscription(inbox), Some(resume), true) =
+            (route, resume, is_slow)
         {
             inbox.push(ticket, WatchUpdate::Missed(resume), 0);
         }
         error.iter().for_each(|failure| self.end(id, route, failure));
         match (route, result, events) {
-            (LineDestination::Subscription(inbox), Some(result), _) => {
+            (WatchReplyDestination::Subscription(inbox), Some(result), _) => {
                 let begun: WatchBegun = serde_json::from_str(result.get())?;
                 inbox.push(ticket, WatchUpdate::Begun(begun.revision.unwrap_or(0)), 0);
             }
-            (LineDestination::Subscription(inbox), None, Some(events)) => {
+            (WatchReplyDestination::Subscription(inbox), None, Some(events)) => {
                 let size = bytes.len() + events.capacity() * size_of::<RangeEvent>();
                 if !inbox.push(ticket, WatchUpdate::Events { events, revision, more }, size) {
                     self.cancel(&mut state, id);
                 }
             }
-            (LineDestination::Progress(inbox), Some(result), _) => {
+            (WatchReplyDestination::Progress(inbox), Some(result), _) => {
                 inbox.push(ticket, WatchUpdate::Progress(serde_json::from_str(result.get())?), 0);
             }
-            (LineDestination::Tick, Some(result), _) => {
+            (WatchReplyDestination::Tick, Some(result), _) => {
                 state.on_tick(ticket, &serde_json::from_str(result.get())?);
             }
-            (LineDestination::Cancelled, ..) | (_, None, _) => {}
+            (WatchReplyDestination::Cancelled, ..) | (_, None, _) => {}
         }
         if end || has_one_line || error.is_some() {
             state.routes.remove(&id);
@@ -243,9 +250,15 @@ impl FeedRouter {
         Ok(true)
     }
 
-    fn end(&self, id: u64, route: &LineDestination, failure: &Failure) {
-        if let LineDestination::Subscription(inbox) | LineDestination::Progress(inbox) = route {
-            inbox.push(FeedRequestId { feed: self.id, id }, WatchUpdate::Ended(failure.clone()), 0);
+    fn end(&self, id: u64, route: &WatchReplyDestination, failure: &Failure) {
+        if let WatchReplyDestination::Subscription(inbox) | WatchReplyDestination::Progress(inbox) =
+            route
+        {
+            inbox.push(
+                WatchFeedRequestId { feed: self.id, id },
+                WatchUpdate::Ended(failure.clone()),
+                0,
+            );
         }
     }
 
@@ -265,17 +278,17 @@ impl FeedRouter {
             let mut state = self.state();
             if !state.routes.contains_key(&last) {
                 let request = Request::Progress(Progress::new());
-                last = self.submit(&mut state, request, LineDestination::Tick).id;
+                last = self.submit(&mut state, request, WatchReplyDestination::Tick).id;
             }
         }
     }
 
     fn submit(
         &self,
-        state: &mut RouterState,
+        state: &mut WatchFeedRouterState,
         request: Request,
-        route: LineDestination,
-    ) -> FeedRequestId {
+        route: WatchReplyDestination,
+    ) -> WatchFeedRequestId {
         state.last_id += 1;
         let id = state.last_id;
         if let Some(failure) = &state.end {
@@ -284,34 +297,34 @@ impl FeedRouter {
             state.routes.insert(id, route);
             self.send(state, id, request);
         }
-        FeedRequestId { feed: self.id, id }
+        WatchFeedRequestId { feed: self.id, id }
     }
 
-    fn cancel(&self, state: &mut RouterState, id: u64) {
-        if let Some(route @ LineDestination::Subscription(_)) = state.routes.get_mut(&id) {
-            *route = LineDestination::Cancelled;
+    fn cancel(&self, state: &mut WatchFeedRouterState, id: u64) {
+        if let Some(route @ WatchReplyDestination::Subscription(_)) = state.routes.get_mut(&id) {
+            *route = WatchReplyDestination::Cancelled;
             self.send(state, CANCEL_ID, Request::Cancel(Cancel::new(Id::Unsigned(id))));
         }
     }
 
-    fn send(&self, state: &mut RouterState, id: u64, request: Request) {
+    fn send(&self, state: &mut WatchFeedRouterState, id: u64, request: Request) {
         let call = Call { id: Some(Id::Unsigned(id)), ..Call::new(request) };
         state.unsent.extend(self.config.encode(&call));
         self.has_unsent.notify_one();
     }
 
-    fn state(&self) -> MutexGuard<'_, RouterState> {
+    fn state(&self) -> MutexGuard<'_, WatchFeedRouterState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl RouterState {
-    fn on_tick(&self, ticket: FeedRequestId, progress: &Progressed) {
+impl WatchFeedRouterState {
+    fn on_tick(&self, ticket: WatchFeedRequestId, progress: &Progressed) {
         // While a watch catches up, the other streams must request their progress.
         let wakes_all = progress.revision < progress.latest;
         let mut notified = BTreeSet::new();
         for route in self.routes.values() {
-            if let LineDestination::Subscription(inbox) = route
+            if let WatchReplyDestination::Subscription(inbox) = route
                 && notified.insert(Arc::as_ptr(inbox))
             {
                 inbox.tick(ticket, progress.clone(), wakes_all);

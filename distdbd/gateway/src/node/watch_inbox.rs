@@ -7,7 +7,7 @@ use common::ops::failure::Failure;
 use common::ops::range_watch::{Progressed, RangeEvent};
 use tokio::sync::Notify;
 
-use crate::metrics::{GaugePermit, QUEUED_BYTES};
+use crate::metrics::{GaugeIncrementGuard, QUEUED_BYTES};
 
 /// A stream may fall this far behind without needing the history. The daemon allows a watch as much.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -19,12 +19,12 @@ const NEAR_BYTES: usize = 256 * 1024;
 
 /// A connection to the daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct FeedId(pub(super) u64);
+pub(crate) struct WatchFeedId(pub(super) u64);
 
 /// A request on a feed. The ids grow, and are never used again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct FeedRequestId {
-    pub(crate) feed: FeedId,
+pub(crate) struct WatchFeedRequestId {
+    pub(crate) feed: WatchFeedId,
     pub(crate) id: u64,
 }
 
@@ -52,30 +52,30 @@ pub(crate) enum WatchUpdate {
 /// for each request.
 #[derive(Debug, Default)]
 pub(crate) struct WatchInbox {
-    state: Mutex<InboxState>,
+    state: Mutex<WatchInboxState>,
     filled: Notify,
 }
 
 #[derive(Debug, Default)]
-struct InboxState {
-    queue: VecDeque<InboxEntry>,
+struct WatchInboxState {
+    queue: VecDeque<WatchInboxEntry>,
     bytes: usize,
     wants_ticks: bool,
 }
 
 #[derive(Debug)]
-struct InboxEntry {
-    ticket: FeedRequestId,
+struct WatchInboxEntry {
+    ticket: WatchFeedRequestId,
     update: WatchUpdate,
     bytes: usize,
-    _counted: Option<GaugePermit>,
+    _counted: Option<GaugeIncrementGuard>,
 }
 
 impl WatchInbox {
     /// Waits for an update, and returns whether it may become a message that can wait.
     pub(crate) async fn ready(&self) -> bool {
         loop {
-            if let Some(InboxEntry { update, .. }) = self.state().queue.front() {
+            if let Some(WatchInboxEntry { update, .. }) = self.state().queue.front() {
                 return matches!(
                     update,
                     WatchUpdate::Events { more: false, .. }
@@ -87,9 +87,9 @@ impl WatchInbox {
         }
     }
 
-    pub(crate) fn pop(&self) -> Option<(FeedRequestId, WatchUpdate)> {
+    pub(crate) fn pop(&self) -> Option<(WatchFeedRequestId, WatchUpdate)> {
         let mut state = self.state();
-        let InboxEntry { ticket, update, bytes, .. } = state.queue.pop_front()?;
+        let WatchInboxEntry { ticket, update, bytes, .. } = state.queue.pop_front()?;
         state.bytes -= bytes;
         if state.queue.is_empty() {
             state.queue.shrink_to(16);
@@ -108,16 +108,21 @@ impl WatchInbox {
 
     /// Adds what a line of so many bytes says. Returns `false` if that became
     /// [`WatchUpdate::Missed`].
-    pub(super) fn push(&self, ticket: FeedRequestId, update: WatchUpdate, bytes: usize) -> bool {
-        let (mut state, mut entry) = (self.state(), InboxEntry::short(ticket, update));
+    pub(super) fn push(
+        &self,
+        ticket: WatchFeedRequestId,
+        update: WatchUpdate,
+        bytes: usize,
+    ) -> bool {
+        let (mut state, mut entry) = (self.state(), WatchInboxEntry::short(ticket, update));
         let mut fits = true;
         if let WatchUpdate::Events { revision, .. } = entry.update {
             let all_max = if state.bytes < NEAR_BYTES { ALL_BYTES_MAX } else { ALL_BYTES_MAX / 2 };
             let counted = QUEUED_BYTES.hold(bytes, all_max).filter(|_| state.bytes < BYTES_MAX);
             fits = counted.is_some();
             entry = match fits {
-                true => InboxEntry { bytes, _counted: counted, ..entry },
-                false => InboxEntry::short(ticket, WatchUpdate::Missed(revision)),
+                true => WatchInboxEntry { bytes, _counted: counted, ..entry },
+                false => WatchInboxEntry::short(ticket, WatchUpdate::Missed(revision)),
             };
         }
         state.bytes += entry.bytes;
@@ -128,24 +133,24 @@ impl WatchInbox {
 
     /// Replaces the feed's last tick. An idle stream is not woken for a tick. It reads the tick
     /// when its next event arrives.
-    pub(super) fn tick(&self, ticket: FeedRequestId, progress: Progressed, wakes_all: bool) {
+    pub(super) fn tick(&self, ticket: WatchFeedRequestId, progress: Progressed, wakes_all: bool) {
         let mut state = self.state();
         state.queue.retain(|it| {
             it.ticket.feed != ticket.feed || !matches!(it.update, WatchUpdate::Tick(_))
         });
-        state.queue.push_back(InboxEntry::short(ticket, WatchUpdate::Tick(progress)));
+        state.queue.push_back(WatchInboxEntry::short(ticket, WatchUpdate::Tick(progress)));
         if wakes_all || state.wants_ticks {
             self.filled.notify_one();
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, InboxState> {
+    fn state(&self) -> MutexGuard<'_, WatchInboxState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl InboxEntry {
-    fn short(ticket: FeedRequestId, update: WatchUpdate) -> Self {
+impl WatchInboxEntry {
+    fn short(ticket: WatchFeedRequestId, update: WatchUpdate) -> Self {
         Self { ticket, update, bytes: 0, _counted: None }
     }
 }
@@ -157,7 +162,7 @@ mod tests {
 
     use super::*;
 
-    const TICKET: FeedRequestId = FeedRequestId { feed: FeedId(1), id: 1 };
+    const TICKET: WatchFeedRequestId = WatchFeedRequestId { feed: WatchFeedId(1), id: 1 };
 
     #[test]
     fn streams_that_are_far_behind_miss_events_and_leave_space_for_the_others() {

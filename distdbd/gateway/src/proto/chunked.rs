@@ -6,56 +6,56 @@ use std::pin::Pin;
 use bytes::Bytes;
 use prost::encoding::{WireType, encode_key, encode_varint};
 
-use crate::proto::field::{Field, FieldElement};
+use crate::proto::field::{ProtobufField, ProtobufFieldElement};
 use crate::proto::{Message, json};
 
 /// The approximate size of a piece: less than a millisecond of work.
 pub(crate) const PIECE_BYTES: usize = 256 * 1024;
 
-pub(crate) type EncodeFuture<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
+pub(crate) type ProtobufEncodeFuture<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
 /// A value of a field. Only messages can be split.
-pub(crate) trait ChunkedEncode: Sized + Send + 'static {
+pub(crate) trait ChunkedProtobufEncode: Sized + Send + 'static {
     /// The length in protobuf, if this is a message of more than a piece.
     fn long_length(&self) -> Option<usize> {
         None
     }
 
     /// Appends the fields of a long message.
-    fn split(self, _to: &mut ChunkedEncoder) -> EncodeFuture<'_> {
+    fn split(self, _to: &mut ChunkedProtobufEncoder) -> ProtobufEncodeFuture<'_> {
         unreachable!("only a message is long")
     }
 }
 
-impl ChunkedEncode for bool {}
-impl ChunkedEncode for i64 {}
-impl ChunkedEncode for u32 {}
-impl ChunkedEncode for u64 {}
-impl ChunkedEncode for Bytes {}
-impl ChunkedEncode for String {}
+impl ChunkedProtobufEncode for bool {}
+impl ChunkedProtobufEncode for i64 {}
+impl ChunkedProtobufEncode for u32 {}
+impl ChunkedProtobufEncode for u64 {}
+impl ChunkedProtobufEncode for Bytes {}
+impl ChunkedProtobufEncode for String {}
 
-impl<T: ChunkedEncode + Message> ChunkedEncode for Box<T> {
+impl<T: ChunkedProtobufEncode + Message> ChunkedProtobufEncode for Box<T> {
     fn long_length(&self) -> Option<usize> {
         T::long_length(self)
     }
 
-    fn split(self, to: &mut ChunkedEncoder) -> EncodeFuture<'_> {
+    fn split(self, to: &mut ChunkedProtobufEncoder) -> ProtobufEncodeFuture<'_> {
         T::split(*self, to)
     }
 }
 
 /// A message while it is encoded.
 #[derive(Debug)]
-pub(crate) struct ChunkedEncoder {
+pub(crate) struct ChunkedProtobufEncoder {
     is_json: bool,
     done: Vec<Vec<u8>>,
     current: Vec<u8>,
 }
 
-impl ChunkedEncoder {
+impl ChunkedProtobufEncoder {
     /// The pieces of a long message, behind `prefix`. None is empty.
     pub(crate) async fn of(
-        message: impl ChunkedEncode,
+        message: impl ChunkedProtobufEncode,
         is_json: bool,
         prefix: Vec<u8>,
     ) -> Vec<Vec<u8>> {
@@ -65,13 +65,13 @@ impl ChunkedEncoder {
         pieces.done
     }
 
-    async fn message(&mut self, message: impl ChunkedEncode) {
+    async fn message(&mut self, message: impl ChunkedProtobufEncode) {
         self.current.extend(self.is_json.then_some(b'{'));
         message.split(self).await;
         self.current.extend(self.is_json.then_some(b'}'));
     }
 
-    pub(super) async fn field<F: Field>(&mut self, field: F, tag: u32, name: &str) {
+    pub(super) async fn field<F: ProtobufField>(&mut self, field: F, tag: u32, name: &str) {
         if field.elements().is_empty() {
             return;
         }
@@ -85,7 +85,7 @@ impl ChunkedEncoder {
         self.current.extend((self.is_json && F::IS_LIST).then_some(b']'));
     }
 
-    async fn element(&mut self, element: impl FieldElement, tag: u32) {
+    async fn element(&mut self, element: impl ProtobufFieldElement, tag: u32) {
         match (element.long_length(), self.is_json) {
             (None, true) => element.write_json(&mut self.current),
             (None, false) => element.encode_as(tag, &mut self.current),
@@ -122,7 +122,8 @@ mod tests {
         let (message, mut json) = (TxnResponse { responses, ..Default::default() }, Vec::new());
         message.write_json(&mut json);
         for (is_json, whole) in [(true, json), (false, message.encode_to_vec())] {
-            let mut writing = pin!(ChunkedEncoder::of(message.clone(), is_json, Vec::new()));
+            let mut writing =
+                pin!(ChunkedProtobufEncoder::of(message.clone(), is_json, Vec::new()));
             let mut steps = 1;
             let pieces = loop {
                 match writing.as_mut().poll(&mut Context::from_waker(Waker::noop())) {

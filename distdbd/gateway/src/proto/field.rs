@@ -4,12 +4,14 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, merge_loop};
 
-use crate::proto::chunked::ChunkedEncode;
+use crate::proto::chunked::ChunkedProtobufEncode;
 use crate::proto::{DeleteRangeRequest, Json, PutRequest, RangeRequest, TxnRequest};
 use crate::proto::{DeleteRangeResponse, PutResponse, RangeResponse, TxnResponse};
 
 /// One value of a field.
-pub(super) trait FieldElement: Default + PartialEq + Json + ChunkedEncode {
+pub(super) trait ProtobufFieldElement:
+    Default + PartialEq + Json + ChunkedProtobufEncode
+{
     /// Whether a list of them may arrive as one field.
     const IS_PACKED: bool;
 
@@ -41,8 +43,8 @@ element!(message: Box<DeleteRangeResponse>);
 element!(message: Box<TxnResponse>);
 
 /// A plain, an optional or a repeated field.
-pub(super) trait Field {
-    type Element: FieldElement;
+pub(super) trait ProtobufField {
+    type Element: ProtobufFieldElement;
     const IS_LIST: bool = false;
 
     /// The values that are written.
@@ -55,7 +57,7 @@ pub(super) trait Field {
     fn slot(&mut self) -> &mut Self::Element;
 }
 
-impl<E: FieldElement> Field for E {
+impl<E: ProtobufFieldElement> ProtobufField for E {
     type Element = E;
 
     fn elements(&self) -> &[E] {
@@ -71,7 +73,7 @@ impl<E: FieldElement> Field for E {
     }
 }
 
-impl<E: FieldElement> Field for Option<E> {
+impl<E: ProtobufFieldElement> ProtobufField for Option<E> {
     type Element = E;
 
     fn elements(&self) -> &[E] {
@@ -87,7 +89,7 @@ impl<E: FieldElement> Field for Option<E> {
     }
 }
 
-impl<E: FieldElement> Field for Vec<E> {
+impl<E: ProtobufFieldElement> ProtobufField for Vec<E> {
     type Element = E;
     const IS_LIST: bool = true;
 
@@ -105,15 +107,15 @@ impl<E: FieldElement> Field for Vec<E> {
     }
 }
 
-pub(super) fn encode(field: &impl Field, tag: u32, to: &mut impl BufMut) {
+pub(super) fn encode(field: &impl ProtobufField, tag: u32, to: &mut impl BufMut) {
     field.elements().iter().for_each(|element| element.encode_as(tag, to));
 }
 
-pub(super) fn encoded_len(field: &impl Field, tag: u32) -> usize {
+pub(super) fn encoded_len(field: &impl ProtobufField, tag: u32) -> usize {
     field.elements().iter().map(|element| element.length_as(tag)).sum()
 }
 
-pub(super) fn merge<F: Field>(
+pub(super) fn merge<F: ProtobufField>(
     field: &mut F,
     wire: WireType,
     from: &mut impl Buf,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::proto::field::Field;
+use crate::proto::field::ProtobufField;
 
 /// Something that etcd's JSON gateway reads or writes.
 pub trait Json: Sized {
@@ -19,7 +19,7 @@ pub trait Json: Sized {
 }
 
 /// Appends a field to an object that was begun.
-pub(super) fn write<F: Field>(field: &F, name: &str, to: &mut Vec<u8>) {
+pub(super) fn write<F: ProtobufField>(field: &F, name: &str, to: &mut Vec<u8>) {
     let Some((first, others)) = field.elements().split_first() else { return };
     begin::<F>(name, to);
     first.write_json(to);
@@ -31,7 +31,7 @@ pub(super) fn write<F: Field>(field: &F, name: &str, to: &mut Vec<u8>) {
 }
 
 /// Appends what comes before the first value of a field.
-pub(super) fn begin<F: Field>(name: &str, to: &mut Vec<u8>) {
+pub(super) fn begin<F: ProtobufField>(name: &str, to: &mut Vec<u8>) {
     if to.last() != Some(&b'{') {
         to.push(b',');
     }
@@ -40,7 +40,7 @@ pub(super) fn begin<F: Field>(name: &str, to: &mut Vec<u8>) {
 }
 
 /// Reads a member of an object into a field, if it has the field's name.
-pub(super) fn read<F: Field>(
+pub(super) fn read<F: ProtobufField>(
     field: &mut F,
     name: &str,
     given: &str,

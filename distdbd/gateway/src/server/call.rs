@@ -7,11 +7,11 @@ use hyper::HeaderMap;
 use hyper::body::Incoming;
 use tokio::sync::mpsc;
 
-use crate::api::auth::{self, AccessRule};
-use crate::metrics::{self, GaugePermit};
+use crate::api::auth::{self, MethodAuthRequirement};
+use crate::metrics::{self, GaugeIncrementGuard};
 use crate::node::caller::CallPrincipal;
-use crate::node::{CallContext, Leadership, NodeHandle, TIMEOUT};
-use crate::proto::chunked::ChunkedEncode;
+use crate::node::{CallContext, LeaderPresence, NodeHandle, TIMEOUT};
+use crate::proto::chunked::ChunkedProtobufEncode;
 use crate::proto::{Json, Message};
 use crate::server::identity::token_of;
 use crate::server::{CALLS_MAX, ClientConnection};
@@ -33,25 +33,25 @@ pub(super) struct AdmittedCall {
     format: WireFormat,
     requests: RequestReader,
     needs_leader: bool,
-    record: CallRecorder,
+    record: CallMetricsGuard,
     /// A token that the daemon has yet to check. Until then, the client is anonymous.
     new_token: Option<Box<[u8]>>,
 }
 
 /// Counts a call when it is dropped.
-struct CallRecorder {
+struct CallMetricsGuard {
     method: &'static str,
     code: Code,
     /// `None` for a stream.
     began: Option<Instant>,
-    _counted: GaugePermit,
+    _counted: GaugeIncrementGuard,
 }
 
 impl AdmittedCall {
     pub(super) fn admit(
         connection: &Arc<ClientConnection>,
         method: &'static str,
-        rule: AccessRule,
+        rule: MethodAuthRequirement,
         format: WireFormat,
         request: hyper::Request<Incoming>,
     ) -> Result<Self, Status> {
@@ -59,7 +59,7 @@ impl AdmittedCall {
         let names = ["hasleader", "grpc-metadata-hasleader"];
         let needs_leader = head.headers.get(names[usize::from(format == WireFormat::Json)]);
         let needs_leader = needs_leader.is_some_and(|value| value == "true");
-        if needs_leader && *connection.node.leadership.borrow() == Leadership::Lost {
+        if needs_leader && *connection.node.leadership.borrow() == LeaderPresence::Lost {
             return Err(Status::NO_LEADER);
         }
         let counted = metrics::CALLS.hold(1, CALLS_MAX.into()).ok_or(Status::TOO_MANY_REQUESTS)?;
@@ -72,17 +72,23 @@ impl AdmittedCall {
             format,
             requests: RequestReader::new(body, format),
             needs_leader,
-            record: CallRecorder { method, code: Code::Canceled, began: None, _counted: counted },
+            record: CallMetricsGuard {
+                method,
+                code: Code::Canceled,
+                began: None,
+                _counted: counted,
+            },
         })
     }
 
     /// Whether its handler may run without [`Self::authorize`].
-    pub(super) fn is_authorized(&self, rule: AccessRule) -> bool {
-        self.new_token.is_none() && matches!(rule, AccessRule::Open | AccessRule::Checked)
+    pub(super) fn is_authorized(&self, rule: MethodAuthRequirement) -> bool {
+        self.new_token.is_none()
+            && matches!(rule, MethodAuthRequirement::Open | MethodAuthRequirement::Checked)
     }
 
     /// Checks its token, and the rule of its method.
-    pub(super) async fn authorize(&mut self, rule: AccessRule) -> Result<(), Status> {
+    pub(super) async fn authorize(&mut self, rule: MethodAuthRequirement) -> Result<(), Status> {
         let outcome = async {
             if let Some(token) = self.new_token.take() {
                 let identity = self.connection.server.tokens.verify(&self.context, &token).await?;
@@ -97,7 +103,7 @@ impl AdmittedCall {
     pub(super) async fn unary<Q, A, F>(self, handler: fn(CallContext, Q) -> F) -> HttpResponse
     where
         Q: Message + Json + Default,
-        A: Message + Json + ChunkedEncode,
+        A: Message + Json + ChunkedProtobufEncode,
         F: Future<Output = Result<A, Status>>,
     {
         let Self { connection, context, format, mut requests, mut record, .. } = self;
@@ -163,13 +169,13 @@ impl AdmittedCall {
     }
 }
 
-impl CallRecorder {
+impl CallMetricsGuard {
     fn conclude<T>(&mut self, outcome: &Result<T, Status>) {
         self.code = outcome.as_ref().map_or_else(|status| status.code, |_| Code::Ok);
     }
 }
 
-impl Drop for CallRecorder {
+impl Drop for CallMetricsGuard {
     fn drop(&mut self) {
         metrics::count_call(self.method, self.code, self.began.map(|began| began.elapsed()));
     }
@@ -178,7 +184,7 @@ impl Drop for CallRecorder {
 /// The caller as far as it is known, and its token if that is new.
 fn identify(
     connection: &ClientConnection,
-    rule: AccessRule,
+    rule: MethodAuthRequirement,
     format: WireFormat,
     headers: &HeaderMap,
 ) -> (CallPrincipal, Option<Box<[u8]>>) {
@@ -186,7 +192,7 @@ fn identify(
         (&connection.node.settings, CallPrincipal::Anonymous(connection.client.ip()));
     let (identity, token) = match token_of(headers, format) {
         _ if !settings.has_auth => return (CallPrincipal::Gateway, None),
-        _ if rule == AccessRule::Open => (None, None),
+        _ if rule == MethodAuthRequirement::Open => (None, None),
         Some(token) => (connection.server.tokens.known(token, settings.token_ttl), Some(token)),
         None => (connection.certified.get().filter(|_| format == WireFormat::Grpc).cloned(), None),
     };
@@ -203,7 +209,7 @@ async fn interruption(node: &NodeHandle, needs_leader: bool, grace: Duration) ->
     };
     tokio::select! {
         () = stopped => Status::STOPPED,
-        _ = leadership.wait_for(|it| *it == Leadership::Lost), if needs_leader => Status::NO_LEADER,
+        _ = leadership.wait_for(|it| *it == LeaderPresence::Lost), if needs_leader => Status::NO_LEADER,
     }
 }
 

@@ -29,9 +29,9 @@ const FLAG_END_HEADERS: u8 = 4;
 const BLOCK_BYTES_MAX: usize = 64 * 1024;
 
 /// The bytes of a client. It holds at most one read, and the headers of one request.
-pub(super) struct RepairedStream<R> {
+pub(super) struct Http2RepairStream<R> {
     client: R,
-    phase: RepairPhase,
+    phase: Http2RepairPhase,
     input: BytesMut,
     output: Bytes,
     /// What is left of a frame that passes unchanged.
@@ -40,34 +40,34 @@ pub(super) struct RepairedStream<R> {
     block: usize,
 }
 
-enum RepairPhase {
+enum Http2RepairPhase {
     Preface,
     FirstRequest,
-    Repairing(Box<HeaderCodec>),
+    Repairing(Box<Http2HeaderCodec>),
     Unchanged,
 }
 
-impl<R> RepairedStream<R> {
+impl<R> Http2RepairStream<R> {
     pub(super) fn new(client: R) -> Self {
         let (input, output) = Default::default();
-        Self { client, phase: RepairPhase::Preface, input, output, passing: 0, block: 0 }
+        Self { client, phase: Http2RepairPhase::Preface, input, output, passing: 0, block: 0 }
     }
 
     /// Takes the next piece of output from the input. It is empty if that needs more input.
     fn next_piece(&mut self) -> io::Result<Bytes> {
         match self.phase {
-            RepairPhase::Preface if self.input.starts_with(PREFACE) => {
-                self.phase = RepairPhase::FirstRequest;
+            Http2RepairPhase::Preface if self.input.starts_with(PREFACE) => {
+                self.phase = Http2RepairPhase::FirstRequest;
                 Ok(self.input.split_to(PREFACE.len()).freeze())
             }
-            RepairPhase::Preface if PREFACE.starts_with(&self.input) => Ok(Bytes::new()),
-            RepairPhase::Preface | RepairPhase::Unchanged => Ok(self.become_unchanged()),
-            RepairPhase::FirstRequest | RepairPhase::Repairing(_) => self.next_frames(),
+            Http2RepairPhase::Preface if PREFACE.starts_with(&self.input) => Ok(Bytes::new()),
+            Http2RepairPhase::Preface | Http2RepairPhase::Unchanged => Ok(self.become_unchanged()),
+            Http2RepairPhase::FirstRequest | Http2RepairPhase::Repairing(_) => self.next_frames(),
         }
     }
 
     fn become_unchanged(&mut self) -> Bytes {
-        self.phase = RepairPhase::Unchanged;
+        self.phase = Http2RepairPhase::Unchanged;
         std::mem::take(&mut self.input).freeze()
     }
 
@@ -95,30 +95,30 @@ impl<R> RepairedStream<R> {
     }
 
     fn next_headers(&mut self, length: usize) -> io::Result<Bytes> {
-        if let RepairPhase::Repairing(codec) = &mut self.phase {
+        if let Http2RepairPhase::Repairing(codec) = &mut self.phase {
             let headers = codec.decode(&self.input.split_to(length))?;
             return codec.encode_without_authority(headers);
         }
-        let mut codec = Box::new(HeaderCodec::new());
+        let mut codec = Box::new(Http2HeaderCodec::new());
         let mut headers = codec.decode(&self.input[..length]).ok();
         let Some(headers) = headers.take_if(has_invalid_authority) else {
             return Ok(self.become_unchanged());
         };
         self.input.advance(length);
         let encoded = codec.encode_without_authority(headers);
-        self.phase = RepairPhase::Repairing(codec);
+        self.phase = Http2RepairPhase::Repairing(codec);
         encoded
     }
 }
 
-impl<R: AsyncRead + Unpin> AsyncRead for RepairedStream<R> {
+impl<R: AsyncRead + Unpin> AsyncRead for Http2RepairStream<R> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         while self.output.is_empty() {
-            if matches!(self.phase, RepairPhase::Unchanged) {
+            if matches!(self.phase, Http2RepairPhase::Unchanged) {
                 return Pin::new(&mut self.client).poll_read(context, buffer);
             }
             self.output = self.next_piece()?;
@@ -143,11 +143,11 @@ fn has_invalid_authority(headers: &mut Headers) -> bool {
 }
 
 /// The codec of `h2`, on buffers in memory, which are always ready.
-struct HeaderCodec(h2::Codec<CodecBuffers, Bytes>);
+struct Http2HeaderCodec(h2::Codec<Http2CodecBuffers, Bytes>);
 
-type CodecBuffers = Join<Cursor<Vec<u8>>, Vec<u8>>;
+type Http2CodecBuffers = Join<Cursor<Vec<u8>>, Vec<u8>>;
 
-impl HeaderCodec {
+impl Http2HeaderCodec {
     fn new() -> Self {
         let mut codec = h2::Codec::new(tokio::io::join(Cursor::default(), Vec::new()));
         codec.set_max_recv_header_list_size(BLOCK_BYTES_MAX);

@@ -29,9 +29,9 @@ const TOKEN_BYTES: RangeInclusive<usize> = 44..=2 * NAME_BYTES_MAX;
 /// The tokens whose signatures the daemon has checked. It still checks with each request that their
 /// passwords are current. As in etcd, each member measures by itself how long a token is idle.
 #[derive(Default)]
-pub(super) struct TokenCache(Mutex<HashMap<Box<[u8]>, Arc<ClientIdentity>>>);
+pub(super) struct VerifiedTokenCache(Mutex<HashMap<Box<[u8]>, Arc<ClientIdentity>>>);
 
-impl TokenCache {
+impl VerifiedTokenCache {
     pub(super) fn known(&self, token: &[u8], ttl: Duration) -> Option<Arc<ClientIdentity>> {
         self.lock().get(token).filter(|it| it.used_at().elapsed() < ttl).cloned()
     }

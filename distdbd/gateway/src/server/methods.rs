@@ -7,7 +7,7 @@ use std::sync::Arc;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, ORIGIN};
 
-use crate::api::auth::{self, AccessRule};
+use crate::api::auth::{self, MethodAuthRequirement};
 use crate::api::{cluster, election, hash, health, kv, lease, lock, snapshot, txn, watch};
 use crate::metrics;
 use crate::server::call::AdmittedCall;
@@ -17,22 +17,22 @@ use crate::wire::response::{HttpResponse, WireFormat};
 
 type ResponseFuture = Pin<Box<dyn Future<Output = Result<HttpResponse, Infallible>> + Send>>;
 
-struct MethodEntry {
+struct GrpcMethodEntry {
     /// The path of gRPC.
     path: &'static str,
     /// The paths of the JSON gateway, after `/v3/`.
     json: &'static [&'static str],
-    rule: AccessRule,
+    rule: MethodAuthRequirement,
     handler: fn(AdmittedCall) -> ResponseFuture,
 }
 
 /// A method without a rule is only for root.
 macro_rules! methods {
     ($($path:literal $json:tt $kind:ident $handler:path $(=> $rule:ident)?,)*) => {
-        static METHODS: &[MethodEntry] = &[$(MethodEntry {
+        static METHODS: &[GrpcMethodEntry] = &[$(GrpcMethodEntry {
             path: $path,
             json: &$json,
-            rule: [$(AccessRule::$rule,)? AccessRule::Root][0],
+            rule: [$(MethodAuthRequirement::$rule,)? MethodAuthRequirement::Root][0],
             handler: |call| Box::pin(async { Ok(call.$kind($handler).await) }),
         }),*];
     };
@@ -133,7 +133,7 @@ pub(super) fn route(
 }
 
 fn begin(
-    method: &'static MethodEntry,
+    method: &'static GrpcMethodEntry,
     format: WireFormat,
     mut call: AdmittedCall,
 ) -> ResponseFuture {
@@ -151,7 +151,7 @@ fn begin(
 fn find(
     format: WireFormat,
     request: &hyper::Request<Incoming>,
-) -> Result<&'static MethodEntry, Status> {
+) -> Result<&'static GrpcMethodEntry, Status> {
     let path = request.uri().path();
     if format == WireFormat::Grpc {
         return METHODS.iter().find(|method| method.path == path).ok_or_else(|| {

@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::api::version::EtcdVersion;
 use crate::api::{cluster, kv};
 use crate::daemon::{check_version, is_unfit};
-use crate::node::{CallContext, Leadership, NodeHandle, version_of};
+use crate::node::{CallContext, LeaderPresence, NodeHandle, version_of};
 use crate::server::scrape::{scrape, try_request};
 use crate::wire::response::{HttpResponse, plain};
 
@@ -159,7 +159,7 @@ async fn check(context: Option<&CallContext>, needs: ProbeRequirements) -> Resul
     if needs.space && context.node.lacks_space(&status) {
         return Err("ALARM NOSPACE".to_owned());
     }
-    if needs.majority && *context.node.leadership.borrow() == Leadership::Lost {
+    if needs.majority && *context.node.leadership.borrow() == LeaderPresence::Lost {
         return Err("RAFT NO LEADER".to_owned());
     }
     if needs.majority {

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use crate::api::cluster::{db_bytes, votes};
 use crate::api::version::EtcdVersion;
 use crate::metrics;
-use crate::node::{Leadership, NodeHandle};
+use crate::node::{LeaderPresence, NodeHandle};
 
 /// Without an answer in this time, a scrape lacks the daemon's metrics.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -26,7 +26,7 @@ pub(super) async fn scrape(daemon: &Client, node: Option<&NodeHandle>) -> String
         try_request::<Metrics>(daemon, Request::Metrics),
         try_request::<Members>(daemon, Request::Members),
     );
-    let is_led = node.is_some_and(|it| *it.leadership.borrow() == Leadership::Known);
+    let is_led = node.is_some_and(|it| *it.leadership.borrow() == LeaderPresence::Known);
     let mut page = metrics::render(node.is_some(), is_led);
     let has_leader = status.as_ref().map_or(is_led, |status| status.leader.is_some());
     let help = "Whether the daemon runs and knows a leader.";

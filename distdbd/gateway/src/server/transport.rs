@@ -18,11 +18,11 @@ trait AsyncStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> AsyncStream for T {}
 
-type BufferedStream = BufWriter<Box<dyn AsyncStream>>;
+type WriteBufferedStream = BufWriter<Box<dyn AsyncStream>>;
 
 /// Whatever writes to it must be polled through [`ClientTransport::poll_then_flush`] of a clone.
 #[derive(Clone)]
-pub(super) struct ClientTransport(Arc<Mutex<BufferedStream>>);
+pub(super) struct ClientTransport(Arc<Mutex<WriteBufferedStream>>);
 
 impl ClientTransport {
     pub(super) fn new(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Self {
@@ -46,7 +46,7 @@ impl ClientTransport {
         poll_fn(|context| self.with(|it| it.poll_flush(context))).await
     }
 
-    fn with<T>(&self, work: impl FnOnce(Pin<&mut BufferedStream>) -> T) -> T {
+    fn with<T>(&self, work: impl FnOnce(Pin<&mut WriteBufferedStream>) -> T) -> T {
         work(Pin::new(&mut self.0.lock().expect("only one task uses it")))
     }
 }

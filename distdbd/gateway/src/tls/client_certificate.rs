@@ -14,7 +14,7 @@ tokio::task_local! {
     static PRESENTED: Cell<Option<CertificateSummary>>;
 }
 
-/// Runs a handshake whose verifier is [`RecordingVerifier`].
+/// Runs a handshake whose verifier is [`CertRecordingVerifier`].
 pub(super) async fn during<T>(
     handshake: impl Future<Output = T>,
 ) -> (T, Option<CertificateSummary>) {
@@ -23,9 +23,9 @@ pub(super) async fn during<T>(
 
 /// Requires a certificate, and leaves every decision about it to the inner verifier.
 #[derive(Debug)]
-pub(super) struct RecordingVerifier(pub(super) Arc<dyn ClientCertVerifier>);
+pub(super) struct CertRecordingVerifier(pub(super) Arc<dyn ClientCertVerifier>);
 
-impl ClientCertVerifier for RecordingVerifier {
+impl ClientCertVerifier for CertRecordingVerifier {
     fn verify_client_cert(
         &self,
         certificate: &CertificateDer<'_>,

@@ -1,7 +1,7 @@
 //! Limits the memory for what clients have not read yet.
 //!
-//! Each response has a [`BacklogShare`], which counts its chunks until HTTP has sent them. A stream
-//! makes further messages only while its account and the whole [`SendBacklog`] are within their
+//! Each response has a [`ResponseBacklogShare`], which counts its chunks until HTTP has sent them. A stream
+//! makes further messages only while its account and the whole [`UnsentResponseBacklog`] are within their
 //! budgets. If the backlog stays full, the connections of clients that do not read are closed, so
 //! that the others can continue.
 
@@ -36,26 +36,26 @@ const OVERRUN_FACTOR: usize = 8;
 
 /// Responses whose progress is judged together, with their sums at one moment.
 #[derive(Default)]
-struct ResponseGroup {
-    accounts: Vec<Arc<BacklogShare>>,
+struct ResponseProgressGroup {
+    accounts: Vec<Arc<ResponseBacklogShare>>,
     unsent: usize,
     sent: usize,
 }
 
 /// What all responses of one kind have not sent.
 #[derive(Debug)]
-pub(crate) struct SendBacklog {
+pub(crate) struct UnsentResponseBacklog {
     bytes: &'static AtomicMetric,
     bytes_max: usize,
     /// What accounts have beyond [`SHARE_BYTES`] each.
     beyond_shares: AtomicMetric,
-    accounts: Mutex<BTreeMap<u64, Weak<BacklogShare>>>,
+    accounts: Mutex<BTreeMap<u64, Weak<ResponseBacklogShare>>>,
     last_id: AtomicU64,
     filled: Notify,
     freed: Notify,
 }
 
-impl SendBacklog {
+impl UnsentResponseBacklog {
     /// Starts the task that disconnects clients which read too little within `stall_timeout`.
     pub(crate) fn spawn(
         bytes: &'static AtomicMetric,
@@ -76,8 +76,11 @@ impl SendBacklog {
     }
 
     /// An account for a response. Cancelling `evicted` closes its connection.
-    pub(crate) fn open(self: &Arc<Self>, evicted: Arc<CancellationToken>) -> Arc<BacklogShare> {
-        let account = Arc::new(BacklogShare {
+    pub(crate) fn open(
+        self: &Arc<Self>,
+        evicted: Arc<CancellationToken>,
+    ) -> Arc<ResponseBacklogShare> {
+        let account = Arc::new(ResponseBacklogShare {
             backlog: Arc::clone(self),
             id: self.last_id.fetch_add(1, Ordering::Relaxed),
             unsent: AtomicMetric::new(),
@@ -102,10 +105,10 @@ impl SendBacklog {
     }
 
     /// The responses of each connection, since one may wait for the others; the longest first.
-    fn groups(&self) -> Vec<ResponseGroup> {
+    fn groups(&self) -> Vec<ResponseProgressGroup> {
         let is_overrun = self.bytes.get() >= OVERRUN_FACTOR * self.bytes_max;
         let all: Vec<_> = self.accounts().values().filter_map(Weak::upgrade).collect();
-        let mut groups = BTreeMap::<_, ResponseGroup>::new();
+        let mut groups = BTreeMap::<_, ResponseProgressGroup>::new();
         for account in all {
             let connection = Arc::as_ptr(&account.evicted);
             let group = groups.entry((connection, is_overrun.then_some(account.id))).or_default();
@@ -118,9 +121,9 @@ impl SendBacklog {
         groups
     }
 
-    fn evict_among(&self, groups: Vec<ResponseGroup>) {
+    fn evict_among(&self, groups: Vec<ResponseProgressGroup>) {
         let mut excess = self.bytes.get().saturating_sub(self.bytes_max / 4 * 3);
-        for ResponseGroup { accounts, unsent, sent } in groups {
+        for ResponseProgressGroup { accounts, unsent, sent } in groups {
             let read = accounts.iter().map(|it| it.sent.get()).sum::<usize>() - sent;
             // A chunk that is partly sent still counts as a whole.
             let left: usize = accounts.iter().map(|it| it.unsent.get()).sum();
@@ -150,15 +153,15 @@ impl SendBacklog {
         self.bytes.get() >= self.bytes_max
     }
 
-    fn accounts(&self) -> MutexGuard<'_, BTreeMap<u64, Weak<BacklogShare>>> {
+    fn accounts(&self) -> MutexGuard<'_, BTreeMap<u64, Weak<ResponseBacklogShare>>> {
         self.accounts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// What one response has not sent.
 #[derive(Debug)]
-pub(crate) struct BacklogShare {
-    backlog: Arc<SendBacklog>,
+pub(crate) struct ResponseBacklogShare {
+    backlog: Arc<UnsentResponseBacklog>,
     id: u64,
     unsent: AtomicMetric,
     sent: AtomicMetric,
@@ -168,7 +171,7 @@ pub(crate) struct BacklogShare {
     evicted: Arc<CancellationToken>,
 }
 
-impl BacklogShare {
+impl ResponseBacklogShare {
     /// Waits until the memory budget allows more messages.
     pub(crate) async fn capacity(&self) {
         while !self.has_capacity() {
@@ -231,7 +234,7 @@ impl BacklogShare {
     }
 }
 
-impl Drop for BacklogShare {
+impl Drop for ResponseBacklogShare {
     fn drop(&mut self) {
         self.backlog.accounts().remove(&self.id);
     }
@@ -241,7 +244,7 @@ impl Drop for BacklogShare {
 #[derive(Debug)]
 pub(crate) struct ResponseChunk {
     bytes: Bytes,
-    charged: Option<(Arc<BacklogShare>, usize)>,
+    charged: Option<(Arc<ResponseBacklogShare>, usize)>,
 }
 
 impl From<Vec<u8>> for ResponseChunk {
@@ -282,7 +285,8 @@ mod tests {
     #[tokio::test]
     async fn one_long_message_holds_up_no_other_stream() {
         static BYTES: AtomicMetric = AtomicMetric::new();
-        let backlog = SendBacklog::spawn(&BYTES, 2 * SHARE_BYTES, Duration::from_hours(1));
+        let backlog =
+            UnsentResponseBacklog::spawn(&BYTES, 2 * SHARE_BYTES, Duration::from_hours(1));
         let [first, second, quick] = [(); 3].map(|()| backlog.open(Arc::default()));
         let unread = [(); 3].map(|()| first.charge(vec![0; SHARE_BYTES - 1]));
         assert!(backlog.is_full() && quick.has_capacity());
@@ -295,7 +299,7 @@ mod tests {
     #[tokio::test]
     async fn responses_may_wait_for_others_of_their_connection_up_to_a_limit() {
         static BYTES: AtomicMetric = AtomicMetric::new();
-        let backlog = SendBacklog::spawn(&BYTES, READ_BYTES_MIN, Duration::from_hours(1));
+        let backlog = UnsentResponseBacklog::spawn(&BYTES, READ_BYTES_MIN, Duration::from_hours(1));
         for (count, is_evicted) in [(OVERRUN_FACTOR - 1, false), (OVERRUN_FACTOR, true)] {
             let evicted = Arc::<CancellationToken>::default();
             let respond = |_| backlog.open(Arc::clone(&evicted)).charge(vec![0; READ_BYTES_MIN]);
@@ -310,7 +314,7 @@ mod tests {
     #[tokio::test]
     async fn a_full_backlog_disconnects_the_client_that_does_not_read_and_no_other() {
         static BYTES: AtomicMetric = AtomicMetric::new();
-        let backlog = SendBacklog::spawn(&BYTES, 1_000, Duration::from_millis(1));
+        let backlog = UnsentResponseBacklog::spawn(&BYTES, 1_000, Duration::from_millis(1));
         let [slow, quick] = [(); 2].map(|()| backlog.open(Arc::default()));
         let unread = slow.charge(vec![0; 1_000]);
         assert!(!quick.has_capacity());

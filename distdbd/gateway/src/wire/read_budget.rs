@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use tokio::sync::{Mutex, MutexGuard, Semaphore, SemaphorePermit};
 
-use crate::wire::backlog::SendBacklog;
+use crate::wire::backlog::UnsentResponseBacklog;
 
 /// The memory for long reads. One thread serves them, so more at a time would not be faster.
 const LONG_BYTES: u32 = 128 * 1024 * 1024;
@@ -18,22 +18,22 @@ const SHORT_BYTES: u32 = 64 * 1024 * 1024;
 const SHORT_BYTES_MAX: u32 = SHORT_BYTES / 4;
 
 #[derive(Debug)]
-pub(crate) struct ReadBudget {
+pub(crate) struct ReadMemoryBudget {
     short: Semaphore,
     long: Semaphore,
     overdraft: Mutex<()>,
-    answers: Arc<SendBacklog>,
+    answers: Arc<UnsentResponseBacklog>,
 }
 
-impl ReadBudget {
-    pub(crate) fn new(answers: Arc<SendBacklog>) -> Self {
+impl ReadMemoryBudget {
+    pub(crate) fn new(answers: Arc<UnsentResponseBacklog>) -> Self {
         let [short, long] = [SHORT_BYTES, LONG_BYTES].map(|bytes| Semaphore::new(bytes as usize));
         Self { short, long, overdraft: Mutex::new(()), answers }
     }
 
     /// An empty reservation.
-    pub(crate) fn open(&self) -> ReadReservation<'_> {
-        ReadReservation { budget: self, permit: None, overdraft: None }
+    pub(crate) fn open(&self) -> ReadMemoryReservation<'_> {
+        ReadMemoryReservation { budget: self, permit: None, overdraft: None }
     }
 
     fn lane(&self, bytes: usize) -> (&Semaphore, u32) {
@@ -44,13 +44,13 @@ impl ReadBudget {
 
 /// The memory of one call, until this is dropped.
 #[derive(Debug)]
-pub(crate) struct ReadReservation<'a> {
-    budget: &'a ReadBudget,
+pub(crate) struct ReadMemoryReservation<'a> {
+    budget: &'a ReadMemoryBudget,
     permit: Option<SemaphorePermit<'a>>,
     overdraft: Option<MutexGuard<'a, ()>>,
 }
 
-impl ReadReservation<'_> {
+impl ReadMemoryReservation<'_> {
     /// Reserves so many bytes, unless it has some. Returns `false` if it would have to queue.
     pub(crate) fn try_reserve(&mut self, expected: usize) -> bool {
         let (lane, bytes) = self.budget.lane(expected);

@@ -10,7 +10,7 @@ use flate2::bufread::MultiGzDecoder;
 use hyper::body::{Body, Incoming};
 use tokio::time::timeout;
 
-use crate::metrics::{self, GaugePermit};
+use crate::metrics::{self, GaugeIncrementGuard};
 use crate::proto::{Json, Message};
 use crate::status::{Code, Status};
 use crate::wire::response::{PREFIX_BYTES, WireFormat};
@@ -37,10 +37,10 @@ pub(crate) struct RequestReader {
     body: Incoming,
     format: WireFormat,
     buffer: BytesMut,
-    outline: JsonScanner,
-    held: Vec<GaugePermit>,
+    outline: JsonObjectEndFinder,
+    held: Vec<GaugeIncrementGuard>,
     /// For the last message, if it was compressed.
-    expanded: Option<GaugePermit>,
+    expanded: Option<GaugeIncrementGuard>,
 }
 
 impl RequestReader {
@@ -142,7 +142,7 @@ fn check_length(length: usize, max: usize) -> Result<(), Status> {
     Err(Status::new(Code::ResourceExhausted, message))
 }
 
-fn hold(bytes: usize) -> Result<GaugePermit, Status> {
+fn hold(bytes: usize) -> Result<GaugeIncrementGuard, Status> {
     metrics::REQUEST_BYTES.hold(bytes, LONG_BYTES_MAX).ok_or(Status::TOO_MANY_REQUESTS)
 }
 
@@ -169,14 +169,14 @@ fn split_frame(buffer: &mut BytesMut) -> Result<Option<GrpcFrame>, Status> {
 
 /// Finds the end of a JSON object that arrives in pieces. It looks at each byte once.
 #[derive(Debug, Default)]
-struct JsonScanner {
+struct JsonObjectEndFinder {
     seen: usize,
     depth: usize,
     is_in_string: bool,
     is_escaped: bool,
 }
 
-impl JsonScanner {
+impl JsonObjectEndFinder {
     /// Takes an object from the buffer, if it is complete.
     fn split(&mut self, buffer: &mut BytesMut) -> Result<Option<Bytes>, Status> {
         if self.seen == 0 {
@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn objects_are_found_however_they_arrive() {
         let (mut outline, mut buffer, mut found) =
-            (JsonScanner::default(), BytesMut::new(), Vec::new());
+            (JsonObjectEndFinder::default(), BytesMut::new(), Vec::new());
         for byte in br#" {"a":{"b":"}\"\\"}} {} "# {
             buffer.extend([byte]);
             found.extend(outline.split(&mut buffer).expect("it is JSON"));

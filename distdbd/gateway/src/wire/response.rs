@@ -13,10 +13,10 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::metrics;
-use crate::proto::chunked::{ChunkedEncode, ChunkedEncoder};
+use crate::proto::chunked::{ChunkedProtobufEncode, ChunkedProtobufEncoder};
 use crate::proto::{Json, Message};
 use crate::status::{Code, Status};
-use crate::wire::backlog::{ACCOUNT_BYTES_MAX, BacklogShare, ResponseChunk};
+use crate::wire::backlog::{ACCOUNT_BYTES_MAX, ResponseBacklogShare, ResponseChunk};
 
 /// Before each message of gRPC: whether it is compressed, and its length.
 pub(crate) const PREFIX_BYTES: usize = 5;
@@ -32,7 +32,7 @@ pub(crate) enum WireFormat {
 pub(crate) type HttpResponse = hyper::Response<ResponseBody>;
 
 /// What a stream's handler has made: messages, and perhaps an error at the end.
-pub(crate) type StreamOutput = Result<ResponseChunk, Status>;
+pub(crate) type ResponseStreamItem = Result<ResponseChunk, Status>;
 
 impl WireFormat {
     /// Appends a message.
@@ -49,16 +49,20 @@ impl WireFormat {
     /// Encodes a message that has this `long_length`, while other calls go on.
     pub(crate) async fn encode_long(
         self,
-        message: impl ChunkedEncode,
+        message: impl ChunkedProtobufEncode,
         length: usize,
     ) -> Vec<Vec<u8>> {
         let prefix = if self == Self::Grpc { prefix(length).into() } else { Vec::new() };
-        ChunkedEncoder::of(message, self == Self::Json, prefix).await
+        ChunkedProtobufEncoder::of(message, self == Self::Json, prefix).await
     }
 
     /// The response with the only message of a call.
     pub(crate) fn answer(self, message: Vec<ResponseChunk>) -> HttpResponse {
-        let rest = if self == Self::Grpc { BodyRemainder::Success } else { BodyRemainder::Nothing };
+        let rest = if self == Self::Grpc {
+            ResponseBodyRemainder::Success
+        } else {
+            ResponseBodyRemainder::Nothing
+        };
         self.response(ResponseBody { first: message.into_iter(), rest })
     }
 
@@ -66,11 +70,11 @@ impl WireFormat {
     pub(crate) fn stream(
         self,
         first: Option<ResponseChunk>,
-        rest: mpsc::UnboundedReceiver<StreamOutput>,
+        rest: mpsc::UnboundedReceiver<ResponseStreamItem>,
     ) -> HttpResponse {
         self.response(ResponseBody {
             first: Vec::from_iter(first).into_iter(),
-            rest: BodyRemainder::Stream(self, rest),
+            rest: ResponseBodyRemainder::Stream(self, rest),
         })
     }
 
@@ -81,8 +85,10 @@ impl WireFormat {
             let error = json!({ "error": text, "code": status.code as u8, "message": text });
             return plain(status.code.http(), "application/json", error.to_string());
         }
-        let mut response = self
-            .response(ResponseBody { first: Vec::new().into_iter(), rest: BodyRemainder::Nothing });
+        let mut response = self.response(ResponseBody {
+            first: Vec::new().into_iter(),
+            rest: ResponseBodyRemainder::Nothing,
+        });
         response.headers_mut().extend(trailers(Some(status)));
         response
     }
@@ -109,7 +115,7 @@ fn prefix(length: usize) -> [u8; PREFIX_BYTES] {
 pub(crate) fn plain(code: StatusCode, kind: &'static str, text: String) -> HttpResponse {
     let body = ResponseBody {
         first: vec![text.into_bytes().into()].into_iter(),
-        rest: BodyRemainder::Nothing,
+        rest: ResponseBodyRemainder::Nothing,
     };
     let mut response = HttpResponse::new(body);
     *response.status_mut() = code;
@@ -149,15 +155,15 @@ fn trailers(failure: Option<&Status>) -> HeaderMap {
 #[derive(Debug)]
 pub(crate) struct ResponseBody {
     first: std::vec::IntoIter<ResponseChunk>,
-    rest: BodyRemainder,
+    rest: ResponseBodyRemainder,
 }
 
 #[derive(Debug)]
-enum BodyRemainder {
+enum ResponseBodyRemainder {
     Nothing,
     /// The trailers of gRPC.
     Success,
-    Stream(WireFormat, mpsc::UnboundedReceiver<StreamOutput>),
+    Stream(WireFormat, mpsc::UnboundedReceiver<ResponseStreamItem>),
 }
 
 impl hyper::body::Body for ResponseBody {
@@ -172,15 +178,17 @@ impl hyper::body::Body for ResponseBody {
             return Poll::Ready(Some(Ok(Frame::data(first))));
         }
         let (format, failure) = match &mut self.rest {
-            BodyRemainder::Nothing => return Poll::Ready(None),
-            BodyRemainder::Success => (WireFormat::Grpc, None),
-            BodyRemainder::Stream(format, pieces) => match ready!(pieces.poll_recv(context)) {
-                Some(Ok(chunk)) => return Poll::Ready(Some(Ok(Frame::data(chunk)))),
-                Some(Err(status)) => (*format, Some(status)),
-                None => (*format, None),
-            },
+            ResponseBodyRemainder::Nothing => return Poll::Ready(None),
+            ResponseBodyRemainder::Success => (WireFormat::Grpc, None),
+            ResponseBodyRemainder::Stream(format, pieces) => {
+                match ready!(pieces.poll_recv(context)) {
+                    Some(Ok(chunk)) => return Poll::Ready(Some(Ok(Frame::data(chunk)))),
+                    Some(Err(status)) => (*format, Some(status)),
+                    None => (*format, None),
+                }
+            }
         };
-        self.rest = BodyRemainder::Nothing;
+        self.rest = ResponseBodyRemainder::Nothing;
         let last = match format {
             WireFormat::Grpc => Some(Frame::trailers(trailers(failure.as_ref()))),
             WireFormat::Json => {
@@ -191,15 +199,15 @@ impl hyper::body::Body for ResponseBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.first.as_slice().is_empty() && matches!(self.rest, BodyRemainder::Nothing)
+        self.first.as_slice().is_empty() && matches!(self.rest, ResponseBodyRemainder::Nothing)
     }
 
     fn size_hint(&self) -> SizeHint {
         match self.rest {
-            BodyRemainder::Nothing => SizeHint::with_exact(
+            ResponseBodyRemainder::Nothing => SizeHint::with_exact(
                 self.first.as_slice().iter().map(|it| it.remaining() as u64).sum(),
             ),
-            BodyRemainder::Success | BodyRemainder::Stream(..) => SizeHint::new(),
+            ResponseBodyRemainder::Success | ResponseBodyRemainder::Stream(..) => SizeHint::new(),
         }
     }
 }
@@ -209,16 +217,16 @@ impl hyper::body::Body for ResponseBody {
 #[derive(Debug)]
 pub(crate) struct ResponseSink {
     format: WireFormat,
-    pieces: mpsc::UnboundedSender<StreamOutput>,
+    pieces: mpsc::UnboundedSender<ResponseStreamItem>,
     buffer: Vec<u8>,
-    pub(crate) account: Arc<BacklogShare>,
+    pub(crate) account: Arc<ResponseBacklogShare>,
 }
 
 impl ResponseSink {
     pub(crate) fn new(
         format: WireFormat,
-        pieces: mpsc::UnboundedSender<StreamOutput>,
-        account: Arc<BacklogShare>,
+        pieces: mpsc::UnboundedSender<ResponseStreamItem>,
+        account: Arc<ResponseBacklogShare>,
     ) -> Self {
         Self { format, pieces, buffer: Vec::new(), account }
     }
@@ -240,7 +248,10 @@ impl ResponseSink {
     }
 
     /// Adds a message that may be long, and encodes it piece by piece.
-    pub(crate) async fn push_in_pieces(&mut self, message: impl Message + Json + ChunkedEncode) {
+    pub(crate) async fn push_in_pieces(
+        &mut self,
+        message: impl Message + Json + ChunkedProtobufEncode,
+    ) {
         let Some(length) = message.long_length() else { return self.push(&message) };
         self.flush();
         let pieces = Box::pin(self.format.encode_long(message, length)).await;

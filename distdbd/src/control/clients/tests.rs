@@ -145,7 +145,7 @@ async fn a_list_that_waits_for_long_gives_its_permit_to_others() {
         let any = Reply::Cancel(Cancelled { cancelled: true });
         assert!(clients.answer(id, Answer::Reply(header, Ok(any))).is_none());
         others.pop();
-        matches!(clients.clients[&1].lines.back(), Some(OutgoingLine::Reply(it)) if it.2.is_ok())
+        matches!(clients.clients[&1].lines.back(), Some(OutgoingReplyLine::Reply(it)) if it.2.is_ok())
     });
     assert_eq!(made, [false, true]);
 }

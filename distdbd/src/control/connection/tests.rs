@@ -12,7 +12,7 @@ fn connect() -> (UnixStream, mpsc::Receiver<ClientInput>, Arc<ClientMemoryBudget
     let (inputs, driver) = mpsc::channel(1_000);
     let (node, budget) = ("node1".parse().expect("a name"), Arc::new(ClientMemoryBudget::new(1)));
     let (peer, flow) = (
-        ClientCredentials::of(&ours).expect("ids"),
+        UnixPeerCredentials::of(&ours).expect("ids"),
         ClientFlowControl::new(&budget, 0).expect("a permit"),
     );
     tokio::spawn(serve(ours, peer, flow, 1, node, inputs, &TaskTracker::new()));

@@ -9,10 +9,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::control::agent_clients::ConnectedAgent;
 use crate::control::limits::memory_budget::{
-    ClientMemoryBudget, ConnectionBytes, ConnectionPermit,
+    ClientMemoryBudget, ConnectionMemoryShare, ConnectionPermit,
 };
-use crate::control::limits::user_share::UserShare;
-use crate::control::reply_writer::EncodedLines;
+use crate::control::limits::user_share::PerUserLimits;
+use crate::control::reply_writer::EncodedReplyLines;
 
 /// If a client has this much to read, now or soon, no more long answers are made for it.
 const LONG_REPLIES_BYTES_MAX: usize = ANSWER_BYTES_MAX;
@@ -26,13 +26,13 @@ const ANSWER_BYTES_MIN: usize = 64 * 1024;
 /// The queue of unread lines has no limit of its own: these counters limit it.
 #[derive(Debug)]
 pub(crate) struct ClientFlowControl {
-    pub(crate) share: Arc<UserShare>,
+    pub(crate) share: Arc<PerUserLimits>,
     /// The agent that relays the connection.
     pub(crate) agent: Option<Arc<ConnectedAgent>>,
     /// The size of unanswered requests.
-    pub(crate) request_bytes: ConnectionBytes,
+    pub(crate) request_bytes: ConnectionMemoryShare,
     /// The size of the queue.
-    pub(crate) unread: ConnectionBytes,
+    pub(crate) unread: ConnectionMemoryShare,
     /// When the client last read something, by the count of [`ClientFlowControl::note_read`].
     read_at: AtomicU64,
     /// Requests whose last line was not written yet. The reader limits their number.
@@ -135,7 +135,7 @@ impl ClientFlowControl {
     }
 
     /// Counts lines that were written.
-    pub(crate) fn count(&self, lines: &EncodedLines) {
+    pub(crate) fn count(&self, lines: &EncodedReplyLines) {
         self.outstanding.fetch_sub(lines.requests, Ordering::Relaxed);
         self.nameless.fetch_sub(lines.nameless, Ordering::Relaxed);
         self.watch_lines.fetch_sub(lines.watch_lines, Ordering::Relaxed);

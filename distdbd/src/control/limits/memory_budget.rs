@@ -26,7 +26,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use crate::control::limits::fair_scheduler::{FairScheduler, InFlightPermit, UserThrottle};
-use crate::control::limits::user_share::{PermitPool, UserPermit, UserShare};
+use crate::control::limits::user_share::{PerUserLimits, PermitPool, UserQuotaPermit};
 use crate::control::user_lookup::UserNameCache;
 use crate::directories::is_privileged;
 
@@ -68,15 +68,15 @@ pub(crate) struct ClientMemoryBudget {
     long_lines: PermitPool,
     lists: PermitPool,
     watches: PermitPool,
-    shares: Mutex<HashMap<u64, Arc<UserShare>>>,
+    shares: Mutex<HashMap<u64, Arc<PerUserLimits>>>,
     scheduler: Arc<FairScheduler>,
 }
 
 /// The permit of a connection. It keeps its user's share from being forgotten.
 #[derive(Debug)]
 pub(crate) struct ConnectionPermit {
-    _permit: UserPermit,
-    pub(crate) share: Arc<UserShare>,
+    _permit: UserQuotaPermit,
+    pub(crate) share: Arc<PerUserLimits>,
 }
 
 /// The budget that a request takes until it is answered.
@@ -85,9 +85,9 @@ pub(crate) struct RequestPermits {
     /// The request's share of the connection's bytes.
     pub(crate) bytes: usize,
     /// A permit for an answer with many keys.
-    pub(crate) list: Option<UserPermit>,
+    pub(crate) list: Option<UserQuotaPermit>,
     /// A permit among the open requests, or the memory of a watch.
-    pub(crate) _request: UserPermit,
+    pub(crate) _request: UserQuotaPermit,
     pub(crate) in_flight: Option<InFlightPermit>,
     /// The request's part of the user's time slice.
     pub(crate) time_slice: Option<OwnedSemaphorePermit>,
@@ -98,7 +98,7 @@ pub(crate) struct RequestPermits {
 impl RequestPermits {
     /// Takes the memory for a watch with a line of so many bytes. It doesn't wait: the request that
     /// cancels another watch may be the next of the connection.
-    pub(crate) fn for_watch(share: &UserShare, line_bytes: usize) -> Option<Self> {
+    pub(crate) fn for_watch(share: &PerUserLimits, line_bytes: usize) -> Option<Self> {
         // Its keys are in the watch, and in the index of watches.
         let permits = (REQUEST_BYTES + 2 * line_bytes).div_ceil(WATCH_PERMIT_BYTES);
         Some(Self { _request: share.watches.try_take_many(permits)?, ..Self::default() })
@@ -147,7 +147,7 @@ impl ClientMemoryBudget {
     }
 
     /// Numbers beyond those of uids stand for agents.
-    pub(crate) fn share(&self, uid: u64) -> Arc<UserShare> {
+    pub(crate) fn share(&self, uid: u64) -> Arc<PerUserLimits> {
         let mut shares = self.shares.lock().expect("no holder panics");
         if let Some(share) = shares.get(&uid) {
             return Arc::clone(share);
@@ -156,7 +156,7 @@ impl ClientMemoryBudget {
             shares.retain(|_, share| Arc::strong_count(share) > 1);
         }
         let is_privileged = u32::try_from(uid).is_ok_and(is_privileged);
-        let share = UserShare {
+        let share = PerUserLimits {
             is_privileged,
             names: UserNameCache::default(),
             connections: self.connections.for_user(is_privileged),
@@ -172,8 +172,11 @@ impl ClientMemoryBudget {
     }
 
     /// The empty counters of a new connection: for its requests, and for its unread answers.
-    pub(super) fn parts(&self, share: &UserShare) -> (ConnectionBytes, ConnectionBytes) {
-        let part = |all, user, all_max| ConnectionBytes {
+    pub(super) fn parts(
+        &self,
+        share: &PerUserLimits,
+    ) -> (ConnectionMemoryShare, ConnectionMemoryShare) {
+        let part = |all, user, all_max| ConnectionMemoryShare {
             all: Arc::clone(all),
             all_max,
             user: Arc::clone(user),
@@ -204,7 +207,7 @@ impl ClientMemoryBudget {
 
 /// A connection's share of a common counter. It is returned when this is dropped.
 #[derive(Debug)]
-pub(crate) struct ConnectionBytes {
+pub(crate) struct ConnectionMemoryShare {
     all: Arc<AtomicUsize>,
     all_max: usize,
     user: Arc<AtomicUsize>,
@@ -212,7 +215,7 @@ pub(crate) struct ConnectionBytes {
     own: AtomicUsize,
 }
 
-impl ConnectionBytes {
+impl ConnectionMemoryShare {
     /// What all connections of its user have, in bytes.
     pub(crate) fn user_bytes(&self) -> usize {
         self.user.load(Ordering::Relaxed)
@@ -259,7 +262,7 @@ impl ConnectionBytes {
     }
 }
 
-impl Drop for ConnectionBytes {
+impl Drop for ConnectionMemoryShare {
     fn drop(&mut self) {
         self.give_back(usize::MAX);
     }
@@ -267,13 +270,13 @@ impl Drop for ConnectionBytes {
 
 /// A permit for a long line.
 #[derive(Debug)]
-pub(crate) struct LongLinePermit {
-    permit: UserPermit,
+pub(crate) struct LargeRequestPermit {
+    permit: UserQuotaPermit,
     since: Instant,
 }
 
-impl LongLinePermit {
-    pub(crate) async fn take(share: &UserShare) -> Self {
+impl LargeRequestPermit {
+    pub(crate) async fn take(share: &PerUserLimits) -> Self {
         Self { permit: share.long_lines.take().await, since: Instant::now() }
     }
 }
@@ -281,7 +284,7 @@ impl LongLinePermit {
 /// Runs `future`. If it holds `permit` for too long while others wait for it, gives up and returns
 /// `None`.
 pub(crate) async fn unless_wanted<T>(
-    permit: Option<&LongLinePermit>,
+    permit: Option<&LargeRequestPermit>,
     future: impl Future<Output = T>,
 ) -> Option<T> {
     let mut future = pin!(future);
@@ -365,13 +368,13 @@ mod tests {
     #[tokio::test]
     async fn a_stalled_line_goes_when_others_want_its_memory() {
         let budget = ClientMemoryBudget::new(1);
-        let stalled = LongLinePermit::take(&budget.share(0)).await;
+        let stalled = LargeRequestPermit::take(&budget.share(0)).await;
         let line = || unless_wanted(Some(&stalled), std::future::pending::<()>());
         let kept = tokio::time::timeout(LONG_LINE_TIME_MAX * 2, line()).await;
         assert!(kept.is_err(), "nobody wanted it");
         let mut others = Vec::new();
         for _ in 1..LONG_LINES_MAX {
-            others.push(LongLinePermit::take(&budget.share(0)).await);
+            others.push(LargeRequestPermit::take(&budget.share(0)).await);
         }
         assert!(line().await.is_none());
     }

@@ -42,28 +42,28 @@ pub(crate) struct UserSemaphores(Vec<Arc<Semaphore>>);
 
 /// A permit; it is free again when this is dropped.
 #[derive(Debug, Default)]
-pub(crate) struct UserPermit(Vec<OwnedSemaphorePermit>);
+pub(crate) struct UserQuotaPermit(Vec<OwnedSemaphorePermit>);
 
 impl UserSemaphores {
-    pub(crate) async fn take(&self) -> UserPermit {
-        let mut permit = UserPermit::default();
+    pub(crate) async fn take(&self) -> UserQuotaPermit {
+        let mut permit = UserQuotaPermit::default();
         for limit in &self.0 {
             permit.0.push(Arc::clone(limit).acquire_owned().await.expect("it is never closed"));
         }
         permit
     }
 
-    pub(crate) fn try_take(&self) -> Option<UserPermit> {
+    pub(crate) fn try_take(&self) -> Option<UserQuotaPermit> {
         self.try_take_many(1)
     }
 
-    pub(crate) fn try_take_many(&self, count: usize) -> Option<UserPermit> {
+    pub(crate) fn try_take_many(&self, count: usize) -> Option<UserQuotaPermit> {
         let count = u32::try_from(count).ok()?;
         let taken = self.0.iter().map(|limit| Arc::clone(limit).try_acquire_many_owned(count).ok());
-        taken.collect::<Option<_>>().map(UserPermit)
+        taken.collect::<Option<_>>().map(UserQuotaPermit)
     }
 
-    pub(crate) async fn take_within(&self, timeout: Duration) -> Option<UserPermit> {
+    pub(crate) async fn take_within(&self, timeout: Duration) -> Option<UserQuotaPermit> {
         match self.try_take() {
             None => tokio::time::timeout(timeout, self.take()).await.ok(),
             taken => taken,
@@ -71,7 +71,7 @@ impl UserSemaphores {
     }
 }
 
-impl UserPermit {
+impl UserQuotaPermit {
     /// Whether somebody else may be waiting for it.
     pub(super) fn is_wanted(&self) -> bool {
         self.0.iter().any(|permit| permit.semaphore().available_permits() == 0)
@@ -80,7 +80,7 @@ impl UserPermit {
 
 /// What all connections of one uid share.
 #[derive(Debug)]
-pub(crate) struct UserShare {
+pub(crate) struct PerUserLimits {
     pub(crate) is_privileged: bool,
     pub(crate) names: UserNameCache,
     pub(crate) connections: UserSemaphores,

@@ -20,33 +20,34 @@ const INTERVAL: Duration = Duration::from_millis(750);
 
 /// Samples of recent writes, by file.
 #[derive(Debug, Default)]
-pub(crate) struct ReadBackCheck {
-    files: BTreeMap<String, FileWriteSamples>,
+pub(crate) struct DiskReadBackCheck {
+    files: BTreeMap<String, FileReadBackSamples>,
     next_check: Option<Instant>,
 }
 
 #[derive(Debug)]
-struct FileWriteSamples {
-    first: WriteSample,
+struct FileReadBackSamples {
+    first: ReadBackSample,
     /// The latest write of an earlier block: a direct write restores all of its own block.
-    settled: WriteSample,
-    latest: WriteSample,
+    settled: ReadBackSample,
+    latest: ReadBackSample,
     /// `settled` and `latest` as of the previous check. Later writes may have gone into the copy.
-    earlier: [WriteSample; 2],
+    earlier: [ReadBackSample; 2],
     /// The inode and its change time at that check. An unchanged file is not read.
     version: Option<(u64, i64, i64)>,
 }
 
 #[derive(Debug, Clone)]
-struct WriteSample {
+struct ReadBackSample {
     offset: u64,
     bytes: Vec<u8>,
 }
 
-impl ReadBackCheck {
+impl DiskReadBackCheck {
     pub(crate) fn on_write(&mut self, name: &str, offset: u64, bytes: &[u8]) {
-        let latest = WriteSample { offset, bytes: bytes[..bytes.len().min(SAMPLE_BYTES)].to_vec() };
-        let is_untouched = |it: &WriteSample| it.offset + it.bytes.len() as u64 <= offset;
+        let latest =
+            ReadBackSample { offset, bytes: bytes[..bytes.len().min(SAMPLE_BYTES)].to_vec() };
+        let is_untouched = |it: &ReadBackSample| it.offset + it.bytes.len() as u64 <= offset;
         match self.files.get_mut(name).filter(|file| is_untouched(&file.latest)) {
             Some(file) => {
                 let before = std::mem::replace(&mut file.latest, latest);
@@ -57,7 +58,7 @@ impl ReadBackCheck {
             }
             None => {
                 let [first, settled, earlier @ ..] = [(); 4].map(|()| latest.clone());
-                let file = FileWriteSamples { first, settled, latest, earlier, version: None };
+                let file = FileReadBackSamples { first, settled, latest, earlier, version: None };
                 self.files.insert(name.to_owned(), file);
             }
         }
@@ -81,7 +82,7 @@ impl ReadBackCheck {
     }
 }
 
-impl FileWriteSamples {
+impl FileReadBackSamples {
     fn check(&mut self, path: &Path) -> io::Result<bool> {
         let found = fs::metadata(path)?;
         let version = Some((found.ino(), found.ctime(), found.ctime_nsec()));
@@ -91,7 +92,8 @@ impl FileWriteSamples {
         let file = File::open(path)?;
         // Direct writes would have to evict what is read ahead.
         let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM);
-        for WriteSample { offset, bytes } in self.earlier.iter().chain([&self.first, &self.latest])
+        for ReadBackSample { offset, bytes } in
+            self.earlier.iter().chain([&self.first, &self.latest])
         {
             let read = &mut [0; SAMPLE_BYTES][..bytes.len()];
             file.read_exact_at(read, *offset)?;
@@ -112,7 +114,8 @@ mod tests {
     fn an_older_copy_is_noticed_although_writes_go_on() {
         let directory = tempfile::tempdir().expect("a directory");
         let (path, start) = (directory.path().join("file"), Instant::now());
-        let (file, mut read_back) = (File::create(&path).expect("space"), ReadBackCheck::default());
+        let (file, mut read_back) =
+            (File::create(&path).expect("space"), DiskReadBackCheck::default());
         let mut write = |offset, bytes: &[u8], intervals| {
             file.write_all_at(bytes, offset).expect("space");
             read_back.on_write("file", offset, bytes);

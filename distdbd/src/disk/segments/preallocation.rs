@@ -16,7 +16,7 @@ use common::storage::Disk;
 use nix::errno::Errno;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise, posix_fallocate};
 
-use crate::disk::log_writer::DiskChange;
+use crate::disk::log_writer::QueuedDiskOperation;
 use crate::disk::segments::direct_io;
 use crate::disk::segments::rename_reserve::RenameSpaceReserve;
 use crate::disk::segments::zero_fill_pacing::{self, PIECE_BYTES, ZeroFillPacer};
@@ -42,7 +42,7 @@ pub(crate) struct SegmentPreallocation {
 
 /// A segment that the log counts on.
 #[derive(Debug)]
-pub(crate) struct SpareSegment {
+pub(crate) struct PreallocatedSegment {
     pub(crate) name: String,
     /// `None` once a reservation has taken too long.
     file: Option<Arc<File>>,
@@ -52,13 +52,13 @@ pub(crate) struct SpareSegment {
     promised: u64,
 }
 
-/// The outcome of [`SpareSegment::grow`].
-pub(crate) enum SegmentGrowth {
+/// The outcome of [`PreallocatedSegment::grow`].
+pub(crate) enum SegmentGrowOutcome {
     /// The length is as before.
     Unchanged,
     Done,
     /// The change waits for its end.
-    Running(DiskChange),
+    Running(QueuedDiskOperation),
 }
 
 impl SegmentPreallocation {
@@ -89,27 +89,33 @@ impl SegmentPreallocation {
 
     /// Waits until the space is reserved, or that has taken as long as `timeout`. The change gives
     /// the file its name.
-    pub(crate) fn take(self, timeout: Duration) -> io::Result<(SpareSegment, DiskChange)> {
+    pub(crate) fn take(
+        self,
+        timeout: Duration,
+    ) -> io::Result<(PreallocatedSegment, QueuedDiskOperation)> {
         let Self { name, bytes, begun, reserved, pace, thread } = self;
         drop(pace);
         let file = reserved.recv_timeout(timeout.saturating_sub(begun.elapsed()));
         let (own, has_failed) = (name.clone(), matches!(file, Err(RecvTimeoutError::Disconnected)));
-        let change: DiskChange = if has_failed || thread.is_finished() {
+        let change: QueuedDiskOperation = if has_failed || thread.is_finished() {
             let temporary = join(thread)?;
             Box::new(move |_| temporary.rename(&own))
         } else {
             Box::new(move |_| join(thread)?.rename(&own))
         };
-        Ok((SpareSegment { name, file: file.ok().map(Arc::new), bytes, promised: bytes }, change))
+        Ok((
+            PreallocatedSegment { name, file: file.ok().map(Arc::new), bytes, promised: bytes },
+            change,
+        ))
     }
 }
 
-impl SpareSegment {
+impl PreallocatedSegment {
     /// Reserves more space if it has less than `bytes`, and waits for that as long as `timeout`.
-    pub(crate) fn grow(&mut self, bytes: u64, timeout: Duration) -> io::Result<SegmentGrowth> {
+    pub(crate) fn grow(&mut self, bytes: u64, timeout: Duration) -> io::Result<SegmentGrowOutcome> {
         let Some(file) = self.file.clone().filter(|_| bytes > self.bytes) else {
             self.promised = self.promised.max(bytes);
-            return Ok(SegmentGrowth::Unchanged);
+            return Ok(SegmentGrowOutcome::Unchanged);
         };
         let ((running, ended), before) = (mpsc::channel::<()>(), self.bytes);
         let thread = spawn(move || {
@@ -118,18 +124,18 @@ impl SpareSegment {
         })?;
         let growth = if ended.recv_timeout(timeout) == Err(RecvTimeoutError::Timeout) {
             self.file = None;
-            SegmentGrowth::Running(Box::new(move |_| join(thread)))
+            SegmentGrowOutcome::Running(Box::new(move |_| join(thread)))
         } else {
-            join(thread).map(|()| SegmentGrowth::Done)?
+            join(thread).map(|()| SegmentGrowOutcome::Done)?
         };
         (self.bytes, self.promised) = (bytes, bytes);
         Ok(growth)
     }
 
     /// The change that makes the promised length durable, if the file is shorter.
-    pub(crate) fn into_last_growth(self) -> Option<DiskChange> {
+    pub(crate) fn into_last_growth(self) -> Option<QueuedDiskOperation> {
         let Self { name, bytes, promised, .. } = self;
-        (promised > bytes).then(|| -> DiskChange {
+        (promised > bytes).then(|| -> QueuedDiskOperation {
             Box::new(move |disk| {
                 let file = File::options().write(true).open(disk.path.join(&name))?;
                 allocate(&file, bytes, promised)?;
@@ -210,7 +216,7 @@ mod tests {
         let (filling, resume) = hanging(move || reserve(&path, NAME, 4_096, true));
         let (mut spare, naming) = filling.take(Duration::ZERO).expect("success is assumed");
         for bytes in [8_192, 20_000, 10_000] {
-            assert!(matches!(spare.grow(bytes, Duration::MAX), Ok(SegmentGrowth::Unchanged)));
+            assert!(matches!(spare.grow(bytes, Duration::MAX), Ok(SegmentGrowOutcome::Unchanged)));
         }
         drop(resume);
         naming(&mut disk).expect("free space");

@@ -26,13 +26,13 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(600);
 /// The backups of all connections.
 #[derive(Debug)]
 pub(crate) struct BackupStreams {
-    threads: BTreeMap<u64, Sender<(RequestId, BackupRequest)>>,
+    threads: BTreeMap<u64, Sender<(RequestId, BackupEncoderCommand)>>,
     /// The revision of each connection's last backup.
     revisions: BTreeMap<u64, u64>,
     pieces: tokio::sync::mpsc::Sender<ClientInput>,
 }
 
-enum BackupRequest {
+enum BackupEncoderCommand {
     Begin(Box<Source>, Backup),
     More(BackupMore),
 }
@@ -64,7 +64,7 @@ impl BackupStreams {
             self.threads.insert(request.connection, sender);
         }
         self.revisions.insert(request.connection, source.contents.state.revision);
-        self.forward(request, BackupRequest::Begin(Box::new(source), params))
+        self.forward(request, BackupEncoderCommand::Begin(Box::new(source), params))
     }
 
     /// The revision after which a connected client may ask for changes.
@@ -73,10 +73,10 @@ impl BackupStreams {
     }
 
     pub(super) fn go_on(&self, request: RequestId, more: BackupMore) -> Result<(), Failure> {
-        self.forward(request, BackupRequest::More(more))
+        self.forward(request, BackupEncoderCommand::More(more))
     }
 
-    fn forward(&self, request: RequestId, command: BackupRequest) -> Result<(), Failure> {
+    fn forward(&self, request: RequestId, command: BackupEncoderCommand) -> Result<(), Failure> {
         let thread = self.threads.get(&request.connection);
         thread.and_then(|thread| thread.send((request, command)).ok()).ok_or_else(none_open)
     }
@@ -94,7 +94,7 @@ fn none_open() -> Failure {
 
 /// The thread of a connection.
 struct BackupEncoder {
-    requests: Receiver<(RequestId, BackupRequest)>,
+    requests: Receiver<(RequestId, BackupEncoderCommand)>,
     pieces: tokio::sync::mpsc::Sender<ClientInput>,
     /// The request that the next piece answers.
     request: RequestId,
@@ -107,8 +107,8 @@ impl BackupEncoder {
         let mut last: Option<(Box<Source>, Backup)> = None;
         loop {
             let next = match self.next_request() {
-                Ok(BackupRequest::Begin(source, params)) => Some((source, params)),
-                Ok(BackupRequest::More(BackupMore { full })) => {
+                Ok(BackupEncoderCommand::Begin(source, params)) => Some((source, params)),
+                Ok(BackupEncoderCommand::More(BackupMore { full })) => {
                     let same = last.take().filter(|_| full);
                     same.map(|(source, params)| (source, Backup { since: None, ..params }))
                 }
@@ -131,7 +131,7 @@ impl BackupEncoder {
         }
     }
 
-    fn next_request(&mut self) -> Result<BackupRequest, RecvTimeoutError> {
+    fn next_request(&mut self) -> Result<BackupEncoderCommand, RecvTimeoutError> {
         let (request, command) = self.requests.recv_timeout(IDLE_TIME_MAX)?;
         self.request = request;
         Ok(command)
@@ -156,7 +156,7 @@ impl Write for BackupEncoder {
             self.send_piece(true);
             while !matches!(
                 self.next_request().map_err(io::Error::other)?,
-                BackupRequest::More(BackupMore { full: false })
+                BackupEncoderCommand::More(BackupMore { full: false })
             ) {
                 self.answer(Err(Failure::bad_request(
                     "this connection already has an open backup",

@@ -33,9 +33,9 @@ const HARMLESS: [&str; 10] =
 static LOG_END: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
 
 /// Keeps the last lines of the log. Each write is one line.
-pub(crate) struct LogTail;
+pub(crate) struct RecentLogLines;
 
-impl io::Write for LogTail {
+impl io::Write for RecentLogLines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let mut lines = LOG_END.lock().expect("no holder panics");
         if lines.len() == LINES_MAX {

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::driver::Driver;
 use crate::peers::PeerInput;
-use crate::peers::member_survey::{MemberSurveyor, SurveyedExplain};
+use crate::peers::member_survey::{MemberSurveyor, SurveyedExplainRequest};
 
 /// How long a member has for each step of its answer. An operator waits meanwhile.
 const SURVEY_STEP_TIMEOUT: Duration = Duration::from_millis(500);
@@ -26,7 +26,7 @@ const WAITING_MAX: usize = 256;
 /// The requests that wait for the survey. They share one, so that clients can't multiply the
 /// connections.
 #[derive(Debug, Default)]
-pub(crate) struct PendingExplains {
+pub(crate) struct PendingExplainRequests {
     waiting: usize,
     /// The answers so far. The channel closes when the survey is complete.
     survey: Option<watch::Receiver<Survey>>,
@@ -54,7 +54,7 @@ impl Driver {
             let complete = async { while progress.changed().await.is_ok() {} };
             let is_cut_short = tokio::time::timeout(time_max, complete).await.is_err();
             let survey = progress.borrow().clone();
-            let surveyed = Box::new(SurveyedExplain { id, params, survey, is_cut_short });
+            let surveyed = Box::new(SurveyedExplainRequest { id, params, survey, is_cut_short });
             // The receiver ends only when the process does.
             let _ = inputs.send(PeerInput::Surveyed(surveyed)).await;
         });
@@ -78,8 +78,12 @@ impl Driver {
         self.pending_explains.survey.insert(progress).clone()
     }
 
-    pub(crate) fn on_surveyed(&mut self, surveyed: SurveyedExplain, effects: &mut Effects<Node>) {
-        let SurveyedExplain { id, params, mut survey, is_cut_short } = surveyed;
+    pub(crate) fn on_surveyed(
+        &mut self,
+        surveyed: SurveyedExplainRequest,
+        effects: &mut Effects<Node>,
+    ) {
+        let SurveyedExplainRequest { id, params, mut survey, is_cut_short } = surveyed;
         self.pending_explains.waiting -= 1;
         survey.set_strangers(self.peers.shared().strangers.current());
         survey.set_left_behind(self.peers.shared().left_behind.current());

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::control::ClientInput;
 use crate::driver::Driver;
-use crate::join::discovery::InitRequest;
+use crate::join::discovery::PendingClusterInit;
 
 /// How long an `init` without a timeout may take. A look-up alone can take 35 s.
 const INIT_TIME: Duration = Duration::from_secs(120);
@@ -35,7 +35,7 @@ impl Driver {
         })?;
         let intent = if params.force { BootstrapIntent::ForcedInit } else { BootstrapIntent::Init };
         let ((answer, answered), answers) = (oneshot::channel(), self.answers.clone());
-        discovery.try_send(InitRequest { intent, since: Instant::now(), answer }).map_err(
+        discovery.try_send(PendingClusterInit { intent, since: Instant::now(), answer }).map_err(
             |_| {
                 Failure::new(ErrorCode::Overloaded, "too many init requests wait")
                     .retry_after_ms(500)

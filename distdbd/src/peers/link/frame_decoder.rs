@@ -5,13 +5,13 @@ use common::peer::fragment::Reassembly;
 use common::peer::frame::{self, Frame, FrameError, Kind};
 use common::sizes::FRAME_BYTES_MAX;
 
-use crate::peers::StampedMessages;
+use crate::peers::LamportStampedMessages;
 
 /// What has arrived since the driver was last given messages.
 #[derive(Default)]
 pub(super) struct PeerFrameDecoder {
     /// A clock may arrive long before the end of its message.
-    stamped: StampedMessages,
+    stamped: LamportStampedMessages,
     /// The size of these messages' frames.
     bytes: usize,
     reassembly: Reassembly,
@@ -23,7 +23,7 @@ impl PeerFrameDecoder {
     pub(super) fn take(
         &mut self,
         buffer: &mut BytesMut,
-    ) -> Result<Option<(StampedMessages, usize)>, FrameError> {
+    ) -> Result<Option<(LamportStampedMessages, usize)>, FrameError> {
         let mut taken = 0;
         while let Some(frame) = frame::decode(&buffer[taken..], FRAME_BYTES_MAX)? {
             if frame.kind != Kind::Fragment {

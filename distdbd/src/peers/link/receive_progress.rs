@@ -23,7 +23,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// The progress of a link's incoming frames.
 #[derive(Debug, Default)]
-pub(super) struct ReceiveProgress {
+pub(super) struct FrameReceiveProgress {
     /// Set while a frame is incomplete.
     awaited: Option<IncompleteFrame>,
     /// The bytes that were awaited, and the time that they took. Both are halved at [`QUEUE_BYTES`].
@@ -39,7 +39,7 @@ struct IncompleteFrame {
     notified_at: Instant,
 }
 
-impl ReceiveProgress {
+impl FrameReceiveProgress {
     /// The next read begins. `has_delivered` says that the driver was just given all messages that
     /// were begun before the last read.
     pub(super) fn on_wait(&mut self, now: Instant, is_incomplete: bool, has_delivered: bool) {
@@ -76,7 +76,7 @@ mod tests {
     /// Kilobytes arrive at these rates in bytes a second, and then nothing. Returns for how many
     /// milliseconds that counts as contact.
     fn pause_after(parts: &[(usize, u32)], is_incomplete: bool) -> u128 {
-        let (mut arrival, mut now) = (ReceiveProgress::default(), Instant::now());
+        let (mut arrival, mut now) = (FrameReceiveProgress::default(), Instant::now());
         for rate in parts.iter().flat_map(|(count, rate)| std::iter::repeat_n(*rate, *count)) {
             arrival.on_wait(now, true, false);
             now += Duration::from_secs(1_000) / rate;
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn idle_time_does_not_make_a_link_thin() {
-        let (mut arrival, begun) = (ReceiveProgress::default(), Instant::now());
+        let (mut arrival, begun) = (FrameReceiveProgress::default(), Instant::now());
         let later = begun + Duration::from_secs(60);
         arrival.on_wait(begun, false, true);
         arrival.on_read(later, 100);

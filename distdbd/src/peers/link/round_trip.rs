@@ -14,7 +14,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 /// What is known of a peer. Versions without pulses report nothing.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct PeerTiming {
+pub(crate) struct PeerLinkTimings {
     /// The round trip includes the time that messages wait for a thin link.
     pub(crate) round_trip: Option<Duration>,
     /// See [`common::node::Node::sync_time`].
@@ -93,12 +93,12 @@ impl RoundTripMeter {
         self.echoed > Some(micros(time - self.origin))
     }
 
-    pub(crate) fn timing(&self) -> PeerTiming {
-        PeerTiming {
+    pub(crate) fn timing(&self) -> PeerLinkTimings {
+        PeerLinkTimings {
             round_trip: self.round_trips[0].min(self.round_trips[1]),
             sync: self.sync,
             running_sync: self.sync.filter(|_| self.has_sync_grown),
-            ..PeerTiming::default()
+            ..PeerLinkTimings::default()
         }
     }
 }

@@ -54,7 +54,7 @@ struct LinkSenderState {
 }
 
 /// What the writer waits for.
-enum WriterWaitReason {
+enum LinkWriterWaitReason {
     Socket,
     /// New work, or this time.
     Work(Option<Instant>),
@@ -133,18 +133,18 @@ impl LinkSender {
     pub(super) async fn run(self: Arc<Self>, drained: Arc<Notify>) -> io::Result<()> {
         loop {
             match self.advance(&drained)? {
-                WriterWaitReason::Socket => self.stream.writable().await?,
-                WriterWaitReason::Work(None) => self.work.notified().await,
-                WriterWaitReason::Work(Some(due)) => {
+                LinkWriterWaitReason::Socket => self.stream.writable().await?,
+                LinkWriterWaitReason::Work(None) => self.work.notified().await,
+                LinkWriterWaitReason::Work(Some(due)) => {
                     let _ = tokio::time::timeout_at(due, self.work.notified()).await;
                 }
-                WriterWaitReason::End => return Ok(()),
+                LinkWriterWaitReason::End => return Ok(()),
             }
             tokio::task::coop::consume_budget().await;
         }
     }
 
-    fn advance(&self, drained: &Notify) -> io::Result<WriterWaitReason> {
+    fn advance(&self, drained: &Notify) -> io::Result<LinkWriterWaitReason> {
         let (mut state, now) = (self.lock(), Instant::now());
         let before = state.backlog.bytes();
         if before > BACKLOG_BYTES_MAX {
@@ -163,11 +163,11 @@ impl LinkSender {
         Ok(if is_busy {
             state
                 .not_before
-                .map_or(WriterWaitReason::Socket, |time| WriterWaitReason::Work(Some(time)))
+                .map_or(LinkWriterWaitReason::Socket, |time| LinkWriterWaitReason::Work(Some(time)))
         } else if state.is_finished && state.backlog.due().is_none() {
-            WriterWaitReason::End
+            LinkWriterWaitReason::End
         } else {
-            WriterWaitReason::Work(state.backlog.due())
+            LinkWriterWaitReason::Work(state.backlog.due())
         })
     }
 

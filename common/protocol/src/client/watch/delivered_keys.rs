@@ -11,7 +11,7 @@ use crate::ops::bytes;
 use crate::ops::watching::{EventKind, WatchEvent};
 
 #[derive(Debug, Default)]
-pub(super) struct DeliveredKeys {
+pub(super) struct WatchDeliveredKeys {
     /// The hash of what each key holds.
     keys: BTreeMap<Key, u64>,
     /// The modes whose current keys have not all arrived.
@@ -20,7 +20,7 @@ pub(super) struct DeliveredKeys {
     received: BTreeSet<Key>,
 }
 
-impl DeliveredKeys {
+impl WatchDeliveredKeys {
     /// The watch begins, and hears of all keys in these modes first.
     pub(super) fn begin(&mut self, awaited: Vec<Mode>) {
         (self.awaited, self.received) = (awaited, BTreeSet::new());
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn a_resumed_watch_delivers_only_what_has_changed() {
-        let mut delivered = DeliveredKeys::default();
+        let mut delivered = WatchDeliveredKeys::default();
         let mode = Mode::Causal;
         delivered.begin(Vec::new());
         delivered.take(&mut vec![put("a", "1"), put("b", "1"), put("c", "1")], (mode, false, 1));

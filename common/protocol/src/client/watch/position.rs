@@ -1,7 +1,7 @@
 //! The progress of one watch, which decides where it resumes.
 
 use crate::client::error::Error;
-use crate::client::watch::delivered_keys::DeliveredKeys;
+use crate::client::watch::delivered_keys::WatchDeliveredKeys;
 use crate::identity::ClusterId;
 use crate::key::Key;
 use crate::modes::Mode;
@@ -30,8 +30,8 @@ pub struct Changes {
 pub(super) struct WatchPosition {
     /// `None` until the watch has begun for the first time.
     resume: Option<u64>,
-    open: PartialRevision,
-    delivered: DeliveredKeys,
+    open: PartlyReceivedRevision,
+    delivered: WatchDeliveredKeys,
     /// A revision that was handled up to a key.
     handled: Option<(u64, Key)>,
     /// The mode that numbers the revisions, unless it is raft. We can't resume from such numbers.
@@ -97,7 +97,7 @@ impl WatchPosition {
         let mut events = self.open.take(events, bytes, more)?;
         let bytes = std::mem::take(&mut self.open.bytes);
         if !more {
-            self.open = PartialRevision::default();
+            self.open = PartlyReceivedRevision::default();
         }
         if let Some((_, last)) = self.handled.take_if(|(cut, _)| *cut == revision)
             && let Some(at) = events.iter().position(|event| event.key == last)
@@ -116,7 +116,7 @@ impl WatchPosition {
 
     /// Gives up the changes before `floor`, with a revision that is partly received.
     pub(super) fn skip_to(&mut self, floor: u64) {
-        self.open = PartialRevision::default();
+        self.open = PartlyReceivedRevision::default();
         self.advance(floor);
     }
 
@@ -139,7 +139,7 @@ impl WatchPosition {
 
 /// A partly received revision.
 #[derive(Debug, Default)]
-struct PartialRevision {
+struct PartlyReceivedRevision {
     /// What is not delivered yet, and its bytes as they came.
     events: Vec<WatchEvent>,
     bytes: usize,
@@ -149,7 +149,7 @@ struct PartialRevision {
     again: usize,
 }
 
-impl PartialRevision {
+impl PartlyReceivedRevision {
     /// Takes the changes of a line. Those to be delivered, if it is time.
     fn take(&mut self, events: &[WatchEvent], bytes: usize, more: bool) -> Option<Vec<WatchEvent>> {
         let known = self.again.min(events.len());
@@ -182,7 +182,7 @@ mod tests {
             let event = json!({ "type": "delete", "key": key, "revision": 5 });
             serde_json::from_value::<WatchEvent>(event).unwrap()
         });
-        let mut open = PartialRevision::default();
+        let mut open = PartlyReceivedRevision::default();
         assert_eq!(open.take(&events[..1], TOGETHER_BYTES_MAX, true), Some(events[..1].to_vec()));
         assert_eq!(open.take(&events[1..2], 0, true), Some(events[1..2].to_vec()));
         open.begin_again();

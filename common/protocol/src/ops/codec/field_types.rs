@@ -16,7 +16,9 @@ use crate::modes::{Mode, Resolver};
 use crate::ops::Id;
 use crate::ops::acks::Acks;
 use crate::ops::bytes::{self, Base64Bytes, TextBytes};
-use crate::ops::codec::{FieldGroup, FieldReader, JsonField, ObjectWriter, field_via_serde};
+use crate::ops::codec::{
+    FieldGroup, JsonField, JsonFieldReader, JsonObjectWriter, field_via_serde,
+};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::fault::Direction;
 use crate::value::Value;
@@ -30,11 +32,11 @@ field_via_serde! {
 macro_rules! added_by_the_node {
     ($($type:ty),*) => {$(
         impl JsonField for $type {
-            fn take(_: &mut FieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
+            fn take(_: &mut JsonFieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
                 Ok(None)
             }
 
-            fn put(&self, _: &str, _: &mut ObjectWriter) {}
+            fn put(&self, _: &str, _: &mut JsonObjectWriter) {}
         }
     )*};
 }
@@ -42,20 +44,20 @@ macro_rules! added_by_the_node {
 added_by_the_node!(Verifier, Visible, Arc<User>, NodeId);
 
 impl JsonField for Context {
-    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
+    fn take(from: &mut JsonFieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         let Some(text) = from.read_text(name)? else { return Ok(None) };
         let context: Result<Self, _> = text.parse();
         context.map(Some).map_err(|error| from.wrong(name, &error.to_string()))
     }
 
-    fn put(&self, name: &str, to: &mut ObjectWriter) {
+    fn put(&self, name: &str, to: &mut JsonObjectWriter) {
         to.json(name, "", &self.to_string());
     }
 }
 
 /// A number or a word.
 impl JsonField for Acks {
-    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
+    fn take(from: &mut JsonFieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         #[derive(Deserialize)]
         #[serde(untagged, expecting = "expected a positive number, majority or all")]
         enum AcksJson {
@@ -74,7 +76,7 @@ impl JsonField for Acks {
         }))
     }
 
-    fn put(&self, name: &str, to: &mut ObjectWriter) {
+    fn put(&self, name: &str, to: &mut JsonObjectWriter) {
         match self {
             Self::Nodes(nodes) => nodes.put(name, to),
             Self::Majority | Self::All => to.json(name, "", &self.to_string()),
@@ -83,11 +85,11 @@ impl JsonField for Acks {
 }
 
 impl<T: JsonField> JsonField for Option<T> {
-    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
+    fn take(from: &mut JsonFieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         T::take(from, name).map(|taken| taken.map(T::or_none))
     }
 
-    fn put(&self, name: &str, to: &mut ObjectWriter) {
+    fn put(&self, name: &str, to: &mut JsonObjectWriter) {
         if let Some(it) = self {
             it.put(name, to);
         }
@@ -95,28 +97,28 @@ impl<T: JsonField> JsonField for Option<T> {
 }
 
 impl<T: FieldGroup> JsonField for Vec<T> {
-    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
+    fn take(from: &mut JsonFieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         from.objects(name)
     }
 
-    fn put(&self, name: &str, to: &mut ObjectWriter) {
+    fn put(&self, name: &str, to: &mut JsonObjectWriter) {
         to.objects(name, self, T::write);
     }
 }
 
 /// In milliseconds.
 impl JsonField for Duration {
-    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
+    fn take(from: &mut JsonFieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         from.read(name).map(|ms| ms.map(Self::from_millis))
     }
 
-    fn put(&self, name: &str, to: &mut ObjectWriter) {
+    fn put(&self, name: &str, to: &mut JsonObjectWriter) {
         to.json(name, "", &u64::try_from(self.as_millis()).unwrap_or(u64::MAX));
     }
 }
 
 impl JsonField for Key {
-    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
+    fn take(from: &mut JsonFieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         let key = match from.read_encoded(name)? {
             Some(bytes) => Some(Self::from_bytes(&bytes)),
             None => from.read_text(name)?.map(|text| Self::try_from(&*text)),
@@ -124,7 +126,7 @@ impl JsonField for Key {
         key.transpose().map_err(|error| key_failure(from.wrong(name, &error.to_string()), error))
     }
 
-    fn put(&self, name: &str, to: &mut ObjectWriter) {
+    fn put(&self, name: &str, to: &mut JsonObjectWriter) {
         to.json(name, "", self);
     }
 }
@@ -140,12 +142,12 @@ pub(in crate::ops) fn key_failure(failure: Failure, error: KeyError) -> Failure 
 
 /// The member has the given name if the value is text, else that name with `_b64`.
 impl JsonField for Value {
-    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
+    fn take(from: &mut JsonFieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         let text = from.read_long::<TextBytes>(name, "")?;
         bytes::join(text, from.read_long::<Base64Bytes>(name, "_b64")?)
     }
 
-    fn put(&self, name: &str, to: &mut ObjectWriter) {
+    fn put(&self, name: &str, to: &mut JsonObjectWriter) {
         match bytes::split_shortest(self.clone()) {
             (None, Some(base64)) => to.base64_value(name, &base64),
             (text, _) => text.iter().for_each(|text| to.text_value(name, text)),
@@ -154,13 +156,13 @@ impl JsonField for Value {
 }
 
 impl JsonField for LeaseId {
-    fn take(from: &mut FieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
+    fn take(from: &mut JsonFieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         let Some(text) = from.read::<Cow<'_, str>>(name)? else { return Ok(None) };
         let wrong = format!("{text:?} is not a lease id; expected up to 16 hexadecimal digits");
         text.parse().map(Some).map_err(|_| from.wrong(name, &wrong))
     }
 
-    fn put(&self, name: &str, to: &mut ObjectWriter) {
+    fn put(&self, name: &str, to: &mut JsonObjectWriter) {
         to.json(name, "", &self.to_string());
     }
 

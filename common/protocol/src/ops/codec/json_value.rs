@@ -12,7 +12,7 @@ use serde::de::{
 };
 use serde::{Deserialize, Deserializer, forward_to_deserialize_any};
 
-use crate::ops::codec::FieldReader;
+use crate::ops::codec::JsonFieldReader;
 
 /// The most values in a line. The longest transaction has half as many. Each takes many times as
 /// much memory as its text.
@@ -27,7 +27,7 @@ pub(super) enum JsonValue<'a> {
     Float(f64),
     Text(Cow<'a, str>),
     List(Vec<Self>),
-    Object(FieldReader<'a>),
+    Object(JsonFieldReader<'a>),
 }
 
 impl JsonValue<'_> {
@@ -55,12 +55,12 @@ impl JsonValue<'_> {
     }
 }
 
-impl<'de> Deserialize<'de> for FieldReader<'de> {
+impl<'de> Deserialize<'de> for JsonFieldReader<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let values_left = Cell::new(VALUES_MAX);
         match deserializer.deserialize_map(BoundedJsonSeed(&values_left))? {
             JsonValue::Object(members) => {
-                Ok(FieldReader { is_cut: values_left.get() == 0, ..members })
+                Ok(JsonFieldReader { is_cut: values_left.get() == 0, ..members })
             }
             _ => Err(D::Error::custom("expected an object")),
         }
@@ -135,15 +135,15 @@ impl<'de> Visitor<'de> for BoundedJsonSeed<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<JsonValue<'de>, A::Error> {
         #[derive(Deserialize)]
-        struct FieldName<'a>(#[serde(borrow)] Cow<'a, str>);
+        struct JsonFieldName<'a>(#[serde(borrow)] Cow<'a, str>);
         let mut left = Vec::with_capacity(8);
-        while let Some(FieldName(name)) = map.next_key()? {
+        while let Some(JsonFieldName(name)) = map.next_key()? {
             match map.next_value_seed(self)? {
                 JsonValue::Null => {} // Counts as missing.
                 json => left.push((name, json)),
             }
         }
-        Ok(JsonValue::Object(FieldReader { left, ..FieldReader::default() }))
+        Ok(JsonValue::Object(JsonFieldReader { left, ..JsonFieldReader::default() }))
     }
 }
 

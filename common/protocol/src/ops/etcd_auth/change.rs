@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::ops::codec::{FieldGroup, FieldReader, ObjectWriter};
+use crate::ops::codec::{FieldGroup, JsonFieldReader, JsonObjectWriter};
 use crate::ops::failure::Failure;
 
 /// The longest name of a user or a role.
@@ -94,11 +94,11 @@ impl AuthChange {
 ///   and `delete_role` (`role`), `grant_permission` (`role`, `permission`), `revoke_permission`
 ///   (`role`, `key`, `range_end`).
 impl FieldGroup for AuthChange {
-    fn read(from: &mut FieldReader<'_>) -> Result<Self, Failure> {
+    fn read(from: &mut JsonFieldReader<'_>) -> Result<Self, Failure> {
         from.read_variant("change")?.ok_or_else(|| from.missing("change"))
     }
 
-    fn write(&self, to: &mut ObjectWriter) {
+    fn write(&self, to: &mut JsonObjectWriter) {
         to.json("change", "", self);
     }
 }

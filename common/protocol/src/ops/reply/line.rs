@@ -1,7 +1,7 @@
 //! Writes replies. Keys and values are copied directly into the line, because serde would inspect
 //! each of their bytes, which takes longer than the rest of a read.
 
-use crate::ops::codec::{JsonField, ObjectWriter};
+use crate::ops::codec::{JsonField, JsonObjectWriter};
 use crate::ops::reply::{Get, Item, List, Reply, ReplyLine};
 use crate::ops::scan::Page;
 
@@ -9,7 +9,7 @@ impl ReplyLine<Reply> {
     /// Appends the line's JSON, without its newline.
     pub fn append_to(&self, bytes: &mut Vec<u8>) {
         let Self { id, ok, header, result, error } = self;
-        ObjectWriter::append(bytes, |line| {
+        JsonObjectWriter::append(bytes, |line| {
             line.some("id", id.as_ref());
             ok.put("ok", line);
             line.json("header", "", header);
@@ -25,7 +25,7 @@ impl ReplyLine<Reply> {
 }
 
 impl Get {
-    fn write(&self, to: &mut ObjectWriter) {
+    fn write(&self, to: &mut JsonObjectWriter) {
         let Self { found, item, conflict, siblings, context } = self;
         found.put("found", to);
         item.iter().for_each(|item| item.write(to));
@@ -36,7 +36,7 @@ impl Get {
 }
 
 impl List {
-    fn write(&self, to: &mut ObjectWriter) {
+    fn write(&self, to: &mut JsonObjectWriter) {
         let Self { items, count, more, next, context } = self;
         to.objects("items", items, Item::write);
         count.put("count", to);
@@ -47,7 +47,7 @@ impl List {
 }
 
 impl Page {
-    fn write(&self, to: &mut ObjectWriter) {
+    fn write(&self, to: &mut JsonObjectWriter) {
         let Self { items, count, more, cut, revision, omitted } = self;
         to.objects("items", items, Item::write);
         to.some("count", count.as_ref());
@@ -59,7 +59,7 @@ impl Page {
 }
 
 impl Item {
-    fn write(&self, to: &mut ObjectWriter) {
+    fn write(&self, to: &mut JsonObjectWriter) {
         let Self { key, value, value_b64, create_revision, mod_revision, version, lease } = self;
         if key.is_binary() {
             key.put("key", to);

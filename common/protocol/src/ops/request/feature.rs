@@ -4,13 +4,13 @@ use crate::ops::failure::{ErrorCode, Failure};
 
 /// Something that a request may use only if all members know a certain version.
 #[derive(Debug)]
-pub struct Feature {
+pub struct VersionGatedFeature {
     pub(in crate::ops) version: u32,
     /// What a refusal calls it.
     pub(in crate::ops) name: &'static str,
 }
 
-impl Feature {
+impl VersionGatedFeature {
     /// Checks that a cluster at `version` has it.
     pub fn check(&self, version: u32) -> Result<(), Failure> {
         let Self { version: needed, name, .. } = *self;

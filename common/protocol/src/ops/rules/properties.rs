@@ -9,7 +9,7 @@ use crate::ops::acks::Acks;
 use crate::ops::keys::{Delete, Get, Put, Read, Selection};
 use crate::ops::request::{Kind, Request};
 use crate::ops::span::Span;
-use crate::ops::view::{Action, Effect, KeyAccess, Keys, ReplyShape, Server};
+use crate::ops::view::{Action, KeyAccess, Keys, ReplyShape, RequestAnswerer, RequestImpact};
 use crate::sizes::VALUE_BYTES_MAX;
 use crate::value::Value;
 
@@ -36,7 +36,7 @@ impl Request {
 
     /// Whether it may have changed something if its answer was lost.
     pub fn may_change(&self) -> bool {
-        self.view().may_cause(Effect::Change)
+        self.view().may_cause(RequestImpact::Change)
     }
 
     /// Whether it begins a watch, with or without a filter.
@@ -51,7 +51,7 @@ impl Request {
 
     /// Whether it needs more space. Requests that free space are accepted even on a full disk.
     pub fn stores(&self) -> bool {
-        self.view().may_cause(Effect::Growth)
+        self.view().may_cause(RequestImpact::Growth)
     }
 
     /// Whether the answer may be long, and comes soon. A client gets only a few of these until it
@@ -72,13 +72,14 @@ impl Request {
     /// Whether the node answers it alone.
     pub fn is_local(&self) -> bool {
         let reads_keys = self.options().min_revision.is_some();
-        reads_keys && self.read() == Some(Read::Stale) || self.view().server == Server::Node
+        reads_keys && self.read() == Some(Read::Stale)
+            || self.view().server == RequestAnswerer::Node
     }
 
     /// Whether only raft mode can do it with keys: conditions, transactions, history, leases and
     /// locks.
     pub fn takes_consensus(&self) -> bool {
-        self.view().server == Server::Raft
+        self.view().server == RequestAnswerer::Raft
     }
 
     /// How fresh a read must be.

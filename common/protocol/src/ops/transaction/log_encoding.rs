@@ -13,7 +13,7 @@ use crate::ops::transaction::{Assign, Comparison, DEPTH_MAX, STEPS_MAX, Step, Tr
 
 /// Add variants only at the end.
 #[derive(Serialize, Deserialize)]
-enum StepToken<'a> {
+enum TxnEncodingToken<'a> {
     Put(Cow<'a, Assign>),
     DeleteRange(Cow<'a, DeleteRange>),
     Scan(Cow<'a, Scan>),
@@ -32,18 +32,18 @@ pub(super) fn serialize<S: Serializer>(steps: &[Step], to: S) -> Result<S::Ok, S
     tokens.serialize(to)
 }
 
-fn flatten<'a>(steps: &'a [Step], tokens: &mut Vec<StepToken<'a>>) {
+fn flatten<'a>(steps: &'a [Step], tokens: &mut Vec<TxnEncodingToken<'a>>) {
     for step in steps {
         match step {
-            Step::Put(it) => tokens.push(StepToken::Put(Cow::Borrowed(it))),
-            Step::DeleteRange(it) => tokens.push(StepToken::DeleteRange(Cow::Borrowed(it))),
-            Step::Scan(it) => tokens.push(StepToken::Scan(Cow::Borrowed(it))),
-            Step::Incr(it) => tokens.push(StepToken::Incr(Cow::Borrowed(it))),
+            Step::Put(it) => tokens.push(TxnEncodingToken::Put(Cow::Borrowed(it))),
+            Step::DeleteRange(it) => tokens.push(TxnEncodingToken::DeleteRange(Cow::Borrowed(it))),
+            Step::Scan(it) => tokens.push(TxnEncodingToken::Scan(Cow::Borrowed(it))),
+            Step::Incr(it) => tokens.push(TxnEncodingToken::Incr(Cow::Borrowed(it))),
             Step::Transact(inner) => {
-                tokens.push(StepToken::If(Cow::Borrowed(&inner.compares)));
+                tokens.push(TxnEncodingToken::If(Cow::Borrowed(&inner.compares)));
                 for branch in [&inner.then, &inner.otherwise] {
                     flatten(branch, tokens);
-                    tokens.push(StepToken::End);
+                    tokens.push(TxnEncodingToken::End);
                 }
             }
         }
@@ -51,46 +51,46 @@ fn flatten<'a>(steps: &'a [Step], tokens: &mut Vec<StepToken<'a>>) {
 }
 
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Step>, D::Error> {
-    from.deserialize_seq(StepsVisitor::default())
+    from.deserialize_seq(TxnStepsVisitor::default())
 }
 
 /// The steps so far.
 #[derive(Default)]
-struct StepsVisitor {
+struct TxnStepsVisitor {
     /// The steps of the innermost branch.
     steps: Vec<Step>,
-    open: Vec<OpenTransaction>,
+    open: Vec<UnclosedNestedTxn>,
 }
 
 /// A nested transaction that has not ended.
-struct OpenTransaction {
+struct UnclosedNestedTxn {
     /// The steps before it.
     outer: Vec<Step>,
     compares: Vec<Comparison>,
     then: Option<Vec<Step>>,
 }
 
-impl StepsVisitor {
+impl TxnStepsVisitor {
     /// `None` if the token does not fit.
-    fn add(&mut self, token: StepToken<'_>) -> Option<()> {
+    fn add(&mut self, token: TxnEncodingToken<'_>) -> Option<()> {
         let step = match token {
-            StepToken::Put(it) => Step::Put(it.into_owned()),
-            StepToken::DeleteRange(it) => Step::DeleteRange(it.into_owned()),
-            StepToken::Scan(it) => Step::Scan(it.into_owned()),
-            StepToken::Incr(it) => Step::Incr(it.into_owned()),
-            StepToken::If(compares) => {
+            TxnEncodingToken::Put(it) => Step::Put(it.into_owned()),
+            TxnEncodingToken::DeleteRange(it) => Step::DeleteRange(it.into_owned()),
+            TxnEncodingToken::Scan(it) => Step::Scan(it.into_owned()),
+            TxnEncodingToken::Incr(it) => Step::Incr(it.into_owned()),
+            TxnEncodingToken::If(compares) => {
                 let outer = std::mem::take(&mut self.steps);
-                self.open.push(OpenTransaction {
+                self.open.push(UnclosedNestedTxn {
                     outer,
                     compares: compares.into_owned(),
                     then: None,
                 });
                 return (self.open.len() < DEPTH_MAX).then_some(());
             }
-            StepToken::End => {
+            TxnEncodingToken::End => {
                 let (open, branch) = (self.open.pop()?, std::mem::take(&mut self.steps));
                 let Some(then) = open.then else {
-                    self.open.push(OpenTransaction { then: Some(branch), ..open });
+                    self.open.push(UnclosedNestedTxn { then: Some(branch), ..open });
                     return Some(());
                 };
                 self.steps = open.outer;
@@ -102,7 +102,7 @@ impl StepsVisitor {
     }
 }
 
-impl<'de> Visitor<'de> for StepsVisitor {
+impl<'de> Visitor<'de> for TxnStepsVisitor {
     type Value = Vec<Step>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -60,7 +60,7 @@ fn compare(
     context: &str,
 ) -> Result<Outcome, Refused> {
     let (author, turns) = (Author::default(), &mut Vec::new());
-    let step = EntryExecution { index: 9, author, owner: None, turns, outcome_max };
+    let step = EntryApplyContext { index: 9, author, owner: None, turns, outcome_max };
     let (mut released, next) = (state.clone(), state.revision + 1);
     let outcome = state.txn(txn, &step);
     assert_eq!(outcome, released.released_txn(txn, &step), "{context}: {txn:?}");

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::key::Key;
 use crate::kv::history::Author;
 use crate::kv::outcome::{OpOutcome, Outcome, Refused};
-use crate::kv::state::{EntryExecution, State};
+use crate::kv::state::{EntryApplyContext, State};
 use crate::kv::store::Item;
 use crate::ops::compare::{Compare, Relation, Target};
 use crate::ops::keys::{Delete, Get, Incr, Put, Range, Selection, at_most};
@@ -25,7 +25,7 @@ impl State {
     pub(super) fn released_txn(
         &mut self,
         txn: &Txn,
-        step: &EntryExecution<'_>,
+        step: &EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         if !is_valid(txn) {
             return Err(Refused::Unreadable);
@@ -56,7 +56,7 @@ impl State {
         &mut self,
         ops: &[Request],
         revision: u64,
-        step: &EntryExecution<'_>,
+        step: &EntryApplyContext<'_>,
     ) -> Result<(Vec<OpOutcome>, bool), Refused> {
         let (mut results, mut has_written, mut bytes) = (Vec::new(), false, 0);
         let mut deletable = DELETED_MAX;

@@ -10,13 +10,13 @@ use crate::ops::watching::EventKind;
 use crate::sizes::VALUE_BYTES_MAX;
 
 /// A state, with the position and the clock of its log.
-struct StateFixture {
+struct KvStateFixture {
     state: State,
     index: u64,
     ms: u64,
 }
 
-impl StateFixture {
+impl KvStateFixture {
     fn new() -> Self {
         Self { state: State::new(Mode::Raft), index: 0, ms: 0 }
     }
@@ -97,7 +97,7 @@ fn turn(token: u64, is_granted: bool) -> GrantEvent {
 /// written something as well.
 #[test]
 fn a_transaction_that_writes_otherwise_is_done_once() {
-    let mut script = StateFixture::new();
+    let mut script = KvStateFixture::new();
     let absent = Compare { key: key("k"), relation: Relation::Greater, target: Target::Version(0) };
     let otherwise = vec![Request::Incr(Incr::new(key("n")))];
     let txn = Txn { compares: vec![absent], then: Vec::new(), otherwise };
@@ -111,7 +111,7 @@ fn a_transaction_that_writes_otherwise_is_done_once() {
 /// lock.
 #[test]
 fn a_lease_of_a_key_lasts_as_long_as_a_claim_with_it() {
-    let mut script = StateFixture::new();
+    let mut script = KvStateFixture::new();
     let own = script.put(Put { ttl_ms: Some(60_000), ..put("k") });
     let Outcome::Put { lease: Some(lease), .. } = own else {
         panic!("it has a lease of its own");
@@ -128,7 +128,7 @@ fn a_lease_of_a_key_lasts_as_long_as_a_claim_with_it() {
 /// one gets the lock, and the first is not notified that it has it.
 #[test]
 fn a_lock_does_not_go_to_a_lease_that_ends_as_well() {
-    let mut script = StateFixture::new();
+    let mut script = KvStateFixture::new();
     (1..=3).for_each(|lease| script.grant(lease, if lease == 3 { 9_000 } else { 1_000 }));
     let [first, second, third] = [1, 2, 3].map(|lease| script.claim(lease));
     script.ms = 5_000;
@@ -139,7 +139,7 @@ fn a_lock_does_not_go_to_a_lease_that_ends_as_well() {
 /// T5: a claim that was never granted takes nothing from the last holder.
 #[test]
 fn the_last_holder_is_not_fenced_off_by_a_claim_that_ended_with_its_own() {
-    let mut script = StateFixture::new();
+    let mut script = KvStateFixture::new();
     (1..=2).for_each(|lease| script.grant(lease, 1_000));
     let [first, _] = [1, 2].map(|lease| script.claim(lease));
     script.ms = 5_000;
@@ -151,7 +151,7 @@ fn the_last_holder_is_not_fenced_off_by_a_claim_that_ended_with_its_own() {
 /// claim has a revision but no change, so there may be no change at the floor.
 #[test]
 fn history_is_forgotten_alike_by_who_has_swept_and_who_has_not() {
-    let mut script = StateFixture::new();
+    let mut script = KvStateFixture::new();
     script.put(put("k"));
     script.grant(1, 60_000);
     let token = script.claim(1);
@@ -174,7 +174,7 @@ fn history_is_forgotten_alike_by_who_has_swept_and_who_has_not() {
 /// W4: a deletion at the floor is still reported.
 #[test]
 fn a_deletion_at_the_floor_stays() {
-    let mut script = StateFixture::new();
+    let mut script = KvStateFixture::new();
     script.put(put("k"));
     script.delete(Selection::Key(key("k")));
     script.run(Request::Compact(Compact::To(3)));
@@ -187,7 +187,7 @@ fn a_deletion_at_the_floor_stays() {
 /// their old values.
 #[test]
 fn all_ways_to_end_keys_report_what_they_held() {
-    let mut script = StateFixture::new();
+    let mut script = KvStateFixture::new();
     script.grant(1, 1_000);
     for name in ["a", "b"] {
         script.put(Put { lease: Some(LeaseId(1)), ..put(name) });
@@ -208,7 +208,7 @@ fn all_ways_to_end_keys_report_what_they_held() {
 /// T6: a client that has lost its lock to another one can't write any more. Until then it can.
 #[test]
 fn a_later_holder_fences_off_the_one_before() {
-    let mut script = StateFixture::new();
+    let mut script = KvStateFixture::new();
     (1..=2).for_each(|lease| script.grant(lease, 9_000));
     let first = script.claim(1);
     script.run(Request::LeaseRevoke(NamedLease::new(LeaseId(1))));
@@ -222,7 +222,7 @@ fn a_later_holder_fences_off_the_one_before() {
 /// no effect.
 #[test]
 fn a_late_release_is_none() {
-    let mut script = StateFixture::new();
+    let mut script = KvStateFixture::new();
     (1..=3).for_each(|lease| script.grant(lease, 9_000));
     let [first, second, _] = [1, 2, 3].map(|lease| script.claim(lease));
     let release = || Request::Unlock(Unlock::new(key("l"), Claimant::Token(first)));
@@ -236,7 +236,7 @@ fn a_late_release_is_none() {
 /// for minutes.
 #[test]
 fn a_lock_that_many_share_takes_and_ends_claims_at_once() {
-    let mut script = StateFixture::new();
+    let mut script = KvStateFixture::new();
     let all = 1..=CLAIMS_MAX as u64;
     for lease in all.clone().map(LeaseId) {
         script.grant(lease.0, 9_000);
@@ -253,7 +253,7 @@ fn a_lock_that_many_share_takes_and_ends_claims_at_once() {
 /// T10: a write without the lease detaches the key from it.
 #[test]
 fn a_key_that_is_written_without_its_lease_outlives_it() {
-    let mut script = StateFixture::new();
+    let mut script = KvStateFixture::new();
     script.grant(1, 1_000);
     script.put(Put { lease: Some(LeaseId(1)), ..put("k") });
     script.put(put("k"));
@@ -265,7 +265,7 @@ fn a_key_that_is_written_without_its_lease_outlives_it() {
 /// T4: a lease that is due ends before an entry of the same time can renew it.
 #[test]
 fn what_is_due_is_not_kept_alive() {
-    let mut script = StateFixture::new();
+    let mut script = KvStateFixture::new();
     script.grant(1, 1_000);
     script.ms = 1_000;
     let keep_alive = script.run(Request::LeaseKeepAlive(NamedLease::new(LeaseId(1))));
@@ -276,7 +276,7 @@ fn what_is_due_is_not_kept_alive() {
 /// and not by the leaders' wall clocks.
 #[test]
 fn what_was_done_once_is_remembered_for_a_day_of_the_log() {
-    let mut script = StateFixture::new();
+    let mut script = KvStateFixture::new();
     let count = || Request::Incr(Incr::new(key("n")));
     script.run_once(count());
     let stamp = Stamp { log_ms: 1_000, unix_ms: NOW.unix_ms + 30 * 24 * 3_600_000 };
@@ -292,7 +292,7 @@ fn what_was_done_once_is_remembered_for_a_day_of_the_log() {
 /// every node was stuck at that entry.
 #[test]
 fn a_lease_gets_a_name_whatever_names_were_chosen() {
-    let mut script = StateFixture::new();
+    let mut script = KvStateFixture::new();
     let next = script.index + 1;
     for n in 0..1 << 16 {
         script.state.leases.grant(LeaseId(next + (n << 48)), 60_000, 0, false, None);
@@ -305,7 +305,7 @@ fn a_lease_gets_a_name_whatever_names_were_chosen() {
 /// a minute.
 #[test]
 fn a_transaction_that_would_remove_too_many_keys_is_refused_before_it_does() {
-    let mut script = StateFixture::new();
+    let mut script = KvStateFixture::new();
     for n in 0..=10_000 {
         script.put(put(&format!("k{n}")));
     }
@@ -323,7 +323,7 @@ fn a_transaction_that_would_remove_too_many_keys_is_refused_before_it_does() {
 /// take.
 #[test]
 fn what_is_done_once_has_a_short_outcome_or_is_not_done() {
-    let mut script = StateFixture::new();
+    let mut script = KvStateFixture::new();
     let long = Value::try_from(vec![1; VALUE_BYTES_MAX]).expect("just allowed");
     script.put(Put::new(key("k"), long));
     let get = Txn { then: vec![Request::get(key("k"), None)], ..Txn::default() };
@@ -342,7 +342,7 @@ fn what_is_done_once_has_a_short_outcome_or_is_not_done() {
 /// Locks, leases and remembered writes may grow, but the items of a snapshot stay small.
 #[test]
 fn a_snapshot_has_the_state_in_short_pieces() {
-    let mut script = StateFixture::new();
+    let mut script = KvStateFixture::new();
     let long = || Value::try_from(vec![1; VALUE_BYTES_MAX]).expect("just allowed");
     for n in 1..=5 {
         script.grant(n, 60_000);
@@ -364,7 +364,7 @@ fn a_snapshot_has_the_state_in_short_pieces() {
 /// prefix, one page of a list blocked its node for minutes.
 #[test]
 fn what_a_long_revision_changed_is_found_at_once() {
-    let mut script = StateFixture::new();
+    let mut script = KvStateFixture::new();
     let keys: Vec<Key> = (0..50_000).map(|n| key(&format!("k{n:05}"))).collect();
     for (revision, key) in (1..).zip(&keys) {
         script.state.store_at(key.clone(), b"v", None, revision, &Author::default());

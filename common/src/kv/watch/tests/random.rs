@@ -22,7 +22,7 @@ fn expected(all: &[Event], watch: &Watch, from: u64, upto: u64) -> Vec<(u64, Vec
 }
 
 #[derive(Debug, Clone)]
-enum WatchAction {
+enum RandomWatchTestStep {
     Txn(Vec<(&'static str, bool)>),
     Advance,
     Begin { watch: Watch, connection: u64, from: i64 },
@@ -38,16 +38,16 @@ fn any_watch() -> impl Strategy<Value = Watch> {
     all.prop_map(|(selection, previous)| Watch { previous, ..watch(selection) })
 }
 
-fn any_action() -> impl Strategy<Value = WatchAction> {
+fn any_action() -> impl Strategy<Value = RandomWatchTestStep> {
     let op = (select(vec!["a", "aa", "b"]), any::<bool>());
     prop_oneof![
-        6 => prop::collection::vec(op, 1..4).prop_map(WatchAction::Txn),
-        4 => Just(WatchAction::Advance),
+        6 => prop::collection::vec(op, 1..4).prop_map(RandomWatchTestStep::Txn),
+        4 => Just(RandomWatchTestStep::Advance),
         3 => (any_watch(), 0_u64..3, -6_i64..4)
-            .prop_map(|(watch, connection, from)| WatchAction::Begin { watch, connection, from }),
-        3 => (0_u64..3).prop_map(WatchAction::CatchUp),
-        1 => (0_u64..4).prop_map(WatchAction::Compact),
-        2 => Just(WatchAction::Progress),
+            .prop_map(|(watch, connection, from)| RandomWatchTestStep::Begin { watch, connection, from }),
+        3 => (0_u64..3).prop_map(RandomWatchTestStep::CatchUp),
+        1 => (0_u64..4).prop_map(RandomWatchTestStep::Compact),
+        2 => Just(RandomWatchTestStep::Progress),
     ]
 }
 
@@ -76,7 +76,7 @@ proptest! {
         let mut now = START;
         for action in actions {
             match action {
-                WatchAction::Txn(ops) => {
+                RandomWatchTestStep::Txn(ops) => {
                     let ops: BTreeMap<_, _> = ops.into_iter().collect();
                     let op = |(name, puts)| if puts { put(name) } else { delete(name) };
                     let then = ops.into_iter().map(op).collect();
@@ -84,24 +84,24 @@ proptest! {
                     node.apply(Command::Asked(Request::Txn(Txn { then, ..Txn::default() })));
                     all.extend(node.state.history.since(before + 1).cloned());
                 }
-                WatchAction::Advance => node.advance(),
-                WatchAction::Begin { watch, connection, from } => {
+                RandomWatchTestStep::Advance => node.advance(),
+                RandomWatchTestStep::Begin { watch, connection, from } => {
                     // As in a node: after the watches were sent everything applied.
                     node.advance();
                     let from = node.watches.position().saturating_add_signed(from + 1);
                     let from = from.max(node.state.history.floor());
                     begun.push((node.begin_as(connection, watch.clone(), from), watch, from));
                 }
-                WatchAction::CatchUp(connection) => {
+                RandomWatchTestStep::CatchUp(connection) => {
                     node.advance();
                     node.catch_up(connection);
                 }
-                WatchAction::Compact(back) => {
+                RandomWatchTestStep::Compact(back) => {
                     let floor = node.state.revision.saturating_sub(back);
                     node.apply(Command::Asked(Request::Compact(Compact::To(floor))));
                     node.state.history.sweep(3);
                 }
-                WatchAction::Progress => {
+                RandomWatchTestStep::Progress => {
                     now = now + Duration::from_secs(1);
                     node.send_progress(now);
                 }

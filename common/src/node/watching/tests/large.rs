@@ -6,7 +6,7 @@ use super::*;
 use crate::kv::state::State;
 use crate::work_counter;
 
-impl WatchedNode {
+impl WatchTestNode {
     /// Stores the keys from `prefix` + 00000 on, 50 at a revision.
     fn fill(&mut self, prefix: &str, count: usize, value: &str) {
         let put = |n| format!(r#"{{"op":"put","key":"{prefix}{n:05}","value":"{value}"}}"#);
@@ -45,9 +45,9 @@ impl WatchedNode {
 }
 
 /// `looks` gets a size, and then ten times that.
-fn assert_flat(size: usize, looks: impl Fn(&mut WatchedNode, usize) -> usize) {
+fn assert_flat(size: usize, looks: impl Fn(&mut WatchTestNode, usize) -> usize) {
     let [small, large] =
-        [size, 10 * size].map(|size| looks(&mut WatchedNode::by(Mode::Raft), size));
+        [size, 10 * size].map(|size| looks(&mut WatchTestNode::by(Mode::Raft), size));
     assert!(small > 0 && large < 2 * small, "{small} looks have become {large}");
 }
 
@@ -97,7 +97,7 @@ fn a_page_does_not_pay_for_the_rest_of_its_range() {
 #[test]
 fn a_watch_under_way_outlasts_a_compaction_for_a_limited_time() {
     for (pause, expected) in [(1, "p:a d:a p:a"), (301, "")] {
-        let mut served = WatchedNode::by(Mode::Raft);
+        let mut served = WatchTestNode::by(Mode::Raft);
         served.put("a");
         served.submit(r#"{"op":"watch","id":1,"key":"a","from":2}"#);
         served.submit(r#"{"op":"delete","key":"a"}"#);
@@ -116,7 +116,7 @@ fn a_watch_under_way_outlasts_a_compaction_for_a_limited_time() {
 #[test]
 fn a_paused_watch_continues_after_a_compaction_but_a_new_one_does_not_begin() {
     for (continues, pause, expected) in [(true, 1, "p:a"), (false, 1, ""), (true, 31, "")] {
-        let mut served = WatchedNode::by(Mode::Raft);
+        let mut served = WatchTestNode::by(Mode::Raft);
         served.submit(r#"{"op":"watch_range","id":1,"key":"a"}"#);
         served.put("a");
         served.submit(r#"{"op":"cancel","target":1}"#);
@@ -133,7 +133,7 @@ fn a_paused_watch_continues_after_a_compaction_but_a_new_one_does_not_begin() {
 
 #[test]
 fn a_list_under_way_outlasts_a_compaction_until_it_pauses() {
-    let mut served = WatchedNode::by(Mode::Raft);
+    let mut served = WatchTestNode::by(Mode::Raft);
     ["k1", "k2", "k3"].iter().for_each(|it| served.fill(it, 1, &"v".repeat(900_000)));
     assert!(served.scan(r#""prefix":"k""#).is_some_and(|page| page.cut));
     served.submit(r#"{"op":"delete","prefix":"k"}"#);
@@ -154,7 +154,7 @@ fn a_large_deletion_is_a_job_and_becomes_visible_at_once() {
         r#"{"op":"lease_revoke","lease":"1a"}"#,
     ];
     for deletion in deletions {
-        let mut served = WatchedNode::by(Mode::Raft);
+        let mut served = WatchTestNode::by(Mode::Raft);
         served.submit(r#"{"op":"lease_grant","lease":"1a","ttl_ms":60000}"#);
         served.fill("k", 100, r#"v","lease":"1a"#);
         assert_eq!(served.run_jobs(), 0);
@@ -172,7 +172,7 @@ fn a_large_deletion_is_a_job_and_becomes_visible_at_once() {
 
 #[test]
 fn a_long_read_is_a_job_on_the_state_at_its_start() {
-    let mut served = WatchedNode::by(Mode::Raft);
+    let mut served = WatchTestNode::by(Mode::Raft);
     served.fill("k", 100, "v");
     served.run_jobs();
     served.submit(r#"{"op":"scan","prefix":"k","sort":"value"}"#);

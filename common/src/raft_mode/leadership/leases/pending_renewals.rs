@@ -15,7 +15,7 @@ use crate::raft_mode::failures::RETRY_AFTER_MS;
 use crate::raft_mode::leadership::leases::poll::OpenLeasePoll;
 use crate::raft_mode::message::{Answered, LeaseQuestion, POLLED_LEASES_MAX};
 use crate::raft_mode::replica::Replica;
-use crate::raft_mode::responder::{Requester, Responder};
+use crate::raft_mode::responder::{LeaderRequestOrigin, SyncAwareResponder};
 use crate::term::Index;
 
 /// More than three nodes let wait. Further renewals go to the log, which has limits of its own.
@@ -29,9 +29,9 @@ const RENEWAL_BYTES_MAX: usize = 1_024;
 /// Invariant: `judged` and `unjudged` together have the same renewals, in the same order, as
 /// `remembered`, `polls` and `unpolled`.
 #[derive(Debug, Default)]
-pub(super) struct PendingRenewals {
-    judged: VecDeque<(Requester, Answered)>,
-    unjudged: VecDeque<PendingRenewal>,
+pub(super) struct PendingLeaseRenewals {
+    judged: VecDeque<(LeaderRequestOrigin, Answered)>,
+    unjudged: VecDeque<PendingLeaseRenewal>,
     /// How many a majority remembers.
     remembered: usize,
     polls: VecDeque<OpenLeasePoll>,
@@ -39,8 +39,8 @@ pub(super) struct PendingRenewals {
 }
 
 #[derive(Debug)]
-struct PendingRenewal {
-    requester: Requester,
+struct PendingLeaseRenewal {
+    requester: LeaderRequestOrigin,
     origin: Origin,
     etcd_user: Option<EtcdUser>,
     lease: LeaseId,
@@ -48,14 +48,14 @@ struct PendingRenewal {
     after: Index,
 }
 
-impl PendingRenewals {
+impl PendingLeaseRenewals {
     /// Takes a renewal of an unlogged lease, and returns the lease with its TTL. One that would be
     /// refused is left to the log, where an entry under way may yet grant its lease.
     pub(super) fn accept(
         &mut self,
         replica: &Replica,
         command: &[u8],
-        requester: Requester,
+        requester: LeaderRequestOrigin,
     ) -> Option<(LeaseId, Duration)> {
         let state = replica.state();
         let is_full = self.judged.len() + self.unjudged.len() >= WAITING_MAX;
@@ -73,7 +73,7 @@ impl PendingRenewals {
         // A request id needs no entry, since a repeated renewal is harmless. A `once` id does.
         let ttl_ms = state.renewable(&origin, it.lease).filter(|_| origin.once.is_none())?.ttl_ms;
         let after = replica.raft().log().last().index;
-        self.unjudged.push_back(PendingRenewal {
+        self.unjudged.push_back(PendingLeaseRenewal {
             requester,
             origin,
             etcd_user,
@@ -94,7 +94,7 @@ impl PendingRenewals {
     pub(super) fn judge(&mut self, replica: &Replica) {
         let (state, applied) = (replica.state(), Index(replica.raft().applied_index()));
         let count = self.unjudged.partition_point(|it| it.after <= applied);
-        for PendingRenewal { requester, origin, etcd_user, lease, .. } in
+        for PendingLeaseRenewal { requester, origin, etcd_user, lease, .. } in
             self.unjudged.drain(..count)
         {
             let outcome = match state.renewable(&origin, lease) {
@@ -118,7 +118,7 @@ impl PendingRenewals {
     }
 
     /// Notifies the voters of the renewals that have arrived.
-    pub(super) fn poll(&mut self, polls: &mut u64, out: &mut Responder<'_>) {
+    pub(super) fn poll(&mut self, polls: &mut u64, out: &mut SyncAwareResponder<'_>) {
         for leases in std::mem::take(&mut self.unpolled).chunks(POLLED_LEASES_MAX) {
             self.polls.push_back(OpenLeasePoll::begin(
                 polls,
@@ -129,7 +129,7 @@ impl PendingRenewals {
         }
     }
 
-    pub(super) fn repeat(&mut self, out: &mut Responder<'_>) {
+    pub(super) fn repeat(&mut self, out: &mut SyncAwareResponder<'_>) {
         self.polls.iter_mut().for_each(|poll| poll.repeat(out));
     }
 
@@ -140,7 +140,10 @@ impl PendingRenewals {
     }
 
     /// Removes the next renewal that is both remembered and judged. Spec: Confirm.
-    pub(super) fn next_confirmed(&mut self, raft: &Raft) -> Option<(Requester, Answered)> {
+    pub(super) fn next_confirmed(
+        &mut self,
+        raft: &Raft,
+    ) -> Option<(LeaderRequestOrigin, Answered)> {
         while let Some(poll) = self.polls.front().filter(|poll| poll.has_majority(raft)) {
             self.remembered += poll.leases().len();
             self.polls.pop_front();
@@ -151,7 +154,7 @@ impl PendingRenewals {
         Some(confirmed)
     }
 
-    pub(super) fn into_requesters(self) -> impl Iterator<Item = Requester> {
+    pub(super) fn into_requesters(self) -> impl Iterator<Item = LeaderRequestOrigin> {
         let judged = self.judged.into_iter().map(|(requester, _)| requester);
         judged.chain(self.unjudged.into_iter().map(|it| it.requester))
     }

@@ -6,7 +6,7 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::placement::{LeaderZone, PreferredZone, Prune, Pruned, Swap};
 use crate::raft::configuration::{Change, Configuration};
 use crate::raft_mode::leadership::members::{
-    MembershipPlan, check_lag, check_reserves, consequences, member_called,
+    MembershipChangePlan, check_lag, check_reserves, consequences, member_called,
 };
 use crate::raft_mode::message::Answered;
 use crate::raft_mode::replica::Replica;
@@ -17,7 +17,7 @@ pub(super) fn prune(
     replica: &Replica,
     now: Time,
     prune: &Prune,
-) -> Result<MembershipPlan, Failure> {
+) -> Result<MembershipChangePlan, Failure> {
     let (raft, members) = (replica.raft(), replica.raft().configuration());
     raft.check_change()?;
     let is_due = |node: &NodeId| millis(raft.down_for(*node)) >= prune.down_for_ms;
@@ -29,25 +29,27 @@ pub(super) fn prune(
         due.iter().filter_map(|node| Some(members.get(*node)?.name.clone())).collect();
     names.sort();
     if prune.dry_run || due.is_empty() {
-        return Ok(MembershipPlan::Answer(Answered::Pruned(Pruned::from_fields(names, false))));
+        return Ok(MembershipChangePlan::Answer(Answered::Pruned(Pruned::from_fields(
+            names, false,
+        ))));
     }
     let next = members.without_non_voters(&due);
     check_reserves(replica, now, &next)?;
-    Ok(MembershipPlan::Configure(next, Answered::Pruned(Pruned::from_fields(names, true))))
+    Ok(MembershipChangePlan::Configure(next, Answered::Pruned(Pruned::from_fields(names, true))))
 }
 
 pub(super) fn prefer(
     replica: &Replica,
     now: Time,
     args: &LeaderZone,
-) -> Result<MembershipPlan, Failure> {
+) -> Result<MembershipChangePlan, Failure> {
     replica.raft().check_change()?;
     let members = replica.raft().configuration();
     let zone = args.zone.as_deref().or(members.leader_zone()).filter(|zone| !zone.is_empty());
     let answer =
         |changed| Answered::LeaderZone(PreferredZone::from_fields(zone.map(Into::into), changed));
     if zone == members.leader_zone() {
-        return Ok(MembershipPlan::Answer(answer(false)));
+        return Ok(MembershipChangePlan::Answer(answer(false)));
     }
     let next = members.with_leader_zone(zone);
     if let Some(zone) = zone
@@ -57,7 +59,7 @@ pub(super) fn prefer(
         return Err(Failure::new(ErrorCode::NotFound, message).with_hint("see distdbctl members"));
     }
     check_reserves(replica, now, &next)?;
-    Ok(MembershipPlan::Configure(next, answer(true)))
+    Ok(MembershipChangePlan::Configure(next, answer(true)))
 }
 
 /// One entry promotes the observer and marks the voter, which any leader then demotes.
@@ -66,7 +68,7 @@ pub(super) fn swap(
     now: Time,
     swap: &Swap,
     trial: Option<Index>,
-) -> Result<MembershipPlan, Failure> {
+) -> Result<MembershipChangePlan, Failure> {
     let (raft, members) = (replica.raft(), replica.raft().configuration());
     let (old, new) =
         (member_called(replica, &swap.voter)?, member_called(replica, &swap.observer)?);
@@ -82,18 +84,18 @@ pub(super) fn swap(
         let summary = format!("{observer} already votes, and {voter} does not");
         let change_report =
             MemberChanged { summary, ..consequences(replica, now, new, members, None) };
-        return Ok(MembershipPlan::Answer(Answered::Member(change_report)));
+        return Ok(MembershipChangePlan::Answer(Answered::Member(change_report)));
     };
     let after = both.after(&Change::Demote(old)).filter(|_| old != new);
     let after = after.ok_or_else(|| Failure::bad_request(format!("{voter} is not a voter")))?;
     check_swap(replica, now, swap, (old, new), &after)?;
     check_reserves(replica, now, &both)?;
-    let Some(entry) = trial else { return Ok(MembershipPlan::Try(both)) };
+    let Some(entry) = trial else { return Ok(MembershipChangePlan::Try(both)) };
     let [between, change_report] =
         [&both, &after].map(|it| consequences(replica, now, new, it, Some(entry)));
     let change_report = if between.safe { change_report } else { between };
     if *dry_run {
-        return Ok(MembershipPlan::Answer(Answered::Member(change_report)));
+        return Ok(MembershipChangePlan::Answer(Answered::Member(change_report)));
     }
     if !change_report.safe {
         return Err(Failure::new(
@@ -102,7 +104,7 @@ pub(super) fn swap(
         ));
     }
     let answer = Answered::Member(MemberChanged { changed: true, ..change_report });
-    Ok(MembershipPlan::Configure(both.with_outgoing(old), answer))
+    Ok(MembershipChangePlan::Configure(both.with_outgoing(old), answer))
 }
 
 /// Fails if the observer can't vote now, or if the leader would undo the swap.

@@ -3,18 +3,18 @@
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
-use crate::cli::args::translation::command_line::CommandLine;
-use crate::cli::args::translation::{TOPIC, TranslationError, TranslationResult, lacking};
+use crate::cli::args::translation::command_line::RewritableCommandLine;
+use crate::cli::args::translation::{CliTranslationError, CliTranslationResult, TOPIC, lacking};
 use crate::cmd::cluster::backup::flags::BACKUP_VERBS;
 use crate::term::arguments::host_of;
 use crate::term::quoting::quoted;
 
 /// A group of commands, without one that we know.
-pub(super) fn other(_: &mut CommandLine) -> TranslationResult {
+pub(super) fn other(_: &mut RewritableCommandLine) -> CliTranslationResult {
     lacking("distdbctl has no such command", format!("distdbctl help {TOPIC} lists what to use"))
 }
 
-pub(super) fn txn(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn txn(line: &mut RewritableCommandLine) -> CliTranslationResult {
     if line.switch(&["-i", "--interactive"]) {
         return lacking(
             "txn has no interactive mode",
@@ -24,7 +24,7 @@ pub(super) fn txn(line: &mut CommandLine) -> TranslationResult {
     Ok(())
 }
 
-pub(super) fn batch(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn batch(line: &mut RewritableCommandLine) -> CliTranslationResult {
     if let [file] = line.operands.clone().as_slice() {
         line.operands.clear();
         line.add("--file", Some(file));
@@ -33,7 +33,7 @@ pub(super) fn batch(line: &mut CommandLine) -> TranslationResult {
     Ok(())
 }
 
-pub(super) fn export(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn export(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.prefix();
     let is_format = |word: &OsStr| !word.as_bytes().contains(&b'.');
     let named = match line.peek(&["-o", "--output"]) {
@@ -48,13 +48,13 @@ pub(super) fn export(line: &mut CommandLine) -> TranslationResult {
     Ok(())
 }
 
-pub(super) fn consul_export(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn consul_export(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.rename(&["-stale"], "--stale");
     line.suggest("export has its own format: an object per line, without base64");
     Ok(())
 }
 
-pub(super) fn consul_import(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn consul_import(line: &mut RewritableCommandLine) -> CliTranslationResult {
     for operand in &mut line.operands {
         let file = operand.as_bytes().strip_prefix(b"@").map(OsStr::from_bytes);
         *operand = file.unwrap_or(operand).to_owned();
@@ -71,16 +71,16 @@ pub(super) fn consul_import(line: &mut CommandLine) -> TranslationResult {
     Ok(())
 }
 
-pub(super) fn mirror(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn mirror(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.prefix();
-    let destination = line.operands.pop().ok_or(TranslationError::Unknown)?;
+    let destination = line.operands.pop().ok_or(CliTranslationError::Unknown)?;
     let host = quoted(host_of(&destination.to_string_lossy()).as_ref());
     line.append(&format!("| distdbctl --host {host} import --on-conflict overwrite"));
     line.suggest("distdb has no continuous mirror, but can copy the keys once");
     Ok(())
 }
 
-pub(super) fn migrate(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn migrate(line: &mut RewritableCommandLine) -> CliTranslationResult {
     let import = line.another("import");
     lacking(
         "distdb can't read etcd's files, but imports the keys of a running etcd",
@@ -88,24 +88,24 @@ pub(super) fn migrate(line: &mut CommandLine) -> TranslationResult {
     )
 }
 
-pub(super) fn time_to_live(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn time_to_live(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.switch(&["--keys"]);
     Ok(())
 }
 
-pub(super) fn keep_alive(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn keep_alive(line: &mut RewritableCommandLine) -> CliTranslationResult {
     if line.switch(&["--once"]) {
         line.command = "lease renew".into();
     }
     Ok(())
 }
 
-pub(super) fn compact(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn compact(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.switch(&["--physical"]);
     Ok(())
 }
 
-pub(super) fn defragment(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn defragment(line: &mut RewritableCommandLine) -> CliTranslationResult {
     let compact = line.another("compact");
     lacking(
         "distdb needs no defragmentation: nodes free disk space by themselves",
@@ -113,21 +113,21 @@ pub(super) fn defragment(line: &mut CommandLine) -> TranslationResult {
     )
 }
 
-pub(super) fn status(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn status(line: &mut RewritableCommandLine) -> CliTranslationResult {
     if line.switch(&["--cluster"]) {
         line.command = "members".into();
     }
     Ok(())
 }
 
-pub(super) fn health(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn health(line: &mut RewritableCommandLine) -> CliTranslationResult {
     if line.switch(&["--cluster"]) {
         line.command = "health".into();
     }
     Ok(())
 }
 
-pub(super) fn hash(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn hash(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.discard(&["--cluster", "--rev"]);
     line.set_output("json");
     line.append("| jq -r .state_hash");
@@ -135,16 +135,16 @@ pub(super) fn hash(line: &mut CommandLine) -> TranslationResult {
     Ok(())
 }
 
-pub(super) fn alarms(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn alarms(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.suggest(
         "distdb has no alarms to list or disarm: a problem clears as soon as its cause is fixed",
     );
     Ok(())
 }
 
-pub(super) fn measure(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn measure(line: &mut RewritableCommandLine) -> CliTranslationResult {
     if line.prefix() {
-        let prefix = line.operands.pop().ok_or(TranslationError::Unknown)?;
+        let prefix = line.operands.pop().ok_or(CliTranslationError::Unknown)?;
         line.add("--key-prefix", Some(&prefix));
     }
     line.discard(&["--load", "--auto-compact", "--auto-defrag"]);
@@ -152,8 +152,8 @@ pub(super) fn measure(line: &mut CommandLine) -> TranslationResult {
     Ok(())
 }
 
-pub(super) fn add_member(line: &mut CommandLine) -> TranslationResult {
-    let name = line.operands.first().cloned().ok_or(TranslationError::Unknown)?;
+pub(super) fn add_member(line: &mut RewritableCommandLine) -> CliTranslationResult {
+    let name = line.operands.first().cloned().ok_or(CliTranslationError::Unknown)?;
     line.operands.clear();
     // Every new node is a learner until it has caught up, and reports its address itself.
     line.discard(&["--peer-urls", "--learner"]);
@@ -162,16 +162,16 @@ pub(super) fn add_member(line: &mut CommandLine) -> TranslationResult {
     Ok(())
 }
 
-pub(super) fn update_member(_: &mut CommandLine) -> TranslationResult {
+pub(super) fn update_member(_: &mut RewritableCommandLine) -> CliTranslationResult {
     lacking(
         "members announce their addresses to each other",
         "restart that member's distdbd with another --listen or --advertise",
     )
 }
 
-pub(super) fn save(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn save(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.rename(&["-stale"], "--stale");
-    let [file] = line.operands.as_mut_slice() else { return Err(TranslationError::Unknown) };
+    let [file] = line.operands.as_mut_slice() else { return Err(CliTranslationError::Unknown) };
     if ["show", "verify"].into_iter().chain(BACKUP_VERBS.split(' ')).any(|verb| file == verb) {
         *file = [OsStr::new("."), file].join(OsStr::new("/"));
     }
@@ -179,7 +179,7 @@ pub(super) fn save(line: &mut CommandLine) -> TranslationResult {
 }
 
 /// Ours has no verb for saving, and that of etcdctl version 2 copies a directory.
-pub(super) fn backup(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn backup(line: &mut RewritableCommandLine) -> CliTranslationResult {
     if let Some(directory) = line.value(&["--backup-dir"]) {
         line.discard(&["--data-dir", "--wal-dir", "--backup-wal-dir", "--with-v3"]);
         let name = directory.to_string_lossy();
@@ -201,12 +201,12 @@ pub(super) fn backup(line: &mut CommandLine) -> TranslationResult {
             line.command = "backup show".into();
             Ok(())
         }
-        _ => Err(TranslationError::Unknown),
+        _ => Err(CliTranslationError::Unknown),
     }
 }
 
-pub(super) fn restore(line: &mut CommandLine) -> TranslationResult {
-    let [file] = line.operands.clone().try_into().map_err(|_| TranslationError::Unknown)?;
+pub(super) fn restore(line: &mut RewritableCommandLine) -> CliTranslationResult {
+    let [file] = line.operands.clone().try_into().map_err(|_| CliTranslationError::Unknown)?;
     let node = line.value(&["--name", "--node"]).map_or("NAME".to_owned(), |it| quoted(&it));
     let address = line.value(&["--initial-advertise-peer-urls"]).map_or("HOST:PORT".into(), |it| {
         let first = it.to_string_lossy().split(',').next().unwrap_or_default().to_owned();
@@ -220,7 +220,7 @@ pub(super) fn restore(line: &mut CommandLine) -> TranslationResult {
     )
 }
 
-pub(super) fn auth(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn auth(line: &mut RewritableCommandLine) -> CliTranslationResult {
     let verb = std::mem::take(&mut line.operands).into_iter().next();
     line.suggest("access control is enabled whenever at least one rule exists");
     if verb.is_some_and(|verb| verb == "enable") {
@@ -231,7 +231,7 @@ pub(super) fn auth(line: &mut CommandLine) -> TranslationResult {
     Ok(())
 }
 
-pub(super) fn user(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn user(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.discard(&["--interactive", "--new-user-password", "--no-password", "--detail"]);
     let words = text(&std::mem::take(&mut line.operands));
     let users = "distdb has no users or passwords of its own: it uses Unix users and groups";
@@ -252,7 +252,7 @@ pub(super) fn user(line: &mut CommandLine) -> TranslationResult {
     Ok(())
 }
 
-pub(super) fn role(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn role(line: &mut RewritableCommandLine) -> CliTranslationResult {
     let is_prefix = line.switch(&["--prefix"]);
     let words = text(&std::mem::take(&mut line.operands));
     let roles = "distdb's roles are Unix groups, and its rules are for prefixes";
@@ -279,12 +279,12 @@ fn text(words: &[OsString]) -> Vec<String> {
     words.iter().map(|word| word.to_string_lossy().into_owned()).collect()
 }
 
-fn rule(line: &mut CommandLine, command: &str, operands: &[&str]) {
+fn rule(line: &mut RewritableCommandLine, command: &str, operands: &[&str]) {
     line.command = command.to_owned();
     line.operands = operands.iter().map(OsString::from).collect();
 }
 
-fn example(line: &CommandLine, message: &str, who: &str) -> TranslationResult {
+fn example(line: &RewritableCommandLine, message: &str, who: &str) -> CliTranslationResult {
     let allow = line.another("access allow").with_operand(who).with_operand("read,write");
     lacking(message, format!("to give permissions, use: {allow} PREFIX"))
 }

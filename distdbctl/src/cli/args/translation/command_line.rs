@@ -9,7 +9,7 @@ use crate::term::quoting::quoted;
 
 /// How the words of a line are told apart.
 #[derive(Debug)]
-pub(super) struct FlagSyntax<'a> {
+pub(super) struct CliFlagSyntax<'a> {
     /// The words of the command as they were typed.
     pub(super) theirs: &'a str,
     /// The command whose flags may be among them.
@@ -20,7 +20,7 @@ pub(super) struct FlagSyntax<'a> {
 
 /// Invariant: what no method has taken out is written again, so the parser still refuses it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct CommandLine {
+pub(crate) struct RewritableCommandLine {
     /// The words of the command, with a space between them.
     pub(super) command: String,
     pub(super) operands: Vec<OsString>,
@@ -49,7 +49,7 @@ struct ParsedFlag {
     is_joined: bool,
 }
 
-impl CommandLine {
+impl RewritableCommandLine {
     /// Another command, with the same flags of all commands.
     #[must_use]
     pub(crate) fn another(&self, command: &str) -> Self {
@@ -223,7 +223,7 @@ impl CommandLine {
 }
 
 /// As it is typed into a shell.
-impl fmt::Display for CommandLine {
+impl fmt::Display for RewritableCommandLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("distdbctl")?;
         self.words().iter().try_for_each(|word| write!(f, " {}", quoted(word)))?;

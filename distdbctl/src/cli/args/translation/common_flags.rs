@@ -3,8 +3,8 @@
 use std::ffi::OsStr;
 use std::net::IpAddr;
 
-use crate::cli::args::translation::command_line::CommandLine;
-use crate::cli::args::translation::{TranslationError, TranslationResult, lacking};
+use crate::cli::args::translation::command_line::RewritableCommandLine;
+use crate::cli::args::translation::{CliTranslationError, CliTranslationResult, lacking};
 use crate::term::arguments::host_of;
 
 /// These flags tune the connection, and change no result.
@@ -36,14 +36,14 @@ const CREDENTIALS: &[&str] = &[
 const DISCOVERY: &[&str] =
     &["-d", "-D", "--discovery-srv", "--discovery-srv-name", "--insecure-discovery", "-datacenter"];
 
-pub(super) fn translate(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn translate(line: &mut RewritableCommandLine) -> CliTranslationResult {
     // Without its value, such a flag has taken the next one.
     let lacks_value = |name: &&str| {
         line.has(&[name])
             && line.peek(&[name]).is_none_or(|it| it.as_encoded_bytes().starts_with(b"-"))
     };
     if TIMES_WITHOUT_EFFECT.iter().any(lacks_value) {
-        return Err(TranslationError::Unknown);
+        return Err(CliTranslationError::Unknown);
     }
     line.discard(TIMES_WITHOUT_EFFECT);
     line.discard(&["--debug", "--no-sync"]);
@@ -76,7 +76,7 @@ pub(super) fn is_of_connection(name: &str) -> bool {
 
 /// Endpoints are never ignored: the command might change another cluster than the one that was
 /// meant.
-fn endpoints(line: &mut CommandLine) {
+fn endpoints(line: &mut RewritableCommandLine) {
     let Some(endpoints) = line.value(ENDPOINTS) else { return };
     let endpoints = endpoints.to_string_lossy();
     let hosts: Option<Vec<_>> = endpoints.split(',').map(remote_host).collect();
@@ -98,7 +98,7 @@ fn remote_host(endpoint: &str) -> Option<&str> {
 }
 
 /// A script that reads etcd's JSON would find none of its fields in ours.
-fn format(line: &mut CommandLine) {
+fn format(line: &mut RewritableCommandLine) {
     for names in [["-w", "--write-out"], ["-o", "--output"]] {
         match line.peek(&names).and_then(OsStr::to_str) {
             Some("simple" | "table") => {

@@ -3,8 +3,8 @@
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
-use crate::cli::args::translation::command_line::CommandLine;
-use crate::cli::args::translation::{TranslationError, TranslationResult, check, lacking};
+use crate::cli::args::translation::command_line::RewritableCommandLine;
+use crate::cli::args::translation::{CliTranslationError, CliTranslationResult, check, lacking};
 use crate::term::quoting::quoted;
 
 /// The flags with which version 2 of etcdctl means all keys in a directory.
@@ -14,7 +14,7 @@ pub(super) const RECURSIVE: &[&str] = &["--recursive", "-r", "-R"];
 const LIST_FLAGS: &[&str] =
     &["--keys-only", "--count-only", "--print-value-only", "--limit", "--order", "--sort-by"];
 
-pub(super) fn get(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn get(line: &mut RewritableCommandLine) -> CliTranslationResult {
     read_flags(line);
     let is_prefix = line.prefix() | consul_keys(line) | directory(line);
     let is_open = line.switch(&["--from-key"]);
@@ -41,13 +41,13 @@ pub(super) fn get(line: &mut CommandLine) -> TranslationResult {
             }
             return Ok(());
         }
-        _ => return Err(TranslationError::Unknown),
+        _ => return Err(CliTranslationError::Unknown),
     }
     line.command = "list".into();
     list_flags(line)
 }
 
-pub(super) fn list(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn list(line: &mut RewritableCommandLine) -> CliTranslationResult {
     read_flags(line);
     line.prefix();
     // Version 2 prints only keys.
@@ -57,7 +57,7 @@ pub(super) fn list(line: &mut CommandLine) -> TranslationResult {
     list_flags(line)
 }
 
-fn read_flags(line: &mut CommandLine) {
+fn read_flags(line: &mut RewritableCommandLine) {
     line.switch(&["--quorum"]);
     line.switch(&["--sort"]);
     line.rename(&["-stale"], "--stale");
@@ -78,14 +78,14 @@ fn read_flags(line: &mut CommandLine) {
 }
 
 /// To etcdctl, zero is the same as no flag.
-pub(super) fn discard_zero(line: &mut CommandLine, name: &str) {
+pub(super) fn discard_zero(line: &mut RewritableCommandLine, name: &str) {
     if line.peek(&[name]).is_some_and(|value| value == "0") {
         line.discard(&[name]);
     }
 }
 
 /// Consul's `-keys` stops at the next separator, unless that is empty.
-fn consul_keys(line: &mut CommandLine) -> bool {
+fn consul_keys(line: &mut RewritableCommandLine) -> bool {
     let has_keys = line.switch(&["-keys"]);
     if has_keys {
         line.add("--keys", None);
@@ -97,7 +97,7 @@ fn consul_keys(line: &mut CommandLine) -> bool {
 }
 
 /// Takes out `--recursive`, and makes the operand the prefix of what the directory contains.
-pub(super) fn directory(line: &mut CommandLine) -> bool {
+pub(super) fn directory(line: &mut RewritableCommandLine) -> bool {
     let is_recursive = line.switch(RECURSIVE);
     let lacks_slash = |it: &&mut OsString| !it.is_empty() && !it.as_bytes().ends_with(b"/");
     if let Some(name) = line.operands.first_mut().filter(lacks_slash).filter(|_| is_recursive) {
@@ -112,7 +112,7 @@ pub(super) fn is_folder(start: &OsStr, end: &OsStr) -> bool {
     name.is_some() && name == end.as_bytes().strip_suffix(b"0")
 }
 
-pub(super) fn range(line: &mut CommandLine, start: &OsStr, end: Option<&OsStr>) {
+pub(super) fn range(line: &mut RewritableCommandLine, start: &OsStr, end: Option<&OsStr>) {
     line.accept();
     line.operands.clear();
     for (name, key) in [("--start", Some(start)), ("--end", end)] {
@@ -122,7 +122,7 @@ pub(super) fn range(line: &mut CommandLine, start: &OsStr, end: Option<&OsStr>) 
     }
 }
 
-fn list_flags(line: &mut CommandLine) -> TranslationResult {
+fn list_flags(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.rename(&["--keys-only"], "--keys");
     line.rename(&["--count-only"], "--count");
     line.rename(&["--print-value-only"], "--values");
@@ -134,12 +134,12 @@ fn list_flags(line: &mut CommandLine) -> TranslationResult {
         Some("MODIFY" | "MOD") => Some("mod"),
         Some("VALUE") => Some("value"),
         Some("VERSION") => Some("version"),
-        Some(_) => return Err(TranslationError::Unknown),
+        Some(_) => return Err(CliTranslationError::Unknown),
     };
     let is_reversed = match order.as_deref() {
         None | Some("" | "ASCEND") => false,
         Some("DESCEND") => true,
-        Some(_) => return Err(TranslationError::Unknown),
+        Some(_) => return Err(CliTranslationError::Unknown),
     };
     if !line.has(&["--count"]) {
         field.into_iter().for_each(|field| line.add("--sort-by", Some(field.as_ref())));
@@ -150,7 +150,7 @@ fn list_flags(line: &mut CommandLine) -> TranslationResult {
     Ok(())
 }
 
-pub(super) fn put(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn put(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.rename(&["--prev-kv"], "--previous");
     line.rename(&["--ignore-lease"], "--keep-lease");
     line.rename(&["--ignore-value"], "--keep-value");
@@ -172,12 +172,12 @@ pub(super) fn put(line: &mut CommandLine) -> TranslationResult {
 }
 
 /// The operand behind `-f`, which is a switch in other commands.
-fn file_operand(line: &mut CommandLine) -> Option<OsString> {
+fn file_operand(line: &mut RewritableCommandLine) -> Option<OsString> {
     (line.operands.len() == 2 && line.switch(&["-f"])).then(|| line.operands.remove(1))
 }
 
 /// `put KEY = VALUE`, or a value without its quotes.
-fn one_value(line: &mut CommandLine) {
+fn one_value(line: &mut RewritableCommandLine) {
     if line.operands.len() > 2 {
         let words = line.operands.split_off(1);
         let words = words.strip_prefix(&["=".into()]).unwrap_or(&words);
@@ -186,7 +186,7 @@ fn one_value(line: &mut CommandLine) {
     }
 }
 
-fn conditions(line: &mut CommandLine) {
+fn conditions(line: &mut RewritableCommandLine) {
     line.rename_with_value(&["--swap-with-value"], "--if-value");
     discard_zero(line, "--swap-with-index");
     discard_zero(line, "--with-index");
@@ -199,7 +199,7 @@ fn conditions(line: &mut CommandLine) {
     );
 }
 
-pub(super) fn consul_put(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn consul_put(line: &mut RewritableCommandLine) -> CliTranslationResult {
     let file =
         |value: &OsString| Some(OsStr::from_bytes(value.as_bytes().strip_prefix(b"@")?).into());
     if let Some(file) = line.operands.get(1).and_then::<OsString, _>(file) {
@@ -218,30 +218,30 @@ pub(super) fn consul_put(line: &mut CommandLine) -> TranslationResult {
     put(line)
 }
 
-pub(super) fn set(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn set(line: &mut RewritableCommandLine) -> CliTranslationResult {
     discard_zero(line, "--ttl");
     put(line)
 }
 
-pub(super) fn make(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn make(line: &mut RewritableCommandLine) -> CliTranslationResult {
     if !line.switch(&["--in-order"]) {
         line.add("--if-absent", None);
         return set(line);
     }
-    let name = line.operands.first_mut().ok_or(TranslationError::Unknown)?;
+    let name = line.operands.first_mut().ok_or(CliTranslationError::Unknown)?;
     *name = name.to_string_lossy().trim_matches('/').replace('/', "-").into();
     line.command = "queue push".into();
     line.suggest("distdb uses a queue to keep values in creation order");
     Ok(())
 }
 
-pub(super) fn update(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn update(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.add("--if-exists", None);
     set(line)
 }
 
-pub(super) fn make_directory(line: &mut CommandLine) -> TranslationResult {
-    let name = line.operands.first().ok_or(TranslationError::Unknown)?.to_string_lossy();
+pub(super) fn make_directory(line: &mut RewritableCommandLine) -> CliTranslationResult {
+    let name = line.operands.first().ok_or(CliTranslationError::Unknown)?.to_string_lossy();
     let put = line.another("put").with_operand(format!("{}/KEY", name.trim_end_matches('/')));
     lacking(
         "distdb has no directories: a slash is part of a key like any other character",
@@ -252,7 +252,7 @@ pub(super) fn make_directory(line: &mut CommandLine) -> TranslationResult {
 /// The most commands in a suggestion: nobody would read a longer one.
 const KEYS_MAX: usize = 8;
 
-pub(super) fn delete(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn delete(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.rename(&["--prev-kv"], "--previous");
     line.switch(&["--dir"]);
     conditions(line);
@@ -268,11 +268,11 @@ pub(super) fn delete(line: &mut CommandLine) -> TranslationResult {
     let mut one = line.clone();
     one.operands = Vec::from_iter((!line.has(&["--all"])).then(|| "KEY".into()));
     if line.is_foreign() || line.operands.len() > 1 {
-        check(&one).map_err(TranslationError::Lacking)?;
+        check(&one).map_err(CliTranslationError::Lacking)?;
     }
     match (line.operands.clone().as_slice(), is_prefix, is_open) {
         ([key], false, false) => return value.map_or(Ok(()), |it| delete_if_value(line, key, &it)),
-        _ if value.is_some() => return Err(TranslationError::Unknown),
+        _ if value.is_some() => return Err(CliTranslationError::Unknown),
         ([all], true, false) | ([all], false, true) if all.is_empty() => {
             line.operands.clear();
             line.add("--all", None);
@@ -288,18 +288,18 @@ pub(super) fn delete(line: &mut CommandLine) -> TranslationResult {
             delete_each(line, first, others);
         }
         ([], false, false) if line.has(&["--all"]) => {}
-        _ => return Err(TranslationError::Unknown),
+        _ => return Err(CliTranslationError::Unknown),
     }
     Ok(())
 }
 
-fn delete_prefix(line: &mut CommandLine, prefix: &OsStr) {
+fn delete_prefix(line: &mut RewritableCommandLine, prefix: &OsStr) {
     line.operands.clear();
     line.add("--prefix", Some(prefix));
 }
 
 /// Two keys may be etcdctl's range. The suggestion deletes only the keys that were named.
-fn delete_each(line: &mut CommandLine, first: &OsStr, others: &[OsString]) {
+fn delete_each(line: &mut RewritableCommandLine, first: &OsStr, others: &[OsString]) {
     line.operands.clear();
     let each = others.iter().map(|key| format!("; {}", line.clone().with_operand(key)));
     line.append(&each.collect::<String>());
@@ -315,8 +315,12 @@ fn delete_each(line: &mut CommandLine, first: &OsStr, others: &[OsString]) {
     }
 }
 
-fn delete_if_value(line: &mut CommandLine, key: &OsStr, value: &OsStr) -> TranslationResult {
-    let (key, value) = key.to_str().zip(value.to_str()).ok_or(TranslationError::Unknown)?;
+fn delete_if_value(
+    line: &mut RewritableCommandLine,
+    key: &OsStr,
+    value: &OsStr,
+) -> CliTranslationResult {
+    let (key, value) = key.to_str().zip(value.to_str()).ok_or(CliTranslationError::Unknown)?;
     let [key, value] = [key, value].map(|it| it.replace('\\', r"\\").replace('"', r#"\""#));
     line.become_another("txn");
     line.operands.push(format!(r#"if "{key}" = "{value}" then delete "{key}" end"#).into());
@@ -325,7 +329,7 @@ fn delete_if_value(line: &mut CommandLine, key: &OsStr, value: &OsStr) -> Transl
 }
 
 /// Ours takes elements out of a set.
-pub(super) fn remove(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn remove(line: &mut RewritableCommandLine) -> CliTranslationResult {
     if line.operands.len() != 1 {
         return Ok(());
     }
@@ -334,7 +338,7 @@ pub(super) fn remove(line: &mut CommandLine) -> TranslationResult {
     delete(line)
 }
 
-pub(super) fn remove_directory(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn remove_directory(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.suggest(
         "distdb has no directories; delete removes a key, or with --prefix all keys below it",
     );

@@ -208,7 +208,7 @@ fn what_fits_neither_tool_is_refused() {
 fn each_rule_leads_to_one_of_our_commands() {
     for (theirs, ours, _) in RULES {
         assert_eq!(
-            CommandLine::own(&words(ours)[1..]).map(|line| line.command).as_deref(),
+            RewritableCommandLine::own(&words(ours)[1..]).map(|line| line.command).as_deref(),
             Some(*ours)
         );
         assert!(

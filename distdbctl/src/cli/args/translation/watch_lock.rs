@@ -3,9 +3,9 @@
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
-use crate::cli::args::translation::command_line::CommandLine;
+use crate::cli::args::translation::command_line::RewritableCommandLine;
 use crate::cli::args::translation::keys::{self, RECURSIVE};
-use crate::cli::args::translation::{TranslationError, TranslationResult, lacking};
+use crate::cli::args::translation::{CliTranslationError, CliTranslationResult, lacking};
 
 const BEHIND_DASHES: &str = "put the command to run after --, and the flags of distdbctl before it";
 
@@ -27,7 +27,7 @@ fn is_program(word: &OsStr) -> bool {
 }
 
 /// Suggests the `--` that is missing.
-pub(super) fn separate(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn separate(line: &mut RewritableCommandLine) -> CliTranslationResult {
     if line.lacks_dashes {
         line.suggest(BEHIND_DASHES);
         // Other flags may be the program's, but `once` can't do without this one.
@@ -40,7 +40,7 @@ pub(super) fn separate(line: &mut CommandLine) -> TranslationResult {
     Ok(())
 }
 
-pub(super) fn watch(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn watch(line: &mut RewritableCommandLine) -> CliTranslationResult {
     if line.switch(&["-i", "--interactive"]) {
         return lacking("watch has no interactive mode", "run one watch for each key or prefix");
     }
@@ -53,13 +53,13 @@ pub(super) fn watch(line: &mut CommandLine) -> TranslationResult {
     separate(line)
 }
 
-pub(super) fn exec_watch(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn exec_watch(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.suggest("watch gives its command DISTDB_KEY and DISTDB_EVENT, and the value on stdin");
     changes(line)
 }
 
 /// Translates the flags that select the watched changes.
-fn changes(line: &mut CommandLine) -> TranslationResult {
+fn changes(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.rename(&["--prev-kv"], "--previous");
     line.rename(&["--progress-notify"], "--progress");
     keys::discard_zero(line, "--rev");
@@ -67,7 +67,7 @@ fn changes(line: &mut CommandLine) -> TranslationResult {
     line.rename_with_value(&["--rev"], "--from");
     if let Some(index) = line.value(&["--after-index"]) {
         let next = index.to_str().and_then(|index| index.parse::<u64>().ok()?.checked_add(1));
-        line.add("--from", Some(next.ok_or(TranslationError::Unknown)?.to_string().as_ref()));
+        line.add("--from", Some(next.ok_or(CliTranslationError::Unknown)?.to_string().as_ref()));
     }
     line.discard(&["-type"]);
     line.operands.extend(line.peek(&["-key"]).map(OsStr::to_owned));
@@ -90,7 +90,7 @@ fn changes(line: &mut CommandLine) -> TranslationResult {
 }
 
 /// As in etcdctl and flock(1), the program may follow the name.
-pub(super) fn lock(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn lock(line: &mut RewritableCommandLine) -> CliTranslationResult {
     consul_lock(line);
     if !line.lacks_dashes {
         return Ok(());
@@ -124,7 +124,7 @@ pub(super) fn lock(line: &mut CommandLine) -> TranslationResult {
     Ok(())
 }
 
-fn consul_lock(line: &mut CommandLine) {
+fn consul_lock(line: &mut RewritableCommandLine) {
     // Our `-n` is that of flock(1), and takes no number.
     let is_number = |word: &OsString| word.to_str().is_some_and(|it| it.parse::<u32>().is_ok());
     let is_counted =
@@ -145,7 +145,7 @@ fn consul_lock(line: &mut CommandLine) {
     line.discard(&["-monitor-retry", "-pass-stdin", "-child-exit-code", "-shell"]);
 }
 
-pub(super) fn unlock(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn unlock(line: &mut RewritableCommandLine) -> CliTranslationResult {
     let name = line.operands.first().cloned().unwrap_or_else(|| "NAME".into());
     lacking(
         "a lock is held while distdbctl lock NAME -- CMD runs, and is released when that ends",
@@ -153,7 +153,7 @@ pub(super) fn unlock(line: &mut CommandLine) -> TranslationResult {
     )
 }
 
-pub(super) fn elect(line: &mut CommandLine) -> TranslationResult {
+pub(super) fn elect(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.rename(&["-l", "--listen"], "--observe");
     separate(line)
 }

@@ -13,15 +13,15 @@ use crate::cmd::cluster::backup::inspect::{open, unreadable};
 use crate::formats::export_lines::{ExportLine, ExportTrailer};
 use crate::support::operands;
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
-use crate::term::output::Output;
+use crate::term::exit::CliExitCode;
+use crate::term::output::CliOutputStreams;
 
 pub(super) fn export(
     path: &Path,
     at: Option<Moment>,
     prefix: &str,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let Contents { state, causal, broadcast, .. } = read(path, at, output)?;
     let (mut rows, mut conflicts) = (Vec::new(), 0_u64);
     for (key, item) in state.store.range(prefix, None) {
@@ -55,10 +55,10 @@ pub(super) fn export(
     if lines == 0 {
         output.note(&format!("at revision {}, no key has the prefix {prefix:?}", state.revision));
     }
-    Ok(Exit::DONE)
+    Ok(CliExitCode::DONE)
 }
 
-fn read(path: &Path, at: Option<Moment>, output: &Output) -> Result<Contents, CliError> {
+fn read(path: &Path, at: Option<Moment>, output: &CliOutputStreams) -> Result<Contents, CliError> {
     if !path.is_dir() {
         let restored = open(path).map_err(Into::into).and_then(|it| restore(it, io::empty(), at));
         return Ok(restored.map_err(|error| unreadable(path, &error))?.contents);

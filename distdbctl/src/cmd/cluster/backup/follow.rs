@@ -15,11 +15,11 @@ use crate::cmd::cluster::backup::directory::BackupDirectory;
 use crate::cmd::cluster::backup::inspect::unreadable;
 use crate::cmd::cluster::backup::{piece, report};
 use crate::term::atomic_file::unwritable;
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// The pause between two sections: what is written within it is lost if all nodes are.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -32,10 +32,10 @@ pub(super) fn follow(
     directory: &Path,
     spec: &Backup,
     keep: &Keep,
-    output: &Output,
-) -> Result<Exit, CliError> {
+    output: &CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let folder = BackupDirectory::take(directory)?;
-    let mut client = Client::lasting(globals)?;
+    let mut client = CliNodeClient::lasting(globals)?;
     let failed = |error| unwritable(directory, &error);
     let unix_ms = millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
     let mut follower =
@@ -73,7 +73,7 @@ pub(super) fn follow(
     }
 }
 
-fn call(client: &mut Client, spec: &Backup, request: Request) -> Result<Answer, CliError> {
+fn call(client: &mut CliNodeClient, spec: &Backup, request: Request) -> Result<Answer, CliError> {
     match piece(client, request) {
         Err(it) if it.code == CliErrorCode::Node(ErrorCode::Compacted) => Ok(Answer::Compacted),
         Err(it) if it.code == CliErrorCode::Node(ErrorCode::Behind) && spec.is_linearizable() => {
@@ -87,7 +87,7 @@ fn call(client: &mut Client, spec: &Backup, request: Request) -> Result<Answer, 
     }
 }
 
-fn is_temporary(error: &CliError, client: &Client) -> bool {
+fn is_temporary(error: &CliError, client: &CliNodeClient) -> bool {
     let is_over = error.code == CliErrorCode::Node(ErrorCode::NotFound);
     is_over || client.may_pass(error, Patience::Lasting)
 }

@@ -48,10 +48,10 @@ use common::time::millis;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use crate::cmd::cluster::backup::format2::bulk::{BATCH_MAX, BulkReader};
-use crate::cmd::cluster::backup::format2::changes::{ChangeRecorder, RecordedChange};
-use crate::cmd::cluster::backup::format2::locks::{LockNames, data_directory, lock_names};
-use crate::term::client::{Client, decode};
+use crate::cmd::cluster::backup::format2::bulk::{BATCH_MAX, LegacyBackupConnection};
+use crate::cmd::cluster::backup::format2::changes::{BackupChangeRecorder, RecordedKeyChange};
+use crate::cmd::cluster::backup::format2::locks::{LockClaimsByName, data_directory, lock_names};
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::interrupt;
 
@@ -77,12 +77,12 @@ pub(super) struct MigratedBackup {
 
 /// Copies all that the daemon shows. `locks` are names to look for, beside those that are found.
 pub(super) fn migrate(
-    client: &Client,
+    client: &CliNodeClient,
     spec: &Backup,
     locks: &[Key],
 ) -> Result<MigratedBackup, CliError> {
     let read = spec.read.filter(|read| *read != Read::Linearizable).map(|_| Read::Stale);
-    let attempt = || MigrationAttempt::begin(client, read)?.run(!spec.no_history, locks);
+    let attempt = || LegacyBackupAttempt::begin(client, read)?.run(!spec.no_history, locks);
     let mut attempts = 1;
     loop {
         let error = match attempt() {
@@ -110,8 +110,8 @@ pub(super) fn migrate(
 }
 
 /// One attempt.
-struct MigrationAttempt {
-    daemon: BulkReader,
+struct LegacyBackupAttempt {
+    daemon: LegacyBackupConnection,
     /// `Stale` if this node's copy will do; otherwise `None`.
     read: Option<Read>,
     /// Whether the leases can be listed.
@@ -126,9 +126,9 @@ struct MigrationAttempt {
     notes: Vec<String>,
 }
 
-impl MigrationAttempt {
-    fn begin(client: &Client, read: Option<Read>) -> Result<Self, CliError> {
-        let mut daemon = BulkReader::open(client)?;
+impl LegacyBackupAttempt {
+    fn begin(client: &CliNodeClient, read: Option<Read>) -> Result<Self, CliError> {
+        let mut daemon = LegacyBackupConnection::open(client)?;
         // A node that has just started or joined must catch up before its status means anything.
         daemon.call::<List>(Request::List(Range { limit: Some(1), read, ..Range::new() }))?;
         let status: Status = daemon.call(Request::Status)?;
@@ -143,7 +143,8 @@ impl MigrationAttempt {
     fn run(mut self, has_history: bool, locks: &[Key]) -> Result<MigratedBackup, CliError> {
         let floor = self.status.raft.as_ref().map(|raft| raft.floor).filter(|_| has_history);
         let first = self.status.revision + 1;
-        let mut changes = ChangeRecorder::begin(&self.daemon, &self.modes, floor.unwrap_or(first))?;
+        let mut changes =
+            BackupChangeRecorder::begin(&self.daemon, &self.modes, floor.unwrap_or(first))?;
         self.note_members();
         let clocks = self.clocks()?;
         self.copy_keys(&mut changes)?;
@@ -223,7 +224,7 @@ impl MigrationAttempt {
         Ok((status.causal.map(|causal| causal.clock), broadcast))
     }
 
-    fn copy_keys(&mut self, changes: &mut ChangeRecorder) -> Result<(), CliError> {
+    fn copy_keys(&mut self, changes: &mut BackupChangeRecorder) -> Result<(), CliError> {
         let (read, mut start, mut cut, mut resolved) = (self.read, None, Vec::new(), Vec::new());
         loop {
             let page: List =
@@ -263,7 +264,7 @@ impl MigrationAttempt {
         }
         let list = || Request::LeaseList(LeaseList::new());
         let ids = |all: &Leases| all.leases.iter().map(|it| it.lease).collect::<BTreeSet<_>>();
-        let (directory, mut names) = (data_directory(&self.daemon.client), LockNames::new());
+        let (directory, mut names) = (data_directory(&self.daemon.client), LockClaimsByName::new());
         if let Some(directory) = &directory
             && self.claims()? > 0
         {
@@ -310,7 +311,7 @@ impl MigrationAttempt {
             return Ok(false);
         }
         // An answer that comes too late must not be taken for that of another request.
-        let mut daemon = BulkReader::open(&self.daemon.client)?;
+        let mut daemon = LegacyBackupConnection::open(&self.daemon.client)?;
         match daemon.call::<IgnoredAny>(Request::LeaseList(LeaseList::new())) {
             Ok(_) => Ok(true),
             Err(it)
@@ -345,7 +346,7 @@ impl MigrationAttempt {
     /// Keeps the first holder of each lock. Returns the number of claims to each that is held.
     fn copy_locks(
         &mut self,
-        names: LockNames,
+        names: LockClaimsByName,
         leases: &BTreeSet<LeaseId>,
         revision: u64,
     ) -> Result<BTreeMap<Key, u64>, CliError> {
@@ -385,7 +386,7 @@ impl MigrationAttempt {
 
     /// A claim takes a revision that changes no key. If keys and current claims account for all
     /// revisions, no lock was ever released.
-    fn note_released_locks(&mut self, changes: &ChangeRecorder, revision: u64) {
+    fn note_released_locks(&mut self, changes: &BackupChangeRecorder, revision: u64) {
         let claims = self.status.raft.as_ref().map_or(0, |raft| raft.claims);
         if self.has_mode(Mode::Raft) && revision > changes.count_revisions() + claims {
             self.note("not kept: the tokens of released locks, if any; --fence refuses them");
@@ -399,7 +400,7 @@ impl MigrationAttempt {
     /// Brings the keys in raft mode from the revisions of their pages to `revision`.
     fn update_keys(
         &mut self,
-        changed: &BTreeMap<Key, Vec<RecordedChange>>,
+        changed: &BTreeMap<Key, Vec<RecordedKeyChange>>,
         revision: u64,
     ) -> Result<(), CliError> {
         let mut stale = Vec::new();
@@ -418,7 +419,11 @@ impl MigrationAttempt {
     }
 
     /// Adds the versions of all changed keys. Returns the revision from which on they are complete.
-    fn copy_history(&mut self, changes: &ChangeRecorder, revision: u64) -> Result<u64, CliError> {
+    fn copy_history(
+        &mut self,
+        changes: &BackupChangeRecorder,
+        revision: u64,
+    ) -> Result<u64, CliError> {
         let is_raft = |key: &&Key| self.modes.mode_of(key.as_str()) == Mode::Raft;
         let (keys, moved): (Vec<_>, Vec<_>) = changes.of_keys.keys().partition(is_raft);
         let (mut floor, mut all) = (changes.floor, Vec::new());
@@ -463,7 +468,7 @@ impl MigrationAttempt {
     }
 
     /// No watch shows the history outside of all prefixes in raft mode, but the daemon counts it.
-    fn note_unwatched_history(&mut self, changes: &ChangeRecorder) {
+    fn note_unwatched_history(&mut self, changes: &BackupChangeRecorder) {
         let all = self.status.raft.as_ref().map_or(0, |raft| raft.history_events);
         let unseen = all.saturating_sub(changes.count_until(self.status.revision));
         if self.modes.mode_of("") != Mode::Raft && unseen > 0 {

@@ -17,8 +17,8 @@ use crate::cmd::cluster::backup::directory::names;
 use crate::cmd::cluster::backup::spans::{note_replaced, show_chains, show_spans};
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::error::{CliError, LocalErrorCode};
-use crate::term::exit::Exit;
-use crate::term::output::Output;
+use crate::term::exit::CliExitCode;
+use crate::term::output::CliOutputStreams;
 
 /// What a backup holds.
 #[derive(Debug, Serialize)]
@@ -33,7 +33,11 @@ struct BackupSummary {
     counts: Counts,
 }
 
-pub(super) fn show(path: &Path, as_spans: bool, output: &mut Output) -> Result<Exit, CliError> {
+pub(super) fn show(
+    path: &Path,
+    as_spans: bool,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     if !path.is_dir() {
         let only = open(path).map_err(Into::into).and_then(|file| Reader::new(file).only());
         return summarize(only.map_err(|error| unreadable(path, &error))?.head, output);
@@ -49,7 +53,7 @@ pub(super) fn show(path: &Path, as_spans: bool, output: &mut Output) -> Result<E
 }
 
 /// Each chain of a directory is restored.
-pub(super) fn verify(path: &Path, output: &mut Output) -> Result<Exit, CliError> {
+pub(super) fn verify(path: &Path, output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
     if !path.is_dir() {
         let restored = open(path).map_err(Into::into).and_then(|it| restore(it, io::empty(), None));
         let contents = restored.map_err(|error| unreadable(path, &error))?.contents;
@@ -70,7 +74,7 @@ pub(super) fn verify(path: &Path, output: &mut Output) -> Result<Exit, CliError>
     summarize(newest.ok_or_else(|| no_backup(path))?, output)
 }
 
-fn note_short(directory: &Path, scans: &[Scan], output: &Output) {
+fn note_short(directory: &Path, scans: &[Scan], output: &CliOutputStreams) {
     if let Some(newest) = scans.last().filter(|it| it.is_short() && it.damage.is_none()) {
         let file = directory.join(newest.chain.changes());
         output
@@ -98,7 +102,11 @@ fn no_backup(path: &Path) -> CliError {
 }
 
 /// Names each damaged file; the last one as the error.
-fn report(directory: &Path, mut damages: Vec<Damage>, output: &Output) -> Result<(), CliError> {
+fn report(
+    directory: &Path,
+    mut damages: Vec<Damage>,
+    output: &CliOutputStreams,
+) -> Result<(), CliError> {
     let to_error = |it: &Damage| unreadable(&directory.join(&it.file), &it.error);
     let last = damages.pop();
     damages.iter().for_each(|damage| output.note(&to_error(damage).to_string()));
@@ -118,7 +126,7 @@ fn orphans(names: &[String]) -> Vec<Damage> {
     names.iter().filter(is_orphan).map(damage).collect()
 }
 
-fn summarize(head: Head, output: &mut Output) -> Result<Exit, CliError> {
+fn summarize(head: Head, output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
     let Head { cluster, node, mode, unix_ms, revision, hash, counts, .. } = head;
     let (time, hash) = (show_unix_ms(unix_ms), format!("{hash:016x}"));
     let Counts { raft_keys, causal_keys, broadcast_keys, changes, leases, claims, modes, rules } =

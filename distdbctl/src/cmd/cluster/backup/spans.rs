@@ -8,8 +8,8 @@ use serde::Serialize;
 
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
-use crate::term::output::Output;
+use crate::term::exit::CliExitCode;
+use crate::term::output::CliOutputStreams;
 
 /// A span, or the moments of a chain.
 #[derive(Debug, Serialize)]
@@ -19,25 +19,28 @@ struct RestorableSpanRow {
     first_revision: u64,
     last_revision: u64,
     #[serde(flatten)]
-    last: SpanDetailColumn,
+    last: BackupSpanDetailColumn,
 }
 
 /// The last column.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum SpanDetailColumn {
+enum BackupSpanDetailColumn {
     Hash(String),
     Restores(&'static str),
 }
 
 /// Prints a row for each span.
-pub(super) fn show_spans(spans: &[Span], output: &mut Output) -> Result<Exit, CliError> {
+pub(super) fn show_spans(
+    spans: &[Span],
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let row = |Span { cover, from, to }: &Span| RestorableSpanRow {
         from: show_unix_ms(from.unix_ms),
         to: show_unix_ms(to.unix_ms),
         first_revision: from.revision,
         last_revision: to.revision,
-        last: SpanDetailColumn::Restores(describe(*cover).0),
+        last: BackupSpanDetailColumn::Restores(describe(*cover).0),
     };
     let header = &["from", "to", "first_revision", "last_revision", "restores"];
     let exit = print(header, spans.iter().map(row).collect(), output)?;
@@ -55,15 +58,15 @@ pub(super) fn show_spans(spans: &[Span], output: &mut Output) -> Result<Exit, Cl
 pub(super) fn show_chains(
     scans: &[Scan],
     spans: &[Span],
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let row = |Scan { chain, ends, .. }: &Scan| {
         ends.as_ref().map(|(_, last)| RestorableSpanRow {
             from: show_unix_ms(chain.unix_ms),
             to: show_unix_ms(last.head.unix_ms),
             first_revision: chain.revision,
             last_revision: last.head.revision,
-            last: SpanDetailColumn::Hash(format!("{:016x}", last.head.hash)),
+            last: BackupSpanDetailColumn::Hash(format!("{:016x}", last.head.hash)),
         })
     };
     let header = &["from", "to", "first_revision", "last_revision", "hash"];
@@ -80,7 +83,7 @@ pub(super) fn show_chains(
 }
 
 /// Names the subdirectories with the backups of a history that the cluster has left.
-pub(super) fn note_replaced(directory: &Path, names: &[String], output: &Output) {
+pub(super) fn note_replaced(directory: &Path, names: &[String], output: &CliOutputStreams) {
     for name in names.iter().filter(|name| name.ends_with(".replaced")) {
         let path = directory.join(name);
         output.note(&format!(
@@ -93,13 +96,13 @@ pub(super) fn note_replaced(directory: &Path, names: &[String], output: &Output)
 fn print(
     header: &'static [&'static str],
     rows: Vec<RestorableSpanRow>,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let cells = |it: &RestorableSpanRow| {
         let [first, last] = [it.first_revision, it.last_revision].map(|it| it.to_string());
         let end = match &it.last {
-            SpanDetailColumn::Hash(hash) => hash.clone(),
-            SpanDetailColumn::Restores(name) => (*name).to_owned(),
+            BackupSpanDetailColumn::Hash(hash) => hash.clone(),
+            BackupSpanDetailColumn::Restores(name) => (*name).to_owned(),
         };
         vec![it.from.clone(), it.to.clone(), first, last, end]
     };

@@ -9,12 +9,15 @@ use common::ops::request::Request;
 
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
-use crate::term::output::Output;
+use crate::term::exit::CliExitCode;
+use crate::term::output::CliOutputStreams;
 
-pub(crate) fn list(client: &mut Client, output: &mut Output) -> Result<Exit, CliError> {
+pub(crate) fn list(
+    client: &mut CliNodeClient,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let (mut agents, mut list) = (Vec::new(), AgentList::new());
     loop {
         let page: AgentPage = client.call(&Request::Agents(list.clone()))?;

@@ -12,11 +12,11 @@ use common::ops::trust::{Invited, RotateKey, Rotating, Withdraw, Withdrawn};
 use crate::support::changed_field::AnswerWithChanged;
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput, or_dash};
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, LocalErrorCode};
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::interrupt;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// How often to look whether the keys have changed: that takes two heartbeats.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
@@ -59,11 +59,11 @@ pub(crate) fn withdraw(word: &str) -> Result<PreparedRequest, CliError> {
 
 /// Waits until the new keys are in use or, if a member is down, until they are announced.
 pub(crate) fn rotate_keys(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     member: Option<String>,
     all: bool,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let (begun, absent) = match all {
         true => begin_all_rotations(client)?,
         false => (vec![client.call(&Request::MemberRotateKey(RotateKey { member }))?], Vec::new()),
@@ -115,7 +115,9 @@ pub(crate) fn rotate_keys(
 }
 
 /// Returns the rotations that have begun, and the members that are down.
-fn begin_all_rotations(client: &mut Client) -> Result<(Vec<Rotating>, Vec<NodeName>), CliError> {
+fn begin_all_rotations(
+    client: &mut CliNodeClient,
+) -> Result<(Vec<Rotating>, Vec<NodeName>), CliError> {
     let Members { members } = client.call(&Request::Members)?;
     let (mut begun, mut absent) = (Vec::new(), Vec::new());
     for MemberStatus { name, state, .. } in members {
@@ -130,7 +132,7 @@ fn begin_all_rotations(client: &mut Client) -> Result<(Vec<Rotating>, Vec<NodeNa
     Ok((begun, absent))
 }
 
-fn is_down(client: &mut Client, name: &NodeName) -> Result<bool, CliError> {
+fn is_down(client: &mut CliNodeClient, name: &NodeName) -> Result<bool, CliError> {
     let Members { members } = client.call(&Request::Members)?;
     Ok(members.iter().any(|it| it.name == *name && it.state == PeerState::Down))
 }

@@ -10,11 +10,11 @@ use common::time::millis;
 
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, LocalErrorCode};
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::interrupt;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// The demotion follows with the leader's next heartbeat.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
@@ -41,11 +41,11 @@ pub(crate) fn leader_zone(zone: Option<String>, clear: bool) -> PreparedRequest 
 
 /// Waits until the node shows the former voter as an observer: a script may stop it next.
 pub(crate) fn swap(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     (voter, observer): (String, String),
     dry_run: bool,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let mut swap = Swap::new(voter.clone(), observer);
     swap.dry_run = dry_run;
     let reply: MemberChanged = client.call(&Request::MemberSwap(swap))?;

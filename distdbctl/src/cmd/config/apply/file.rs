@@ -13,14 +13,14 @@ use serde::de::IgnoredAny;
 
 use crate::cmd::config::apply::{SOURCE_BYTES_MAX, check_size, in_file};
 use crate::formats::dotenv;
-use crate::formats::entries::{ImportEntries, ImportEntry, InputDocument, wrong};
-use crate::formats::tree::{self, SettingsTree, SettingsValue};
+use crate::formats::entries::{ImportDocument, ImportEntries, ImportEntry, wrong};
+use crate::formats::tree::{self, ConfigTreeNode, ConfigTreeValue};
 use crate::support::pipeline;
 use crate::term::error::CliError;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-pub(super) enum SettingsFormat {
+pub(super) enum ConfigFileFormat {
     #[value(alias = "yml")]
     Yaml,
     Toml,
@@ -29,7 +29,7 @@ pub(super) enum SettingsFormat {
     Env,
 }
 
-impl SettingsFormat {
+impl ConfigFileFormat {
     /// By the last ending that names one, as in `.env.production`.
     fn of(path: &Path) -> Option<Self> {
         path.file_name()?.to_string_lossy().rsplit('.').find_map(|it| Self::from_str(it, true).ok())
@@ -38,12 +38,12 @@ impl SettingsFormat {
 
 pub(super) fn read(
     path: &Path,
-    format: Option<SettingsFormat>,
+    format: Option<ConfigFileFormat>,
     prefix: &str,
-    output: &Output,
+    output: &CliOutputStreams,
 ) -> Result<BTreeMap<Key, Value>, CliError> {
     let input = pipeline::open(Some(path))?;
-    let format = format.or_else(|| SettingsFormat::of(path)).ok_or_else(|| {
+    let format = format.or_else(|| ConfigFileFormat::of(path)).ok_or_else(|| {
         CliError::usage(format!("the name {} does not tell the format", path.display()))
             .with_hint("add --from yaml, toml, json or env")
     })?;
@@ -60,19 +60,19 @@ pub(super) fn read(
 
 fn parse(
     input: impl Read,
-    format: SettingsFormat,
+    format: ConfigFileFormat,
     entries: &mut ImportEntries,
 ) -> Result<(), CliError> {
     let mut text = Vec::new();
     let read = input.take(SOURCE_BYTES_MAX as u64 + 1).read_to_end(&mut text);
     check_size(read.map_err(|error| pipeline::unreadable(&error))?)?;
     let read = match format {
-        SettingsFormat::Env => {
-            return dotenv::read(&InputDocument { line: 1, text, is_json: false }, entries);
+        ConfigFileFormat::Env => {
+            return dotenv::read(&ImportDocument { line: 1, text, is_json: false }, entries);
         }
-        SettingsFormat::Json => tree::json::read,
-        SettingsFormat::Toml => tree::toml::read,
-        SettingsFormat::Yaml => tree::yaml::read,
+        ConfigFileFormat::Json => tree::json::read,
+        ConfigFileFormat::Toml => tree::toml::read,
+        ConfigFileFormat::Yaml => tree::yaml::read,
     };
     let text = str::from_utf8(&text).map_err(|error| {
         let line = text[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
@@ -81,16 +81,16 @@ fn parse(
     let text = text.trim_start_matches(common::text::MARK).replace("\r\n", "\n");
     let tree = read(&text).map_err(|error| Failure::bad_request(error.to_string()))?;
     match &tree.shape {
-        SettingsValue::Map(fields) => flatten(fields, "", entries),
-        SettingsValue::Bare(text) if text.is_empty() => Ok(()),
-        SettingsValue::Bare(_) | SettingsValue::Text(_) | SettingsValue::List(_) => {
+        ConfigTreeValue::Map(fields) => flatten(fields, "", entries),
+        ConfigTreeValue::Bare(text) if text.is_empty() => Ok(()),
+        ConfigTreeValue::Bare(_) | ConfigTreeValue::Text(_) | ConfigTreeValue::List(_) => {
             Err(wrong(tree.line, "expected names with values, not a list or a single value"))
         }
     }
 }
 
 fn flatten(
-    fields: &[(SettingsTree, SettingsTree)],
+    fields: &[(ConfigTreeNode, ConfigTreeNode)],
     above: &str,
     entries: &mut ImportEntries,
 ) -> Result<(), CliError> {
@@ -98,15 +98,17 @@ fn flatten(
         let own = name.as_scalar().filter(|it| !it.is_empty());
         let key = format!("{above}{}", own.ok_or_else(|| wrong(name.line, "a name is empty"))?);
         // YAML takes it for a part of the name, so the key would move to another level.
-        if matches!(&name.shape, SettingsValue::Bare(text) if text.starts_with(char::is_whitespace))
+        if matches!(&name.shape, ConfigTreeValue::Bare(text) if text.starts_with(char::is_whitespace))
         {
             let why = "it is indented with a no-break space or the like; use plain spaces";
             return Err(wrong(name.line, why));
         }
         match &value.shape {
-            SettingsValue::Map(inner) => flatten(inner, &format!("{key}/"), entries)?,
-            SettingsValue::List(_) => _ = entries.add(name.line, &key, json(value).into_bytes())?,
-            SettingsValue::Text(text) | SettingsValue::Bare(text) => {
+            ConfigTreeValue::Map(inner) => flatten(inner, &format!("{key}/"), entries)?,
+            ConfigTreeValue::List(_) => {
+                _ = entries.add(name.line, &key, json(value).into_bytes())?
+            }
+            ConfigTreeValue::Text(text) | ConfigTreeValue::Bare(text) => {
                 _ = entries.add(name.line, &key, text.clone().into_bytes())?;
             }
         }
@@ -115,18 +117,18 @@ fn flatten(
 }
 
 /// A scalar that JSON can't spell in the same way, such as `no` or `010`, becomes a string.
-fn json(tree: &SettingsTree) -> String {
+fn json(tree: &ConfigTreeNode) -> String {
     let string =
-        |it: &SettingsTree| serde_json::to_string(&it.as_scalar()).expect("any string is JSON");
+        |it: &ConfigTreeNode| serde_json::to_string(&it.as_scalar()).expect("any string is JSON");
     match &tree.shape {
-        SettingsValue::Bare(text) if serde_json::from_str::<IgnoredAny>(text).is_ok() => {
+        ConfigTreeValue::Bare(text) if serde_json::from_str::<IgnoredAny>(text).is_ok() => {
             text.clone()
         }
-        SettingsValue::Bare(_) | SettingsValue::Text(_) => string(tree),
-        SettingsValue::List(items) => {
+        ConfigTreeValue::Bare(_) | ConfigTreeValue::Text(_) => string(tree),
+        ConfigTreeValue::List(items) => {
             format!("[{}]", Vec::from_iter(items.iter().map(json)).join(","))
         }
-        SettingsValue::Map(fields) => {
+        ConfigTreeValue::Map(fields) => {
             let fields = fields.iter().map(|(name, it)| format!("{}:{}", string(name), json(it)));
             format!("{{{}}}", Vec::from_iter(fields).join(","))
         }

@@ -19,10 +19,10 @@ use serde::Serialize;
 use crate::cmd::config::history::{HistoryArgs, cells};
 use crate::support::{binary_keys, operands, prefix_update};
 use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::client::{Client, decode};
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
-use crate::term::output::Output;
+use crate::term::exit::CliExitCode;
+use crate::term::output::CliOutputStreams;
 
 /// How often a read follows the start of history, which moves while the cluster is written to.
 const ATTEMPTS_MAX: usize = 10;
@@ -43,10 +43,10 @@ struct HistoryRow {
 }
 
 pub(crate) fn print(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     args: &HistoryArgs,
-    output: &mut Output,
-) -> Result<Exit, CliError> {
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     let limit = args.limit.and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX);
     let (floor, rows) = match &args.key {
         Some(key) => of_key(client, &args.binary.key(key)?, limit)?,
@@ -71,7 +71,7 @@ pub(crate) fn print(
         line.splice(4..4, row.key.as_ref().map(|key| key.as_str().into()));
         output.answer(&CommandOutput::new(TextOutput::Cells(vec![line]), row))?;
     }
-    Ok(Exit::DONE)
+    Ok(CliExitCode::DONE)
 }
 
 pub(super) fn cut_at(floor: u64) -> Option<String> {
@@ -81,7 +81,7 @@ pub(super) fn cut_at(floor: u64) -> Option<String> {
 
 /// The first kept revision, and at least the last `limit` rows.
 fn of_key(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     key: &Key,
     limit: usize,
 ) -> Result<(u64, Vec<HistoryRow>), CliError> {
@@ -99,7 +99,7 @@ fn of_key(
 }
 
 fn of_prefix(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     prefix: &str,
     limit: usize,
 ) -> Result<(u64, Vec<HistoryRow>), CliError> {
@@ -129,7 +129,10 @@ fn of_prefix(
 }
 
 /// The time of each revision. A watch does not report it, but the history of any of its keys does.
-fn times(client: &mut Client, events: &[WatchEvent]) -> Result<BTreeMap<u64, u64>, CliError> {
+fn times(
+    client: &mut CliNodeClient,
+    events: &[WatchEvent],
+) -> Result<BTreeMap<u64, u64>, CliError> {
     let request = |changes: &[WatchEvent]| {
         let (key, from) = (changes[0].key.clone(), Some(changes[0].revision));
         Request::History(keys::History { from, limit: Some(1), ..keys::History::new(key) })
@@ -151,7 +154,7 @@ fn times(client: &mut Client, events: &[WatchEvent]) -> Result<BTreeMap<u64, u64
 
 /// The first revision that was read, and the last `limit` changes.
 fn events(
-    mut client: Client,
+    mut client: CliNodeClient,
     prefix: &str,
     (first, last): (u64, u64),
     limit: usize,
@@ -182,7 +185,7 @@ fn events(
 
 /// The first kept revision, and the last `limit` changes. Finding them takes reading all.
 fn versions(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     key: &Key,
     limit: usize,
 ) -> Result<(u64, VecDeque<Version>), CliError> {
@@ -214,7 +217,7 @@ pub(crate) fn at_oldest<T>(
 }
 
 pub(crate) fn item_at(
-    client: &mut Client,
+    client: &mut CliNodeClient,
     key: &Key,
     at: Moment,
 ) -> Result<Option<Item>, CliError> {

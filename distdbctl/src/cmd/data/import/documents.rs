@@ -5,7 +5,7 @@ use std::io::BufRead;
 
 use common::text::MARK;
 
-use crate::formats::entries::{InputDocument, wrong};
+use crate::formats::entries::{ImportDocument, wrong};
 use crate::formats::json_nesting::JsonNesting;
 use crate::support::pipeline::{self, PipelineInput};
 use crate::term::error::CliError;
@@ -14,24 +14,24 @@ use crate::term::error::CliError;
 const DOCUMENT_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// The documents of an input.
-pub(super) struct DocumentSplitter {
+pub(super) struct ImportDocumentSplitter {
     input: PipelineInput,
     /// The line at which the input goes on.
     line: u64,
     /// `None` until the input has shown it.
     is_json: Option<bool>,
     nesting: JsonNesting,
-    open: Option<InputDocument>,
+    open: Option<ImportDocument>,
 }
 
 /// What one read has brought.
-pub(super) enum SplitOutcome {
-    Document(InputDocument),
+pub(super) enum DocumentSplitOutcome {
+    Document(ImportDocument),
     Nothing,
     End,
 }
 
-impl DocumentSplitter {
+impl ImportDocumentSplitter {
     /// With `is_text`, the input is not JSON, whatever it begins with.
     pub(super) fn new(input: PipelineInput, is_text: bool) -> Self {
         let is_json = is_text.then_some(false);
@@ -43,10 +43,13 @@ impl DocumentSplitter {
     }
 
     /// Waits for the input once at most. A document that is cut off is left to its parser.
-    pub(super) fn next(&mut self) -> Result<SplitOutcome, CliError> {
+    pub(super) fn next(&mut self) -> Result<DocumentSplitOutcome, CliError> {
         let text = self.input.fill_buf().map_err(|error| pipeline::unreadable(&error))?;
         if text.is_empty() {
-            return Ok(self.open.take().map_or(SplitOutcome::End, SplitOutcome::Document));
+            return Ok(self
+                .open
+                .take()
+                .map_or(DocumentSplitOutcome::End, DocumentSplitOutcome::Document));
         }
         let (count, is_complete) = match &mut self.open {
             Some(document) => {
@@ -65,14 +68,17 @@ impl DocumentSplitter {
                     if is_json && !matches!(text[0], b'{' | b'[') {
                         return Err(wrong(self.line, "expected a JSON object or array"));
                     }
-                    self.open = Some(InputDocument { line: self.line, text: Vec::new(), is_json });
+                    self.open = Some(ImportDocument { line: self.line, text: Vec::new(), is_json });
                 }
                 (count, false)
             }
         };
         self.line += memchr::memchr_iter(b'\n', &text[..count]).count() as u64;
         self.input.consume(count);
-        Ok(self.open.take_if(|_| is_complete).map_or(SplitOutcome::Nothing, SplitOutcome::Document))
+        Ok(self
+            .open
+            .take_if(|_| is_complete)
+            .map_or(DocumentSplitOutcome::Nothing, DocumentSplitOutcome::Document))
     }
 }
 

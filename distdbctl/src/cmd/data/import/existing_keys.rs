@@ -11,11 +11,11 @@ use common::ops::request::Request;
 use common::ops::scan::{Page, Scan};
 use common::ops::span::Span;
 
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
 
 /// The keys with a prefix. Only the pages that the import touches are read.
-pub(super) struct ExistingKeys {
+pub(super) struct ExistingKeyLookup {
     prefix: String,
     /// The start of each page that was read, and that of the next one.
     pages: BTreeMap<Option<Key>, Option<Key>>,
@@ -24,13 +24,17 @@ pub(super) struct ExistingKeys {
     is_binary: bool,
 }
 
-impl ExistingKeys {
+impl ExistingKeyLookup {
     pub(super) fn new(prefix: String) -> Self {
         Self { prefix, pages: BTreeMap::new(), keys: BTreeSet::new(), is_binary: false }
     }
 
     /// Adds a key, and returns whether it is new.
-    pub(super) fn insert(&mut self, client: &mut Client, key: &Key) -> Result<bool, CliError> {
+    pub(super) fn insert(
+        &mut self,
+        client: &mut CliNodeClient,
+        key: &Key,
+    ) -> Result<bool, CliError> {
         if key.is_binary() && !std::mem::replace(&mut self.is_binary, true) {
             self.pages.clear();
         }
@@ -44,7 +48,7 @@ impl ExistingKeys {
         Ok(self.keys.insert(key.clone()))
     }
 
-    fn read(&mut self, client: &mut Client, first: Option<Key>) -> Result<(), CliError> {
+    fn read(&mut self, client: &mut CliNodeClient, first: Option<Key>) -> Result<(), CliError> {
         let (items, next) = match self.page(client, first.as_ref()) {
             Err(error) if error.code == CliErrorCode::Node(ErrorCode::Denied) => Default::default(),
             page => page?,
@@ -57,7 +61,7 @@ impl ExistingKeys {
     /// The keys from `first` on, and the one at which they go on.
     fn page(
         &self,
-        client: &mut Client,
+        client: &mut CliNodeClient,
         first: Option<&Key>,
     ) -> Result<(Vec<Item>, Option<Key>), CliError> {
         if self.is_binary {

@@ -10,8 +10,8 @@ pub(crate) struct ImportArgs {
     /// The input file; default, or '-': stdin
     pub(crate) file: Option<PathBuf>,
     /// What to do if a key exists
-    #[arg(long, value_enum, default_value_t = OnConflict::Fail)]
-    pub(crate) on_conflict: OnConflict,
+    #[arg(long, value_enum, default_value_t = ImportConflictPolicy::Fail)]
+    pub(crate) on_conflict: ImportConflictPolicy,
     /// Accept an incomplete export, and skip etcd or Consul entries that exceed the limits
     #[arg(long)]
     pub(crate) partial: bool,
@@ -42,7 +42,7 @@ pub(crate) enum ImportFormat {
 
 /// What `import` does with a key that exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum OnConflict {
+pub(crate) enum ImportConflictPolicy {
     /// Keep the existing value
     Skip,
     /// Replace it

@@ -8,16 +8,16 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::cmd::data::import::flags::ImportFormat;
-use crate::cmd::data::import::record::{ImportRecord, RecordDialect};
+use crate::cmd::data::import::record::{ImportRecord, ImportRecordDialect};
 use crate::formats::dotenv;
-use crate::formats::entries::{ImportEntries, ImportEntry, InputDocument, wrong};
+use crate::formats::entries::{ImportDocument, ImportEntries, ImportEntry, wrong};
 use crate::formats::export_lines::ExportTrailer;
 use crate::formats::import_warnings::{ImportWarning, shown};
 use crate::formats::json_object::{self, OrderedJsonObject};
 use crate::term::error::CliError;
 
 /// What the documents so far have shown.
-pub(super) struct DocumentReader {
+pub(super) struct ImportDocumentReader {
     from: Option<ImportFormat>,
     entries: ImportEntries,
     documents: u64,
@@ -33,7 +33,7 @@ pub(super) struct DocumentReader {
     has_more: bool,
 }
 
-impl DocumentReader {
+impl ImportDocumentReader {
     pub(super) fn new(from: Option<ImportFormat>, entries: ImportEntries) -> Self {
         let (flat_line, is_encoded, has_had_text, has_more) = Default::default();
         let (documents, unfinished) = (0, 0);
@@ -41,7 +41,7 @@ impl DocumentReader {
     }
 
     /// After an error, no entry may be taken.
-    pub(super) fn read(&mut self, document: &InputDocument) -> Result<(), CliError> {
+    pub(super) fn read(&mut self, document: &ImportDocument) -> Result<(), CliError> {
         self.documents += 1;
         if let Some(line) = self.flat_line {
             return Err(no_record(line));
@@ -87,7 +87,7 @@ impl DocumentReader {
         (self.unfinished > 0).then_some("it is truncated, or lines are missing").or(more)
     }
 
-    fn json(&mut self, document: &InputDocument) -> Result<(), CliError> {
+    fn json(&mut self, document: &ImportDocument) -> Result<(), CliError> {
         let text = str::from_utf8(&document.text).map_err(|error| {
             let line = document.line + newlines(&document.text[..error.valid_up_to()]);
             wrong(line, "it is not UTF-8").with_hint(CONVERT_HINT)
@@ -153,25 +153,25 @@ impl DocumentReader {
 
     fn record(&mut self, record: &ImportRecord, is_in_array: bool) -> Result<(), CliError> {
         let (dialect, guess) = match (self.from, record.shape()) {
-            (Some(ImportFormat::Etcd), _) => (RecordDialect::Etcd, None),
-            (Some(ImportFormat::Consul), _) => (RecordDialect::Consul, None),
-            (Some(_), _) | (None, RecordDialect::Plain) => (RecordDialect::Plain, None),
-            (None, RecordDialect::Consul) if is_in_array => {
+            (Some(ImportFormat::Etcd), _) => (ImportRecordDialect::Etcd, None),
+            (Some(ImportFormat::Consul), _) => (ImportRecordDialect::Consul, None),
+            (Some(_), _) | (None, ImportRecordDialect::Plain) => (ImportRecordDialect::Plain, None),
+            (None, ImportRecordDialect::Consul) if is_in_array => {
                 // Until a value has decoded to text, they may all be plain.
-                let is_encoded = record.is_encoded(RecordDialect::Consul);
+                let is_encoded = record.is_encoded(ImportRecordDialect::Consul);
                 if matches!(is_encoded, Ok(Some(true))) {
                     self.is_encoded = Some(true);
                 }
                 let is_guess = is_encoded.is_err() && self.is_encoded.is_none();
-                (RecordDialect::Consul, is_guess.then_some(ImportWarning::Decoded("consul")))
+                (ImportRecordDialect::Consul, is_guess.then_some(ImportWarning::Decoded("consul")))
             }
             (None, shape) => {
                 if self.is_encoded.is_none() {
                     self.is_encoded = record.is_encoded(shape)?;
                 }
-                let store = if shape == RecordDialect::Etcd { "etcd" } else { "consul" };
+                let store = if shape == ImportRecordDialect::Etcd { "etcd" } else { "consul" };
                 match self.is_encoded {
-                    Some(false) => (RecordDialect::Plain, None),
+                    Some(false) => (ImportRecordDialect::Plain, None),
                     Some(true) => (shape, Some(ImportWarning::Decoded(store))),
                     None => (shape, None),
                 }
@@ -180,7 +180,7 @@ impl DocumentReader {
         let key = record.read(dialect, &mut self.entries)?;
         self.unfinished += u64::from(record.is_exported());
         let may_be_encoded =
-            self.from.is_none() && dialect == RecordDialect::Plain && !self.has_had_text;
+            self.from.is_none() && dialect == ImportRecordDialect::Plain && !self.has_had_text;
         if let Some(guess) = guess {
             self.entries.remarks.add(guess, &key);
         } else if may_be_encoded && record.looks_encoded() {
@@ -208,7 +208,7 @@ impl DocumentReader {
         for element in kvs {
             let (object, line) = lines.object(element)?;
             let record = ImportRecord::new(object, line);
-            let key = record.read(RecordDialect::Etcd, &mut self.entries)?;
+            let key = record.read(ImportRecordDialect::Etcd, &mut self.entries)?;
             empty.take_if(|_| record.has_value());
             if let Some(empty) = &mut empty {
                 empty.push(key);

@@ -43,7 +43,7 @@ const CONSUL_FIELDS: [&str; 9] = [
 
 /// Who has written a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum RecordDialect {
+pub(super) enum ImportRecordDialect {
     Plain,
     Etcd,
     Consul,
@@ -62,35 +62,37 @@ impl<'a> ImportRecord<'a> {
     }
 
     /// The dialect that its fields suggest. The values may still speak against it.
-    pub(super) fn shape(&self) -> RecordDialect {
+    pub(super) fn shape(&self) -> ImportRecordDialect {
         let has_only = |known: &[&str]| self.object.names().all(|name| known.contains(&name));
         if self.count("flags") > 0 && has_only(&CONSUL_FIELDS) {
-            RecordDialect::Consul
+            ImportRecordDialect::Consul
         } else if self.object.get("mod_revision").is_some()
             && has_only(&ETCD_FIELDS)
             && !self.begins_with(["key", "value"])
         {
-            RecordDialect::Etcd
+            ImportRecordDialect::Etcd
         } else {
-            RecordDialect::Plain
+            ImportRecordDialect::Plain
         }
     }
 
     /// Whether a record of this shape is in base64; `None` if it makes no difference.
-    pub(super) fn is_encoded(&self, shape: RecordDialect) -> Result<Option<bool>, CliError> {
+    pub(super) fn is_encoded(&self, shape: ImportRecordDialect) -> Result<Option<bool>, CliError> {
         let (key, value) = (self.object.get("key").and_then(decoded), self.object.get("value"));
         let Some(bytes) = value.map_or(Some(Vec::new()), decoded) else { return Ok(Some(false)) };
         let is_in_order = self.begins_with(["key", "create_revision"]);
         let (store, flag) = match (shape, key) {
-            (RecordDialect::Plain, _) | (RecordDialect::Etcd, None) => return Ok(Some(false)),
-            (RecordDialect::Consul, _) if bytes.is_empty() => return Ok(None),
-            (RecordDialect::Consul, _) if is_text(&bytes) => return Ok(Some(true)),
-            (RecordDialect::Consul, _) => ("Consul", "consul"),
-            (RecordDialect::Etcd, Some(key)) if !is_text(&key) => {
+            (ImportRecordDialect::Plain, _) | (ImportRecordDialect::Etcd, None) => {
+                return Ok(Some(false));
+            }
+            (ImportRecordDialect::Consul, _) if bytes.is_empty() => return Ok(None),
+            (ImportRecordDialect::Consul, _) if is_text(&bytes) => return Ok(Some(true)),
+            (ImportRecordDialect::Consul, _) => ("Consul", "consul"),
+            (ImportRecordDialect::Etcd, Some(key)) if !is_text(&key) => {
                 return Ok(Some(is_in_order && value.is_some()));
             }
-            (RecordDialect::Etcd, Some(_)) if is_in_order => return Ok(Some(true)),
-            (RecordDialect::Etcd, Some(_)) => ("etcd", "etcd"),
+            (ImportRecordDialect::Etcd, Some(_)) if is_in_order => return Ok(Some(true)),
+            (ImportRecordDialect::Etcd, Some(_)) => ("etcd", "etcd"),
         };
         let why = format!("this may be an entry of {store} in base64, or plain text");
         let hint = format!("add --from {flag} to decode it, or --from json to store it as it is");
@@ -105,10 +107,10 @@ impl<'a> ImportRecord<'a> {
     /// Adds its entry, and returns its key.
     pub(super) fn read(
         &self,
-        dialect: RecordDialect,
+        dialect: ImportRecordDialect,
         entries: &mut ImportEntries,
     ) -> Result<String, CliError> {
-        let encoded = self.object.get("key_b64").filter(|_| dialect == RecordDialect::Plain);
+        let encoded = self.object.get("key_b64").filter(|_| dialect == ImportRecordDialect::Plain);
         let Some(key) = self.object.get("key").or(encoded) else {
             return Err(wrong(self.line, "expected an object with `key` and `value`"));
         };
@@ -116,14 +118,16 @@ impl<'a> ImportRecord<'a> {
             return Err(wrong(self.line, &format!("the field `{name}` occurs twice")));
         }
         let key = match dialect {
-            RecordDialect::Plain => self.plain(key, entries)?,
-            RecordDialect::Consul => self.consul(self.key(key)?, entries)?,
-            RecordDialect::Etcd => self.etcd(entries)?,
+            ImportRecordDialect::Plain => self.plain(key, entries)?,
+            ImportRecordDialect::Consul => self.consul(self.key(key)?, entries)?,
+            ImportRecordDialect::Etcd => self.etcd(entries)?,
         };
         let is_known = |name: &&str| match dialect {
-            RecordDialect::Plain => OWN_FIELDS.contains(name) || HISTORY_FIELDS.contains(name),
-            RecordDialect::Etcd => ETCD_FIELDS.contains(name),
-            RecordDialect::Consul => CONSUL_FIELDS.contains(name),
+            ImportRecordDialect::Plain => {
+                OWN_FIELDS.contains(name) || HISTORY_FIELDS.contains(name)
+            }
+            ImportRecordDialect::Etcd => ETCD_FIELDS.contains(name),
+            ImportRecordDialect::Consul => CONSUL_FIELDS.contains(name),
         };
         for name in self.object.names().filter(|name| !is_known(name)) {
             entries.remarks.add_unknown(name, &key);

@@ -14,26 +14,26 @@ use common::ops::request::{Call, Request};
 use common::ops::status::Status;
 use common::value::Value;
 
-use crate::cmd::data::import::existing_keys::ExistingKeys;
-use crate::cmd::data::import::flags::OnConflict;
+use crate::cmd::data::import::existing_keys::ExistingKeyLookup;
+use crate::cmd::data::import::flags::ImportConflictPolicy;
 use crate::formats::entries::ImportEntry;
-use crate::term::client::{Client, decode};
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode};
 
 /// The cluster that takes the keys.
 pub(super) struct ImportTarget {
-    client: Client,
-    on_conflict: OnConflict,
+    client: CliNodeClient,
+    on_conflict: ImportConflictPolicy,
     modes: ModeTable,
     /// The keys that are there in causal and broadcast mode, which have no conditions.
     there: BTreeSet<Key>,
-    existing: ExistingKeys,
+    existing: ExistingKeyLookup,
     skipped: u64,
     pub(super) takes_binary: bool,
 }
 
 /// What a request is about.
-pub(super) struct PendingImport {
+pub(super) struct InFlightImportKey {
     pub(super) line: u64,
     pub(super) key: Key,
     /// The mode in which it was exported, and the mode here, if they differ.
@@ -42,8 +42,8 @@ pub(super) struct PendingImport {
 
 impl ImportTarget {
     pub(super) fn new(
-        mut client: Client,
-        on_conflict: OnConflict,
+        mut client: CliNodeClient,
+        on_conflict: ImportConflictPolicy,
         prefix: String,
     ) -> Result<Self, CliError> {
         client.connect(Awaits::Known, client.deadline())?;
@@ -52,7 +52,7 @@ impl ImportTarget {
             (modes_of(&status).ok_or_else(decode::contradictory)?, BTreeSet::new());
         let takes_binary = status.raft.is_some_and(|raft| raft.cluster_version >= 3);
         let rows = modes.rows().iter().filter(|(_, rule)| rule.mode() != Mode::Raft);
-        for (prefix, _) in rows.filter(|_| on_conflict != OnConflict::Overwrite) {
+        for (prefix, _) in rows.filter(|_| on_conflict != ImportConflictPolicy::Overwrite) {
             let range = Range { prefix: prefix.clone(), keys_only: true, ..Range::new() };
             let listed = client.pages(Request::List(range), |_, page: reply::List| {
                 there.extend(page.items.into_iter().map(|item| item.key));
@@ -67,7 +67,7 @@ impl ImportTarget {
             on_conflict,
             modes,
             there,
-            existing: ExistingKeys::new(prefix),
+            existing: ExistingKeyLookup::new(prefix),
             skipped: 0,
             takes_binary,
         })
@@ -83,14 +83,15 @@ impl ImportTarget {
         if mode != Mode::Raft {
             return Ok(self.there.contains(key));
         }
-        Ok(self.on_conflict == OnConflict::Fail && !self.existing.insert(&mut self.client, key)?)
+        Ok(self.on_conflict == ImportConflictPolicy::Fail
+            && !self.existing.insert(&mut self.client, key)?)
     }
 
     /// `None` if the entry is skipped.
     pub(super) fn request(
         &mut self,
         entry: ImportEntry,
-    ) -> Result<Option<(Asked, PendingImport)>, CliError> {
+    ) -> Result<Option<(Asked, InFlightImportKey)>, CliError> {
         let ImportEntry { line, key, value, mode, element, ttl_ms } = entry;
         let rule = self.modes.rule_of(key.as_str());
         let request = if element {
@@ -104,10 +105,11 @@ impl ImportTarget {
             lines.try_for_each(|line| self.client.call::<reply::Written>(&add(line)).map(drop))?;
             add(last)
         } else if !self.is_conflict(&key, rule.mode())? {
-            let if_absent = rule.mode() == Mode::Raft && self.on_conflict != OnConflict::Overwrite;
+            let if_absent =
+                rule.mode() == Mode::Raft && self.on_conflict != ImportConflictPolicy::Overwrite;
             let conditions = Conditions { if_absent, ..Conditions::default() };
             Request::Put(keys::Put { conditions, ttl_ms, ..keys::Put::new(key.clone(), value) })
-        } else if self.on_conflict == OnConflict::Skip {
+        } else if self.on_conflict == ImportConflictPolicy::Skip {
             self.skipped += 1;
             return Ok(None);
         } else {
@@ -118,6 +120,9 @@ impl ImportTarget {
                 .into());
         };
         let moved = mode.map(|from| (from, rule.mode())).filter(|(from, to)| from != to);
-        Ok(Some((Asked::Command(Box::new(Call::new(request))), PendingImport { line, key, moved })))
+        Ok(Some((
+            Asked::Command(Box::new(Call::new(request))),
+            InFlightImportKey { line, key, moved },
+        )))
     }
 }

@@ -5,7 +5,7 @@
 
 use common::ops::request::Request;
 
-use super::grammar::{OpSeparators, TxnBranch, TxnParser};
+use super::grammar::{TxnBranch, TxnOpSeparators, TxnParser};
 use super::lexer::{LINE_ENDS, TxnDiagnostic, TxnDialect};
 
 /// How the prompts of `etcdctl txn -i` begin, which its documentation shows with the input.
@@ -74,7 +74,7 @@ fn check_unambiguous(text: &str, parser: &mut TxnParser<'_>) -> Result<(), TxnDi
     let (Some(0), Some(between), true) = (empty.next(), empty.next(), parser.is_plain()) else {
         return Ok(());
     };
-    let OpSeparators { line_ends, has_semicolon } = parser.separators();
+    let TxnOpSeparators { line_ends, has_semicolon } = parser.separators();
     let what = "in etcdctl's syntax, the else branch begins here; to run all operations, remove \
         the empty first line; to run only those above, write 'else' here";
     let is_all_else = text[..between].trim().is_empty();

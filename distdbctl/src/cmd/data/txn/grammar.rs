@@ -59,14 +59,14 @@ pub(super) struct TxnParser<'a> {
     has_bounds: bool,
     /// The number of transactions around the current one.
     depth: usize,
-    separators: OpSeparators,
+    separators: TxnOpSeparators,
     /// Whether the verb of the current operation has upper-case letters.
     is_shouted: bool,
 }
 
 /// What stands between the operations of a text.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct OpSeparators {
+pub(super) struct TxnOpSeparators {
     /// The most line ends that separate two operations without a `;`.
     pub(super) line_ends: usize,
     pub(super) has_semicolon: bool,
@@ -95,7 +95,7 @@ impl<'a> TxnParser<'a> {
         self.transaction.compares.is_empty() && self.transaction.otherwise.is_empty()
     }
 
-    pub(super) fn separators(&self) -> OpSeparators {
+    pub(super) fn separators(&self) -> TxnOpSeparators {
         self.separators
     }
 

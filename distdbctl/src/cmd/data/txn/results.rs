@@ -9,10 +9,10 @@ use serde::Serialize;
 
 use crate::support::printing::truncation;
 use crate::support::ranges;
-use crate::term::answer::{CommandOutput, Printable, TextOutput};
+use crate::term::answer::{CommandOutput, PrintableAnswer, TextOutput};
 use crate::term::client::decode;
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 
 /// JSON output has the form of the operation that was sent.
 #[derive(Serialize)]
@@ -22,7 +22,7 @@ enum TxnJsonOutput {
     General(Transacted),
 }
 
-pub(super) fn answer(request: &Request, line: &[u8]) -> Result<Box<dyn Printable>, CliError> {
+pub(super) fn answer(request: &Request, line: &[u8]) -> Result<Box<dyn PrintableAnswer>, CliError> {
     let json = match matches!(request, Request::Txn(_)) {
         true => TxnJsonOutput::Simple(decode::result(line)?),
         false => TxnJsonOutput::General(decode::result(line)?),
@@ -34,8 +34,8 @@ pub(super) fn answer(request: &Request, line: &[u8]) -> Result<Box<dyn Printable
     // Released scripts get a success for the first keys of a list in a `txn`.
     let is_ok = warning.is_none() || matches!(json, TxnJsonOutput::Simple(_));
     let printed = CommandOutput::new(TextOutput::Cells(lines), json)
-        .or(done.succeeded, Exit::CONDITION_FAILED);
-    Ok(Box::new(printed.or(is_ok, Exit::BAD_DATA).with_warning(warning)))
+        .or(done.succeeded, CliExitCode::CONDITION_FAILED);
+    Ok(Box::new(printed.or(is_ok, CliExitCode::BAD_DATA).with_warning(warning)))
 }
 
 /// A line for each step: the name of its command, and what that would print.

@@ -13,7 +13,7 @@ use common::ops::request::Request;
 use common::ops::status::Hello;
 use serde::{Deserialize, Serialize};
 
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::state_file::StateFile;
 
@@ -22,18 +22,18 @@ const QUIET: Duration = Duration::from_secs(10);
 
 /// The file and its content.
 #[derive(Debug)]
-pub(super) struct WatchCursor {
+pub(super) struct WatchCursorFile {
     state_file: StateFile,
     /// Kept open to hold the lock.
     file: File,
-    stored: StoredCursor,
+    stored: StoredWatchCursor,
     is_new: bool,
     written_at: Instant,
 }
 
 /// The content of the file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct StoredCursor {
+struct StoredWatchCursor {
     /// Whose revisions these are.
     cluster: String,
     /// All up to it is handled.
@@ -43,9 +43,9 @@ struct StoredCursor {
     last: Option<Key>,
 }
 
-impl WatchCursor {
+impl WatchCursorFile {
     /// Opens the file, or makes one, for the cluster that answers.
-    pub(super) fn open(path: &Path, client: &mut Client) -> Result<Self, CliError> {
+    pub(super) fn open(path: &Path, client: &mut CliNodeClient) -> Result<Self, CliError> {
         let hello = client.call::<Hello>(&Request::Hello)?;
         let unfounded =
             || Failure::new(ErrorCode::NotReady, "the node has not joined a cluster yet");
@@ -73,14 +73,14 @@ impl WatchCursor {
                 ..cli_error
             }
         })?;
-        let stored: Option<StoredCursor> = state_file.read(&file)?;
+        let stored: Option<StoredWatchCursor> = state_file.read(&file)?;
         if let Some(stored) = stored.as_ref().filter(|stored| stored.cluster != cluster) {
             let theirs = &stored.cluster;
             return Err(state_file
                 .foreign(&format!("it belongs to cluster {theirs}, but this is {cluster}")));
         }
         let is_new = stored.is_none();
-        let new = || StoredCursor { cluster: cluster.to_owned(), revision: 0, last: None };
+        let new = || StoredWatchCursor { cluster: cluster.to_owned(), revision: 0, last: None };
         let stored = stored.unwrap_or_else(new);
         Ok(Self { state_file, file, stored, is_new, written_at: Instant::now() })
     }
@@ -120,20 +120,20 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::term::exit::Exit;
+    use crate::term::exit::CliExitCode;
 
     #[test]
     fn a_cursor_goes_on_where_it_was() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("cursor");
-        let mut cursor = WatchCursor::open_for(&path, "c").unwrap();
+        let mut cursor = WatchCursorFile::open_for(&path, "c").unwrap();
         assert_eq!(cursor.position(), None);
         cursor.advance(0, None).unwrap();
         assert_eq!(cursor.position(), Some(0));
         cursor.advance(7, None).unwrap();
         cursor.advance(3, None).unwrap();
         drop(cursor);
-        assert_eq!(WatchCursor::open_for(&path, "c").unwrap().position(), Some(7));
+        assert_eq!(WatchCursorFile::open_for(&path, "c").unwrap().position(), Some(7));
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 
@@ -141,21 +141,24 @@ mod tests {
     fn a_cursor_has_one_watch() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("cursor");
-        let mut first = WatchCursor::open_for(&path, "c").unwrap();
-        assert_eq!(WatchCursor::open_for(&path, "c").unwrap_err().exit(), Exit::BUSY);
+        let mut first = WatchCursorFile::open_for(&path, "c").unwrap();
+        assert_eq!(WatchCursorFile::open_for(&path, "c").unwrap_err().exit(), CliExitCode::BUSY);
         first.advance(1, None).unwrap();
-        assert_eq!(WatchCursor::open_for(&path, "c").unwrap_err().exit(), Exit::BUSY);
+        assert_eq!(WatchCursorFile::open_for(&path, "c").unwrap_err().exit(), CliExitCode::BUSY);
     }
 
     #[test]
     fn another_clusters_cursor_is_refused() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("cursor");
-        WatchCursor::open_for(&path, "c").unwrap().advance(1, None).unwrap();
-        let error = WatchCursor::open_for(&path, "d").unwrap_err();
-        assert_eq!(error.exit(), Exit::BAD_DATA);
+        WatchCursorFile::open_for(&path, "c").unwrap().advance(1, None).unwrap();
+        let error = WatchCursorFile::open_for(&path, "d").unwrap_err();
+        assert_eq!(error.exit(), CliExitCode::BAD_DATA);
         assert!(error.message.contains("cluster c"), "{error}");
         fs::write(&path, "neither").unwrap();
-        assert_eq!(WatchCursor::open_for(&path, "c").unwrap_err().exit(), Exit::BAD_DATA);
+        assert_eq!(
+            WatchCursorFile::open_for(&path, "c").unwrap_err().exit(),
+            CliExitCode::BAD_DATA
+        );
     }
 }

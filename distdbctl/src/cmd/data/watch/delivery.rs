@@ -8,14 +8,14 @@ use common::ops::watching::WatchEvent;
 use nix::sys::signal::Signal;
 use serde::Serialize;
 
-use crate::cmd::data::watch::flags::{DeliveryUnit, OnCommandError, WatchArgs};
-use crate::process::child::CommandRunner;
-use crate::process::signals::{Signals, Termination};
+use crate::cmd::data::watch::flags::{WatchArgs, WatchCommandErrorPolicy, WatchExecGranularity};
+use crate::process::child::ChildCommandRunner;
+use crate::process::signals::{ProcessTermination, UnixSignalReader};
 use crate::process::waiting;
-use crate::term::answer::{self, CommandOutput, Printable, TextOutput};
+use crate::term::answer::{self, CommandOutput, PrintableAnswer, TextOutput};
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
-use crate::term::output::Output;
+use crate::term::exit::CliExitCode;
+use crate::term::output::CliOutputStreams;
 
 /// The pause before rerunning a failed command; it doubles after each failure.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -25,7 +25,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// All changes of one revision, or of several that wait together.
 #[derive(Debug, Clone)]
-pub(super) struct ChangeBatch {
+pub(super) struct WatchChangeBatch {
     pub(super) events: Vec<WatchEvent>,
     /// The last of them.
     revision: u64,
@@ -33,7 +33,7 @@ pub(super) struct ChangeBatch {
     last: Option<Key>,
 }
 
-impl ChangeBatch {
+impl WatchChangeBatch {
     pub(super) fn new(events: Vec<WatchEvent>, revision: u64) -> Self {
         Self { events, revision, last: None }
     }
@@ -55,32 +55,32 @@ impl ChangeBatch {
 
 /// What came of a batch.
 #[derive(Debug)]
-pub(super) struct DeliveryOutcome {
+pub(super) struct WatchDeliveryOutcome {
     /// All up to this revision is handled, and the next up to a key.
     pub(super) handled: Option<(u64, Option<Key>)>,
     /// How we end, if this was the last one.
-    pub(super) end: Option<Termination>,
+    pub(super) end: Option<ProcessTermination>,
 }
 
 /// Takes changes, and knows how many more are wanted.
-pub(super) struct ChangeConsumer<'a> {
+pub(super) struct WatchChangeConsumer<'a> {
     watch: &'a WatchArgs,
-    runner: Option<CommandRunner<'a>>,
+    runner: Option<ChildCommandRunner<'a>>,
     left: Option<u64>,
     /// What comes is taken as a whole, even if it is more than is wanted.
     pub(super) is_whole: bool,
 }
 
-impl<'a> ChangeConsumer<'a> {
-    pub(super) fn new(watch: &'a WatchArgs, output: &Output) -> Result<Self, CliError> {
+impl<'a> WatchChangeConsumer<'a> {
+    pub(super) fn new(watch: &'a WatchArgs, output: &CliOutputStreams) -> Result<Self, CliError> {
         let words = watch.command.as_slice();
         let is_run = !words.is_empty();
-        let runner = is_run.then(|| CommandRunner::new(words, output.style())).transpose()?;
+        let runner = is_run.then(|| ChildCommandRunner::new(words, output.style())).transpose()?;
         Ok(Self { watch, runner, left: watch.count, is_whole: false })
     }
 
     /// The signals that are caught because a command is run.
-    pub(super) fn signals(&self) -> Option<&Signals> {
+    pub(super) fn signals(&self) -> Option<&UnixSignalReader> {
         self.runner.as_ref().map(|runner| runner.signals)
     }
 
@@ -91,9 +91,9 @@ impl<'a> ChangeConsumer<'a> {
 
     pub(super) fn take(
         &mut self,
-        mut batch: ChangeBatch,
-        output: &mut Output,
-    ) -> Result<DeliveryOutcome, CliError> {
+        mut batch: WatchChangeBatch,
+        output: &mut CliOutputStreams,
+    ) -> Result<WatchDeliveryOutcome, CliError> {
         if let Some(left) = self.left.filter(|_| !self.is_whole) {
             batch.truncate(usize::try_from(left).unwrap_or(usize::MAX));
         }
@@ -114,20 +114,20 @@ impl<'a> ChangeConsumer<'a> {
                 // Of what is there at the beginning a part can't be noted.
                 let is_noted = is_all || handled > 0 && !self.is_whole;
                 let handled = is_noted.then_some((delivered.revision, delivered.last));
-                DeliveryOutcome { handled, end: Some(end) }
+                WatchDeliveryOutcome { handled, end: Some(end) }
             }
             None => {
                 let is_over = self.is_done() && !self.is_whole;
-                let end = is_over.then_some(Termination::With(Exit::DONE));
-                DeliveryOutcome { handled: Some((delivered.revision, delivered.last)), end }
+                let end = is_over.then_some(ProcessTermination::With(CliExitCode::DONE));
+                WatchDeliveryOutcome { handled: Some((delivered.revision, delivered.last)), end }
             }
         })
     }
 }
 
 /// No more changes are to be delivered.
-struct StopDelivery {
-    end: Termination,
+struct StopWatchDelivery {
+    end: ProcessTermination,
     /// Whether the change was handled before stopping.
     is_handled: bool,
 }
@@ -135,20 +135,23 @@ struct StopDelivery {
 /// Runs a command for one batch.
 struct WatchCommandRunner<'a> {
     watch: &'a WatchArgs,
-    runner: &'a CommandRunner<'a>,
-    output: &'a Output,
+    runner: &'a ChildCommandRunner<'a>,
+    output: &'a CliOutputStreams,
 }
 
 impl WatchCommandRunner<'_> {
     /// If the watch must stop, returns how, and how many changes were handled.
-    fn handle(&self, batch: ChangeBatch) -> Result<Option<(Termination, usize)>, CliError> {
+    fn handle(
+        &self,
+        batch: WatchChangeBatch,
+    ) -> Result<Option<(ProcessTermination, usize)>, CliError> {
         let revisions: Vec<u64> = batch.events.iter().map(|event| event.revision).collect();
         let all = revisions.len();
         let events = match self.watch.deliver {
-            DeliveryUnit::Each => batch.events,
-            DeliveryUnit::Latest => last_of_each_key(batch.events),
-            DeliveryUnit::Batch if batch.events.is_empty() => return Ok(None),
-            DeliveryUnit::Batch => {
+            WatchExecGranularity::Each => batch.events,
+            WatchExecGranularity::Latest => last_of_each_key(batch.events),
+            WatchExecGranularity::Batch if batch.events.is_empty() => return Ok(None),
+            WatchExecGranularity::Batch => {
                 let stop = self.run_for_all(&batch)?;
                 return Ok(stop.map(|stop| (stop.end, if stop.is_handled { all } else { 0 })));
             }
@@ -156,13 +159,15 @@ impl WatchCommandRunner<'_> {
         let mut events = events.into_iter().enumerate().peekable();
         while let Some((before, event)) = events.next() {
             let revision = event.revision;
-            let Some(StopDelivery { end, is_handled }) = self.run_for(event)? else { continue };
+            let Some(StopWatchDelivery { end, is_handled }) = self.run_for(event)? else {
+                continue;
+            };
             // Of the latest of each key, those are handled that come before the next.
             let next =
                 if is_handled { events.peek().map(|it| it.1.revision) } else { Some(revision) };
             let handled = match (self.watch.deliver, next) {
                 (_, None) => all,
-                (DeliveryUnit::Each, Some(_)) => before + usize::from(is_handled),
+                (WatchExecGranularity::Each, Some(_)) => before + usize::from(is_handled),
                 (_, Some(next)) => {
                     // Other modes count by themselves, so they need not be in order.
                     revisions.iter().position(|revision| *revision >= next).unwrap_or(all)
@@ -173,7 +178,7 @@ impl WatchCommandRunner<'_> {
         Ok(None)
     }
 
-    fn run_for(&self, event: WatchEvent) -> Result<Option<StopDelivery>, CliError> {
+    fn run_for(&self, event: WatchEvent) -> Result<Option<StopWatchDelivery>, CliError> {
         let variables = [
             ("DISTDB_EVENT", event.kind.as_str().to_owned()),
             ("DISTDB_KEY", event.key.as_str().to_owned()),
@@ -183,7 +188,7 @@ impl WatchCommandRunner<'_> {
         self.run(&variables, &value)
     }
 
-    fn run_for_all(&self, batch: &ChangeBatch) -> Result<Option<StopDelivery>, CliError> {
+    fn run_for_all(&self, batch: &WatchChangeBatch) -> Result<Option<StopWatchDelivery>, CliError> {
         let variables = [
             ("DISTDB_COUNT", batch.events.len().to_string()),
             ("DISTDB_REVISION", batch.revision.to_string()),
@@ -201,38 +206,46 @@ impl WatchCommandRunner<'_> {
         &self,
         variables: &[(&str, String)],
         input: &[u8],
-    ) -> Result<Option<StopDelivery>, CliError> {
+    ) -> Result<Option<StopWatchDelivery>, CliError> {
         let mut pause = PAUSE_MIN;
         loop {
             let exit = self.runner.run(variables, input.to_vec())?;
             let signal = self.runner.signals.ending();
-            let is_done = exit == Exit::DONE;
+            let is_done = exit == CliExitCode::DONE;
             if let Some(signal) = signal {
-                let end = if is_done { Termination::By(signal) } else { Termination::With(exit) };
-                return Ok(Some(StopDelivery { end, is_handled: is_done }));
+                let end = if is_done {
+                    ProcessTermination::By(signal)
+                } else {
+                    ProcessTermination::With(exit)
+                };
+                return Ok(Some(StopWatchDelivery { end, is_handled: is_done }));
             }
             let code = exit.code();
             match self.watch.on_error {
-                OnCommandError::Retry | OnCommandError::Skip | OnCommandError::Stop if is_done => {
+                WatchCommandErrorPolicy::Retry
+                | WatchCommandErrorPolicy::Skip
+                | WatchCommandErrorPolicy::Stop
+                    if is_done =>
+                {
                     return Ok(None);
                 }
-                OnCommandError::Stop => {
-                    return Ok(Some(StopDelivery {
-                        end: Termination::With(exit),
+                WatchCommandErrorPolicy::Stop => {
+                    return Ok(Some(StopWatchDelivery {
+                        end: ProcessTermination::With(exit),
                         is_handled: false,
                     }));
                 }
-                OnCommandError::Skip => {
+                WatchCommandErrorPolicy::Skip => {
                     self.output.note(&format!("the command exited with {code}; skipped"));
                     return Ok(None);
                 }
-                OnCommandError::Retry => {
+                WatchCommandErrorPolicy::Retry => {
                     let shown = humantime::format_duration(pause);
                     self.output
                         .note(&format!("the command exited with {code}; retrying in {shown}"));
                     if let Some(signal) = self.rest(pause) {
-                        return Ok(Some(StopDelivery {
-                            end: Termination::By(signal),
+                        return Ok(Some(StopWatchDelivery {
+                            end: ProcessTermination::By(signal),
                             is_handled: false,
                         }));
                     }
@@ -264,12 +277,12 @@ fn last_of_each_key(events: Vec<WatchEvent>) -> Vec<WatchEvent> {
     last
 }
 
-fn print(events: &[WatchEvent], output: &mut Output) -> Result<(), CliError> {
+fn print(events: &[WatchEvent], output: &mut CliOutputStreams) -> Result<(), CliError> {
     events.iter().try_for_each(|event| output.answer(event).map(drop))?;
     output.flush()
 }
 
-impl Printable for WatchEvent {
+impl PrintableAnswer for WatchEvent {
     fn text(&self) -> Result<TextOutput, CliError> {
         let value = answer::value(&self.value, &self.value_b64)?;
         let previous = answer::value(&self.previous, &self.previous_b64)?;
@@ -282,14 +295,14 @@ impl Printable for WatchEvent {
 
 /// A mark between changes.
 #[derive(Serialize)]
-struct ProgressLine {
+struct WatchProgressLine {
     progress: u64,
 }
 
-pub(super) fn print_progress(progress: u64, output: &mut Output) -> Result<(), CliError> {
+pub(super) fn print_progress(progress: u64, output: &mut CliOutputStreams) -> Result<(), CliError> {
     let text =
         TextOutput::Cells(vec![vec![b"progress".to_vec(), progress.to_string().into_bytes()]]);
-    output.answer(&CommandOutput::new(text, ProgressLine { progress }))?;
+    output.answer(&CommandOutput::new(text, WatchProgressLine { progress }))?;
     output.flush()
 }
 
@@ -322,7 +335,7 @@ mod tests {
     /// What is handled is a whole number of revisions.
     #[test]
     fn a_revision_that_is_cut_is_not_handled() {
-        let mut batch = ChangeBatch::new(vec![put("a", 4), put("b", 5), put("c", 5)], 5);
+        let mut batch = WatchChangeBatch::new(vec![put("a", 4), put("b", 5), put("c", 5)], 5);
         batch.append(vec![put("d", 8)], 9);
         batch.truncate(4);
         assert_eq!((batch.events.len(), batch.revision), (4, 9));

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{Args as ClapArgs, ValueEnum};
 use common::ops::watching::EventKind;
 
-use crate::support::binary_keys::BinaryFlag;
+use crate::support::binary_keys::BinaryKeysFlag;
 use crate::support::ranges::RangeFlags;
 use crate::term::flags::words;
 
@@ -21,7 +21,7 @@ pub(crate) struct WatchArgs {
     #[command(flatten)]
     pub(crate) bounds: RangeFlags,
     #[command(flatten)]
-    pub(crate) binary: BinaryFlag,
+    pub(crate) binary: BinaryKeysFlag,
     /// Begin at this revision
     #[arg(long, value_name = "N", conflicts_with = "initial")]
     pub(crate) from: Option<u64>,
@@ -48,10 +48,10 @@ pub(crate) struct WatchArgs {
     pub(crate) progress: bool,
     /// What to do if CMD fails
     #[arg(long, value_name = "WHAT", value_enum, default_value_t, requires = "command")]
-    pub(crate) on_error: OnCommandError,
+    pub(crate) on_error: WatchCommandErrorPolicy,
     /// When to run CMD
     #[arg(long, value_name = "WHAT", value_enum, default_value_t, requires = "command")]
-    pub(crate) deliver: DeliveryUnit,
+    pub(crate) deliver: WatchExecGranularity,
     /// The command to run for changes
     #[arg(last = true, value_name = "CMD", conflicts_with = "binary")]
     pub(crate) command: Vec<OsString>,
@@ -71,7 +71,7 @@ words! {
 
 /// What becomes of a watch whose command fails.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum OnCommandError {
+pub(crate) enum WatchCommandErrorPolicy {
     /// Retry it, with increasing delays
     Retry,
     /// Continue with the next change
@@ -83,7 +83,7 @@ pub(crate) enum OnCommandError {
 
 /// What a command is run for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum DeliveryUnit {
+pub(crate) enum WatchExecGranularity {
     /// For each change
     #[default]
     Each,

@@ -10,11 +10,11 @@ use common::ops::span::Span;
 use common::ops::watching::{EventKind, WatchEvent};
 use serde::Deserialize;
 
-use crate::term::client::{Client, decode};
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
 
 /// A list of what is there.
-pub(super) struct InitialKeys {
+pub(super) struct InitialWatchKeysPager {
     /// The request for the next page, if there is one.
     next: Option<Request>,
     /// As of when; known once the first page is there, and 0 where no key is in raft mode.
@@ -23,14 +23,14 @@ pub(super) struct InitialKeys {
 
 /// What `get` and `list` find.
 #[derive(Deserialize)]
-struct FoundItems {
+struct GetOrListReply {
     #[serde(default)]
     items: Vec<Item>,
     #[serde(flatten)]
     item: Option<Item>,
 }
 
-impl InitialKeys {
+impl InitialWatchKeysPager {
     pub(super) fn new(selection: &Selection, span: Option<Span>) -> Self {
         let next = match (span, selection.clone()) {
             (Some(span), _) => Request::Scan(Scan::new(span)),
@@ -48,11 +48,11 @@ impl InitialKeys {
     /// The next page, as changes to what was empty before.
     pub(super) fn page(
         &mut self,
-        client: &mut Client,
+        client: &mut CliNodeClient,
     ) -> Result<Option<Vec<WatchEvent>>, CliError> {
         let Some(mut request) = self.next.take() else { return Ok(None) };
         let line = client.call_raw(&request, None)?;
-        let ReplyLine { header, result, .. } = decode::reply::<FoundItems>(&line)?;
+        let ReplyLine { header, result, .. } = decode::reply::<GetOrListReply>(&line)?;
         let is_first = self.revision.is_none();
         let of_raft = header.term.and(header.revision).unwrap_or(0);
         let revision = *self.revision.get_or_insert(of_raft);
@@ -67,7 +67,7 @@ impl InitialKeys {
             return Ok(Some(Vec::new()));
         }
         self.next = decode::next_page(&mut request, &line)?.then_some(request);
-        let FoundItems { items, item } = result.expect("it is good news");
+        let GetOrListReply { items, item } = result.expect("it is good news");
         Ok(Some(items.into_iter().chain(item).map(event).collect()))
     }
 }

@@ -12,10 +12,10 @@ use common::ops::watching::{WatchBegun, WatchEvent};
 use distdb_client::raw::Clock;
 
 use crate::cmd::data::watch::{WatchRequestSpec, check_reached};
-use crate::term::client::{Client, Deadline};
+use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::outage::OutageReporter;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// An element of the stream.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub(super) enum WatchStreamItem {
 
 /// A watch, over one connection after the other.
 pub(super) struct ResumingWatch {
-    client: Client,
+    client: CliNodeClient,
     watches: Watches,
     outage: OutageReporter,
     spec: WatchRequestSpec,
@@ -37,7 +37,7 @@ pub(super) struct ResumingWatch {
 impl ResumingWatch {
     /// Starts a watch, and returns the node's confirmation with it.
     pub(super) fn begin(
-        mut client: Client,
+        mut client: CliNodeClient,
         spec: WatchRequestSpec,
         from: Option<u64>,
     ) -> Result<(Self, WatchBegun), CliError> {
@@ -71,7 +71,10 @@ impl ResumingWatch {
     }
 
     /// The next item, without blocking.
-    pub(super) fn ready(&mut self, output: &Output) -> Result<Option<WatchStreamItem>, CliError> {
+    pub(super) fn ready(
+        &mut self,
+        output: &CliOutputStreams,
+    ) -> Result<Option<WatchStreamItem>, CliError> {
         loop {
             let event = self.client.turn(&mut self.watches, Clock::Monotonic);
             match event.map_err(|error| self.missed(error))? {
@@ -105,14 +108,14 @@ impl ResumingWatch {
     }
 
     /// Another node, or the same one after a restart, has taken the watch.
-    fn on_resumed(&mut self, begun: &WatchBegun, output: &Output) {
+    fn on_resumed(&mut self, begun: &WatchBegun, output: &CliOutputStreams) {
         if self.outage.end() || !begun.state.is_empty() {
             let from = format!("from revision {}", self.resume());
             output.note(&format!("resuming {}", as_it_is(&begun.state).unwrap_or(from)));
         }
     }
 
-    fn on_silence(&self, output: &Output) -> Result<(), CliError> {
+    fn on_silence(&self, output: &CliOutputStreams) -> Result<(), CliError> {
         let seconds = SILENCE_MAX.as_secs();
         let message = format!(
             "no sign of life from the node for {seconds} s; it may be partitioned from the cluster \

@@ -11,12 +11,12 @@ use common::ops::keys::Selection;
 use common::ops::request::Request;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
-use crate::support::change_watcher::ChangeWatcher;
-use crate::support::key_snapshot::KeySnapshot;
-use crate::term::client::Client;
+use crate::support::change_watcher::KeyChangeWatcher;
+use crate::support::key_snapshot::LazyKeyValueSnapshot;
+use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::{MessageStyle, Output};
+use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 /// Changes within this time cause only one restart.
 const SETTLE: Duration = Duration::from_millis(300);
@@ -25,39 +25,42 @@ const SETTLE: Duration = Duration::from_millis(300);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// All keys with the prefix; those in raft mode at one revision.
-pub(super) fn read(mut client: Client, prefix: &str) -> Result<KeySnapshot, CliError> {
+pub(super) fn read(
+    mut client: CliNodeClient,
+    prefix: &str,
+) -> Result<LazyKeyValueSnapshot, CliError> {
     let hello = client.call(&Request::Hello)?;
-    let mut snapshot = KeySnapshot::new(client, &hello);
+    let mut snapshot = LazyKeyValueSnapshot::new(client, &hello);
     snapshot.read(&Selection::Prefix(prefix.to_owned()))?;
     Ok(snapshot)
 }
 
-pub(super) struct KeyUpdates(Arc<LatestKeyValues>);
+pub(super) struct ExecKeyUpdateReceiver(Arc<ExecKeyUpdateSlot>);
 
-struct LatestKeyValues {
+struct ExecKeyUpdateSlot {
     newest: Mutex<Option<BTreeMap<Key, Vec<u8>>>>,
     bell: EventFd,
 }
 
-impl KeyUpdates {
+impl ExecKeyUpdateReceiver {
     /// `known` are the values that the caller has.
     pub(super) fn follow(
         globals: &GlobalFlags,
         prefix: String,
         mut known: BTreeMap<Key, Vec<u8>>,
-        style: MessageStyle,
+        style: StderrMessageStyle,
     ) -> Result<Self, CliError> {
-        let mut changes = ChangeWatcher::new(globals, vec![Selection::Prefix(prefix.clone())])?;
+        let mut changes = KeyChangeWatcher::new(globals, vec![Selection::Prefix(prefix.clone())])?;
         let bell = EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK);
         let bell = bell.map_err(|errno| CliError::broken(errno, "the watch"))?;
-        let shared = Arc::new(LatestKeyValues { newest: Mutex::default(), bell });
+        let shared = Arc::new(ExecKeyUpdateSlot { newest: Mutex::default(), bell });
         let updates = Self(Arc::clone(&shared));
         thread::spawn(move || {
             let mut was_readable = true;
             loop {
                 let values = changes.wait_silently().and_then(|()| {
                     thread::sleep(SETTLE);
-                    read(changes.client.another(), &prefix).map(KeySnapshot::into_values)
+                    read(changes.client.another(), &prefix).map(LazyKeyValueSnapshot::into_values)
                 });
                 let should_report = std::mem::replace(&mut was_readable, values.is_ok());
                 match values {
@@ -69,7 +72,7 @@ impl KeyUpdates {
                     }
                     Err(error) => {
                         if should_report {
-                            Output::with_style(style).note(&format!("{error}; retrying"));
+                            CliOutputStreams::with_style(style).note(&format!("{error}; retrying"));
                         }
                         changes.rest(RETRY_PAUSE);
                     }

@@ -9,14 +9,14 @@ use std::time::{Duration, SystemTime};
 
 /// The starts of two periods, as the cluster has stored them.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct PeriodRecord {
+pub(super) struct LastRunPeriods {
     /// The last period with a successful run.
     pub(super) done: Option<SystemTime>,
     /// The last period in which the command was started.
     pub(super) tried: Option<SystemTime>,
 }
 
-impl PeriodRecord {
+impl LastRunPeriods {
     /// The start of the period that a run counts for if it begins `now`; `None` if none is due.
     pub(super) fn due(
         &self,
@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn a_late_takeover_skips_no_night() {
-        let mut record = PeriodRecord::default();
+        let mut record = LastRunPeriods::default();
         assert!(call(&mut record, 0, 0, false));
         assert!(call(&mut record, 1, 300, true));
         assert!(call(&mut record, DAY, DAY, true));
@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn a_late_retry_skips_no_night() {
-        let mut record = PeriodRecord::default();
+        let mut record = LastRunPeriods::default();
         assert!(call(&mut record, 0, 0, false));
         assert!(call(&mut record, 600, 600, true));
         assert!(!call(&mut record, 700, 700, true));
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn a_failure_of_the_morning_does_not_split_the_next_night() {
-        let mut record = PeriodRecord::default();
+        let mut record = LastRunPeriods::default();
         assert!(call(&mut record, 345, 345, false));
         assert!(call(&mut record, DAY + 190, DAY + 190, true));
         assert!(!call(&mut record, DAY + 210, DAY + 210, true));
@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn calls_that_piled_up_behind_a_hung_run_give_one_run() {
-        let mut record = PeriodRecord::default();
+        let mut record = LastRunPeriods::default();
         assert!(call(&mut record, 0, 0, false));
         let runs = (0..=5).filter(|day| call(&mut record, day * DAY, 5 * DAY + 600, true));
         assert_eq!(runs.count(), 1);
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn a_record_of_a_wrong_clock_is_ignored() {
-        let record = PeriodRecord { done: Some(at(9 * DAY)), tried: Some(at(9 * DAY)) };
+        let record = LastRunPeriods { done: Some(at(9 * DAY)), tried: Some(at(9 * DAY)) };
         assert_eq!(record.due(per(), at(5), at(6)), Some(at(5)));
     }
 
@@ -100,7 +100,7 @@ mod tests {
                 100,
             ),
         ) {
-            let mut record = PeriodRecord::default();
+            let mut record = LastRunPeriods::default();
             for (day, (timer, machines)) in (0..).zip(nights) {
                 let (mut called, mut free_at, mut successes) = (day * DAY + timer, 0, 0);
                 for (index, (gap, length, succeeds)) in machines.iter().enumerate() {
@@ -118,7 +118,7 @@ mod tests {
     }
 
     /// A call that gets the lock at the minute `now`. Returns whether it runs the command.
-    fn call(record: &mut PeriodRecord, called: u64, now: u64, succeeds: bool) -> bool {
+    fn call(record: &mut LastRunPeriods, called: u64, now: u64, succeeds: bool) -> bool {
         let Some(period) = record.due(per(), at(called), at(now)) else { return false };
         record.tried = Some(period);
         if succeeds {

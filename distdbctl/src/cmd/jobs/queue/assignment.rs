@@ -15,12 +15,12 @@ use common::ops::reply::{Item, List};
 use common::ops::request::Request;
 
 use crate::cmd::jobs::queue::QueueKeys;
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
 
 /// Each list has the oldest first.
 #[derive(Debug, Default)]
-pub(super) struct QueueFront {
+pub(super) struct QueueItemsAndWaiters {
     /// The keys of free items: one more than there are tickets and sleepers, if there are so many.
     pub(super) free: Vec<Key>,
     pub(super) tickets: Vec<Key>,
@@ -28,8 +28,8 @@ pub(super) struct QueueFront {
     pub(super) sleepers: Vec<Key>,
 }
 
-impl QueueFront {
-    pub(super) fn read(client: &mut Client, queue: &QueueKeys) -> Result<Self, CliError> {
+impl QueueItemsAndWaiters {
+    pub(super) fn read(client: &mut CliNodeClient, queue: &QueueKeys) -> Result<Self, CliError> {
         // From `ready/` to `taken/`.
         let (start, end) = (queue.range("ready/").prefix, queue.range("tries/").prefix);
         let range = Range { start: Some(start), end: Some(end), ..queue.range("") };
@@ -63,7 +63,7 @@ impl QueueFront {
 }
 
 /// The keys in a range, and the revision at which they were read.
-fn keys(client: &mut Client, range: Range) -> Result<(Vec<Item>, Option<Moment>), CliError> {
+fn keys(client: &mut CliNodeClient, range: Range) -> Result<(Vec<Item>, Option<Moment>), CliError> {
     let (mut items, mut revision) = (Vec::new(), None);
     client.pages(Request::List(Range { keys_only: true, ..range }), |header, page: List| {
         revision = revision.or(header.revision.filter(|_| header.mode == Some(Mode::Raft)));

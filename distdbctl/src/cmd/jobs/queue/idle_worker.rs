@@ -11,15 +11,15 @@ use common::ops::request::Request;
 use common::ops::txn::TXN_OPS_MAX;
 
 use crate::cmd::jobs::queue::QueueKeys;
-use crate::cmd::jobs::queue::assignment::QueueFront;
-use crate::cmd::jobs::queue::position::{IdleAction, IdleWorkerPosition};
-use crate::process::signals::Signals;
-use crate::support::change_watcher::{ChangeWatcher, WakeCause};
+use crate::cmd::jobs::queue::assignment::QueueItemsAndWaiters;
+use crate::cmd::jobs::queue::position::{IdleWorkerAction, IdleWorkerPosition};
+use crate::process::signals::UnixSignalReader;
+use crate::support::change_watcher::{ChangeWaitOutcome, KeyChangeWatcher};
 use crate::support::locking;
-use crate::term::client::{Client, Deadline};
+use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// A key that stays behind delays one item by a second or two; that is worth no longer wait.
 const LEAVE_MAX: Duration = Duration::from_secs(1);
@@ -27,42 +27,42 @@ const LEAVE_MAX: Duration = Duration::from_secs(1);
 /// What fits in a txn beside a ticket and the worker's own key.
 const OVERTAKEN_MAX: usize = TXN_OPS_MAX - 2;
 
-pub(super) struct IdleWorker {
+pub(super) struct IdleQueueWorker {
     key: Key,
     /// `Some` while the key may exist.
     position: Option<IdleWorkerPosition>,
     /// The watch of the whole queue. It also waits out outages.
-    queue: ChangeWatcher,
+    queue: KeyChangeWatcher,
     /// The watch that is used instead: of the worker ahead, and until when.
-    ahead: Option<(Key, ChangeWatcher, Instant)>,
+    ahead: Option<(Key, KeyChangeWatcher, Instant)>,
 }
 
-impl IdleWorker {
+impl IdleQueueWorker {
     /// Fails if there is no daemon.
     pub(super) fn new(globals: &GlobalFlags, queue: &QueueKeys) -> Result<Self, CliError> {
         let key = queue.key("sleep/", &format!("{:016x}", rand::random::<u64>()));
-        let queue = ChangeWatcher::new(globals, vec![Selection::Prefix(queue.prefix.clone())])?;
+        let queue = KeyChangeWatcher::new(globals, vec![Selection::Prefix(queue.prefix.clone())])?;
         Ok(Self { key, position: None, queue, ahead: None })
     }
 
-    pub(super) fn another_client(&self) -> Client {
+    pub(super) fn another_client(&self) -> CliNodeClient {
         self.queue.client.another()
     }
 
     /// What to do without a ticket. A worker that is not in line takes any spare item.
-    pub(super) fn plan(&mut self, view: &QueueFront) -> IdleAction {
+    pub(super) fn plan(&mut self, view: &QueueItemsAndWaiters) -> IdleWorkerAction {
         match &mut self.position {
             Some(position) => position.plan(view, Instant::now()),
-            None if view.spare().is_empty() => IdleAction::WatchQueue,
-            None => IdleAction::Take { overtaken: Vec::new() },
+            None if view.spare().is_empty() => IdleWorkerAction::WatchQueue,
+            None => IdleWorkerAction::Take { overtaken: Vec::new() },
         }
     }
 
     /// Joins the line, unless it is in it. Returns whether that has changed the line.
     pub(super) fn join(
         &mut self,
-        client: &mut Client,
-        view: &QueueFront,
+        client: &mut CliNodeClient,
+        view: &QueueItemsAndWaiters,
     ) -> Result<bool, CliError> {
         if self.position.is_some() && view.sleepers.contains(&self.key) {
             return Ok(false);
@@ -93,7 +93,7 @@ impl IdleWorker {
     }
 
     /// Tries to leave the line, before the worker exits.
-    pub(super) fn leave(&self, client: &mut Client) {
+    pub(super) fn leave(&self, client: &mut CliNodeClient) {
         for request in self.removal(Vec::new()) {
             let _ = client.call_until::<Delete>(&request, Deadline::after(LEAVE_MAX));
         }
@@ -106,9 +106,10 @@ impl IdleWorker {
     pub(super) fn watch_ahead(&mut self, key: Key, until: Instant) -> Result<(), CliError> {
         let changes = match self.ahead.take() {
             Some((before, changes, _)) if before == key => changes,
-            Some(_) | None => {
-                ChangeWatcher::new(&self.queue.client.globals, vec![Selection::Key(key.clone())])?
-            }
+            Some(_) | None => KeyChangeWatcher::new(
+                &self.queue.client.globals,
+                vec![Selection::Key(key.clone())],
+            )?,
         };
         self.ahead = Some((key, changes, until));
         self.stop_watching_queue();
@@ -118,9 +119,9 @@ impl IdleWorker {
     /// Waits until the queue is worth another look.
     pub(super) fn wait(
         &mut self,
-        signals: &Signals,
-        output: &Output,
-    ) -> Result<WakeCause, CliError> {
+        signals: &UnixSignalReader,
+        output: &CliOutputStreams,
+    ) -> Result<ChangeWaitOutcome, CliError> {
         match &mut self.ahead {
             Some((_, changes, until)) => changes.wait(Some(*until), signals, output),
             None => self.queue.wait(None, signals, output),
@@ -128,7 +129,11 @@ impl IdleWorker {
     }
 
     /// Makes the next wait a pause if the error is transient.
-    pub(super) fn tolerate(&mut self, error: CliError, output: &Output) -> Result<(), CliError> {
+    pub(super) fn tolerate(
+        &mut self,
+        error: CliError,
+        output: &CliOutputStreams,
+    ) -> Result<(), CliError> {
         self.watch_queue();
         self.queue.tolerate(error, output)
     }

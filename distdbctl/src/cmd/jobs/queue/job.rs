@@ -14,15 +14,15 @@ use common::time::millis;
 
 use crate::cmd::jobs::queue::flags::QueueTakeArgs;
 use crate::cmd::jobs::queue::{DELAYED, QueueKeys};
-use crate::process::signals::Signals;
+use crate::process::signals::UnixSignalReader;
 use crate::support::locking::held_lease::HeldLease;
 use crate::support::locking::supervised_child::SupervisedChild;
 use crate::support::{locking, operands};
 use crate::term::answer;
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
-use crate::term::output::Output;
+use crate::term::exit::CliExitCode;
+use crate::term::output::CliOutputStreams;
 
 /// A delay stops growing here, so that an item with many tries is not put off for years.
 const DELAY_MAX: Duration = Duration::from_secs(3_600);
@@ -41,7 +41,7 @@ pub(super) struct ClaimedJob<'a> {
 impl<'a> ClaimedJob<'a> {
     /// Trades the lease's ticket for an item. If another worker was faster, the ticket stays.
     pub(super) fn claim(
-        client: &mut Client,
+        client: &mut CliNodeClient,
         take: &'a QueueTakeArgs,
         item: &Key,
         held_lease: &HeldLease,
@@ -76,14 +76,14 @@ impl<'a> ClaimedJob<'a> {
     pub(super) fn work(
         &self,
         held_lease: &mut HeldLease,
-        signals: &Signals,
-        output: &Output,
-    ) -> Result<Exit, CliError> {
+        signals: &UnixSignalReader,
+        output: &CliOutputStreams,
+    ) -> Result<CliExitCode, CliError> {
         let exit = match signals.ending() {
-            Some(signal) => Exit::of_signal(signal as i32),
+            Some(signal) => CliExitCode::of_signal(signal as i32),
             None => self.run(held_lease, signals, output)?,
         };
-        let stored = if exit == Exit::DONE {
+        let stored = if exit == CliExitCode::DONE {
             self.if_still_ours(held_lease, self.removal())
         } else if signals.ending().is_some() {
             // That the worker is stopped is not the item's fault.
@@ -96,7 +96,11 @@ impl<'a> ClaimedJob<'a> {
     }
 
     /// Moves the item to the queue of failed ones.
-    pub(super) fn give_up(&self, held_lease: &HeldLease, output: &Output) -> Result<(), CliError> {
+    pub(super) fn give_up(
+        &self,
+        held_lease: &HeldLease,
+        output: &CliOutputStreams,
+    ) -> Result<(), CliError> {
         let name = format!("{}.failed", self.take.name);
         let failed = QueueKeys::named(&name);
         let key = failed.key("items/", &failed.next_id(&mut held_lease.another_client())?);
@@ -109,9 +113,9 @@ impl<'a> ClaimedJob<'a> {
     fn run(
         &self,
         held_lease: &mut HeldLease,
-        signals: &Signals,
-        output: &Output,
-    ) -> Result<Exit, CliError> {
+        signals: &UnixSignalReader,
+        output: &CliOutputStreams,
+    ) -> Result<CliExitCode, CliError> {
         let variables = [("DISTDB_ITEM", self.id.clone()), ("DISTDB_TRY", self.count.to_string())];
         let (deadlines, style) = (held_lease.deadlines(), output.style());
         let supervised = SupervisedChild::begin(
@@ -126,9 +130,9 @@ impl<'a> ClaimedJob<'a> {
 
     fn on_failed(
         &self,
-        exit: Exit,
+        exit: CliExitCode,
         held_lease: &HeldLease,
-        output: &Output,
+        output: &CliOutputStreams,
     ) -> Result<(), CliError> {
         let (id, count, tries, code) = (&self.id, self.count, self.take.tries, exit.code());
         let failed =

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use common::key::Key;
 
-use crate::cmd::jobs::queue::assignment::QueueFront;
+use crate::cmd::jobs::queue::assignment::QueueItemsAndWaiters;
 
 /// How long an item is left to the workers ahead, on a cluster that commits at once.
 const OVERTAKE_DELAY: Duration = Duration::from_secs(1);
@@ -22,7 +22,7 @@ const STAGGER_MAX: Duration = Duration::from_secs(1);
 
 /// What an idle worker does next.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum IdleAction {
+pub(super) enum IdleWorkerAction {
     /// Draw a ticket, and remove these workers from the line.
     Take { overtaken: Vec<Key> },
     /// Wait for any change of the queue.
@@ -45,13 +45,13 @@ impl IdleWorkerPosition {
         Self { key, overtake_delay: OVERTAKE_DELAY + commit * 4, front: None }
     }
 
-    pub(super) fn plan(&mut self, view: &QueueFront, now: Instant) -> IdleAction {
+    pub(super) fn plan(&mut self, view: &QueueItemsAndWaiters, now: Instant) -> IdleWorkerAction {
         let ahead = view.sleepers.split(|it| *it == self.key).next().unwrap_or_default();
         if view.spare().len() > ahead.len() {
-            return IdleAction::Take { overtaken: Vec::new() };
+            return IdleWorkerAction::Take { overtaken: Vec::new() };
         }
         let (Some(first), Some(last)) = (ahead.first(), ahead.last()) else {
-            return IdleAction::WatchQueue;
+            return IdleWorkerAction::WatchQueue;
         };
         let front = (first.clone(), view.spare().first().cloned());
         self.front.take_if(|(before, _)| *before != front);
@@ -59,12 +59,12 @@ impl IdleWorkerPosition {
         let stagger = STAGGER.saturating_mul(u32::try_from(ahead.len()).unwrap_or(u32::MAX));
         let until = *since + self.overtake_delay + stagger.min(STAGGER_MAX);
         if now < until {
-            IdleAction::WatchAhead(last.clone(), until)
+            IdleWorkerAction::WatchAhead(last.clone(), until)
         } else if view.spare().is_empty() {
             // On a quiet queue, a watch costs less than looking again and again.
-            IdleAction::WatchQueue
+            IdleWorkerAction::WatchQueue
         } else {
-            IdleAction::Take { overtaken: ahead.to_vec() }
+            IdleWorkerAction::Take { overtaken: ahead.to_vec() }
         }
     }
 }
@@ -78,8 +78,9 @@ mod tests {
     #[test]
     fn as_many_workers_wake_as_there_are_items_without_a_ticket() {
         let view = view(&["1", "2", "3"], &["ticket"], &["a", "b", "c"]);
-        let takes =
-            |name| matches!(position(name).plan(&view, Instant::now()), IdleAction::Take { .. });
+        let takes = |name| {
+            matches!(position(name).plan(&view, Instant::now()), IdleWorkerAction::Take { .. })
+        };
         assert_eq!(["a", "b", "c"].map(takes), [true, true, false]);
     }
 
@@ -88,10 +89,10 @@ mod tests {
         let (view, now, mut position) =
             (view(&["1"], &[], &["a", "b", "c"]), Instant::now(), position("c"));
         assert!(
-            matches!(position.plan(&view, now), IdleAction::WatchAhead(it, _) if it == key("b"))
+            matches!(position.plan(&view, now), IdleWorkerAction::WatchAhead(it, _) if it == key("b"))
         );
         let overtaken = vec![key("a"), key("b")];
-        assert_eq!(position.plan(&view, now + LATER), IdleAction::Take { overtaken });
+        assert_eq!(position.plan(&view, now + LATER), IdleWorkerAction::Take { overtaken });
     }
 
     #[test]
@@ -99,18 +100,18 @@ mod tests {
         let (empty, now, mut position) =
             (view(&[], &[], &["a", "b"]), Instant::now(), position("b"));
         position.plan(&empty, now);
-        assert_eq!(position.plan(&empty, now + LATER), IdleAction::WatchQueue);
+        assert_eq!(position.plan(&empty, now + LATER), IdleWorkerAction::WatchQueue);
         let pushed = view(&["1"], &[], &["a", "b"]);
-        assert!(matches!(position.plan(&pushed, now + LATER), IdleAction::WatchAhead(..)));
+        assert!(matches!(position.plan(&pushed, now + LATER), IdleWorkerAction::WatchAhead(..)));
     }
 
     fn position(name: &str) -> IdleWorkerPosition {
         IdleWorkerPosition::new(key(name), Duration::ZERO)
     }
 
-    fn view(free: &[&str], tickets: &[&str], sleepers: &[&str]) -> QueueFront {
+    fn view(free: &[&str], tickets: &[&str], sleepers: &[&str]) -> QueueItemsAndWaiters {
         let keys = |names: &[&str]| names.iter().copied().map(key).collect();
-        QueueFront { free: keys(free), tickets: keys(tickets), sleepers: keys(sleepers) }
+        QueueItemsAndWaiters { free: keys(free), tickets: keys(tickets), sleepers: keys(sleepers) }
     }
 
     fn key(name: &str) -> Key {

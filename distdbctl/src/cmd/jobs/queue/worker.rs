@@ -9,21 +9,21 @@ use common::ops::request::Request;
 use common::ops::txn::Txn;
 
 use crate::cmd::jobs::queue::QueueKeys;
-use crate::cmd::jobs::queue::assignment::QueueFront;
+use crate::cmd::jobs::queue::assignment::QueueItemsAndWaiters;
 use crate::cmd::jobs::queue::flags::QueueTakeArgs;
-use crate::cmd::jobs::queue::idle_worker::IdleWorker;
+use crate::cmd::jobs::queue::idle_worker::IdleQueueWorker;
 use crate::cmd::jobs::queue::job::ClaimedJob;
-use crate::cmd::jobs::queue::position::IdleAction;
-use crate::process::signals::{Signals, Termination};
+use crate::cmd::jobs::queue::position::IdleWorkerAction;
+use crate::process::signals::{ProcessTermination, UnixSignalReader};
 use crate::process::{child, waiting};
-use crate::support::change_watcher::WakeCause;
+use crate::support::change_watcher::ChangeWaitOutcome;
 use crate::support::locking;
 use crate::support::locking::held_lease::HeldLease;
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// How long a loop without `--retry-after` keeps an item that has failed, so that a short outage
 /// does not use up its tries.
@@ -32,27 +32,27 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub(super) fn take(
     globals: &GlobalFlags,
     take: &QueueTakeArgs,
-    output: &Output,
-) -> Result<Exit, CliError> {
+    output: &CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
     child::close_inherited();
     child::check(&take.command[0])?;
     let queue = QueueKeys::named(&take.name);
-    let idle = IdleWorker::new(globals, &queue)?;
-    let (client, signals) = (idle.another_client(), Signals::catch()?);
+    let idle = IdleQueueWorker::new(globals, &queue)?;
+    let (client, signals) = (idle.another_client(), UnixSignalReader::catch()?);
     let mut worker = QueueWorker { client, queue, take, signals, output, idle, held_lease: None };
     let end = worker.serve();
     worker.release();
     worker.idle.leave(&mut worker.client);
-    end.map(Termination::reach)
+    end.map(ProcessTermination::reach)
 }
 
 struct QueueWorker<'a> {
-    client: Client,
+    client: CliNodeClient,
     queue: QueueKeys,
     take: &'a QueueTakeArgs,
-    signals: &'static Signals,
-    output: &'a Output,
-    idle: IdleWorker,
+    signals: &'static UnixSignalReader,
+    output: &'a CliOutputStreams,
+    idle: IdleQueueWorker,
     /// The lease of its ticket or item.
     held_lease: Option<HeldLease>,
 }
@@ -65,7 +65,7 @@ enum QueuePollOutcome<'a> {
 }
 
 impl<'a> QueueWorker<'a> {
-    fn serve(&mut self) -> Result<Termination, CliError> {
+    fn serve(&mut self) -> Result<ProcessTermination, CliError> {
         let (take, output, mut when_empty) = (self.take, self.output, None);
         loop {
             let claimed = self.claim();
@@ -75,22 +75,24 @@ impl<'a> QueueWorker<'a> {
                 self.abandon();
             }
             match claimed {
-                Ok(Some(job)) if !take.repeats => return self.work(&job).map(Termination::With),
+                Ok(Some(job)) if !take.repeats => {
+                    return self.work(&job).map(ProcessTermination::With);
+                }
                 Ok(Some(job)) => {
-                    let fail = |error| Output::with_style(output.style()).fail(&error);
+                    let fail = |error| CliOutputStreams::with_style(output.style()).fail(&error);
                     let exit = self.work(&job).unwrap_or_else(fail);
-                    when_empty = when_empty.filter(|it| *it != Exit::DONE).or(Some(exit));
+                    when_empty = when_empty.filter(|it| *it != CliExitCode::DONE).or(Some(exit));
                     continue;
                 }
                 Ok(None) if take.nonblock && self.signals.ending().is_none() => {
-                    return Ok(Termination::With(when_empty.unwrap_or(Exit::NO)));
+                    return Ok(ProcessTermination::With(when_empty.unwrap_or(CliExitCode::NO)));
                 }
                 Ok(None) => {}
                 Err(error) if take.nonblock => return Err(error),
                 Err(error) => self.idle.tolerate(error, output)?,
             }
-            if let WakeCause::Interrupted(signal) = self.idle.wait(self.signals, output)? {
-                return Ok(Termination::By(signal));
+            if let ChangeWaitOutcome::Interrupted(signal) = self.idle.wait(self.signals, output)? {
+                return Ok(ProcessTermination::By(signal));
             }
         }
     }
@@ -112,7 +114,7 @@ impl<'a> QueueWorker<'a> {
 
     /// `unmoved` is why an item without tries left could not be moved. It must not block the next.
     fn step(&mut self, unmoved: &mut Option<CliError>) -> Result<QueuePollOutcome<'a>, CliError> {
-        let view = QueueFront::read(&mut self.client, &self.queue)?;
+        let view = QueueItemsAndWaiters::read(&mut self.client, &self.queue)?;
         let ticket = self.held_lease.as_ref().map(|it| self.queue.ticket(it.id));
         let rank = view.tickets.iter().position(|it| Some(it) == ticket.as_ref());
         if let Some((item, held_lease)) =
@@ -131,16 +133,16 @@ impl<'a> QueueWorker<'a> {
             return Ok(QueuePollOutcome::LookAgain);
         }
         match self.idle.plan(&view) {
-            IdleAction::Take { overtaken } => {
+            IdleWorkerAction::Take { overtaken } => {
                 self.draw_ticket(overtaken).map(|()| QueuePollOutcome::LookAgain)
             }
-            IdleAction::WatchQueue | IdleAction::WatchAhead(..)
+            IdleWorkerAction::WatchQueue | IdleWorkerAction::WatchAhead(..)
                 if self.take.nonblock || unmoved.is_some() =>
             {
                 Ok(QueuePollOutcome::NoneFree)
             }
-            IdleAction::WatchQueue => self.become_idle(&view, None),
-            IdleAction::WatchAhead(key, until) => self.become_idle(&view, Some((key, until))),
+            IdleWorkerAction::WatchQueue => self.become_idle(&view, None),
+            IdleWorkerAction::WatchAhead(key, until) => self.become_idle(&view, Some((key, until))),
         }
     }
 
@@ -160,7 +162,7 @@ impl<'a> QueueWorker<'a> {
 
     fn become_idle(
         &mut self,
-        view: &QueueFront,
+        view: &QueueItemsAndWaiters,
         ahead: Option<(Key, Instant)>,
     ) -> Result<QueuePollOutcome<'a>, CliError> {
         self.release();
@@ -174,10 +176,10 @@ impl<'a> QueueWorker<'a> {
         Ok(QueuePollOutcome::NoneFree)
     }
 
-    fn work(&mut self, job: &ClaimedJob<'_>) -> Result<Exit, CliError> {
+    fn work(&mut self, job: &ClaimedJob<'_>) -> Result<CliExitCode, CliError> {
         let held_lease = self.held_lease.as_mut().expect("an item is claimed under a lease");
         let outcome = job.work(held_lease, self.signals, self.output);
-        if outcome == Ok(Exit::DONE) {
+        if outcome == Ok(CliExitCode::DONE) {
             return outcome;
         }
         let is_delayed = outcome.is_ok() && self.take.retry_after.is_some();

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 
 use crate::cmd::jobs::register::entry::ServiceEvent;
-use crate::process::signals::{ReceivedSignal, Signals};
+use crate::process::signals::{ReceivedSignal, UnixSignalReader};
 use crate::process::waiting;
 use crate::support::locking::supervised_child::{ChildOutcome, SupervisedChild};
 
@@ -20,11 +20,11 @@ pub(super) struct ServiceDrain {
     /// How long to wait for that: a service must also stop while distdb is down.
     leave_timeout: Duration,
     drain: Duration,
-    stage: DrainStage,
+    stage: ServiceDrainStage,
 }
 
 #[derive(Clone, Copy)]
-enum DrainStage {
+enum ServiceDrainStage {
     Serving,
     /// Each with the signal that is held back, and the time at which the stage ends.
     Leaving(ReceivedSignal, Instant),
@@ -39,23 +39,23 @@ impl ServiceDrain {
         leave_timeout: Duration,
         drain: Duration,
     ) -> Self {
-        Self { sender, has_left, leave_timeout, drain, stage: DrainStage::Serving }
+        Self { sender, has_left, leave_timeout, drain, stage: ServiceDrainStage::Serving }
     }
 
     /// Forwards signals to the service until it has ended.
     pub(super) fn supervise(
         mut self,
         mut supervised: SupervisedChild,
-        signals: &Signals,
+        signals: &UnixSignalReader,
     ) -> ChildOutcome {
         loop {
             if let Some(ending) = supervised.turn(|| self.next(signals)) {
                 return ending;
             }
             let (has_left, until) = match self.stage {
-                DrainStage::Leaving(_, until) => (Some(self.has_left.as_fd()), Some(until)),
-                DrainStage::Draining(_, until) => (None, Some(until)),
-                DrainStage::Serving | DrainStage::Stopping => (None, None),
+                ServiceDrainStage::Leaving(_, until) => (Some(self.has_left.as_fd()), Some(until)),
+                ServiceDrainStage::Draining(_, until) => (None, Some(until)),
+                ServiceDrainStage::Serving | ServiceDrainStage::Stopping => (None, None),
             };
             let fds = [supervised.as_fd(), signals.as_fd()].into_iter().chain(has_left);
             waiting::until_readable_by(fds, until);
@@ -63,21 +63,21 @@ impl ServiceDrain {
     }
 
     /// The next signal that the service is to get now.
-    fn next(&mut self, signals: &Signals) -> Option<ReceivedSignal> {
+    fn next(&mut self, signals: &UnixSignalReader) -> Option<ReceivedSignal> {
         while let Some(received) = signals.next() {
             let is_reload = received.signal == Signal::SIGHUP && !received.is_from_terminal;
             if !received.is_ending || is_reload || !self.holds_back(received) {
                 return Some(received);
             }
         }
-        if let DrainStage::Leaving(held, until) = self.stage
+        if let ServiceDrainStage::Leaving(held, until) = self.stage
             && (waiting::has_ended(self.has_left.as_fd()) || Instant::now() >= until)
         {
-            self.stage = DrainStage::Draining(held, Instant::now() + self.drain);
+            self.stage = ServiceDrainStage::Draining(held, Instant::now() + self.drain);
         }
-        let DrainStage::Draining(held, until) = self.stage else { return None };
+        let ServiceDrainStage::Draining(held, until) = self.stage else { return None };
         (Instant::now() >= until).then(|| {
-            self.stage = DrainStage::Stopping;
+            self.stage = ServiceDrainStage::Stopping;
             held
         })
     }
@@ -87,20 +87,20 @@ impl ServiceDrain {
         let _ = self.sender.send(ServiceEvent::Leaving);
         self.stage = match self.stage {
             // The service has got it, too.
-            _ if received.is_from_terminal => DrainStage::Stopping,
-            DrainStage::Serving => {
-                DrainStage::Leaving(received, Instant::now() + self.leave_timeout)
+            _ if received.is_from_terminal => ServiceDrainStage::Stopping,
+            ServiceDrainStage::Serving => {
+                ServiceDrainStage::Leaving(received, Instant::now() + self.leave_timeout)
             }
             // A repetition is no call to hurry: timeout(1), for one, sends its signal twice.
-            DrainStage::Leaving(held, _) | DrainStage::Draining(held, _)
+            ServiceDrainStage::Leaving(held, _) | ServiceDrainStage::Draining(held, _)
                 if held.signal == received.signal =>
             {
                 self.stage
             }
-            DrainStage::Leaving(..) | DrainStage::Draining(..) | DrainStage::Stopping => {
-                DrainStage::Stopping
-            }
+            ServiceDrainStage::Leaving(..)
+            | ServiceDrainStage::Draining(..)
+            | ServiceDrainStage::Stopping => ServiceDrainStage::Stopping,
         };
-        !matches!(self.stage, DrainStage::Stopping)
+        !matches!(self.stage, ServiceDrainStage::Stopping)
     }
 }

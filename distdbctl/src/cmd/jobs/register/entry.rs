@@ -24,13 +24,13 @@ use common::value::Value;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::cmd::jobs::register::lease_marker::LocalLeaseMarker;
-use crate::support::change_watcher::ChangeWatcher;
+use crate::support::change_watcher::KeyChangeWatcher;
 use crate::support::operands;
 use crate::term::answer;
-use crate::term::client::{Client, Deadline};
+use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::flags::GlobalFlags;
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// The pause before the entry is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -60,7 +60,7 @@ pub(super) enum ServiceEvent {
 }
 
 pub(super) struct ServiceEntry {
-    client: Client,
+    client: CliNodeClient,
     cluster: Option<ClusterId>,
     key: Key,
     value: Value,
@@ -76,7 +76,7 @@ pub(super) struct ServiceEntry {
 
 impl ServiceEntry {
     pub(super) fn new(
-        client: Client,
+        client: CliNodeClient,
         cluster: Option<ClusterId>,
         key: Key,
         value: Value,
@@ -124,7 +124,7 @@ impl ServiceEntry {
         mut is_healthy: bool,
         events: &Receiver<ServiceEvent>,
         leaving: PipeWriter,
-        output: &Output,
+        output: &CliOutputStreams,
     ) {
         let (mut is_failing, mut pause) = (false, Duration::ZERO);
         let (mut is_leaving, mut leaving) = (false, Some(leaving));
@@ -277,7 +277,7 @@ pub(super) fn watch(globals: &GlobalFlags, key: Key, sender: Sender<ServiceEvent
     let globals = GlobalFlags { quiet: true, ..globals.clone() };
     thread::spawn(move || {
         // Without it, the next renewal of the lease notices.
-        let Ok(mut changes) = ChangeWatcher::new(&globals, vec![Selection::Key(key)]) else {
+        let Ok(mut changes) = KeyChangeWatcher::new(&globals, vec![Selection::Key(key)]) else {
             return;
         };
         while changes.wait_silently().is_ok() && sender.send(ServiceEvent::KeyChanged).is_ok() {}

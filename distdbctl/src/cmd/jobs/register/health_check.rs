@@ -7,12 +7,12 @@ use std::time::Duration;
 use std::{io, thread};
 
 use crate::cmd::jobs::register::entry::ServiceEvent;
-use crate::process::boottime::BootTime;
+use crate::process::boottime::BootClockInstant;
 use crate::process::child;
 use crate::process::helper::ChildSetup;
-use crate::process::helper::guard::{GuardSettings, KillDeadlines};
-use crate::term::exit::Exit;
-use crate::term::output::{MessageStyle, Output};
+use crate::process::helper::guard::{GuardProcessSettings, KillDeadlines};
+use crate::term::exit::CliExitCode;
+use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 pub(super) struct ServiceHealthCheck {
     pub(super) line: String,
@@ -20,7 +20,7 @@ pub(super) struct ServiceHealthCheck {
     pub(super) timeout: Duration,
     /// So many failures in a row make a healthy service unhealthy.
     pub(super) failures: u32,
-    pub(super) style: MessageStyle,
+    pub(super) style: StderrMessageStyle,
 }
 
 impl ServiceHealthCheck {
@@ -35,7 +35,7 @@ impl ServiceHealthCheck {
                 let _ = sender.send(ServiceEvent::Healthy(is_healthy));
                 let verdict =
                     outcome.map_or_else(|why| format!("fails: {why}"), |()| "passes".into());
-                Output::with_style(self.style).note(&format!("the check {verdict}"));
+                CliOutputStreams::with_style(self.style).note(&format!("the check {verdict}"));
             }
             thread::sleep(self.pause);
         }
@@ -44,9 +44,9 @@ impl ServiceHealthCheck {
     /// A guard ends it in time, with all that it starts; and at once if we die and its stdin ends.
     fn run(&self) -> Result<(), String> {
         let (kill_at, (stdin, stdout)) =
-            (BootTime::now() + self.timeout, (io::stdin(), io::stdout()));
+            (BootClockInstant::now() + self.timeout, (io::stdin(), io::stdout()));
         let deadlines = KillDeadlines { term_at: kill_at, kill_at };
-        let settings = GuardSettings::new(
+        let settings = GuardProcessSettings::new(
             (stdin.as_fd(), stdout.as_fd()),
             deadlines,
             ChildSetup::apart(self.style),
@@ -55,9 +55,9 @@ impl ServiceHealthCheck {
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         let mut guard = command.spawn().map_err(|error| error.to_string())?;
         let _orders = guard.stdin.take();
-        match guard.wait().map(Exit::of_child).map_err(|error| error.to_string())? {
-            Exit::DONE => Ok(()),
-            _ if BootTime::now() >= kill_at => Err("it timed out".to_owned()),
+        match guard.wait().map(CliExitCode::of_child).map_err(|error| error.to_string())? {
+            CliExitCode::DONE => Ok(()),
+            _ if BootClockInstant::now() >= kill_at => Err("it timed out".to_owned()),
             exit => Err(format!("exit code {}", exit.code())),
         }
     }

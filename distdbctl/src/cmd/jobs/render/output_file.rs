@@ -7,19 +7,19 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{self, Path, PathBuf};
 
 use crate::cmd::jobs::render::flags::RenderArgs;
-use crate::process::child::{self, CommandRunner};
-use crate::term::atomic_file::destination::DestinationKind;
+use crate::process::child::{self, ChildCommandRunner};
+use crate::term::atomic_file::destination::WriteDestinationKind;
 use crate::term::atomic_file::permissions::{FileOwner, FilePermissions};
 use crate::term::atomic_file::{AtomicFile, sync_name, unwritable};
 use crate::term::error::CliError;
-use crate::term::exit::Exit;
-use crate::term::output::Output;
+use crate::term::exit::CliExitCode;
+use crate::term::output::CliOutputStreams;
 
 /// FILE.
 #[derive(Debug)]
-pub(super) struct OutputFile<'a> {
+pub(super) struct RenderOutputFile<'a> {
     args: &'a RenderArgs,
-    kind: OutputFileKind,
+    kind: RenderOutputFileKind,
     /// The last text that the check has accepted and that was written.
     written: Option<Vec<u8>>,
     /// The owner and the mode that the file had when it was last seen.
@@ -31,7 +31,7 @@ pub(super) struct OutputFile<'a> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum OutputFileKind {
+enum RenderOutputFileKind {
     File,
     Stdout,
     /// Another open descriptor, such as `/dev/fd/3`.
@@ -40,32 +40,36 @@ enum OutputFileKind {
 
 /// What has come of a text.
 #[derive(Debug)]
-pub(super) enum FileUpdateOutcome {
+pub(super) enum RenderWriteOutcome {
     Done,
     /// The check has failed, and nothing was written.
-    Rejected(Exit),
-    ReloadFailed(Exit),
+    Rejected(CliExitCode),
+    ReloadFailed(CliExitCode),
 }
 
-impl<'a> OutputFile<'a> {
+impl<'a> RenderOutputFile<'a> {
     /// Closes the inherited descriptors, unless FILE is one.
     pub(super) fn new(args: &'a RenderArgs) -> Result<Self, CliError> {
         let path = &args.file;
         let destination = if path == Path::new("-") {
-            Ok(DestinationKind::Stdout)
+            Ok(WriteDestinationKind::Stdout)
         } else {
-            DestinationKind::of(path)
+            WriteDestinationKind::of(path)
         };
         let kind = match destination.map_err(|error| unwritable(path, &error))? {
-            DestinationKind::File(_) => OutputFileKind::File,
-            DestinationKind::Stdout => OutputFileKind::Stdout,
-            DestinationKind::Stderr | DestinationKind::Descriptor => OutputFileKind::Stream,
-            DestinationKind::Special => return Err(unwritable(path, &"it is not a regular file")),
+            WriteDestinationKind::File(_) => RenderOutputFileKind::File,
+            WriteDestinationKind::Stdout => RenderOutputFileKind::Stdout,
+            WriteDestinationKind::Stderr | WriteDestinationKind::Descriptor => {
+                RenderOutputFileKind::Stream
+            }
+            WriteDestinationKind::Special => {
+                return Err(unwritable(path, &"it is not a regular file"));
+            }
         };
-        if kind != OutputFileKind::File && args.rights() != FilePermissions::default() {
+        if kind != RenderOutputFileKind::File && args.rights() != FilePermissions::default() {
             return Err(CliError::usage("--mode and --owner need a regular file as FILE"));
         }
-        if kind != OutputFileKind::Stream {
+        if kind != RenderOutputFileKind::Stream {
             child::close_inherited();
         }
         Ok(Self {
@@ -81,8 +85,10 @@ impl<'a> OutputFile<'a> {
     /// For messages.
     pub(super) fn name(&self) -> String {
         match self.kind {
-            OutputFileKind::Stdout => "the output".to_owned(),
-            OutputFileKind::File | OutputFileKind::Stream => self.args.file.display().to_string(),
+            RenderOutputFileKind::Stdout => "the output".to_owned(),
+            RenderOutputFileKind::File | RenderOutputFileKind::Stream => {
+                self.args.file.display().to_string()
+            }
         }
     }
 
@@ -91,29 +97,31 @@ impl<'a> OutputFile<'a> {
         &mut self,
         text: Vec<u8>,
         mode: u32,
-        runner: &CommandRunner<'_>,
-        output: &mut Output,
-    ) -> Result<FileUpdateOutcome, CliError> {
+        runner: &ChildCommandRunner<'_>,
+        output: &mut CliOutputStreams,
+    ) -> Result<RenderWriteOutcome, CliError> {
         let verdict = match self.kind {
-            OutputFileKind::File => self.replace(&text, mode, runner)?,
-            OutputFileKind::Stdout | OutputFileKind::Stream => self.print(&text, runner, output)?,
+            RenderOutputFileKind::File => self.replace(&text, mode, runner)?,
+            RenderOutputFileKind::Stdout | RenderOutputFileKind::Stream => {
+                self.print(&text, runner, output)?
+            }
         };
-        if verdict == Exit::DONE {
+        if verdict == CliExitCode::DONE {
             self.written = Some(text);
             self.is_missing();
         } else if runner.signals.ending().is_some() {
-            return Ok(FileUpdateOutcome::Rejected(verdict));
+            return Ok(RenderWriteOutcome::Rejected(verdict));
         }
         // After a rejection, that of an earlier text may still be due.
         Ok(match (verdict, self.reload_if_due(runner)?) {
-            (Exit::DONE, Exit::DONE) => FileUpdateOutcome::Done,
-            (Exit::DONE, reload) => FileUpdateOutcome::ReloadFailed(reload),
-            (verdict, _) => FileUpdateOutcome::Rejected(verdict),
+            (CliExitCode::DONE, CliExitCode::DONE) => RenderWriteOutcome::Done,
+            (CliExitCode::DONE, reload) => RenderWriteOutcome::ReloadFailed(reload),
+            (verdict, _) => RenderWriteOutcome::Rejected(verdict),
         })
     }
 
     /// Writes a deleted file again as it was, which needs no node. Returns whether it has.
-    pub(super) fn restore(&mut self, mode: u32, output: &Output) -> bool {
+    pub(super) fn restore(&mut self, mode: u32, output: &CliOutputStreams) -> bool {
         let (true, Some(text)) = (self.is_missing(), &self.written) else { return false };
         let outcome = self.prepare(text, mode).and_then(|file| self.install(file));
         match &outcome {
@@ -128,24 +136,27 @@ impl<'a> OutputFile<'a> {
     /// Whether FILE was deleted. If it is there, notes its owner and mode.
     fn is_missing(&mut self) -> bool {
         match (self.kind, self.args.file.metadata()) {
-            (OutputFileKind::File, Ok(it)) => {
+            (RenderOutputFileKind::File, Ok(it)) => {
                 let owner = FileOwner { uid: Some(it.uid()), gid: Some(it.gid()) };
                 self.seen = FilePermissions { mode: Some(it.mode() & 0o7777), owner };
                 false
             }
-            (OutputFileKind::File, Err(error)) => error.kind() == ErrorKind::NotFound,
-            (OutputFileKind::Stdout | OutputFileKind::Stream, _) => false,
+            (RenderOutputFileKind::File, Err(error)) => error.kind() == ErrorKind::NotFound,
+            (RenderOutputFileKind::Stdout | RenderOutputFileKind::Stream, _) => false,
         }
     }
 
     /// Returns the exit code of the reload, if there was one.
-    pub(super) fn reload_if_due(&mut self, runner: &CommandRunner<'_>) -> Result<Exit, CliError> {
-        let mark = (self.kind == OutputFileKind::File).then(|| mark_of(&self.args.file));
+    pub(super) fn reload_if_due(
+        &mut self,
+        runner: &ChildCommandRunner<'_>,
+    ) -> Result<CliExitCode, CliError> {
+        let mark = (self.kind == RenderOutputFileKind::File).then(|| mark_of(&self.args.file));
         let is_due = mark.as_deref().map_or(self.is_reload_due, Path::exists);
-        let (Some(line), true) = (&self.args.reload, is_due) else { return Ok(Exit::DONE) };
+        let (Some(line), true) = (&self.args.reload, is_due) else { return Ok(CliExitCode::DONE) };
         let exit = run(line, &self.args.file, runner)?;
-        self.is_reload_due = exit != Exit::DONE;
-        if let (Exit::DONE, Some(mark)) = (exit, mark) {
+        self.is_reload_due = exit != CliExitCode::DONE;
+        if let (CliExitCode::DONE, Some(mark)) = (exit, mark) {
             fs::remove_file(&mark).map_err(|error| unwritable(&mark, &error))?;
         }
         Ok(exit)
@@ -156,16 +167,16 @@ impl<'a> OutputFile<'a> {
         &self,
         text: &[u8],
         mode: u32,
-        runner: &CommandRunner<'_>,
-    ) -> Result<Exit, CliError> {
+        runner: &ChildCommandRunner<'_>,
+    ) -> Result<CliExitCode, CliError> {
         let path = &self.args.file;
         let fits = path.metadata().is_ok_and(|it| it.is_file() && self.args.rights().hold(&it));
         if fits && fs::read(path).is_ok_and(|old| old == text) {
-            return Ok(Exit::DONE);
+            return Ok(CliExitCode::DONE);
         }
         let mut file = self.prepare(text, mode)?;
         let verdict = self.check(&mut file, runner)?;
-        if verdict == Exit::DONE {
+        if verdict == CliExitCode::DONE {
             self.install(file)?;
         }
         Ok(verdict)
@@ -175,28 +186,28 @@ impl<'a> OutputFile<'a> {
     fn print(
         &mut self,
         text: &[u8],
-        runner: &CommandRunner<'_>,
-        output: &mut Output,
-    ) -> Result<Exit, CliError> {
+        runner: &ChildCommandRunner<'_>,
+        output: &mut CliOutputStreams,
+    ) -> Result<CliExitCode, CliError> {
         if self.written.as_deref() == Some(text) {
-            return Ok(Exit::DONE);
+            return Ok(CliExitCode::DONE);
         }
         if self.args.check.is_some() {
             let name = format!("distdbctl-{:016x}", rand::random::<u64>());
             let mut copy = AtomicFile::begin(&std::env::temp_dir().join(name))?;
             copy.write(text)?;
             let verdict = self.check(&mut copy, runner)?;
-            if verdict != Exit::DONE {
+            if verdict != CliExitCode::DONE {
                 return Ok(verdict);
             }
         }
-        if self.kind == OutputFileKind::Stdout {
+        if self.kind == RenderOutputFileKind::Stdout {
             output.bytes(text).and_then(|()| output.flush())?;
         } else {
             AtomicFile::begin(&self.args.file)?.write(text)?;
         }
         self.is_reload_due = true;
-        Ok(Exit::DONE)
+        Ok(CliExitCode::DONE)
     }
 
     /// The new file, beside the old one.
@@ -210,16 +221,22 @@ impl<'a> OutputFile<'a> {
         Ok(file)
     }
 
-    fn check(&self, new: &mut AtomicFile, runner: &CommandRunner<'_>) -> Result<Exit, CliError> {
-        let Some(line) = &self.args.check else { return Ok(Exit::DONE) };
+    fn check(
+        &self,
+        new: &mut AtomicFile,
+        runner: &ChildCommandRunner<'_>,
+    ) -> Result<CliExitCode, CliError> {
+        let Some(line) = &self.args.check else { return Ok(CliExitCode::DONE) };
         let RenderArgs { template, file, .. } = self.args;
         let endings = ["j2", "jinja", "jinja2", "tmpl", "tpl", "template", "hbs", "in"];
         let has_ending =
             template.extension().is_some_and(|its| endings.iter().any(|it| its == *it));
         let name = match self.kind {
-            OutputFileKind::File => file.file_name(),
-            OutputFileKind::Stdout | OutputFileKind::Stream if has_ending => template.file_stem(),
-            OutputFileKind::Stdout | OutputFileKind::Stream => template.file_name(),
+            RenderOutputFileKind::File => file.file_name(),
+            RenderOutputFileKind::Stdout | RenderOutputFileKind::Stream if has_ending => {
+                template.file_stem()
+            }
+            RenderOutputFileKind::Stdout | RenderOutputFileKind::Stream => template.file_name(),
         };
         let path = new.end_name_in(name.unwrap_or_default())?;
         // What it prints are messages; our stdout may be the text.
@@ -237,7 +254,7 @@ impl<'a> OutputFile<'a> {
 }
 
 /// Runs a line of the shell with `DISTDB_FILE`.
-fn run(line: &str, file: &Path, runner: &CommandRunner<'_>) -> Result<Exit, CliError> {
+fn run(line: &str, file: &Path, runner: &ChildCommandRunner<'_>) -> Result<CliExitCode, CliError> {
     // To nginx, for one, a relative path begins in its own directory.
     let absolute = path::absolute(file).ok().filter(|_| file != Path::new("-"));
     let variables = [("DISTDB_FILE", absolute.as_deref().unwrap_or(file))];

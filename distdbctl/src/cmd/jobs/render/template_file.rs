@@ -14,9 +14,9 @@ use crate::formats::template_syntax;
 use crate::jinja::JinjaTemplate;
 use crate::jinja::render_error::RenderError;
 use crate::support::change_watcher::SELECTIONS_MAX;
-use crate::support::key_snapshot::KeySnapshot;
+use crate::support::key_snapshot::LazyKeyValueSnapshot;
 use crate::term::error::{CliError, LocalErrorCode};
-use crate::term::output::Output;
+use crate::term::output::CliOutputStreams;
 
 /// A template that was read and parsed.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ enum TemplateLanguage {
 }
 
 impl TemplateFile {
-    pub(super) fn load(args: &RenderArgs, output: &Output) -> Result<Self, CliError> {
+    pub(super) fn load(args: &RenderArgs, output: &CliOutputStreams) -> Result<Self, CliError> {
         let name = args.template.display().to_string();
         let unreadable = |error: io::Error| {
             CliError::new(LocalErrorCode::Input, format!("can't read {name}: {error}"))
@@ -59,7 +59,7 @@ impl TemplateFile {
     pub(super) fn load_again(
         &mut self,
         args: &RenderArgs,
-        output: &Output,
+        output: &CliOutputStreams,
     ) -> Result<(), CliError> {
         if !self.is_file {
             let message = format!("can't read {} again: it is not a regular file", self.name);
@@ -85,9 +85,9 @@ impl TemplateFile {
     /// The text, and the snapshot with what was read for it.
     pub(super) fn fill(
         &mut self,
-        mut snapshot: KeySnapshot,
+        mut snapshot: LazyKeyValueSnapshot,
         node: &NodeName,
-    ) -> (Result<Vec<u8>, RenderError>, KeySnapshot) {
+    ) -> (Result<Vec<u8>, RenderError>, LazyKeyValueSnapshot) {
         match &mut self.language {
             TemplateLanguage::Plain(template) => {
                 (fill_plain(&self.name, template, &mut snapshot), snapshot)
@@ -97,7 +97,11 @@ impl TemplateFile {
     }
 }
 
-fn parse_plain(name: &str, text: &[u8], output: &Output) -> Result<PlainTemplate, CliError> {
+fn parse_plain(
+    name: &str,
+    text: &[u8],
+    output: &CliOutputStreams,
+) -> Result<PlainTemplate, CliError> {
     if let Some(line) = template_syntax::jinja_statement(text) {
         let what = "this Jinja statement is copied literally; add --jinja to evaluate it";
         output.note(&format!("warning: {name}, line {line}: {what}"));
@@ -117,7 +121,7 @@ fn parse_plain(name: &str, text: &[u8], output: &Output) -> Result<PlainTemplate
 fn fill_plain(
     name: &str,
     template: &mut PlainTemplate,
-    snapshot: &mut KeySnapshot,
+    snapshot: &mut LazyKeyValueSnapshot,
 ) -> Result<Vec<u8>, RenderError> {
     // Prefixes come first, so that the keys below them need no request of their own.
     template

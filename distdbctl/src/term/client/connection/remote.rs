@@ -21,7 +21,7 @@ use crate::term::ssh_logins::SshLogins;
 
 /// The first line of the bridge.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum BridgeGreeting {
+pub(crate) enum SshBridgeGreeting {
     Connected,
     /// The daemon may still come.
     Absent(String),
@@ -120,10 +120,10 @@ pub(super) fn open(
     let ssh = SshProcess { logins, child: Some(ssh), unanswered: None, hangs, is_suspect: false };
     let there = |message| format!("on {host}: {message}");
     Err(match greeting {
-        Ok(BridgeGreeting::Connected) => return Ok((connection, ssh)),
-        Ok(BridgeGreeting::Absent(it)) => CliError::new(LocalErrorCode::NoDaemon, there(it)),
-        Ok(BridgeGreeting::Failed(it)) => CliError::new(LocalErrorCode::Ambiguous, there(it)),
-        Ok(BridgeGreeting::Denied(it)) => Failure::new(ErrorCode::Denied, there(it)).into(),
+        Ok(SshBridgeGreeting::Connected) => return Ok((connection, ssh)),
+        Ok(SshBridgeGreeting::Absent(it)) => CliError::new(LocalErrorCode::NoDaemon, there(it)),
+        Ok(SshBridgeGreeting::Failed(it)) => CliError::new(LocalErrorCode::Ambiguous, there(it)),
+        Ok(SshBridgeGreeting::Denied(it)) => Failure::new(ErrorCode::Denied, there(it)).into(),
         Err(lost) => {
             let code =
                 if has_worked { LocalErrorCode::NoDaemon } else { LocalErrorCode::Ambiguous };

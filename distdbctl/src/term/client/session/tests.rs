@@ -18,9 +18,9 @@ use common::value::Value;
 use proptest::prelude::*;
 
 use crate::cli::args::{self, CliArgs};
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 use crate::term::client::session::file::SessionFile;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 
 fn seen(dots: &[(u64, u64)], revision: u64) -> Seen {
     let dot = |(node, counter): &(u64, u64)| Dot { node: NodeId(*node), counter: *counter };
@@ -122,14 +122,14 @@ fn what_is_no_session_is_refused_and_left_as_it_is() {
     ] {
         fs::write(&path, text).unwrap();
         for outcome in [file.load().map(drop), file.add(&seen(&[(1, 1)], 1))] {
-            assert_eq!(outcome.unwrap_err().exit(), Exit::BAD_DATA, "{text:.50}");
+            assert_eq!(outcome.unwrap_err().exit(), CliExitCode::BAD_DATA, "{text:.50}");
         }
         assert_eq!(fs::read_to_string(&path).unwrap(), text);
     }
     let directory = SessionFile::new(path.parent().unwrap().to_owned());
-    assert_eq!(directory.load().unwrap_err().exit(), Exit::BAD_DATA);
+    assert_eq!(directory.load().unwrap_err().exit(), CliExitCode::BAD_DATA);
     let device = SessionFile::new("/dev/null".into());
-    assert_eq!(device.load().unwrap_err().exit(), Exit::BAD_DATA);
+    assert_eq!(device.load().unwrap_err().exit(), CliExitCode::BAD_DATA);
 }
 
 /// What was seen in one cluster says nothing of another, which would be waited for in vain.
@@ -141,15 +141,15 @@ fn a_session_belongs_to_one_cluster() {
     file.add(&bound).unwrap();
     assert_eq!(file.check(file.load().unwrap(), one), Ok(bound));
     let error = file.check(file.load().unwrap(), other).unwrap_err();
-    assert_eq!(error.exit(), Exit::BAD_DATA);
+    assert_eq!(error.exit(), CliExitCode::BAD_DATA);
 }
 
 #[test]
 fn what_can_not_be_written_is_refused_before_anything_is_asked() {
     let (dir, _, _) = fresh();
     let nowhere = SessionFile::new(dir.path().join("nowhere/session"));
-    assert_eq!(nowhere.load().unwrap_err().exit(), Exit::NO_OUTPUT);
-    assert_eq!(nowhere.add(&seen(&[], 1)).unwrap_err().exit(), Exit::NO_OUTPUT);
+    assert_eq!(nowhere.load().unwrap_err().exit(), CliExitCode::NO_OUTPUT);
+    assert_eq!(nowhere.add(&seen(&[], 1)).unwrap_err().exit(), CliExitCode::NO_OUTPUT);
 }
 
 #[test]
@@ -233,11 +233,11 @@ fn daemon(dir: &tempfile::TempDir, answers: Vec<&'static str>) -> JoinHandle<Vec
     })
 }
 
-fn client(dir: &tempfile::TempDir) -> Client {
+fn client(dir: &tempfile::TempDir) -> CliNodeClient {
     let path = |name: &str| dir.path().join(name).into_os_string().into_string().unwrap();
     let words = ["distdbctl", "--socket", &path("socket"), "--session", &path("session"), "live"];
     let CliArgs { globals, .. } = args::parse(&words.map(OsString::from)).unwrap();
-    Client::new(&globals).unwrap()
+    CliNodeClient::new(&globals).unwrap()
 }
 
 /// Read-your-writes: a follower that answers a write may be behind it.
@@ -273,7 +273,7 @@ fn what_a_write_was_refused_by_is_seen() {
     let refused = r#"{"ok":false,"header":{"node":"n","mode":"raft","term":2,"revision":9},"error":{"code":"condition_failed","applied":"no","message":"m"}}"#;
     let daemon = daemon(&dir, vec![refused]);
     let put = client(&dir).call::<reply::Written>(&Request::put(key(), Value::default()));
-    assert_eq!(put.unwrap_err().exit(), Exit::CONDITION_FAILED);
+    assert_eq!(put.unwrap_err().exit(), CliExitCode::CONDITION_FAILED);
     daemon.join().unwrap();
     assert_eq!(file.load(), Ok(seen(&[], 9)));
     assert_eq!(Seen::of(refused.as_bytes()), Ok(seen(&[], 9)));

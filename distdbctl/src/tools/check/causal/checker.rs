@@ -16,10 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use common::key::Key;
 
-use crate::tools::check::converge::{self, NodeContents};
-use crate::tools::check::report::Violation;
+use crate::tools::check::converge::{self, NodeKeyValues};
+use crate::tools::check::report::ConsistencyViolation;
 
-use super::{SessionEvent, SessionOperation};
+use super::{CausalHistoryEvent, CausalSessionOperation};
 
 /// How many events of each client are in a past, counted from its first.
 type CausalPast = Vec<usize>;
@@ -29,7 +29,7 @@ pub(super) struct CausalChecker<'a> {
     names: &'a [String],
     /// In the order in which they can be judged: writes when they were invoked, reads when they
     /// were answered.
-    events: Vec<SessionEvent>,
+    events: Vec<CausalHistoryEvent>,
     /// Each event's position among those of its client.
     numbers: Vec<usize>,
     pasts: Vec<CausalPast>,
@@ -45,11 +45,11 @@ impl<'a> CausalChecker<'a> {
     /// Judges all reads.
     pub(super) fn of(
         names: &'a [String],
-        mut events: Vec<SessionEvent>,
-    ) -> Result<Self, Violation> {
+        mut events: Vec<CausalHistoryEvent>,
+    ) -> Result<Self, ConsistencyViolation> {
         events.sort_by_key(|event| match event.operation {
-            SessionOperation::Read(_) => (event.returned.unwrap_or_default(), 1),
-            SessionOperation::Write { .. } => (event.invoked, 0),
+            CausalSessionOperation::Read(_) => (event.returned.unwrap_or_default(), 1),
+            CausalSessionOperation::Write { .. } => (event.invoked, 0),
         });
         let mut judge = Self {
             names,
@@ -76,13 +76,13 @@ impl<'a> CausalChecker<'a> {
 
     fn note_writes(&mut self) {
         for (at, event) in self.events.iter().enumerate() {
-            if let SessionOperation::Write { value: Some(value), .. } = &event.operation {
+            if let CausalSessionOperation::Write { value: Some(value), .. } = &event.operation {
                 self.writers.insert((event.key.clone(), value.clone()), at);
             }
         }
         let clients = self.events.iter().map(|event| event.client + 1).max().unwrap_or(0);
         for (at, event) in self.events.iter().enumerate() {
-            let SessionOperation::Write { seen, .. } = &event.operation else { continue };
+            let CausalSessionOperation::Write { seen, .. } = &event.operation else { continue };
             for value in seen {
                 if let Some(writer) = self.writers.get(&(event.key.clone(), value.clone())) {
                     self.successors.entry(*writer).or_default().push(at);
@@ -112,7 +112,8 @@ impl<'a> CausalChecker<'a> {
 
     /// Who wrote what a read shows.
     fn shown(&self, at: usize) -> Vec<usize> {
-        let SessionEvent { key, operation: SessionOperation::Read(values), .. } = &self.events[at]
+        let CausalHistoryEvent { key, operation: CausalSessionOperation::Read(values), .. } =
+            &self.events[at]
         else {
             return Vec::new();
         };
@@ -120,9 +121,9 @@ impl<'a> CausalChecker<'a> {
         values.iter().filter_map(writer).collect()
     }
 
-    fn judge(&self, at: usize) -> Result<(), Violation> {
+    fn judge(&self, at: usize) -> Result<(), ConsistencyViolation> {
         let event = &self.events[at];
-        let SessionOperation::Read(values) = &event.operation else { return Ok(()) };
+        let CausalSessionOperation::Read(values) = &event.operation else { return Ok(()) };
         let shown: BTreeSet<usize> = self.shown(at).into_iter().collect();
         if shown.len() < values.len() || shown.iter().any(|writer| *writer >= at) {
             let what = format!("{} saw a value that nobody had written", self.who(at));
@@ -152,7 +153,7 @@ impl<'a> CausalChecker<'a> {
     }
 
     /// Judges what all nodes hold in the end.
-    pub(super) fn judge_last(&self, state: &NodeContents) -> Result<(), Violation> {
+    pub(super) fn judge_last(&self, state: &NodeKeyValues) -> Result<(), ConsistencyViolation> {
         for key in self.acknowledged.keys() {
             let values = state.get(key).map(converge::values).unwrap_or_default();
             let writer = |value: &String| self.writers.get(&(key.clone(), value.clone()));
@@ -202,8 +203,10 @@ impl<'a> CausalChecker<'a> {
     fn is_accounted(&self, write: usize, shown: &BTreeSet<usize>) -> bool {
         let (mut open, mut met) = (vec![write], BTreeSet::new());
         while let Some(write) = open.pop() {
-            let is_removal =
-                matches!(self.events[write].operation, SessionOperation::Write { value: None, .. });
+            let is_removal = matches!(
+                self.events[write].operation,
+                CausalSessionOperation::Write { value: None, .. }
+            );
             if is_removal || shown.contains(&write) {
                 return true;
             }
@@ -252,20 +255,25 @@ impl<'a> CausalChecker<'a> {
     fn name(&self, at: usize) -> String {
         let event = &self.events[at];
         match &event.operation {
-            SessionOperation::Write { value: Some(value), .. } => value.clone(),
-            SessionOperation::Write { value: None, .. } => {
+            CausalSessionOperation::Write { value: Some(value), .. } => value.clone(),
+            CausalSessionOperation::Write { value: None, .. } => {
                 format!("the deletion by client {}", event.client)
             }
-            SessionOperation::Read(_) => format!("a read by client {}", event.client),
+            CausalSessionOperation::Read(_) => format!("a read by client {}", event.client),
         }
     }
 
-    fn violation(&self, property: &'static str, what: String, events: &[usize]) -> Violation {
+    fn violation(
+        &self,
+        property: &'static str,
+        what: String,
+        events: &[usize],
+    ) -> ConsistencyViolation {
         let events: BTreeSet<usize> = events.iter().copied().collect();
         let last = events.last().copied();
         let shown = |at: usize| self.events[at].shown(self.names, Some(at) == last);
         let operations = events.iter().map(|at| shown(*at)).collect();
-        Violation { property, what, operations }
+        ConsistencyViolation { property, what, operations }
     }
 }
 
@@ -276,13 +284,13 @@ mod tests {
     use super::*;
 
     /// Builds a history in which no two operations overlap.
-    struct HistoryBuilder(Vec<SessionEvent>);
+    struct TestHistoryBuilder(Vec<CausalHistoryEvent>);
 
-    impl HistoryBuilder {
-        fn push(mut self, client: usize, name: &str, operation: SessionOperation) -> Self {
+    impl TestHistoryBuilder {
+        fn push(mut self, client: usize, name: &str, operation: CausalSessionOperation) -> Self {
             let now = Duration::from_millis(10 * (self.0.len() as u64 + 1));
             let (key, returned) = (key(name), Some(now + Duration::from_millis(5)));
-            self.0.push(SessionEvent {
+            self.0.push(CausalHistoryEvent {
                 client,
                 node: client,
                 key,
@@ -294,16 +302,20 @@ mod tests {
         }
 
         fn get(self, client: usize, name: &str, values: &[&str]) -> Self {
-            self.push(client, name, SessionOperation::Read(owned(values)))
+            self.push(client, name, CausalSessionOperation::Read(owned(values)))
         }
 
         fn put(self, client: usize, name: &str, value: &str, seen: &[&str]) -> Self {
             let (value, seen) = (Some(value.to_owned()), owned(seen));
-            self.push(client, name, SessionOperation::Write { value, seen })
+            self.push(client, name, CausalSessionOperation::Write { value, seen })
         }
 
         fn delete(self, client: usize, name: &str, seen: &[&str]) -> Self {
-            self.push(client, name, SessionOperation::Write { value: None, seen: owned(seen) })
+            self.push(
+                client,
+                name,
+                CausalSessionOperation::Write { value: None, seen: owned(seen) },
+            )
         }
 
         fn unanswered(mut self) -> Self {
@@ -333,8 +345,11 @@ mod tests {
 
     #[test]
     fn what_may_be_is_accepted() {
-        let story =
-            HistoryBuilder(Vec::new()).put(0, "x", "a", &[]).get(1, "x", &[]).get(1, "x", &["a"]);
+        let story = TestHistoryBuilder(Vec::new()).put(0, "x", "a", &[]).get(1, "x", &[]).get(
+            1,
+            "x",
+            &["a"],
+        );
         let story = story.put(1, "x", "b", &["a"]).put(2, "x", "c", &["a"]);
         let story = story.get(0, "x", &["b", "c"]).put(0, "x", "d", &["b", "c"]);
         assert_eq!(story.get(0, "x", &["d"]).judged(&[("x", "d")]), Ok(()));
@@ -342,13 +357,14 @@ mod tests {
 
     #[test]
     fn a_session_reads_its_own_writes() {
-        let story = HistoryBuilder(Vec::new()).put(0, "x", "a", &[]);
+        let story = TestHistoryBuilder(Vec::new()).put(0, "x", "a", &[]);
         assert_eq!(story.get(0, "x", &[]).judged(&[("x", "a")]), ORDER);
     }
 
     #[test]
     fn reads_of_a_session_do_not_go_back() {
-        let story = || HistoryBuilder(Vec::new()).put(0, "x", "a", &[]).put(0, "x", "b", &["a"]);
+        let story =
+            || TestHistoryBuilder(Vec::new()).put(0, "x", "a", &[]).put(0, "x", "b", &["a"]);
         let back = story().get(1, "x", &["b"]).get(1, "x", &["a"]);
         assert_eq!(back.judged(&[("x", "b")]), ORDER);
         let forth = story().get(1, "x", &["a"]).get(1, "x", &["b"]);
@@ -358,7 +374,8 @@ mod tests {
     /// The effect is of another key, and the cause of another session.
     #[test]
     fn causes_are_seen_before_their_effects() {
-        let story = HistoryBuilder(Vec::new()).put(0, "x", "cause", &[]).get(1, "x", &["cause"]);
+        let story =
+            TestHistoryBuilder(Vec::new()).put(0, "x", "cause", &[]).get(1, "x", &["cause"]);
         let story = story.put(1, "y", "effect", &[]).get(2, "y", &["effect"]);
         let last = [("x", "cause"), ("y", "effect")];
         assert_eq!(story.get(2, "x", &[]).judged(&last), ORDER);
@@ -366,15 +383,15 @@ mod tests {
 
     #[test]
     fn what_was_replaced_does_not_come_back() {
-        let story = HistoryBuilder(Vec::new()).put(0, "x", "a", &[]).delete(0, "x", &["a"]);
+        let story = TestHistoryBuilder(Vec::new()).put(0, "x", "a", &[]).delete(0, "x", &["a"]);
         assert_eq!(story.get(0, "x", &["a"]).judged(&[]), ORDER);
-        let story = HistoryBuilder(Vec::new()).put(0, "x", "a", &[]).put(0, "x", "b", &["a"]);
+        let story = TestHistoryBuilder(Vec::new()).put(0, "x", "a", &[]).put(0, "x", "b", &["a"]);
         assert_eq!(story.get(0, "x", &["a", "b"]).judged(&[("x", "b")]), ORDER);
     }
 
     #[test]
     fn no_acknowledged_write_is_lost() {
-        let story = || HistoryBuilder(Vec::new()).put(0, "x", "a", &[]);
+        let story = || TestHistoryBuilder(Vec::new()).put(0, "x", "a", &[]);
         assert_eq!(story().judged(&[]), Err("no acknowledged write is lost"));
         assert_eq!(story().unanswered().judged(&[]), Ok(()));
         // It has not seen the other, so it can't have taken its place.
@@ -384,9 +401,9 @@ mod tests {
 
     #[test]
     fn nothing_is_invented() {
-        let story = HistoryBuilder(Vec::new()).get(0, "x", &["a"]);
+        let story = TestHistoryBuilder(Vec::new()).get(0, "x", &["a"]);
         assert_eq!(story.judged(&[]), Err("nothing invented"));
-        let story = HistoryBuilder(Vec::new()).get(0, "x", &["a"]).put(1, "x", "a", &[]);
+        let story = TestHistoryBuilder(Vec::new()).get(0, "x", &["a"]).put(1, "x", "a", &[]);
         assert_eq!(story.judged(&[]), Err("nothing invented"));
     }
 }

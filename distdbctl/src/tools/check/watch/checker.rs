@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use common::key::Key;
 
-use crate::tools::check::report::Violation;
+use crate::tools::check::report::ConsistencyViolation;
 use crate::tools::check::writer::RecordedWrite;
 
-use super::{DeliveredEvents, DeliveredLine};
+use super::{DeliveredWatchEvents, DeliveredWatchLine};
 
 /// What watches may and must deliver.
 #[derive(Debug, Default)]
-pub(super) struct KnownWrites {
+pub(super) struct ExpectedWatchWrites {
     /// By revision, those that were answered.
     made: BTreeMap<u64, (Key, Option<String>)>,
     /// Values that may have been stored.
@@ -20,7 +20,7 @@ pub(super) struct KnownWrites {
     unknown_deletes: BTreeSet<Key>,
 }
 
-impl KnownWrites {
+impl ExpectedWatchWrites {
     pub(super) fn of(writes: &[RecordedWrite]) -> Self {
         let mut known = Self::default();
         for RecordedWrite { revision, key, value } in writes {
@@ -53,23 +53,23 @@ impl KnownWrites {
 
 pub(super) fn judge(
     names: &[String],
-    known: &KnownWrites,
-    delivered: &[DeliveredEvents],
+    known: &ExpectedWatchWrites,
+    delivered: &[DeliveredWatchEvents],
     last: u64,
-) -> Result<(), Violation> {
+) -> Result<(), ConsistencyViolation> {
     for (watch, delivered) in delivered.iter().enumerate() {
-        let wrong = |what: String| Violation {
+        let wrong = |what: String| ConsistencyViolation {
             property: "watches",
             what: format!("the watch started on {} {what}", names[watch]),
-            ..Violation::default()
+            ..ConsistencyViolation::default()
         };
         judge_one(names, known, &delivered.lines, last).map_err(wrong)?;
     }
     // If one watch delivers a write of unknown outcome, all must deliver it.
-    let changes = |delivered: &DeliveredEvents| -> BTreeSet<u64> {
+    let changes = |delivered: &DeliveredWatchEvents| -> BTreeSet<u64> {
         let changes = delivered.lines.iter().filter_map(|line| match line {
-            DeliveredLine::Change { revision, .. } => Some(*revision),
-            DeliveredLine::Progress { .. } => None,
+            DeliveredWatchLine::Change { revision, .. } => Some(*revision),
+            DeliveredWatchLine::Progress { .. } => None,
         });
         changes.collect()
     };
@@ -81,7 +81,11 @@ pub(super) fn judge(
                 "only one of the watches started on {one} and {other} delivered \
                  revision {revision}"
             );
-            return Err(Violation { property: "watches", what, ..Violation::default() });
+            return Err(ConsistencyViolation {
+                property: "watches",
+                what,
+                ..ConsistencyViolation::default()
+            });
         }
     }
     Ok(())
@@ -89,8 +93,8 @@ pub(super) fn judge(
 
 fn judge_one(
     names: &[String],
-    known: &KnownWrites,
-    lines: &[DeliveredLine],
+    known: &ExpectedWatchWrites,
+    lines: &[DeliveredWatchLine],
     last: u64,
 ) -> Result<(), String> {
     let name = |node: &usize| &names[*node];
@@ -98,7 +102,7 @@ fn judge_one(
     let (mut before, mut promised) = (0, 0);
     for line in lines {
         match line {
-            DeliveredLine::Change { revision, node, key, value } => {
+            DeliveredWatchLine::Change { revision, node, key, value } => {
                 let shown = value.as_deref().unwrap_or("deleted");
                 let at = format!("revision {revision} ({key} {shown}), at {}", name(node));
                 if *revision <= before {
@@ -116,7 +120,7 @@ fn judge_one(
                 due.next_if_eq(revision);
                 before = *revision;
             }
-            DeliveredLine::Progress { revision, node } => {
+            DeliveredWatchLine::Progress { revision, node } => {
                 if let Some(missed) = due.next_if(|due| due <= revision) {
                     let at = format!("progress mark {revision} at {}", name(node));
                     return Err(format!("delivered the {at} before revision {missed}"));
@@ -141,16 +145,16 @@ mod tests {
         Key::try_from("k").expect("a key")
     }
 
-    fn change(revision: u64, value: &str) -> DeliveredLine {
-        DeliveredLine::Change { revision, node: 0, key: key(), value: Some(value.to_owned()) }
+    fn change(revision: u64, value: &str) -> DeliveredWatchLine {
+        DeliveredWatchLine::Change { revision, node: 0, key: key(), value: Some(value.to_owned()) }
     }
 
-    fn mark(revision: u64) -> DeliveredLine {
-        DeliveredLine::Progress { revision, node: 0 }
+    fn mark(revision: u64) -> DeliveredWatchLine {
+        DeliveredWatchLine::Progress { revision, node: 0 }
     }
 
     /// Three puts, and one between them of which nobody knows, as two watches deliver them.
-    fn judged(one: Vec<DeliveredLine>, other: Vec<DeliveredLine>) -> Result<(), String> {
+    fn judged(one: Vec<DeliveredWatchLine>, other: Vec<DeliveredWatchLine>) -> Result<(), String> {
         let write = |revision, value: &str| RecordedWrite {
             revision,
             key: key(),
@@ -158,16 +162,17 @@ mod tests {
         };
         let writes =
             [write(Some(1), "a"), write(Some(2), "b"), write(None, "x"), write(Some(4), "c")];
-        let delivered = [one, other].map(|lines| DeliveredEvents { lines });
+        let delivered = [one, other].map(|lines| DeliveredWatchEvents { lines });
         let names = ["node1".to_owned(), "node2".to_owned()];
-        judge(&names, &KnownWrites::of(&writes), &delivered, 4).map_err(|violation| violation.what)
+        judge(&names, &ExpectedWatchWrites::of(&writes), &delivered, 4)
+            .map_err(|violation| violation.what)
     }
 
-    fn all() -> Vec<DeliveredLine> {
+    fn all() -> Vec<DeliveredWatchLine> {
         vec![change(1, "a"), mark(1), change(2, "b"), mark(2), change(4, "c"), mark(9)]
     }
 
-    fn refused(lines: Vec<DeliveredLine>, why: &str) {
+    fn refused(lines: Vec<DeliveredWatchLine>, why: &str) {
         let delivered = judged(all(), lines).expect_err(why);
         assert!(delivered.contains(why), "{delivered}");
     }

@@ -22,10 +22,10 @@ const DELAY_MAX: Duration = Duration::from_secs(1);
 /// Below [`BURST`], so that correct logins are never delayed.
 const THREADS_MAX: usize = 8;
 
-static LIMITS: LazyLock<LoginLimits> = LazyLock::new(|| {
+static LIMITS: LazyLock<LoginRateLimiter> = LazyLock::new(|| {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = || Semaphore::new((cores / 2).clamp(1, THREADS_MAX));
-    LoginLimits {
+    LoginRateLimiter {
         threads: threads(),
         queues: (0..256).map(|_| threads()).collect(),
         forgiven_at: (0..4_096).map(|_| Mutex::new(Instant::now())).collect(),
@@ -33,7 +33,7 @@ static LIMITS: LazyLock<LoginLimits> = LazyLock::new(|| {
     }
 });
 
-struct LoginLimits {
+struct LoginRateLimiter {
     threads: Semaphore,
     /// By address, so that a flood from one does not keep the others waiting.
     queues: Vec<Semaphore>,

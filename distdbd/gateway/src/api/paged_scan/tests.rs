@@ -11,7 +11,7 @@ use tokio::task::{JoinSet, yield_now};
 
 use super::*;
 use crate::metrics::Number;
-use crate::wire::backlog::SendBacklog;
+use crate::wire::backlog::UnsentResponseBacklog;
 
 const MIB: usize = 1024 * 1024;
 const PAGE_ITEMS: usize = 4;
@@ -19,7 +19,7 @@ const PAGE_ITEMS: usize = 4;
 #[tokio::test]
 async fn a_list_reads_each_key_once_however_long_it_is() {
     for (count, limit, wanted) in [(100, 0, 100), (1_000, 0, 1_000), (1_000, 9, 9)] {
-        let (store, mut scan) = (FakeStore::new(vec![1; count]), all());
+        let (store, mut scan) = (FakeRangePageSource::new(vec![1; count]), all());
         scan.limit = limit;
         let found = store.read(scan).await.expect("it fits");
         assert!(found.kvs.into_iter().map(|pair| pair.key).eq((0..wanted).map(name)));
@@ -30,9 +30,10 @@ async fn a_list_reads_each_key_once_however_long_it_is() {
 #[tokio::test]
 async fn concurrent_lists_queue_also_if_their_first_pages_mislead() {
     for (short, mib_max) in [(0, 128 + 20 * PAGE_ITEMS), (PAGE_ITEMS, 50 + 20 * PAGE_ITEMS)] {
-        let store = FakeStore::new([vec![1; short], vec![MIB; 50]].concat());
-        let read =
-            |store: Arc<FakeStore>| async move { store.read(all()).await.map(|it| it.kvs.len()) };
+        let store = FakeRangePageSource::new([vec![1; short], vec![MIB; 50]].concat());
+        let read = |store: Arc<FakeRangePageSource>| async move {
+            store.read(all()).await.map(|it| it.kvs.len())
+        };
         let reads: JoinSet<_> = (0..20).map(|_| read(Arc::clone(&store))).collect();
         assert_eq!(reads.join_all().await, vec![Ok(short + 50); 20]);
         assert!((50..=mib_max).contains(&store.peak_mib()), "{}", store.peak_mib());
@@ -41,7 +42,7 @@ async fn concurrent_lists_queue_also_if_their_first_pages_mislead() {
 
 #[tokio::test]
 async fn a_short_list_passes_a_long_one() {
-    let store = FakeStore::new(vec![MIB; 10]);
+    let store = FakeRangePageSource::new(vec![MIB; 10]);
     let mut long = store.budget.open();
     assert!(long.try_reserve(ANSWER_BYTES_MAX) && !store.budget.open().try_reserve(50 * MIB));
     assert_eq!(store.read(all()).await.map(|it| it.kvs.len()), Ok(10));
@@ -50,7 +51,7 @@ async fn a_short_list_passes_a_long_one() {
 #[tokio::test]
 async fn a_read_above_the_limit_is_refused_before_it_takes_memory() {
     for short in [0, 100] {
-        let store = FakeStore::new([vec![1; short], vec![MIB; 1_100]].concat());
+        let store = FakeRangePageSource::new([vec![1; short], vec![MIB; 1_100]].concat());
         assert_eq!(store.read(all()).await.err(), Some(too_long()));
         assert_eq!(store.peak_mib(), 2 * PAGE_ITEMS);
     }
@@ -58,30 +59,31 @@ async fn a_read_above_the_limit_is_refused_before_it_takes_memory() {
 
 #[tokio::test]
 async fn a_read_that_only_seems_too_long_is_served() {
-    let store = FakeStore::new([vec![MIB; 8], vec![1; 1_100]].concat());
+    let store = FakeRangePageSource::new([vec![MIB; 8], vec![1; 1_100]].concat());
     assert_eq!(store.read(all()).await.map(|it| it.kvs.len()), Ok(1_108));
 }
 
 /// Keys with values of these sizes.
-struct FakeStore {
+struct FakeRangePageSource {
     sizes: Vec<usize>,
-    budget: ReadBudget,
+    budget: ReadMemoryBudget,
     looks: Number,
     /// The bytes of all values that the readers hold.
     held: Arc<Number>,
     peak: AtomicUsize,
 }
 
-impl FakeStore {
+impl FakeRangePageSource {
     fn new(sizes: Vec<usize>) -> Arc<Self> {
         static UNSENT: Number = Number::new();
-        let budget = ReadBudget::new(SendBacklog::spawn(&UNSENT, 1, Duration::ZERO));
+        let budget =
+            ReadMemoryBudget::new(UnsentResponseBacklog::spawn(&UNSENT, 1, Duration::ZERO));
         let (looks, held, peak) = Default::default();
         Arc::new(Self { sizes, budget, looks, held, peak })
     }
 
     async fn read(&self, scan: Scan) -> Result<RangeResponse, Status> {
-        PagedReader::new(self).complete(self.page(scan.clone()).await?, || Ok(scan)).await
+        PagedRangeReader::new(self).complete(self.page(scan.clone()).await?, || Ok(scan)).await
     }
 
     fn peak_mib(&self) -> usize {
@@ -91,14 +93,14 @@ impl FakeStore {
     fn item(&self, index: usize) -> Item {
         self.held.add(self.sizes[index]);
         self.peak.fetch_max(self.held.get(), Relaxed);
-        let bytes = Bytes::from_owner(CountedValue(self.sizes[index], Arc::clone(&self.held)));
+        let bytes = Bytes::from_owner(SizeOnlyFakeValue(self.sizes[index], Arc::clone(&self.held)));
         let key = name(index).as_str().try_into().expect("a key");
         Item::new(key, Value::try_from(bytes).ok(), 1, 1, 1)
     }
 }
 
-impl PageSource for FakeStore {
-    fn budget(&self) -> &ReadBudget {
+impl RangePageSource for FakeRangePageSource {
+    fn budget(&self) -> &ReadMemoryBudget {
         &self.budget
     }
 
@@ -117,16 +119,16 @@ impl PageSource for FakeStore {
 }
 
 /// A value that counts as held, but takes no memory.
-struct CountedValue(usize, Arc<Number>);
+struct SizeOnlyFakeValue(usize, Arc<Number>);
 
-impl AsRef<[u8]> for CountedValue {
+impl AsRef<[u8]> for SizeOnlyFakeValue {
     fn as_ref(&self) -> &[u8] {
         static BYTES: [u8; MIB] = [0xff; MIB];
         &BYTES[..self.0]
     }
 }
 
-impl Drop for CountedValue {
+impl Drop for SizeOnlyFakeValue {
     fn drop(&mut self) {
         self.1.subtract(self.0);
     }

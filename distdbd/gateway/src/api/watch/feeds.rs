@@ -7,8 +7,8 @@ use common::ops::Id;
 use common::ops::range_watch::Progress;
 use common::ops::request::Request;
 
-use crate::node::watch_feed::{FeedPool, WatchFeed};
-use crate::node::watch_inbox::{FeedId, FeedRequestId, WatchInbox};
+use crate::node::watch_feed::{WatchFeed, WatchFeedPool};
+use crate::node::watch_inbox::{WatchFeedId, WatchFeedRequestId, WatchInbox};
 use crate::status::Status;
 
 /// A stream with so many subscriptions does not share its further feeds, or it would spread over all.
@@ -16,32 +16,32 @@ const SHARING_MAX: usize = 16;
 
 /// Invariant: the stream has a subscription on each. Dropping this cancels them.
 #[derive(Debug, Default)]
-pub(super) struct StreamFeeds {
+pub(super) struct WatchFeedSubscriptions {
     pub(super) inbox: Arc<WatchInbox>,
-    all: BTreeMap<FeedId, FeedUsage>,
+    all: BTreeMap<WatchFeedId, WatchFeedUsage>,
 }
 
 #[derive(Debug)]
-struct FeedUsage {
+struct WatchFeedUsage {
     feed: Arc<WatchFeed>,
     /// The client's id for each subscription.
     watches: BTreeMap<u64, i64>,
     /// The `progress` that is under way.
-    inquiry: Option<FeedRequestId>,
+    inquiry: Option<WatchFeedRequestId>,
 }
 
-impl StreamFeeds {
-    pub(super) fn ids(&self) -> impl Iterator<Item = FeedId> {
+impl WatchFeedSubscriptions {
+    pub(super) fn ids(&self) -> impl Iterator<Item = WatchFeedId> {
         self.all.keys().copied()
     }
 
     /// The watch of a subscription, unless that was given up.
-    pub(super) fn watch_of(&self, ticket: FeedRequestId) -> Option<i64> {
+    pub(super) fn watch_of(&self, ticket: WatchFeedRequestId) -> Option<i64> {
         self.all.get(&ticket.feed)?.watches.get(&ticket.id).copied()
     }
 
     /// The watches that were subscribed on a feed before this request.
-    pub(super) fn watches_before(&self, ticket: FeedRequestId) -> impl Iterator<Item = &i64> {
+    pub(super) fn watches_before(&self, ticket: WatchFeedRequestId) -> impl Iterator<Item = &i64> {
         let used = self.all.get(&ticket.feed).into_iter();
         used.flat_map(move |it| it.watches.range(..ticket.id).map(|(_, watch)| watch))
     }
@@ -49,10 +49,10 @@ impl StreamFeeds {
     /// Prefers a feed that the stream uses already: only there are all watches at one revision.
     pub(super) fn subscribe(
         &mut self,
-        hub: &FeedPool,
+        hub: &WatchFeedPool,
         watch: i64,
         request: Request,
-    ) -> Result<FeedRequestId, Status> {
+    ) -> Result<WatchFeedRequestId, Status> {
         let count = || self.all.values().map(|it| it.watches.len()).sum::<usize>();
         let feed = match self.all.values().rev().find(|it| it.feed.has_space()) {
             Some(used) => Arc::clone(&used.feed),
@@ -60,12 +60,12 @@ impl StreamFeeds {
             None => hub.open()?,
         };
         let ticket = feed.submit(request, &self.inbox);
-        let used = FeedUsage { feed, watches: BTreeMap::new(), inquiry: None };
+        let used = WatchFeedUsage { feed, watches: BTreeMap::new(), inquiry: None };
         self.all.entry(ticket.feed).or_insert(used).watches.insert(ticket.id, watch);
         Ok(ticket)
     }
 
-    pub(super) fn unsubscribe(&mut self, FeedRequestId { feed, id }: FeedRequestId) {
+    pub(super) fn unsubscribe(&mut self, WatchFeedRequestId { feed, id }: WatchFeedRequestId) {
         let Some(used) = self.all.get_mut(&feed) else { return };
         used.feed.cancel(id);
         used.watches.remove(&id);
@@ -84,14 +84,14 @@ impl StreamFeeds {
     }
 
     /// A request is over, which may be a `progress`.
-    pub(super) fn on_answered(&mut self, ticket: FeedRequestId) {
+    pub(super) fn on_answered(&mut self, ticket: WatchFeedRequestId) {
         if let Some(used) = self.all.get_mut(&ticket.feed) {
             used.inquiry.take_if(|it| *it == ticket);
         }
     }
 }
 
-impl Drop for FeedUsage {
+impl Drop for WatchFeedUsage {
     fn drop(&mut self) {
         self.watches.keys().for_each(|id| self.feed.cancel(*id));
     }

@@ -6,9 +6,9 @@ use common::ops::watching::{EventKind, WatchEvent};
 
 use crate::api::keys::{self, ZERO};
 use crate::api::paged_scan::ANSWER_BYTES_MAX;
-use crate::metrics::{self, GaugePermit};
+use crate::metrics::{self, GaugeIncrementGuard};
 use crate::node::NodeHandle;
-use crate::node::watch_inbox::FeedRequestId;
+use crate::node::watch_inbox::WatchFeedRequestId;
 use crate::proto::{Event, EventType, FilterType, KeyValue, Message};
 use crate::proto::{WatchCreateRequest, WatchResponse};
 use crate::status::{Code, Status};
@@ -22,10 +22,10 @@ const EVENT_OVERHEAD_BYTES: usize = 5;
 
 /// Invariant: all changes below the position `request.from` were sent, and none from there on.
 #[derive(Debug)]
-pub(super) struct Watcher {
+pub(super) struct EtcdWatchState {
     id: i64,
     request: WatchRange,
-    pub(super) subscription: Option<FeedRequestId>,
+    pub(super) subscription: Option<WatchFeedRequestId>,
     /// Whether the daemon has confirmed the subscription.
     is_running: bool,
     /// The first events of a revision that has several lines, and their size.
@@ -37,10 +37,10 @@ pub(super) struct Watcher {
     /// The ticks since its last events.
     quiet_ticks: u32,
     is_due: bool,
-    _counted: GaugePermit,
+    _counted: GaugeIncrementGuard,
 }
 
-impl Watcher {
+impl EtcdWatchState {
     /// An error is the reason for the client.
     pub(super) fn new(
         node: &NodeHandle,
@@ -128,7 +128,7 @@ impl Watcher {
     }
 
     /// Gives up its subscription, and what it has of an incomplete revision.
-    pub(super) fn pause(&mut self) -> Option<FeedRequestId> {
+    pub(super) fn pause(&mut self) -> Option<WatchFeedRequestId> {
         (self.is_running, self.pending) = Default::default();
         self.subscription.take()
     }

@@ -7,7 +7,9 @@ use std::sync::LazyLock;
 use clap::{Arg, Command, CommandFactory};
 
 use crate::cli::args::CliArgs;
-use crate::cli::args::translation::command_line::{CommandLine, FlagSyntax, ParsedFlag};
+use crate::cli::args::translation::command_line::{
+    CliFlagSyntax, ParsedFlag, RewritableCommandLine,
+};
 use crate::cli::args::translation::common_flags::is_of_connection;
 
 /// A batch may have many lines to translate, and the definition takes long to build.
@@ -36,7 +38,7 @@ const CONSUL_SWITCHES: &str = "-recurse -keys -detailed -base64 -cas -stale -she
 /// The short switches of etcdctl and rm(1).
 const SHORT_SWITCHES: &str = "rfpli";
 
-impl CommandLine {
+impl RewritableCommandLine {
     /// The operands, of which the first ones name the command.
     pub(in crate::cli::args::translation) fn leading(words: &[OsString]) -> Vec<OsString> {
         let before_dashes = words.split(|word| word == "--").next().unwrap_or_default();
@@ -57,7 +59,7 @@ impl CommandLine {
     /// A line with a command that other tools have.
     pub(in crate::cli::args::translation) fn foreign(
         words: &[OsString],
-        syntax: &FlagSyntax<'_>,
+        syntax: &CliFlagSyntax<'_>,
     ) -> Self {
         let (command, _) = find(syntax.ours.split(' '));
         let length = syntax.theirs.split(' ').count();
@@ -144,8 +146,8 @@ impl FlagScanner {
         &self,
         words: &[OsString],
         begins_program: &dyn Fn(usize, &OsStr) -> bool,
-    ) -> CommandLine {
-        let (mut line, mut words) = (CommandLine::default(), words.iter().cloned());
+    ) -> RewritableCommandLine {
+        let (mut line, mut words) = (RewritableCommandLine::default(), words.iter().cloned());
         while let Some(word) = words.next() {
             if word == "--" && self.command.get_arguments().any(Arg::is_last_set) {
                 line.program.extend(words.by_ref());

@@ -4,7 +4,7 @@ use common::client::retry::Awaits;
 use common::ops::request::Request;
 use serde::de::DeserializeOwned;
 
-use crate::term::client::{Client, decode};
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
 use crate::term::interrupt;
 
@@ -17,13 +17,13 @@ pub(crate) type ReadAtRevision<R> = Result<(R, u64), CliError>;
 /// A connection of its own for many reads. It uses no session, and repeats nothing: after an error
 /// the caller begins again.
 #[derive(Debug)]
-pub(crate) struct BulkReader {
-    pub(crate) client: Client,
+pub(crate) struct LegacyBackupConnection {
+    pub(crate) client: CliNodeClient,
 }
 
-impl BulkReader {
+impl LegacyBackupConnection {
     /// Connects to the node of `client`, and catches Ctrl-C.
-    pub(crate) fn open(client: &Client) -> Result<Self, CliError> {
+    pub(crate) fn open(client: &CliNodeClient) -> Result<Self, CliError> {
         let mut client = client.another();
         let connection = client.connect(Awaits::Known, client.deadline())?;
         connection.accept_long_lines();

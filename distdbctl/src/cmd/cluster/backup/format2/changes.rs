@@ -12,11 +12,11 @@ use common::ops::request::Request;
 use common::ops::watching::{EventKind, WatchEvent};
 use distdb_client::raw::Clock;
 
-use crate::cmd::cluster::backup::format2::bulk::BulkReader;
+use crate::cmd::cluster::backup::format2::bulk::LegacyBackupConnection;
 use crate::term::error::CliError;
 
 /// A change of a key in raft mode.
-pub(super) struct RecordedChange {
+pub(super) struct RecordedKeyChange {
     pub(super) revision: u64,
     pub(super) kind: EventKind,
     /// Orders the changes of one revision.
@@ -24,24 +24,24 @@ pub(super) struct RecordedChange {
 }
 
 /// The changes of all keys in raft mode, from watches on a connection of their own.
-pub(super) struct ChangeRecorder {
-    daemon: BulkReader,
+pub(super) struct BackupChangeRecorder {
+    daemon: LegacyBackupConnection,
     watches: Watches,
     /// The last revision that is wanted.
     last: u64,
     /// No change from this revision on was missed.
     pub(super) floor: u64,
-    pub(super) of_keys: BTreeMap<Key, Vec<RecordedChange>>,
+    pub(super) of_keys: BTreeMap<Key, Vec<RecordedKeyChange>>,
     count: usize,
 }
 
-impl ChangeRecorder {
+impl BackupChangeRecorder {
     /// Watches that are silent for this long have probably sent everything.
     const QUIET: Duration = Duration::from_millis(50);
 
     /// A watch gets the changes of raft mode only if its prefix is in that mode, and then all.
     pub(super) fn begin(
-        other: &BulkReader,
+        other: &LegacyBackupConnection,
         modes: &ModeTable,
         floor: u64,
     ) -> Result<Self, CliError> {
@@ -51,7 +51,7 @@ impl ChangeRecorder {
                 prefixes.push(prefix.clone());
             }
         }
-        let (daemon, of_keys) = (BulkReader::open(&other.client)?, BTreeMap::new());
+        let (daemon, of_keys) = (LegacyBackupConnection::open(&other.client)?, BTreeMap::new());
         let watch = |prefix| Watch { from: Some(floor), ..Watch::new(Selection::Prefix(prefix)) };
         let requests = prefixes.into_iter().map(watch).map(Request::Watch).collect();
         let policy = daemon.client.policy();
@@ -110,7 +110,7 @@ impl ChangeRecorder {
     fn note(&mut self, events: Vec<WatchEvent>) {
         for WatchEvent { key, kind, revision, .. } in events {
             if revision <= self.last {
-                let noted = RecordedChange { revision, kind, position: self.count };
+                let noted = RecordedKeyChange { revision, kind, position: self.count };
                 self.of_keys.entry(key).or_default().push(noted);
                 self.count += 1;
             }

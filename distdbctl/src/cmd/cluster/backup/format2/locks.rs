@@ -10,14 +10,14 @@ use common::key::Key;
 use common::ops::locks::Sharing;
 use nix::sys::socket::{getsockopt, sockopt};
 
-use crate::term::client::Client;
+use crate::term::client::CliNodeClient;
 
 /// Possible names of locks, each with how its claims share it, by their leases. That is `None` if
 /// the records disagree: the log also has requests that changed nothing, and claims that have ended.
-pub(super) type LockNames = BTreeMap<Key, BTreeMap<LeaseId, Option<Sharing>>>;
+pub(super) type LockClaimsByName = BTreeMap<Key, BTreeMap<LeaseId, Option<Sharing>>>;
 
 /// The directory that the daemon has locked for its data, if this user may see it.
-pub(super) fn data_directory(client: &Client) -> Option<PathBuf> {
+pub(super) fn data_directory(client: &CliNodeClient) -> Option<PathBuf> {
     let pid = getsockopt(&client.as_fd()?, sockopt::PeerCredentials).ok()?.pid();
     let open = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
     let locks =
@@ -33,8 +33,8 @@ const LISTINGS_MAX: usize = 8;
 
 /// Searches the files of a running daemon for what looks like a claim of one of these leases. Files
 /// that can't be read are skipped: a note counts the claims that are not found.
-pub(super) fn lock_names(directory: &Path, leases: &BTreeSet<LeaseId>) -> LockNames {
-    let (mut names, mut searched) = (LockNames::new(), BTreeSet::new());
+pub(super) fn lock_names(directory: &Path, leases: &BTreeSet<LeaseId>) -> LockClaimsByName {
+    let (mut names, mut searched) = (LockClaimsByName::new(), BTreeSet::new());
     // A new snapshot may replace files during the search, so the directory is listed again.
     let files = (0..LISTINGS_MAX).flat_map(|_| {
         let files = fs::read_dir(directory).into_iter().flatten().flatten();

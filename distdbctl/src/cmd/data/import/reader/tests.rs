@@ -5,7 +5,7 @@ use std::io::Cursor;
 use common::text::Decoder;
 
 use super::*;
-use crate::cmd::data::import::documents::{DocumentSplitter, SplitOutcome};
+use crate::cmd::data::import::documents::{DocumentSplitOutcome, ImportDocumentSplitter};
 
 #[test]
 fn json_is_read_in_any_layout() {
@@ -171,14 +171,14 @@ fn what_is_lost_gets_a_warning() {
 /// The entries, and then the warnings or the refusal, with bars between them.
 fn read(input: &str, from: Option<ImportFormat>) -> String {
     let input = Decoder::new(Box::new(Cursor::new(input.to_owned())) as _);
-    let mut documents = DocumentSplitter::new(input, from == Some(ImportFormat::Env));
+    let mut documents = ImportDocumentSplitter::new(input, from == Some(ImportFormat::Env));
     let (mut reader, mut parts) =
-        (DocumentReader::new(from, ImportEntries::new(String::new(), false)), vec![]);
+        (ImportDocumentReader::new(from, ImportEntries::new(String::new(), false)), vec![]);
     loop {
         let is_over = documents.next().and_then(|piece| match piece {
-            SplitOutcome::Document(document) => reader.read(&document).map(|()| false),
-            SplitOutcome::Nothing => Ok(false),
-            SplitOutcome::End => {
+            DocumentSplitOutcome::Document(document) => reader.read(&document).map(|()| false),
+            DocumentSplitOutcome::Nothing => Ok(false),
+            DocumentSplitOutcome::End => {
                 reader.finish();
                 Ok(true)
             }

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::process::waiting;
-use crate::term::exit::Exit;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 
 /// A node that says these lines over one connection after the other, each time after the request,
@@ -61,7 +61,7 @@ fn begin(directory: &TempDir, from: Option<u64>) -> Result<ResumingWatch, CliErr
 }
 
 fn begin_by(globals: &GlobalFlags, from: Option<u64>) -> Result<ResumingWatch, CliError> {
-    let client = Client::lasting(globals).unwrap();
+    let client = CliNodeClient::lasting(globals).unwrap();
     let spec = WatchRequestSpec {
         span: None,
         selection: Selection::Prefix(String::new()),
@@ -75,7 +75,7 @@ fn begin_by(globals: &GlobalFlags, from: Option<u64>) -> Result<ResumingWatch, C
 
 /// The revisions of the next changes.
 fn next(stream: &mut ResumingWatch, count: usize) -> Result<Vec<u64>, CliError> {
-    let output = Output::new(&GlobalFlags { quiet: true, ..GlobalFlags::default() });
+    let output = CliOutputStreams::new(&GlobalFlags { quiet: true, ..GlobalFlags::default() });
     let mut revisions = Vec::new();
     while revisions.len() < count {
         match stream.ready(&output)? {
@@ -114,7 +114,7 @@ fn what_is_not_kept_any_more_ends_the_watch() {
         let (directory, _from) = node(connections);
         let outcome = begin(&directory, Some(3)).and_then(|mut stream| next(&mut stream, 2));
         let error = outcome.unwrap_err();
-        assert_eq!(error.exit(), Exit::COMPACTED);
+        assert_eq!(error.exit(), CliExitCode::COMPACTED);
         assert!(error.hint.clone().unwrap().contains("begin anew"), "{error:?}");
     }
 }
@@ -128,7 +128,7 @@ fn silence_is_reported_after_three_intervals_and_not_before() {
     let began = Instant::now();
     assert_eq!(next(&mut stream, 1).unwrap(), [1]);
     let error = next(&mut stream, 1).unwrap_err();
-    assert_eq!(error.exit(), Exit::UNAVAILABLE);
+    assert_eq!(error.exit(), CliExitCode::UNAVAILABLE);
     assert!(began.elapsed() > PROGRESS * 2, "{:?}", began.elapsed());
 }
 
@@ -149,6 +149,6 @@ fn a_watch_whose_node_stays_away_ends_after_the_timeout_that_was_given() {
     let mut stream = begin_by(&globals, Some(1)).unwrap();
     node.join().unwrap();
     let error = next(&mut stream, 2).unwrap_err();
-    assert_eq!(error.exit(), Exit::NO_DAEMON);
+    assert_eq!(error.exit(), CliExitCode::NO_DAEMON);
     assert!(error.hint.unwrap().contains("--from 2"));
 }
