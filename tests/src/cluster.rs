@@ -63,7 +63,7 @@ impl LocalCluster {
         Self::start_with(count, mode, &[])
     }
 
-    /// The same, of nodes that are told more.
+    /// Like [`Self::start`], with more flags for each node.
     pub fn start_with(count: usize, mode: Mode, flags: &[&str]) -> Self {
         let mut cluster = Self::empty(mode, flags);
         for _ in 0..count {
@@ -97,13 +97,13 @@ impl LocalCluster {
         self.add_with(&[])
     }
 
-    /// The same, of a node that is told more.
+    /// Like [`Self::add`], with more flags.
     pub fn add_with(&mut self, flags: &[&str]) -> usize {
         let data_dir = self.dir.join(format!("node{}", self.daemons.len() + 1));
         self.add_at(data_dir, flags)
     }
 
-    /// The same, of a node that keeps its files in a place of its own: on another file system, say.
+    /// Like [`Self::add_with`], with a data directory elsewhere, such as on another file system.
     pub fn add_at(&mut self, data_dir: PathBuf, flags: &[&str]) -> usize {
         let node = self.daemons.len();
         let founding = match self.running().next() {

@@ -143,7 +143,7 @@ fn ask<R: serde::de::DeserializeOwned>(
     cluster.client(node).try_ask(&call).expect("an answer")
 }
 
-/// The same of a node that hears of none of these peers, and explains itself.
+/// Asserts that a node which hears none of these peers serves nothing, and explains why.
 fn assert_serves_nothing(cluster: &LocalCluster, node: usize, unreachable: &[usize]) {
     eventually("it has lost its leader", || cluster.client(node).status().leader.is_none());
     assert_refused(cluster, node);

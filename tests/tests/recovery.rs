@@ -30,8 +30,8 @@ struct Write {
     entry: EntryId,
 }
 
-/// It never shuts out a majority that it can reach, never drops a confirmed write that a reachable
-/// node has, and following the advice ends with a leader.
+/// A recovery never shuts out a majority that it can reach, never drops a confirmed write that a
+/// reachable node has, and following the advice ends with a leader.
 #[test]
 fn recovery_is_safe_and_its_advice_ends_with_a_leader() {
     for seed in tests::seeds(100) {

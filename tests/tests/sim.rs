@@ -51,13 +51,13 @@ fn a_sample_of_seeds_keeps_all_properties_of_broadcast() {
     try_all(Lab::Broadcast);
 }
 
-/// The same of `tests::check::causal`.
+/// The properties are those of `tests::check::causal`.
 #[test]
 fn a_sample_of_seeds_keeps_all_properties_of_causal_mode() {
     try_all(Lab::Causal);
 }
 
-/// The same of `tests::check::raft`.
+/// The properties are those of `tests::check::raft`.
 #[test]
 fn a_sample_of_seeds_keeps_all_properties_of_raft() {
     try_all(Lab::Raft);

@@ -68,7 +68,7 @@ fn check_all(source: &str, written: &BTreeMap<String, WriteOutcome>, held: &BTre
     assert_eq!(invented, None, "{source} have what nobody wrote");
 }
 
-/// The same of a key whose values take each other's place.
+/// Checks a key whose values replace one another.
 fn check_shared(
     source: &str,
     written: &BTreeMap<String, (WriteOutcome, BTreeSet<String>)>,

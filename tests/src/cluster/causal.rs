@@ -43,11 +43,9 @@ const SHARED: usize = 5;
 /// What a client knows of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WriteOutcome {
-    /// It was executed, and lasts.
+    /// The write was executed, and lasts.
     Kept,
-    /// It may have been.
     Unknown,
-    /// It was not.
     Refused,
 }
 

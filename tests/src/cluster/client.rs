@@ -43,9 +43,9 @@ impl Client {
         Self::connect_with(socket, scaled(ANSWER_TIME_MAX))
     }
 
-    /// The same, for who waits up to `patience` for an answer.
-    pub fn connect_with(socket: &Path, patience: Duration) -> io::Result<Self> {
-        let mut link = Config::from(socket).timeout(patience).link();
+    /// Connects a client that waits up to `timeout` for each answer.
+    pub fn connect_with(socket: &Path, timeout: Duration) -> io::Result<Self> {
+        let mut link = Config::from(socket).timeout(timeout).link();
         link.connect(Awaits::Nobody, Deadline::after(scaled(ANSWER_TIME_MAX)))
             .map_err(io::Error::other)?;
         Ok(Self { link })
@@ -56,7 +56,7 @@ impl Client {
         self.try_send(bytes).expect("the daemon reads");
     }
 
-    /// The same, where the daemon may hang up.
+    /// Sends bytes to a daemon that may hang up.
     pub fn try_send(&mut self, bytes: &[u8]) -> io::Result<()> {
         let deadline = self.link.deadline().node;
         let sent = self.connection()?.send(bytes, deadline);
@@ -88,7 +88,7 @@ impl Client {
         self.try_ask(&scaled_call(request)).expect("an answer")
     }
 
-    /// The same, where the daemon may end or stand still at any time.
+    /// Sends a request to a daemon that may end or stand still at any time.
     ///
     /// # Errors
     ///
@@ -98,7 +98,7 @@ impl Client {
         Ok(self.try_ask_all(call)?.1)
     }
 
-    /// The same, with the header of the answer.
+    /// Like [`Self::try_ask`], and returns the header of the answer, too.
     ///
     /// # Errors
     ///

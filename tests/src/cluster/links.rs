@@ -11,7 +11,7 @@ impl LocalCluster {
         self.fault_one_way(node, kind, peers, Direction::Both);
     }
 
-    /// The same, one way.
+    /// Injects a fault into one direction of a link.
     pub fn fault_one_way(
         &self,
         node: usize,

@@ -23,7 +23,7 @@ impl Mount {
         Self::small_in(Path::new("/tmp"), kib)
     }
 
-    /// The same, below a directory of one's own.
+    /// Like [`Self::small`], below `parent`.
     pub fn small_in(parent: &Path, kib: usize) -> Option<Self> {
         let mount = Self { dir: directory(parent), image: None };
         fs::create_dir(mount.path()).expect("a new directory");
@@ -38,7 +38,7 @@ impl Mount {
         Self::disk_in(Path::new("/tmp"), mib)
     }
 
-    /// The same, below a directory of one's own.
+    /// Like [`Self::disk`], below `parent`.
     pub fn disk_in(parent: &Path, mib: u64) -> Option<Self> {
         Self::made_by("mkfs.ext4", parent, mib)
     }
@@ -98,7 +98,7 @@ impl Mount {
         }
     }
 
-    /// The same, but for so many KiB.
+    /// Fills the file system, except for so many KiB.
     pub fn fill_but(&self, kib: u64) {
         self.fill();
         let ballast = File::options().write(true).open(self.ballast()).expect("it was filled");

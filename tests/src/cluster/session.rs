@@ -86,7 +86,7 @@ impl LocalCluster {
         self.set_mode_of(&self.running().collect::<Vec<_>>(), prefix, rule);
     }
 
-    /// The same, where these nodes are the cluster.
+    /// Sets the mode of a prefix in a cluster that consists of these nodes.
     pub fn set_mode_of(&self, nodes: &[usize], prefix: &str, rule: Rule) {
         let prefix = prefix.to_owned();
         let request = Request::ModeSet(ModeSet::new(prefix.clone(), rule));

@@ -52,7 +52,7 @@ const WAITS: &str = "say ready; read _ <never";
 const READS: &str = "say ready; read line </dev/tty; say $line";
 /// As sudo does.
 const PROMPTS: &str = "exec </dev/tty; stty -echo; say ready; read word; stty echo; say $word";
-/// It goes on only once its child has got the signal, too.
+/// A script that goes on only once its child has got the signal, too.
 const HANGS_UP: &str = "trap : HUP; sh -c 'echo ready >>log; read _ <never'; say hup";
 /// The daemon has its own session and no parent, ignores TERM, and has a name that is not UTF-8.
 /// The file `mutex` is locked as long as it lives.

@@ -95,7 +95,7 @@ fn binary_key() -> Key {
     Key::from_bytes(b"a\0\xff").expect("a key")
 }
 
-/// It is long enough to be attached to a frame.
+/// A value that is long enough to be attached to a frame.
 fn value() -> Value {
     Value::try_from(vec![0xff; 1_000]).expect("a value")
 }
