@@ -11,9 +11,9 @@ use common::ops::Id;
 use common::ops::keys::{Put, Read};
 use common::ops::request::{Call, Request};
 use common::sizes::{LINE_BYTES_MAX, LOG_KEPT_BYTES, NODE_BYTES_MAX, VALUE_BYTES_MAX};
-use tests::cluster::LocalCluster;
 use tests::cluster::client::{Client, key, text};
 use tests::cluster::slowness::scaled;
+use tests::cluster::{LocalCluster, SetOnDrop};
 
 /// A client that can't send for so long is read no further.
 const STALL: Duration = Duration::from_secs(1);
@@ -59,8 +59,9 @@ fn put_time_during(cluster: &LocalCluster, harm: impl FnOnce()) -> Duration {
             }
             times
         });
+        let stop = SetOnDrop(&is_over);
         harm();
-        is_over.store(true, Ordering::Relaxed);
+        drop(stop);
         putting.join().expect("it is served")
     });
     times.sort_unstable();

@@ -10,7 +10,7 @@ use common::ops::condition::Condition;
 use common::ops::fault::FaultKind;
 use common::ops::request::Request;
 use tests::cluster::client::{Client, key, text};
-use tests::cluster::{LocalCluster, eventually};
+use tests::cluster::{LocalCluster, SetOnDrop, eventually};
 
 /// Puts `count` keys of 256 B, pipelined.
 fn fill(client: &mut Client, count: usize) {
@@ -53,9 +53,9 @@ fn a_new_node_has_everything_although_writes_go_on() {
                 }
             });
         }
+        let _stop = SetOnDrop(&is_over);
         let newcomer = cluster.add();
         cluster.wait(newcomer, Condition::Synced);
-        is_over.store(true, Ordering::Relaxed);
     });
     cluster.wait_converged();
     assert!(cluster.client(3).status().keys > 100_000);

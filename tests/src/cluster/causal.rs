@@ -25,7 +25,7 @@ use serde::de::DeserializeOwned;
 
 use crate::cluster::client::{Client, Outcome, key, text};
 use crate::cluster::slowness::scaled;
-use crate::cluster::{WAIT_TIME_MAX, eventually};
+use crate::cluster::{SetOnDrop, WAIT_TIME_MAX, eventually};
 use crate::sim::dice::Dice;
 
 /// Of each request. Causal mode waits for nobody, unless it is asked to.
@@ -144,13 +144,6 @@ pub fn write_during(
     number: u64,
     meanwhile: impl FnOnce(&Progress),
 ) -> Written {
-    /// Ends the run when it is dropped, also by a panic.
-    struct End<'a>(&'a AtomicBool);
-    impl Drop for End<'_> {
-        fn drop(&mut self) {
-            self.0.store(true, Ordering::Relaxed);
-        }
-    }
     let (is_over, progress) = (AtomicBool::new(false), Progress::default());
     thread::scope(|scope| {
         let runs = (0..clients).map(|client| {
@@ -159,7 +152,7 @@ pub fn write_during(
             scope.spawn(move || writer.run(is_over, progress))
         });
         let runs: Vec<_> = runs.collect();
-        let end = End(&is_over);
+        let end = SetOnDrop(&is_over);
         meanwhile(&progress);
         drop(end);
         let mut written = Written { number, ..Written::default() };

@@ -1,13 +1,13 @@
 //! The combined load on a cluster in raft mode during faults, and the final check.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::Duration;
 
-use crate::cluster::LocalCluster;
 use crate::cluster::slowness::scaled;
 use crate::cluster::workload::Workload;
 use crate::cluster::writer::{Progress, Writer, Written};
+use crate::cluster::{LocalCluster, SetOnDrop};
 use common::check::{linearizability, revisions};
 use common::history::History;
 
@@ -48,7 +48,7 @@ impl Load {
         thread::scope(|scope| {
             let written = scope.spawn(|| writer.run(&is_over, &progress));
             let history = workload.run_during(|| {
-                let _end = End(&is_over);
+                let _end = SetOnDrop(&is_over);
                 meanwhile(cluster, &progress);
             });
             Self { history, written: written.join().expect("no write was given up") }
@@ -69,14 +69,5 @@ impl Load {
         assert!(self.written.count() > 0, "nothing was written");
         let answered = self.history.operations().iter().filter(|it| it.answer().is_some());
         assert!(answered.count() > 0, "nothing was answered");
-    }
-}
-
-/// Ends the run when it is dropped, also by a panic.
-struct End<'a>(&'a AtomicBool);
-
-impl Drop for End<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
     }
 }

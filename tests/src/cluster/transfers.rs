@@ -19,9 +19,9 @@ use common::ops::request::{Call, Request};
 use common::ops::txn::Txn;
 use serde::de::DeserializeOwned;
 
-use crate::cluster::LocalCluster;
 use crate::cluster::client::{Client, key, text, value_of};
 use crate::cluster::slowness::scaled;
+use crate::cluster::{LocalCluster, SetOnDrop};
 use crate::sim::dice::Dice;
 
 /// Accounts.
@@ -58,15 +58,6 @@ pub struct Transfers {
     latest: AtomicU64,
 }
 
-/// Ends the run when it is dropped, also by a panic.
-struct End<'a>(&'a AtomicBool);
-
-impl Drop for End<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 /// One client.
 struct TransferClient<'a> {
     run: &'a Transfers,
@@ -96,7 +87,7 @@ impl Transfers {
             let threads: Vec<_> = (0..clients + 2)
                 .map(|number| scope.spawn(move || self.client(number as u64, number >= clients)))
                 .collect();
-            let end = End(&self.is_over);
+            let end = SetOnDrop(&self.is_over);
             meanwhile();
             drop(end);
             let mut all = TransferResults::default();

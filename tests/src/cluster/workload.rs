@@ -23,6 +23,7 @@ use common::ops::keys::{self, Read, Selection};
 use common::ops::reply::{self, Delete, Get};
 use common::ops::request::{Call, Request};
 
+use crate::cluster::SetOnDrop;
 use crate::cluster::client::{Client, Outcome, key, text, value_of};
 use crate::cluster::recorder::Recorder;
 use crate::cluster::slowness::scaled;
@@ -58,17 +59,10 @@ pub struct Workload {
 impl Workload {
     /// Runs while `meanwhile` does, also if that panics.
     pub fn run_during(&self, meanwhile: impl FnOnce()) -> History {
-        /// Ends the workload when it is dropped.
-        struct End<'a>(&'a AtomicBool);
-        impl Drop for End<'_> {
-            fn drop(&mut self) {
-                self.0.store(true, Ordering::Relaxed);
-            }
-        }
         let is_over = AtomicBool::new(false);
         thread::scope(|scope| {
             let run = scope.spawn(|| self.run(&is_over));
-            let end = End(&is_over);
+            let end = SetOnDrop(&is_over);
             meanwhile();
             drop(end);
             run.join().expect("the clients come to their end")
