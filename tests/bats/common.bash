@@ -122,16 +122,15 @@ expect() {
 }
 
 # As `expect`, for a distdbctl that ends at its --timeout with an error from the node. It waits only
-# 100 ms longer than the node, however slow the machine is, so a try without an answer is repeated.
+# 100 ms longer than the node, however slow the machine is. So a slow machine gets more tries.
 # shellcheck disable=SC2154  # `run` sets $stderr.
 expect_answer() {
-    eventually is_answered "${@:2}"
+    local tries=$((2 * slowness - 1))
+    run --separate-stderr "${@:2}"
+    while [[ $stderr == *'no answer from'* ]] && ((--tries)); do
+        run --separate-stderr "${@:2}"
+    done
     [ "$status" = "$1" ] || { echo "expected exit code $1, got $status: $stderr" && false; }
-}
-
-is_answered() {
-    run --separate-stderr "$@"
-    [[ $stderr != *'no answer from'* ]]
 }
 
 # Runs a command beside the test; it is gone when that ends. Its pid is in $helper.
