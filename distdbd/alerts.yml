@@ -28,7 +28,7 @@ groups:
         expr: >
           distdb_ready == 0
           unless (distdb_has_leader == 0 or distdb_diverged == 1 or distdb_disk_full == 1 or distdb_files_lost == 1 or distdb_twin == 1)
-          unless on (job, instance) (distdb_member_behind{state="stalled"} or distdb_delay_seconds{part="running_sync"} > 5)
+          unless on (job, instance) distdb_delay_seconds{part="running_sync"} > 5
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -174,7 +174,7 @@ only() {
 # slow.bats shows that the nodes report both.
 @test "the disk hangs, or that of a peer has lost entries" {
     begin 2
-    sed '/running_sync/s/ .*/ 6/' before >after
+    sed '/running_sync/s/ .*/ 6/; s/^distdb_ready 1/distdb_ready 0/' before >after
     only DistdbDiskHangs
     sed '$a distdb_peer_lost_entries{peer="node2"} 1' before >after
     only DistdbEntriesLost

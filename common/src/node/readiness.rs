@@ -1,7 +1,7 @@
 //! Whether a node is live, ready and healthy.
 //!
 //! [`Node::readiness`] decides for `ready`, `health`, `status`, the probe `/readyz` and the metric
-//! `distdb_ready`. The daemon adds its reasons through [`HostFacts`], and overrides no answer.
+//! `distdb_ready`. The daemon adds its reasons through [`HostFacts`].
 
 use std::time::Duration;
 

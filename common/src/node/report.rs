@@ -70,8 +70,8 @@ impl Node {
         let Check { ok: ready, reason } = self.readiness(now, host).serves;
         let mut status =
             Status { ready, reason, wal_bytes: host.wal_bytes, ..self.status_of_modes(now) };
-        if let Some(advice) = self.membership.upgrade_advice().filter(|_| self.raft_mode.is_none())
-        {
+        let gives_advice = self.raft_mode.is_none() && host.out_of_service.is_none();
+        if let Some(advice) = self.membership.upgrade_advice().filter(|_| gives_advice) {
             status.reason = format!("{}; {advice}", status.reason);
         }
         for peer in status.peers.iter_mut().filter(|peer| peer.state == PeerState::Down) {
