@@ -191,7 +191,7 @@ impl BroadcastReplica {
         while let Some(timer) = self.timers.take_due(now) {
             match timer {
                 BroadcastTimer::Gather | BroadcastTimer::DonorWait => {
-                    self.consider_sync(now, effects)
+                    self.consider_sync(now, effects);
                 }
                 BroadcastTimer::Retry => self.on_donor_silent(now, effects),
                 BroadcastTimer::Deletion => self.go_on_deleting(now, effects),

@@ -82,7 +82,7 @@ use crate::raft_mode::leadership::{LeaderStepContext, Leadership, holds_all_writ
 use crate::raft_mode::message::{Answered, LeasePoll, LeaseQuestion, Message, Newcomer};
 use crate::raft_mode::partial_reply::FullOrPartialReply;
 use crate::raft_mode::replica::Replica;
-use crate::raft_mode::responder::{LeaderRequestOrigin, ReplySender};
+use crate::raft_mode::responder::{LeaderRequestOrigin, RaftResponder};
 use crate::raft_mode::snapshot::Snapshot;
 use crate::time::{Time, Timers};
 
@@ -141,7 +141,7 @@ impl Protocol for RaftMode {
             }
             Input::Stop => {
                 self.leading(effects).await_successor();
-                self.clients.on_stop(&mut ReplySender::early(&self.replica, effects));
+                self.clients.on_stop(&mut RaftResponder::early(&self.replica, effects));
             }
             Input::Start => {
                 self.step_raft(now, Input::Start, effects);
@@ -160,7 +160,8 @@ impl Protocol for RaftMode {
                 self.leadership.forget_peer(peer);
                 self.replica.on_peer_down(peer);
                 self.step_raft(now, Input::PeerDown(peer), effects);
-                self.clients.on_unreachable(peer, &mut ReplySender::early(&self.replica, effects));
+                self.clients
+                    .on_unreachable(peer, &mut RaftResponder::early(&self.replica, effects));
                 self.dispatch(now, effects);
             }
             Input::PeerUp(hello) => {
@@ -183,7 +184,7 @@ impl Protocol for RaftMode {
             self.dispatch(now, effects);
         }
         self.leading(effects).begin_reads();
-        self.clients.forward_reads(&mut ReplySender::early(&self.replica, effects));
+        self.clients.forward_reads(&mut RaftResponder::early(&self.replica, effects));
         self.leading(effects).maintain_if_urgent();
         self.leading(effects).maintain_leases();
         self.replica.release_history(now, |_| true);
@@ -200,7 +201,7 @@ impl Protocol for RaftMode {
             self.timers.set_by(RaftModeTimer::Continue, now);
         }
         if self.raft().lacking() > 0 && self.raft().may_lag(now) {
-            self.clients.on_lag(now, &mut ReplySender::early(&self.replica, effects));
+            self.clients.on_lag(now, &mut RaftResponder::early(&self.replica, effects));
         }
         self.clients.reading.go_on(&mut self.replica, effects);
         self.replica.take_snapshot(effects);
@@ -311,8 +312,12 @@ impl RaftMode {
         form: FullOrPartialReply,
         effects: &mut Effects,
     ) {
-        if self.clients.on_request(id, call, form, &mut ReplySender::early(&self.replica, effects))
-        {
+        if self.clients.on_request(
+            id,
+            call,
+            form,
+            &mut RaftResponder::early(&self.replica, effects),
+        ) {
             self.route(now, id, effects);
         }
     }
@@ -360,7 +365,7 @@ impl RaftMode {
             self.clients.forward_own(
                 leader,
                 command,
-                &mut ReplySender::early(&self.replica, effects),
+                &mut RaftResponder::early(&self.replica, effects),
             );
         }
     }
@@ -416,12 +421,12 @@ impl RaftMode {
                 self.clients.on_answer(
                     ask,
                     &outcome,
-                    &mut ReplySender::early(&self.replica, effects),
+                    &mut RaftResponder::early(&self.replica, effects),
                 );
             }
             Message::AskClaim { name, token } => self.answer_claim(from, &name, token, effects),
             Message::ClaimDecided { token, is_granted, revision } => {
-                let out = &mut ReplySender::early(&self.replica, effects);
+                let out = &mut RaftResponder::early(&self.replica, effects);
                 self.clients.on_claim_decided(token, is_granted, revision, out);
             }
             Message::LeasePoll(poll) => self.on_lease_poll(from, &poll, effects),
@@ -450,7 +455,7 @@ impl RaftMode {
         {
             let decided =
                 Message::ClaimDecided { token, is_granted, revision: self.state().revision };
-            ReplySender::early(&self.replica, effects).send(to, decided);
+            RaftResponder::early(&self.replica, effects).send(to, decided);
         }
     }
 
@@ -465,11 +470,11 @@ impl RaftMode {
             LeaseQuestion::Recall { .. } => SendTiming::AfterSync,
         };
         let answer = Message::LeasePolled { term: poll.term, number: poll.number, ages_ms };
-        ReplySender::new(&self.replica, when, effects).send(from, answer);
+        RaftResponder::new(&self.replica, when, effects).send(from, answer);
     }
 
     fn on_tick(&mut self, now: Time, effects: &mut Effects) {
-        while self.clients.expire(now, &mut ReplySender::early(&self.replica, effects)) {
+        while self.clients.expire(now, &mut RaftResponder::early(&self.replica, effects)) {
             self.dispatch(now, effects);
         }
         while let Some(timer) = self.timers.take_due(now) {
@@ -498,7 +503,7 @@ impl RaftMode {
         let last = snapshot.last;
         if self.replica.install(now, snapshot, effects) {
             self.leading(effects).on_skipped(last);
-            self.clients.on_snapshot(&mut ReplySender::early(&self.replica, effects));
+            self.clients.on_snapshot(&mut RaftResponder::early(&self.replica, effects));
             self.follow_raft(now, SendTiming::Now, effects);
         }
     }
@@ -548,7 +553,7 @@ impl RaftMode {
         if index != before {
             let hash = self.replica.describe_state();
             effects.observe(Event::Apply { index, hash });
-            self.clients.on_applied(&mut ReplySender::new(&self.replica, when, effects));
+            self.clients.on_applied(&mut RaftResponder::new(&self.replica, when, effects));
         }
     }
 
@@ -595,7 +600,7 @@ impl RaftMode {
     }
 
     fn route(&mut self, now: Time, id: RequestId, effects: &mut Effects) {
-        let out = &mut ReplySender::early(&self.replica, effects);
+        let out = &mut RaftResponder::early(&self.replica, effects);
         if let Some(task) = self.clients.route(id, holds_all_writes(self.replica.raft()), out) {
             let had_budget = !self.replica.copies_much();
             self.leading(effects).on_task(now, id, task);

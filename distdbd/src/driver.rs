@@ -168,7 +168,7 @@ impl Driver {
                     self.admit(input).into_iter().for_each(|it| self.on_client(it, &mut effects));
                 }
                 EventLoopWakeReason::Written(outcome) => {
-                    self.on_snapshot_written(outcome, &mut effects)?
+                    self.on_snapshot_written(outcome, &mut effects)?;
                 }
                 EventLoopWakeReason::Worked(Err(error)) => {
                     std::panic::resume_unwind(error.into_panic())

@@ -211,7 +211,7 @@ impl Causal {
         self.trace_durable(|clock| CausalDetail::AnswerDurable { clock }, effects);
         let header = Header { revision: Some(lamport), ..self.header(None) };
         effects.needing(DurabilityRequirement::Nothing, |it| {
-            it.answer(request, Answer::Reply(header, Ok(reply)))
+            it.answer(request, Answer::Reply(header, Ok(reply)));
         });
     }
 

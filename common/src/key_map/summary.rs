@@ -113,7 +113,7 @@ impl<V: SummarizedMapValue> KeyMap<V> {
                     _ if !is_wanted(node.summary) => {}
                     KeyMapNodeRows::Leaf(rows) => return Some(bounds.rows(rows).iter()),
                     KeyMapNodeRows::Branch(rows) if descending => {
-                        stack.extend(bounds.children(rows))
+                        stack.extend(bounds.children(rows));
                     }
                     KeyMapNodeRows::Branch(rows) => stack.extend(bounds.children(rows).rev()),
                 }

@@ -57,7 +57,7 @@ impl Node {
                 match when {
                     SendTiming::Now => effects.answer_early(request, answer),
                     SendTiming::AfterSync => {
-                        effects.needing(needs, |it| it.answer(request, answer))
+                        effects.needing(needs, |it| it.answer(request, answer));
                     }
                 }
             }

@@ -180,7 +180,7 @@ impl Node {
         let Some(causal) = &mut self.causal else { return };
         causal.set_watched(!self.watches.is_empty() || self.waits.has_keys());
         let step = |inner: &mut Effects<Causal>| {
-            inner.needing(DurabilityRequirement::Causal, |it| step(causal, it))
+            inner.needing(DurabilityRequirement::Causal, |it| step(causal, it));
         };
         let ((), changes) = effects.nested(Message::Causal, Record::Causal, Snapshot::Causal, step);
         let taken_over = causal.take_jump();

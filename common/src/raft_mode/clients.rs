@@ -57,7 +57,7 @@ use crate::raft_mode::read_executor::ReadExecutor;
 use crate::raft_mode::refused_commands::{incomparable, refused};
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::request_action::{ReadFreshness, RequestDispatch};
-use crate::raft_mode::responder::ReplySender;
+use crate::raft_mode::responder::RaftResponder;
 use crate::time::Time;
 
 /// The timeout of a request that has none.
@@ -100,7 +100,7 @@ impl ClientRequests {
         id: RequestId,
         call: Call,
         form: FullOrPartialReply,
-        out: &mut ReplySender<'_>,
+        out: &mut RaftResponder<'_>,
     ) -> bool {
         self.accept(id, call, form, out).unwrap_or_else(|failure| {
             out.answer(id, out.replica().header(None), Err(failure));
@@ -113,7 +113,7 @@ impl ClientRequests {
         id: RequestId,
         mut call: Call,
         form: FullOrPartialReply,
-        out: &mut ReplySender<'_>,
+        out: &mut RaftResponder<'_>,
     ) -> Result<bool, Failure> {
         let replica = out.replica();
         replica.check_standing()?;
@@ -164,7 +164,7 @@ impl ClientRequests {
         &mut self,
         id: RequestId,
         holds_writes: bool,
-        out: &mut ReplySender<'_>,
+        out: &mut RaftResponder<'_>,
     ) -> Option<LeaderRequestWork> {
         let (replica, pending) = (out.replica(), self.requests.get(id)?);
         let (term, own) = (replica.raft().term(), replica.config().node);
@@ -257,7 +257,7 @@ impl ClientRequests {
     }
 
     /// Forwards all reads that were collected, in one message.
-    pub(super) fn forward_reads(&mut self, out: &mut ReplySender<'_>) {
+    pub(super) fn forward_reads(&mut self, out: &mut RaftResponder<'_>) {
         let (replica, reads) = (out.replica(), self.forwarding.take_reads());
         if reads.is_empty() {
             return;
@@ -273,7 +273,7 @@ impl ClientRequests {
         &mut self,
         leader: NodeId,
         command: Bytes,
-        out: &mut ReplySender<'_>,
+        out: &mut RaftResponder<'_>,
     ) {
         self.forwarding.send(leader, Vec::new(), Ask::Propose(command), out);
     }
@@ -283,7 +283,7 @@ impl ClientRequests {
     }
 
     /// Another node has answered a forwarded request.
-    pub(super) fn on_answer(&mut self, ask: u64, outcome: &Answered, out: &mut ReplySender<'_>) {
+    pub(super) fn on_answer(&mut self, ask: u64, outcome: &Answered, out: &mut RaftResponder<'_>) {
         for id in self.forwarding.on_answer(ask) {
             self.on_outcome(id, outcome.clone(), out);
         }
@@ -294,7 +294,7 @@ impl ClientRequests {
         &mut self,
         id: RequestId,
         outcome: Answered,
-        out: &mut ReplySender<'_>,
+        out: &mut RaftResponder<'_>,
     ) {
         match outcome {
             Answered::Applied { outcome: Outcome::ModeSet, duplicate: false, revision } => {
@@ -342,14 +342,14 @@ impl ClientRequests {
         }
     }
 
-    pub(super) fn on_unreachable(&mut self, node: NodeId, out: &mut ReplySender<'_>) {
+    pub(super) fn on_unreachable(&mut self, node: NodeId, out: &mut RaftResponder<'_>) {
         for id in self.forwarding.on_unreachable(node) {
             self.on_lost(id, out);
         }
     }
 
     /// The leader that had a request is gone. It is tried again if a repetition is harmless.
-    pub(super) fn on_lost(&mut self, id: RequestId, out: &mut ReplySender<'_>) {
+    pub(super) fn on_lost(&mut self, id: RequestId, out: &mut RaftResponder<'_>) {
         if self.requests.get(id).is_some_and(|pending| pending.action.is_repeatable()) {
             self.requests.retry_uncertain(id);
         } else {
@@ -373,7 +373,7 @@ impl ClientRequests {
     }
 
     /// Entries were applied: answers the reads and the claims that have waited for them.
-    pub(super) fn on_applied(&mut self, out: &mut ReplySender<'_>) {
+    pub(super) fn on_applied(&mut self, out: &mut RaftResponder<'_>) {
         self.serve_reached(out);
         for decision in self.grants.take_decisions() {
             for id in self.grants.of(decision.token) {
@@ -386,7 +386,7 @@ impl ClientRequests {
     }
 
     /// A snapshot has replaced the state: answers the reads and the claims that have waited.
-    pub(super) fn on_snapshot(&mut self, out: &mut ReplySender<'_>) {
+    pub(super) fn on_snapshot(&mut self, out: &mut RaftResponder<'_>) {
         self.serve_reached(out);
         for (token, id) in self.grants.on_snapshot() {
             if let Some((name, _)) = self.requests.get(id).and_then(|it| it.lock.clone()) {
@@ -399,7 +399,7 @@ impl ClientRequests {
     }
 
     /// This node lacks committed entries, which may let a lock change hands.
-    pub(super) fn on_lag(&mut self, now: Time, out: &mut ReplySender<'_>) {
+    pub(super) fn on_lag(&mut self, now: Time, out: &mut RaftResponder<'_>) {
         let raft = out.replica().raft();
         if let Some(leader) = raft.leader().filter(|leader| raft.sends_reports(*leader)) {
             for (token, id) in self.grants.take_due(now) {
@@ -426,7 +426,7 @@ impl ClientRequests {
         token: u64,
         is_granted: bool,
         revision: u64,
-        out: &mut ReplySender<'_>,
+        out: &mut RaftResponder<'_>,
     ) {
         for id in self.grants.of(token) {
             self.requests.on_applied(id, revision);
@@ -440,7 +440,7 @@ impl ClientRequests {
 
     /// Answers the requests that have reached their deadline, until one is a waiting claim. Then it
     /// returns true: the write that withdraws the claim has to be routed.
-    pub(super) fn expire(&mut self, now: Time, out: &mut ReplySender<'_>) -> bool {
+    pub(super) fn expire(&mut self, now: Time, out: &mut RaftResponder<'_>) -> bool {
         while let Some(id) = self.requests.next_late(now) {
             if let Some(token) = self.requests.withdraw(now, id) {
                 self.grants.forget(id, token);
@@ -465,7 +465,7 @@ impl ClientRequests {
         self.reading.forget(id);
     }
 
-    pub(super) fn on_stop(&mut self, out: &mut ReplySender<'_>) {
+    pub(super) fn on_stop(&mut self, out: &mut RaftResponder<'_>) {
         self.reading.on_stop(out);
         for (id, pending) in self.requests.take_all() {
             let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
@@ -482,7 +482,7 @@ impl ClientRequests {
         id: RequestId,
         outcome: Outcome,
         duplicate: bool,
-        out: &mut ReplySender<'_>,
+        out: &mut RaftResponder<'_>,
     ) {
         match outcome {
             // The commit index must be on the disk first.
@@ -521,7 +521,7 @@ impl ClientRequests {
 
     /// Answers once this node has applied a change of modes or rules, so that it holds for the
     /// client's next request.
-    fn show(&mut self, id: RequestId, query: StateQuery, out: &mut ReplySender<'_>) {
+    fn show(&mut self, id: RequestId, query: StateQuery, out: &mut RaftResponder<'_>) {
         if self.requests.get(id).is_none() {
             return;
         }
@@ -533,7 +533,7 @@ impl ClientRequests {
         }
     }
 
-    fn serve_reached(&mut self, out: &mut ReplySender<'_>) {
+    fn serve_reached(&mut self, out: &mut RaftResponder<'_>) {
         while let Some(id) = self.reads.next_reached(out.replica()) {
             self.read_now(id, out);
         }
@@ -543,7 +543,7 @@ impl ClientRequests {
     }
 
     /// Answers a read for which the state is fresh enough.
-    fn read_now(&mut self, id: RequestId, out: &mut ReplySender<'_>) {
+    fn read_now(&mut self, id: RequestId, out: &mut RaftResponder<'_>) {
         let replica = out.replica();
         let Some(PendingRequest { action: RequestDispatch::Read(query), .. }) =
             self.requests.get(id)
@@ -577,7 +577,7 @@ impl ClientRequests {
         etcd_user: Option<EtcdUser>,
         form: FullOrPartialReply,
         served: Served,
-        out: &mut ReplySender<'_>,
+        out: &mut RaftResponder<'_>,
     ) {
         let (replica, RequestDispatch::Read(query)) = (out.replica(), action) else { return };
         let header = replica.header(Some(served));
@@ -590,7 +590,7 @@ impl ClientRequests {
         }
     }
 
-    fn on_facts(&mut self, request: RequestId, facts: ReplyFacts, out: &mut ReplySender<'_>) {
+    fn on_facts(&mut self, request: RequestId, facts: ReplyFacts, out: &mut RaftResponder<'_>) {
         let Some(pending) = self.take(request) else { return };
         let (header, when) = (header_of(&pending, out.replica()), out.when());
         match pending.form {
@@ -607,7 +607,7 @@ impl ClientRequests {
         id: RequestId,
         token: u64,
         is_granted: bool,
-        out: &mut ReplySender<'_>,
+        out: &mut RaftResponder<'_>,
     ) {
         if is_granted {
             self.decide(id, token, true, out);
@@ -617,14 +617,14 @@ impl ClientRequests {
         }
     }
 
-    fn check_claim(&mut self, id: RequestId, name: &Key, token: u64, out: &mut ReplySender<'_>) {
+    fn check_claim(&mut self, id: RequestId, name: &Key, token: u64, out: &mut RaftResponder<'_>) {
         if let Some(is_granted) = lock_waiters::is_granted(out.replica().state(), name, token) {
             self.decide(id, token, is_granted, out);
         }
     }
 
     /// Answers a claim that was granted, or has ended.
-    fn decide(&mut self, id: RequestId, token: u64, is_granted: bool, out: &mut ReplySender<'_>) {
+    fn decide(&mut self, id: RequestId, token: u64, is_granted: bool, out: &mut RaftResponder<'_>) {
         if !is_granted {
             let message =
                 "the claim ended while waiting for the lock: its lease ended, or it was released";
@@ -635,7 +635,7 @@ impl ClientRequests {
     }
 
     /// A lock was released, or a claim withdrawn.
-    fn on_unlocked(&mut self, id: RequestId, reply: Reply, out: &mut ReplySender<'_>) {
+    fn on_unlocked(&mut self, id: RequestId, reply: Reply, out: &mut RaftResponder<'_>) {
         if self.requests.get(id).is_some_and(|pending| pending.is_withdrawn) {
             let message = "gave up waiting for the lock, and left its queue";
             let failure = Failure::new(ErrorCode::Busy, message);
@@ -646,21 +646,31 @@ impl ClientRequests {
     }
 
     /// This attempt had no effect, but an earlier one through another leader may have had one.
-    pub(super) fn fail_try(&mut self, id: RequestId, failure: Failure, out: &mut ReplySender<'_>) {
+    pub(super) fn fail_try(
+        &mut self,
+        id: RequestId,
+        failure: Failure,
+        out: &mut RaftResponder<'_>,
+    ) {
         let is_uncertain = self.requests.get(id).is_some_and(|p| p.is_uncertain);
         let applied = if is_uncertain { Some(Applied::Unknown) } else { failure.applied };
         self.fail(id, Failure { applied, ..failure }, out);
     }
 
-    fn fail(&mut self, id: RequestId, failure: Failure, out: &mut ReplySender<'_>) {
+    fn fail(&mut self, id: RequestId, failure: Failure, out: &mut RaftResponder<'_>) {
         self.reply(id, Err(failure), out);
     }
 
-    fn succeed(&mut self, id: RequestId, reply: Reply, out: &mut ReplySender<'_>) {
+    fn succeed(&mut self, id: RequestId, reply: Reply, out: &mut RaftResponder<'_>) {
         self.reply(id, Ok(reply), out);
     }
 
-    fn reply(&mut self, id: RequestId, outcome: Result<Reply, Failure>, out: &mut ReplySender<'_>) {
+    fn reply(
+        &mut self,
+        id: RequestId,
+        outcome: Result<Reply, Failure>,
+        out: &mut RaftResponder<'_>,
+    ) {
         if let Some(pending) = self.take(id) {
             out.answer(id, header_of(&pending, out.replica()), outcome);
         }

@@ -43,7 +43,7 @@ use crate::raft_mode::leadership::proposals::{PendingProposal, PendingProposals}
 use crate::raft_mode::leadership::read_rounds::{QueuedRead, ReadIndexRounds};
 use crate::raft_mode::message::{Answered, Ask, Message, Newcomer};
 use crate::raft_mode::replica::Replica;
-use crate::raft_mode::responder::{LeaderRequestOrigin, ReplySender};
+use crate::raft_mode::responder::{LeaderRequestOrigin, RaftResponder};
 use crate::storage::MAINTENANCE_BYTES;
 use crate::term::{EntryId, Index, Term};
 use crate::time::Time;
@@ -135,7 +135,7 @@ impl LeaderStepContext<'_> {
         let (requester, term) = (LeaderRequestOrigin::Client(id), self.replica.raft().term());
         match task {
             LeaderRequestWork::Read(leases) => {
-                self.parts.rounds.queue(QueuedRead(requester, leases))
+                self.parts.rounds.queue(QueuedRead(requester, leases));
             }
             LeaderRequestWork::Lead(request) => {
                 self.clients.on_accepted(id, term);
@@ -150,7 +150,7 @@ impl LeaderStepContext<'_> {
                     self.propose(command, requester);
                     return;
                 };
-                let out = &mut ReplySender::early(self.replica, self.effects);
+                let out = &mut RaftResponder::early(self.replica, self.effects);
                 match self.replica.state().recall(&command) {
                     Some(outcome) => self.clients.complete(id, outcome, true, out),
                     None => self.clients.fail_try(id, failure, out),
@@ -228,7 +228,7 @@ impl LeaderStepContext<'_> {
 
     /// Proposes the maintenance that is due.
     pub(super) fn maintain(&mut self) {
-        self.parts.leases.repeat(&mut ReplySender::early(self.replica, self.effects));
+        self.parts.leases.repeat(&mut RaftResponder::early(self.replica, self.effects));
         let Some(command) = self.parts.maintenance.due(self.replica) else { return };
         if let Some(index) = self.propose_own(&command, 0) {
             self.parts.maintenance.on_proposed(index);
@@ -244,7 +244,7 @@ impl LeaderStepContext<'_> {
 
     /// Polls the voters about unlogged leases, and ends those whose time is over.
     pub(super) fn maintain_leases(&mut self) {
-        self.parts.leases.poll(&mut ReplySender::early(self.replica, self.effects));
+        self.parts.leases.poll(&mut RaftResponder::early(self.replica, self.effects));
         let Some(command) = self.parts.leases.due(self.replica) else { return };
         let mut proposed = self.propose_own(&command, MAINTENANCE_BYTES / 2);
         // A live lease would end, too: the disk has no space for logged renewals.
@@ -301,7 +301,7 @@ impl LeaderStepContext<'_> {
             self.parts.proposals.take_up_to(last.index)
         {
             if let LeaderRequestOrigin::Client(id) = requester {
-                self.clients.on_lost(id, &mut ReplySender::early(self.replica, self.effects));
+                self.clients.on_lost(id, &mut RaftResponder::early(self.replica, self.effects));
             } else {
                 self.respond(requester, Answered::refused(lost()), SendTiming::Now);
             }
@@ -546,17 +546,17 @@ impl LeaderStepContext<'_> {
 
     /// Sends the outcome of a request to where it came from.
     fn respond(&mut self, requester: LeaderRequestOrigin, outcome: Answered, when: SendTiming) {
-        let out = &mut ReplySender::new(self.replica, when, self.effects);
+        let out = &mut RaftResponder::new(self.replica, when, self.effects);
         match requester {
             LeaderRequestOrigin::Client(id) => self.clients.on_outcome(id, outcome, out),
             LeaderRequestOrigin::Peer { node, ask } => {
-                out.send(node, Message::Answer { ask, outcome })
+                out.send(node, Message::Answer { ask, outcome });
             }
             LeaderRequestOrigin::Itself => {}
         }
     }
 
     fn send(&mut self, to: NodeId, message: Message) {
-        ReplySender::early(self.replica, self.effects).send(to, message);
+        RaftResponder::early(self.replica, self.effects).send(to, message);
     }
 }

@@ -21,7 +21,7 @@ use crate::raft_mode::query::StateQuery;
 use crate::raft_mode::read_executor::pagination::{PaginationCache, is_cut};
 use crate::raft_mode::refused_commands::refused;
 use crate::raft_mode::replica::Replica;
-use crate::raft_mode::responder::ReplySender;
+use crate::raft_mode::responder::RaftResponder;
 use crate::raft_mode::state_reads::{as_scan, look_up};
 use crate::term::Stamp;
 use crate::time::Time;
@@ -73,7 +73,7 @@ impl ReadExecutor {
         query: &StateQuery,
         form: FullOrPartialReply,
         header: Header,
-        out: &mut ReplySender<'_>,
+        out: &mut RaftResponder<'_>,
     ) {
         let replica = out.replica();
         let StateQuery::Client(operation) = query else {
@@ -116,7 +116,7 @@ impl ReadExecutor {
                 None => self.running.push(job),
                 Some(found) if job.is_abandoned => replica.jobs().discard(found),
                 Some(found) => {
-                    let out = &mut ReplySender::new(replica, job.reader.when, effects);
+                    let out = &mut RaftResponder::new(replica, job.reader.when, effects);
                     self.deliver(job.reader, &job.operation, found, out);
                 }
             }
@@ -145,7 +145,7 @@ impl ReadExecutor {
         self.running.iter_mut().for_each(|it| it.is_abandoned |= it.reader.request == request);
     }
 
-    pub(super) fn on_stop(&mut self, out: &mut ReplySender<'_>) {
+    pub(super) fn on_stop(&mut self, out: &mut RaftResponder<'_>) {
         for ReadRecipient { request, header, .. } in self.readers() {
             let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
             out.answer(*request, header.clone(), Err(failure));
@@ -181,7 +181,7 @@ impl ReadExecutor {
         reader: ReadRecipient,
         operation: &Request,
         (outcome, sorted): ReadResult,
-        out: &mut ReplySender<'_>,
+        out: &mut RaftResponder<'_>,
     ) {
         let (ReadRecipient { request, form, header, when, revision }, now) =
             (reader, out.replica().now());

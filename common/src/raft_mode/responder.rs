@@ -21,13 +21,13 @@ pub(super) enum LeaderRequestOrigin {
 }
 
 /// Sends answers and messages, either at once or after the next sync.
-pub(super) struct ReplySender<'a> {
+pub(super) struct RaftResponder<'a> {
     replica: &'a Replica,
     when: SendTiming,
     effects: &'a mut Effects,
 }
 
-impl<'a> ReplySender<'a> {
+impl<'a> RaftResponder<'a> {
     pub(super) fn new(replica: &'a Replica, when: SendTiming, effects: &'a mut Effects) -> Self {
         Self { replica, when, effects }
     }
@@ -38,8 +38,8 @@ impl<'a> ReplySender<'a> {
     }
 
     /// A responder that waits for the next sync.
-    pub(super) fn late(&mut self) -> ReplySender<'_> {
-        ReplySender::new(self.replica, SendTiming::AfterSync, self.effects)
+    pub(super) fn late(&mut self) -> RaftResponder<'_> {
+        RaftResponder::new(self.replica, SendTiming::AfterSync, self.effects)
     }
 
     pub(super) fn when(&self) -> SendTiming {

@@ -59,7 +59,7 @@ fn check_all(source: &str, written: &BTreeMap<String, WriteOutcome>, held: &BTre
                 assert!(held.contains(one), "{source} lack {one}, which was acknowledged");
             }
             WriteOutcome::Refused => {
-                assert!(!held.contains(one), "{source} have {one}, which was refused")
+                assert!(!held.contains(one), "{source} have {one}, which was refused");
             }
             WriteOutcome::Unknown => {}
         }

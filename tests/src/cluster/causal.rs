@@ -216,7 +216,7 @@ impl Writer {
         match write_outcome {
             Some(WriteOutcome::Kept) => _ = progress.kept.fetch_add(1, Ordering::Relaxed),
             Some(WriteOutcome::Unknown | WriteOutcome::Refused) | None => {
-                thread::park_timeout(PAUSE)
+                thread::park_timeout(PAUSE);
             }
         }
     }

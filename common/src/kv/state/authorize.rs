@@ -119,7 +119,7 @@ impl UserPermissions<'_> {
         loop {
             match self.reach(access, next) {
                 Some(PermissionRangeEnd::Before(it)) if end.is_none_or(|end| it[..] < *end) => {
-                    next = it
+                    next = it;
                 }
                 reach => return reach.is_some(),
             }

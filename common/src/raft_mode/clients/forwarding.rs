@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use crate::identity::NodeId;
 use crate::protocol::RequestId;
 use crate::raft_mode::message::{Ask, Message};
-use crate::raft_mode::responder::ReplySender;
+use crate::raft_mode::responder::RaftResponder;
 use crate::term::Term;
 
 /// More requests than a process ever forwards, so that each process can have its own range of
@@ -57,7 +57,7 @@ impl ForwardedRequests {
         node: NodeId,
         requests: Vec<RequestId>,
         what: Ask,
-        out: &mut ReplySender<'_>,
+        out: &mut RaftResponder<'_>,
     ) {
         self.last += 1;
         let (ask, term) = (self.last, Term(out.replica().raft().term()));

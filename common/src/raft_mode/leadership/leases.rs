@@ -51,7 +51,7 @@ use crate::raft_mode::leadership::leases::pending_renewals::PendingLeaseRenewals
 use crate::raft_mode::leadership::maintenance::expiry_pause;
 use crate::raft_mode::message::{Answered, LeaseRange};
 use crate::raft_mode::replica::Replica;
-use crate::raft_mode::responder::{LeaderRequestOrigin, ReplySender};
+use crate::raft_mode::responder::{LeaderRequestOrigin, RaftResponder};
 use crate::term::{Index, Term};
 use crate::time::{Time, millis};
 
@@ -136,7 +136,7 @@ impl UnloggedLeaseTracker {
     }
 
     /// Polls the voters for the new renewals, and for the next page of the recall.
-    pub(super) fn poll(&mut self, out: &mut ReplySender<'_>) {
+    pub(super) fn poll(&mut self, out: &mut RaftResponder<'_>) {
         if self.is_current(out.replica().raft()) {
             self.renewing.poll(&mut self.polls, out);
             self.recall.advance(&mut self.deadlines, &mut self.polls, out);
@@ -149,7 +149,7 @@ impl UnloggedLeaseTracker {
     }
 
     /// Repeats the polls that may have been lost.
-    pub(super) fn repeat(&mut self, out: &mut ReplySender<'_>) {
+    pub(super) fn repeat(&mut self, out: &mut RaftResponder<'_>) {
         self.renewing.repeat(out);
         self.recall.repeat(out);
     }

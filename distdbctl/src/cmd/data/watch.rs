@@ -263,7 +263,7 @@ impl RunningWatch<'_> {
                     batch.append(events, revision);
                 }
                 Some(WatchStreamItem::Progress(_)) => {
-                    batch.append(Vec::new(), self.stream.delivered_revision())
+                    batch.append(Vec::new(), self.stream.delivered_revision());
                 }
                 None => break,
             }

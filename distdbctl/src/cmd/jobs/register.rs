@@ -99,7 +99,7 @@ pub(crate) fn register(
     let draining = ServiceDrain::new(sender.clone(), has_left, entry.request_timeout(), args.drain);
     entry::watch(globals, key.clone(), sender.clone());
     let keeper = thread::spawn(move || {
-        entry.follow(is_healthy, &events, leaving, &CliOutputStreams::with_style(style))
+        entry.follow(is_healthy, &events, leaving, &CliOutputStreams::with_style(style));
     });
     if let Some(line) = args.check.clone() {
         let (pause, timeout, failures) = (args.check_every, args.check_timeout, args.failures);

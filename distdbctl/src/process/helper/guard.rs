@@ -232,7 +232,7 @@ impl LockGuardProcess {
             let line: Vec<_> = self.line.drain(..=end).collect();
             match serde_json::from_slice(&line) {
                 Ok(GuardProcessInstruction::Until(deadlines)) if !self.is_late => {
-                    self.deadlines = deadlines
+                    self.deadlines = deadlines;
                 }
                 // There is no way back from there, only a shorter one ahead.
                 Ok(GuardProcessInstruction::Until(KillDeadlines { kill_at, .. })) => {

@@ -84,7 +84,7 @@ impl<T> PipelineRequestSender<T> {
                     return self.queue(InFlightPipelineLine::Refused(last));
                 }
                 PipelineReadOutcome::Refused(refused) => {
-                    self.queue(InFlightPipelineLine::Refused(refused))?
+                    self.queue(InFlightPipelineLine::Refused(refused))?;
                 }
                 PipelineReadOutcome::Broken(error) => {
                     return self.queue(InFlightPipelineLine::Unreadable(error));

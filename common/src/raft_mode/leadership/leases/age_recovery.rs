@@ -8,7 +8,7 @@ use crate::raft_mode::leadership::leases::deadlines::LeaseDeadlines;
 use crate::raft_mode::leadership::leases::poll::OpenLeasePoll;
 use crate::raft_mode::message::{LeaseQuestion, POLLED_LEASES_MAX};
 use crate::raft_mode::replica::Replica;
-use crate::raft_mode::responder::ReplySender;
+use crate::raft_mode::responder::RaftResponder;
 use crate::term::Index;
 use crate::time::Time;
 
@@ -53,7 +53,7 @@ impl LeaseAgeRecovery {
         &mut self,
         deadlines: &mut LeaseDeadlines,
         polls: &mut u64,
-        out: &mut ReplySender<'_>,
+        out: &mut RaftResponder<'_>,
     ) {
         let replica = out.replica();
         if !self.may_advance(replica.raft()) {
@@ -86,7 +86,7 @@ impl LeaseAgeRecovery {
         }
     }
 
-    pub(super) fn repeat(&mut self, out: &mut ReplySender<'_>) {
+    pub(super) fn repeat(&mut self, out: &mut RaftResponder<'_>) {
         if let Some((poll, _)) = &mut self.page {
             poll.repeat(out);
         }

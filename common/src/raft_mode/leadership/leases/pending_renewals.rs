@@ -15,7 +15,7 @@ use crate::raft_mode::failures::RETRY_AFTER_MS;
 use crate::raft_mode::leadership::leases::poll::OpenLeasePoll;
 use crate::raft_mode::message::{Answered, LeaseQuestion, POLLED_LEASES_MAX};
 use crate::raft_mode::replica::Replica;
-use crate::raft_mode::responder::{LeaderRequestOrigin, ReplySender};
+use crate::raft_mode::responder::{LeaderRequestOrigin, RaftResponder};
 use crate::term::Index;
 
 /// More than three nodes let wait. Further renewals go to the log, which has limits of its own.
@@ -118,7 +118,7 @@ impl PendingLeaseRenewals {
     }
 
     /// Notifies the voters of the renewals that have arrived.
-    pub(super) fn poll(&mut self, polls: &mut u64, out: &mut ReplySender<'_>) {
+    pub(super) fn poll(&mut self, polls: &mut u64, out: &mut RaftResponder<'_>) {
         for leases in std::mem::take(&mut self.unpolled).chunks(POLLED_LEASES_MAX) {
             self.polls.push_back(OpenLeasePoll::begin(
                 polls,
@@ -129,7 +129,7 @@ impl PendingLeaseRenewals {
         }
     }
 
-    pub(super) fn repeat(&mut self, out: &mut ReplySender<'_>) {
+    pub(super) fn repeat(&mut self, out: &mut RaftResponder<'_>) {
         self.polls.iter_mut().for_each(|poll| poll.repeat(out));
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::identity::{LeaseId, NodeId};
 use crate::raft::Raft;
 use crate::raft_mode::message::{LeasePoll, LeaseQuestion, Message};
-use crate::raft_mode::responder::ReplySender;
+use crate::raft_mode::responder::RaftResponder;
 use crate::term::Term;
 use crate::time::Time;
 
@@ -25,7 +25,7 @@ impl OpenLeasePoll {
         last: &mut u64,
         question: LeaseQuestion,
         leases: Vec<LeaseId>,
-        out: &mut ReplySender<'_>,
+        out: &mut RaftResponder<'_>,
     ) -> Self {
         *last += 1;
         let (raft, now) = (out.replica().raft(), out.replica().now());
@@ -54,7 +54,7 @@ impl OpenLeasePoll {
     }
 
     /// Asks again if that is due. The pauses double, because the link may only be slow.
-    pub(super) fn repeat(&mut self, out: &mut ReplySender<'_>) {
+    pub(super) fn repeat(&mut self, out: &mut RaftResponder<'_>) {
         let replica = out.replica();
         let pause = self.sent.since(self.begun).max(replica.config().heartbeat_interval);
         if replica.now() >= self.sent + pause && !self.has_majority(replica.raft()) {
@@ -63,7 +63,7 @@ impl OpenLeasePoll {
         }
     }
 
-    fn send(&self, is_recipient: impl Fn(NodeId) -> bool, out: &mut ReplySender<'_>) {
+    fn send(&self, is_recipient: impl Fn(NodeId) -> bool, out: &mut RaftResponder<'_>) {
         for voter in out.replica().raft().configuration().voters() {
             if !self.answered.contains(&voter) && is_recipient(voter) {
                 out.send(voter, Message::LeasePoll(self.message.clone()));

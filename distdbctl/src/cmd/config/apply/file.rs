@@ -106,7 +106,7 @@ fn flatten(
         match &value.shape {
             ConfigTreeValue::Map(inner) => flatten(inner, &format!("{key}/"), entries)?,
             ConfigTreeValue::List(_) => {
-                _ = entries.add(name.line, &key, json(value).into_bytes())?
+                _ = entries.add(name.line, &key, json(value).into_bytes())?;
             }
             ConfigTreeValue::Text(text) | ConfigTreeValue::Bare(text) => {
                 _ = entries.add(name.line, &key, text.clone().into_bytes())?;

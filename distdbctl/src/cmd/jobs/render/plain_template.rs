@@ -165,7 +165,7 @@ impl PlainTemplate {
                         TemplatePart::OwnName => text.extend(own_name.as_bytes()),
                         TemplatePart::OwnValue => text.extend(own_value),
                         TemplatePart::Value(key) if values.contains_key(key) => {
-                            text.extend(&values[key])
+                            text.extend(&values[key]);
                         }
                         TemplatePart::Value(key) => drop(missing.insert(key.as_str())),
                     }

@@ -10,7 +10,7 @@ use common::value::Value;
 use tokio::task::{JoinSet, yield_now};
 
 use super::*;
-use crate::metrics::Number;
+use crate::metrics::AtomicMetric;
 use crate::wire::backlog::UnsentResponseBacklog;
 
 const MIB: usize = 1024 * 1024;
@@ -67,15 +67,15 @@ async fn a_read_that_only_seems_too_long_is_served() {
 struct FakeRangePageSource {
     sizes: Vec<usize>,
     budget: ReadMemoryBudget,
-    looks: Number,
+    looks: AtomicMetric,
     /// The bytes of all values that the readers hold.
-    held: Arc<Number>,
+    held: Arc<AtomicMetric>,
     peak: AtomicUsize,
 }
 
 impl FakeRangePageSource {
     fn new(sizes: Vec<usize>) -> Arc<Self> {
-        static UNSENT: Number = Number::new();
+        static UNSENT: AtomicMetric = AtomicMetric::new();
         let budget =
             ReadMemoryBudget::new(UnsentResponseBacklog::spawn(&UNSENT, 1, Duration::ZERO));
         let (looks, held, peak) = Default::default();
@@ -119,7 +119,7 @@ impl RangePageSource for FakeRangePageSource {
 }
 
 /// A value that counts as held, but takes no memory.
-struct SizeOnlyFakeValue(usize, Arc<Number>);
+struct SizeOnlyFakeValue(usize, Arc<AtomicMetric>);
 
 impl AsRef<[u8]> for SizeOnlyFakeValue {
     fn as_ref(&self) -> &[u8] {
