@@ -37,7 +37,7 @@ use crate::ops::Id;
 use crate::ops::cluster::Transferred;
 use crate::ops::etcd_auth::EtcdUser;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::ops::reply::{Claimed, Header, Reply, Served, Unlocked};
+use crate::ops::reply::{Claimed, Reply, Served, Unlocked};
 use crate::ops::request::{Call, Request};
 use crate::protocol::{ReplyFacts, RequestId};
 use crate::raft::ApplyStatus;
@@ -592,7 +592,7 @@ impl ClientRequests {
 
     fn on_facts(&mut self, request: RequestId, facts: ReplyFacts, out: &mut RaftResponder<'_>) {
         let Some(pending) = self.take(request) else { return };
-        let (header, when) = (header_of(&pending, out.replica()), out.when());
+        let (header, when) = (pending.reply_header(out.replica()), out.when());
         match pending.form {
             FullOrPartialReply::Reply => out.answer(request, header, Ok(facts.into_bare_reply())),
             FullOrPartialReply::Partial => {
@@ -672,7 +672,7 @@ impl ClientRequests {
         out: &mut RaftResponder<'_>,
     ) {
         if let Some(pending) = self.take(id) {
-            out.answer(id, header_of(&pending, out.replica()), outcome);
+            out.answer(id, pending.reply_header(out.replica()), outcome);
         }
     }
 
@@ -684,13 +684,6 @@ impl ClientRequests {
         }
         Some(pending)
     }
-}
-
-/// The leader may report the outcome of a write before this node has applied it; the header's
-/// revision must then still be at least that of the reply.
-fn header_of(pending: &PendingRequest, replica: &Replica) -> Header {
-    let header = replica.header(None);
-    Header { revision: header.revision.max(Some(pending.judged_at)), ..header }
 }
 
 #[cfg(test)]

@@ -20,11 +20,13 @@ use crate::key::Key;
 use crate::kv::command::{Command, Origin, Proposal};
 use crate::ops::Id;
 use crate::ops::etcd_auth::EtcdUser;
+use crate::ops::reply::Header;
 use crate::ops::version::VersionGatedFeature;
 use crate::protocol::RequestId;
 use crate::protocol::waiting_requests::WaitingRequests;
 use crate::raft_mode::partial_reply::FullOrPartialReply;
 use crate::raft_mode::query::StateQuery;
+use crate::raft_mode::replica::Replica;
 use crate::raft_mode::request_action::RequestDispatch;
 use crate::term::Index;
 use crate::time::Time;
@@ -108,6 +110,13 @@ impl PendingRequest {
         let RequestDispatch::Write { command, .. } = &self.action else { return false };
         let request = Proposal::read(command).and_then(|it| it.command.into_request());
         request.is_some_and(|it| it.view().any(|access| access.copies()))
+    }
+
+    /// The leader may report the outcome of a write before this node has applied it; the header's
+    /// revision must then still be at least that of the reply.
+    pub(super) fn reply_header(&self, replica: &Replica) -> Header {
+        let header = replica.header(None);
+        Header { revision: header.revision.max(Some(self.judged_at)), ..header }
     }
 
     pub(super) fn may_be_applied(&self) -> bool {
