@@ -9,8 +9,8 @@
 set -euo pipefail
 
 ROUNDS=100000
-# What the loop takes on the slowest core for which the limits were chosen.
-REFERENCE_MS=300
+# The limits were chosen on two virtual cores at 2 GHz, which need up to 700 ms when both are busy.
+REFERENCE_MS=800
 # A fault lasts a minute at most, and must outlast several scaled election timeouts.
 SLOWNESS_MAX=8
 
