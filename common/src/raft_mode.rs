@@ -25,11 +25,11 @@
 
 mod background_jobs;
 mod clients;
+mod clock;
+mod compacted_history;
 mod failures;
-mod history_retention;
 mod leadership;
 mod lease_renewals;
-mod log_clock;
 mod log_replay;
 pub mod message;
 mod partial_reply;

@@ -9,10 +9,10 @@ use crate::history::{Action, Observed, Operation, Outcome};
 const VALUE_CHARS: usize = 20;
 
 /// A row: the operation, and whether it is marked.
-pub(super) type OperationRow<'a> = (&'a Operation, bool);
+pub(super) type HistoryTableRow<'a> = (&'a Operation, bool);
 
 /// The operations in the order of invocation. Times are in milliseconds.
-pub(super) fn table(mut rows: Vec<OperationRow<'_>>) -> String {
+pub(super) fn table(mut rows: Vec<HistoryTableRow<'_>>) -> String {
     rows.sort_by_key(|(operation, _)| (operation.invoked, operation.client));
     let head = ["", "client", "key", "operation", "from ms", "to ms", "result"].map(str::to_owned);
     let cells = rows.into_iter().map(|(operation, is_marked)| cells(operation, is_marked));

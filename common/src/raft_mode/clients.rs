@@ -16,8 +16,8 @@
 
 mod forwarding;
 mod lock_waiters;
+mod outdated_rules;
 mod pending;
-mod permissions;
 mod timeout;
 mod waiting_reads;
 
@@ -44,10 +44,10 @@ use crate::raft::ApplyStatus;
 use crate::raft::log::Entry;
 use crate::raft_mode::clients::forwarding::ForwardedRequests;
 use crate::raft_mode::clients::lock_waiters::LockWaiters;
-use crate::raft_mode::clients::pending::{PendingRequest, PendingRequests};
-use crate::raft_mode::clients::permissions::{
+use crate::raft_mode::clients::outdated_rules::{
     check_omission, check_rules, depends_on_rules, rules_to_confirm,
 };
+use crate::raft_mode::clients::pending::{PendingRequest, PendingRequests};
 use crate::raft_mode::clients::waiting_reads::WaitingReads;
 use crate::raft_mode::failures::{RETRY_AFTER_MS, lost};
 use crate::raft_mode::message::{Answered, Ask, LeaseRange, Message};

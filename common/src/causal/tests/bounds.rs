@@ -94,7 +94,7 @@ fn an_answer_has_a_bound_whatever_stands_side_by_side() {
 
 /// A client's action, with a value of one of these lengths.
 #[derive(Debug, Clone)]
-enum ClientAction {
+enum SizeLimitTestStep {
     Put { key: usize, beside: bool, bytes: usize },
     DeleteAll,
     Cut,
@@ -102,15 +102,15 @@ enum ClientAction {
     Restart,
 }
 
-fn acts() -> impl Strategy<Value = Vec<(u64, ClientAction)>> {
+fn acts() -> impl Strategy<Value = Vec<(u64, SizeLimitTestStep)>> {
     let bytes = prop_oneof![Just(0), Just(1), Just(VALUE_BYTES_MAX - 1), Just(VALUE_BYTES_MAX)];
     let put = (0..3_usize, any::<bool>(), bytes);
     let act = prop_oneof![
-        8 => put.prop_map(|(key, beside, bytes)| ClientAction::Put { key, beside, bytes }),
-        1 => Just(ClientAction::DeleteAll),
-        1 => Just(ClientAction::Cut),
-        1 => Just(ClientAction::Connect),
-        1 => Just(ClientAction::Restart),
+        8 => put.prop_map(|(key, beside, bytes)| SizeLimitTestStep::Put { key, beside, bytes }),
+        1 => Just(SizeLimitTestStep::DeleteAll),
+        1 => Just(SizeLimitTestStep::Cut),
+        1 => Just(SizeLimitTestStep::Connect),
+        1 => Just(SizeLimitTestStep::Restart),
     ];
     prop::collection::vec((1..3_u64, act), 1..40)
 }
@@ -125,18 +125,18 @@ proptest! {
         let mut cluster = CausalTestCluster::with_logs(2, 2 * VALUE_BYTES_MAX);
         for (node, act) in acts {
             match act {
-                ClientAction::Put { key, beside, bytes } => {
+                SizeLimitTestStep::Put { key, beside, bytes } => {
                     let seen = beside.then(Context::default);
                     let text = "x".repeat(bytes);
                     cluster.request(node, put(&keys[key], &text, Acks::default(), seen));
                 }
-                ClientAction::DeleteAll => {
+                SizeLimitTestStep::DeleteAll => {
                     let selection = Selection::Prefix(String::new());
                     cluster.request(node, Request::delete(selection));
                 }
-                ClientAction::Cut => cluster.cut(1, 2),
-                ClientAction::Connect => cluster.connect(1, 2),
-                ClientAction::Restart => cluster.restart(node),
+                SizeLimitTestStep::Cut => cluster.cut(1, 2),
+                SizeLimitTestStep::Connect => cluster.connect(1, 2),
+                SizeLimitTestStep::Restart => cluster.restart(node),
             }
             cluster.live(1);
         }

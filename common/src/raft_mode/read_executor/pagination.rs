@@ -11,7 +11,7 @@ use crate::ops::request::Request;
 use crate::ops::scan::Scan;
 use crate::ops::transaction::StepDone;
 use crate::raft_mode::background_jobs::BackgroundJobQueue;
-use crate::raft_mode::history_retention::PAUSE_MAX;
+use crate::raft_mode::compacted_history::PAUSE_MAX;
 use crate::time::Time;
 
 /// The most revisions that are remembered.

@@ -6,9 +6,9 @@ use crate::ops::span::Span;
 use crate::ops::watching::EventKind;
 
 /// A step: its first key, how many follow, and whether it stores or deletes them.
-type KeyRangeTestWrite = (usize, usize, bool);
+type PutOrDeleteStep = (usize, usize, bool);
 
-fn any_revision() -> impl Strategy<Value = Vec<KeyRangeTestWrite>> {
+fn any_revision() -> impl Strategy<Value = Vec<PutOrDeleteStep>> {
     let count = prop_oneof![4 => 1..12_usize, 1 => 100..200_usize];
     prop::collection::vec((0..20_usize, count, prop::bool::weighted(0.85)), 1..4)
 }
@@ -19,7 +19,7 @@ fn key(number: usize) -> Key {
     Key::from_bytes(&Vec::from_iter(format!("{number:03}").bytes().chain(tail))).expect("a key")
 }
 
-fn write(state: &mut State, runs: &[KeyRangeTestWrite]) {
+fn write(state: &mut State, runs: &[PutOrDeleteStep]) {
     let (revision, author) = (state.revision + 1, Author::default());
     for &(first, count, stores) in runs {
         for key in (first..first + count).map(key) {
