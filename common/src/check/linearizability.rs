@@ -34,7 +34,7 @@ use std::time::Duration;
 
 use crate::history::{History, Operation};
 
-pub use explain::{Explanation, HistoryTableRow};
+pub use explain::{Explanation, Row};
 
 use explain::explain;
 use reduction::ReducedHistory;

@@ -35,14 +35,14 @@ pub struct Explanation {
     pub invented: Vec<String>,
     /// In the order of invocation: the contradicting operations, and others that help to understand
     /// them.
-    pub rows: Vec<HistoryTableRow>,
+    pub rows: Vec<Row>,
     /// The number of earlier rows that are not shown.
     pub left_out: usize,
 }
 
 /// An operation that is shown.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HistoryTableRow {
+pub struct Row {
     pub operation: Operation,
     /// Whether its answer is part of the contradiction.
     pub is_core: bool,
@@ -80,12 +80,12 @@ pub(super) fn explain(key: &str, operations: &[&Operation], steps_max: u64) -> E
         case.core(suffix, from).into_iter().map(|position| operations[position]).collect();
     let values: BTreeSet<_> = core.iter().filter_map(|operation| seen(operation)).collect();
     let put: BTreeSet<_> = operations.iter().filter_map(|one| written(one)).collect();
-    let rows = operations.iter().map(|operation| HistoryTableRow {
+    let rows = operations.iter().map(|operation| Row {
         operation: Operation::clone(operation),
         is_core: core.iter().any(|one| std::ptr::eq(*one, *operation)),
         is_origin: operation.action.value().is_some_and(|value| values.contains(value)),
     });
-    let is_shown = |row: &HistoryTableRow| {
+    let is_shown = |row: &Row| {
         let operation = &row.operation;
         let overlaps = operation.invoked <= last.returned()
             && operation.answer().is_some_and(|answer| answer.returned >= last.invoked);
