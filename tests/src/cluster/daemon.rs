@@ -139,7 +139,9 @@ fn build_programs(target_dir: &Path) {
         // With an example among the targets, the dependencies get the features of the tests.
         build.args(["--workspace", "--example", "counter"]);
     } else {
-        build.arg("--release");
+        // These select the features of `make`, from any directory of the workspace.
+        build.args(["--release", "-p", "distdbd", "-p", "distdbctl", "-p", "distdb-etcd"]);
+        build.args(["-p", "distdb-dns"]);
     }
     // Cargo has set these for the running test, and ring is compiled again if they change.
     for (name, _) in std::env::vars_os() {
