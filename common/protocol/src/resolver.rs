@@ -32,7 +32,7 @@ pub struct View<'a> {
 
 /// What a resolver needs of a version. The server's type for it is in a crate above this one.
 #[doc(hidden)]
-pub trait ResolvableSibling {
+pub trait Resolvable {
     /// The value.
     fn bytes(&self) -> &Arc<[u8]>;
 
@@ -49,7 +49,7 @@ impl Resolver {
     /// # Panics
     ///
     /// If there are no versions: the key does not exist then.
-    pub fn view(self, versions: &[impl ResolvableSibling]) -> View<'_> {
+    pub fn view(self, versions: &[impl Resolvable]) -> View<'_> {
         let winner = self.winner(versions);
         let elements = if self == Self::Set { elements(versions) } else { Vec::new() };
         let value = match self {
@@ -88,13 +88,13 @@ impl Resolver {
     }
 
     /// Whether readers see exactly the value of this version.
-    pub fn shows(self, versions: &[impl ResolvableSibling], dot: Dot) -> bool {
+    pub fn shows(self, versions: &[impl Resolvable], dot: Dot) -> bool {
         self.shows_values() && !versions.is_empty() && self.winner(versions).order().1 == dot
     }
 
     /// The version whose value wins. Versions that are not numbers lose against numbers; equal
     /// numbers, such as `1` and `1.0`, are ordered by rank.
-    fn winner<V: ResolvableSibling>(self, versions: &[V]) -> &V {
+    fn winner<V: Resolvable>(self, versions: &[V]) -> &V {
         let versions = versions.iter();
         let winner = match self {
             Self::Siblings | Self::Lww | Self::Counter | Self::Set => {
@@ -109,20 +109,20 @@ impl Resolver {
     }
 }
 
-fn shared(version: &impl ResolvableSibling) -> Bytes {
+fn shared(version: &impl Resolvable) -> Bytes {
     Bytes::from_owner(Arc::clone(version.bytes()))
 }
 
 /// The sum of all nodes' shares, limited to 64 bits. Versions that are not integers, from before
 /// the key was a counter, count as 0.
-fn sum(versions: &[impl ResolvableSibling]) -> i64 {
+fn sum(versions: &[impl Resolvable]) -> i64 {
     let counts = versions.iter().filter_map(|version| integer(version.bytes()));
     let sum: i128 = counts.map(i128::from).sum();
     let nearest = sum.clamp(i64::MIN.into(), i64::MAX.into());
     nearest.try_into().expect("it was clamped")
 }
 
-fn elements(versions: &[impl ResolvableSibling]) -> Vec<&[u8]> {
+fn elements(versions: &[impl Resolvable]) -> Vec<&[u8]> {
     let mut elements: Vec<&[u8]> = versions.iter().map(|version| &**version.bytes()).collect();
     elements.sort_unstable();
     elements.dedup();
@@ -186,7 +186,7 @@ mod tests {
         value: Arc<[u8]>,
     }
 
-    impl ResolvableSibling for FakeSiblingVersion {
+    impl Resolvable for FakeSiblingVersion {
         fn bytes(&self) -> &Arc<[u8]> {
             &self.value
         }

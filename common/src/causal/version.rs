@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::causal::hybrid::Timestamp;
-use crate::causal::resolver::ResolvableSibling;
+use crate::causal::resolver::Resolvable;
 use crate::causal::write::{LAMPORT_MAX, Write};
 use crate::clock::{COUNTER_MAX, Dot};
 use crate::key::Key;
@@ -75,7 +75,7 @@ impl Version {
     }
 }
 
-impl ResolvableSibling for Version {
+impl Resolvable for Version {
     fn bytes(&self) -> &Arc<[u8]> {
         &self.value
     }
