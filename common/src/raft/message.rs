@@ -101,6 +101,9 @@ pub struct MemberAbsence {
     pub(super) has_stopped: bool,
 }
 
+#[doc(hidden)]
+pub use MemberAbsence as Absence;
+
 /// What a member reports of itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
