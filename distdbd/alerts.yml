@@ -27,7 +27,7 @@ groups:
       - alert: DistdbNotReady
         expr: >
           distdb_ready == 0
-          unless (distdb_has_leader == 0 or distdb_diverged == 1 or distdb_disk_full == 1 or distdb_files_lost == 1 or distdb_twin == 1)
+          unless (distdb_has_leader == 0 or distdb_diverged == 1 or distdb_disk_full == 1 or distdb_files_lost == 1 or distdb_twin == 1 or distdb_stalled == 1)
           unless on (job, instance) distdb_delay_seconds{part="running_sync"} > 5
         for: 15m
         labels: {severity: warning}

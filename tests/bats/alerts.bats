@@ -124,6 +124,11 @@ only() {
     ctl put a 1
     eventually shows 'distdb_member_behind.*node3.*stalled.* 1'
     only DistdbMemberStalled
+    # That does not explain why this node is not ready.
+    sed -i 's/^distdb_ready 1/distdb_ready 0/' after
+    refute only DistdbMemberStalled
+    ctl --node node3 metrics | grep -x 'distdb_stalled 1' >>after
+    only DistdbMemberStalled
 }
 
 @test "a peer lacks a few long values" {

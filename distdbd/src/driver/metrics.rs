@@ -211,6 +211,13 @@ impl Driver {
 
 /// The connected members that have not caught up, including this node.
 fn of_progress(status: &Status, page: &mut MetricsPage) {
+    if status.progress == Some(MemberProgress::Stalled) {
+        page.gauge(
+            "distdb_stalled",
+            "1 if this node is stalled. If present, run distdbctl explain.",
+            1,
+        );
+    }
     let peers = status.peers.iter().map(|peer| (&peer.name, status.progress_of(peer)));
     let own = status.progress.map(|progress| (&status.node, progress));
     let mut behind: Vec<_> = own.into_iter().chain(peers).collect();
