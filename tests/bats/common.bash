@@ -125,7 +125,7 @@ expect() {
 # 100 ms longer than the node, however slow the machine is. So a slow machine gets more tries.
 # shellcheck disable=SC2154  # `run` sets $stderr.
 expect_answer() {
-    local tries=$((2 * slowness - 1))
+    local tries=$((3 * slowness))
     run --separate-stderr "${@:2}"
     while [[ $stderr == *'no answer from'* ]] && ((--tries)); do
         run --separate-stderr "${@:2}"

@@ -45,13 +45,13 @@ pub mod resource_usage;
 pub mod storm;
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::cluster::causal;
 use crate::cluster::transfers::{TransferResults, Transfers};
 use crate::cluster::writer::{Progress, Writer, Written};
+use crate::cluster::{SetOnDrop, causal};
 use crate::sim::dice::Dice;
 use crate::soak::availability::AvailabilityProbe;
 use crate::soak::checks::Checks;
@@ -151,7 +151,7 @@ fn round(machines: &mut Machines, injector: &mut FaultInjector<'_>, number: u64)
         (AtomicBool::new(false), Progress::default(), AvailabilityProbe::new());
     let mut causal = None;
     let (written, told, locks) = thread::scope(|scope| {
-        let end = RoundEndGuard(&is_over);
+        let end = SetOnDrop(&is_over);
         let written = scope.spawn(|| writer.run(&is_over, &progress));
         let locks = scope.spawn(|| locks::contend(&sockets, number, &is_over));
         for node in 0..sockets.len() {
@@ -175,15 +175,6 @@ fn round(machines: &mut Machines, injector: &mut FaultInjector<'_>, number: u64)
     });
     let (transfers, causal) = ((transfers, told), causal.expect("it has ended"));
     RoundResults { number, checks, gateways, written, transfers, causal, locks }
-}
-
-/// Ends the clients of a round when it is dropped, also by a panic.
-struct RoundEndGuard<'a>(&'a AtomicBool);
-
-impl Drop for RoundEndGuard<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 /// Waits until something is so, up to `most`, and tells how long it took.

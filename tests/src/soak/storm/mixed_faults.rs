@@ -1,7 +1,7 @@
 //! Requests of all kinds at all limits, while leaders change, clocks jump, and nodes stop and
 //! start.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use common::ops::request::Request;
 
 use super::clients::ask_at_random;
 use super::harness::{NODES, StormHarness};
+use crate::cluster::SetOnDrop;
 use crate::cluster::client::Outcome;
 use crate::sim::dice::Dice;
 
@@ -27,7 +28,7 @@ pub(super) fn ask_for_everything(harness: &mut StormHarness, dice: &mut Dice) {
     let ids: Vec<_> = (0..NODES).map(|node| harness.cluster.client(node).status().id).collect();
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
-        let _end = ClientsStopGuard(&is_over);
+        let _end = SetOnDrop(&is_over);
         for socket in &sockets {
             for _ in 0..CLIENTS {
                 let (seed, ids, is_over) = (dice.draw(), &ids, &is_over);
@@ -64,13 +65,4 @@ fn trouble(harness: &mut StormHarness, dice: &mut Dice) {
     }
     thread::sleep(time);
     harness.cluster.fault(victim, FaultKind::Heal, &[]);
-}
-
-/// Ends the clients when it is dropped, also by a panic.
-struct ClientsStopGuard<'a>(&'a AtomicBool);
-
-impl Drop for ClientsStopGuard<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
