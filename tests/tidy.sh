@@ -110,11 +110,11 @@ tests_that_never_run() {
         cut -d: -f 1,2 | report ': this test would never run; move it to tests/tests'
 }
 
-# Output escapes users' text for a terminal. top.rs writes only its own control sequences.
+# CliOutputStreams escapes users' text for a terminal. top.rs writes only its own control sequences.
 printing_past_output() {
     find distdbctl/src -name '*.rs' -not -name output.rs -not -name top.rs | sort |
         xargs grep -nE 'write(ln)?!\([a-z:]*std(out|err)\(\)|std(out|err)\(\)\.(write|lock)' |
-        cut -d: -f 1,2 | report ': print through Output, which escapes for a terminal'
+        cut -d: -f 1,2 | report ': print through CliOutputStreams, which escapes for a terminal'
 }
 
 retired_names() {

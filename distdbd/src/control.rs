@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  listener ──▶ connection.rs: reader ── lines ──▶ ClientInput ──▶ driver
-//!             reply_writer.rs: socket ◀── EncodedLines ◀───── ConnectedClients
+//!             reply_writer.rs: socket ◀── EncodedReplyLines ◀───── ConnectedClients
 //! ```
 
 pub(crate) mod agent_clients;
