@@ -9,7 +9,7 @@ use crate::modes::Mode;
 
 /// The newest version that this node knows: of entries, messages and files. It uses a version only
 /// once the cluster has agreed on it ([`crate::node::Node::cluster_version`]).
-pub const PROTOCOL: u32 = 3;
+pub const PROTOCOL: u32 = 4;
 
 /// The oldest version that it can run beside. A cluster rolls from any release in one upgrade.
 pub const PROTOCOL_MIN: u32 = 1;
