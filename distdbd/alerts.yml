@@ -68,6 +68,15 @@ groups:
         annotations:
           summary: "{{ $labels.member }} does not catch up. Check its disk and network before you stop another member."
 
+      - alert: DistdbVotePending
+        expr: >
+          max by (job) (distdb_vote_pending and on (job, instance) distdb_has_leader == 1) == 1
+          unless on (job) distdb_member_behind
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A vote is still to move, so the next stop may cost the majority. Run distdbctl health."
+
       - alert: DistdbLeaderUnstable
         expr: increase(distdb_leader_changes_total[15m]) > 5
         labels: {severity: warning}

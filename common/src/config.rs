@@ -62,7 +62,8 @@ impl Seating {
 #[doc(hidden)]
 pub struct Policy {
     pub profile: Profile,
-    /// While this node leads, a voter that has stopped cleanly loses its seat after this time.
+    /// While this node leads, a voter that has stopped cleanly, or flaps, loses its seat after this
+    /// time.
     pub seat_after_stop: Option<Duration>,
 }
 
@@ -71,8 +72,21 @@ pub struct Policy {
 #[doc(hidden)]
 pub struct Profile {
     pub zone: Option<String>,
-    /// Unless it votes, it is removed after it has been down for this long.
+    /// Unless it votes, it is removed after it has been down for this long; `u64::MAX` is never.
     pub forget_after_ms: Option<u64>,
+    /// Recorded from version 4 on, and encoded beside the profile.
+    #[serde(skip)]
+    pub voting: VotingSettings,
+}
+
+/// The settings of a member that concern votes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct VotingSettings {
+    /// Whether it has declared that it should not vote.
+    pub is_observer: bool,
+    /// Its `--seat-after`, if that is given. The record serves only to compare the members.
+    pub seat_after_ms: Option<u64>,
 }
 
 /// How much history is kept, and the quota for all data.

@@ -32,6 +32,7 @@ mod secret_bootstrap;
 mod subprotocols;
 mod syncing;
 mod unsupported_in_mode;
+mod voter_warnings;
 mod wait;
 mod watching;
 mod zones;

@@ -47,8 +47,9 @@
 //!    replace a voter that stays absent or stalled.
 //! 10. **Health** (`health`). A member works if it stores and applies entries. Only such members
 //!     are promoted, feed others, or count for a change of the voters.
-//! 11. **Placement** (`voter_selection`, `zones`, `absent_members`). The voters are spread over the
-//!     zones. Those that stop are soon replaced, and absent non-voters can be removed.
+//! 11. **Placement** (`voter_selection`, `zones`, `absent_members`, `probation`, `clean_stop`). The
+//!     voters are spread over the zones. Those that stop or flap are soon replaced, and absent
+//!     non-voters can be removed.
 //!
 //! ```text
 //!          leader                       follower
@@ -77,6 +78,7 @@
 mod absent_members;
 mod accessors;
 mod append;
+mod clean_stop;
 mod compaction;
 pub mod configuration;
 mod disk_latency;
@@ -94,6 +96,7 @@ pub mod message;
 mod observer_feeding;
 mod observer_tree;
 mod persistence;
+mod probation;
 mod progress;
 mod read_index;
 pub mod record;
@@ -123,12 +126,13 @@ use std::time::Duration;
 use rand_chacha::ChaCha8Rng;
 
 use crate::cluster::hello::Hello;
-use crate::config::{Config, Policy};
+use crate::config::{Config, Policy, Profile};
 use crate::identity::{NodeId, NodeName};
 use crate::protocol::held_effects::FlushSaveMode;
 use crate::protocol::{Input, Protocol};
 use crate::raft::absent_members::MemberAbsenceTracker;
 use crate::raft::append::PendingAppendAck;
+use crate::raft::clean_stop::StopNotices;
 use crate::raft::compaction::SnapshotTracker;
 use crate::raft::configuration::Configurations;
 use crate::raft::disk_latency::LeaderDiskLatency;
@@ -140,6 +144,7 @@ use crate::raft::log::Log;
 use crate::raft::message::Message;
 use crate::raft::observer_feeding::ObserverReplicationState;
 use crate::raft::persistence::{HardState, RunningSync, UnsavedRaftChanges};
+use crate::raft::probation::ProbationTracker;
 use crate::raft::progress::FollowerProgress;
 use crate::raft::read_index::HeartbeatRounds;
 use crate::raft::record::Record;
@@ -204,6 +209,8 @@ pub struct Raft {
     relay: HeartbeatRelay,
     health: HealthMonitor,
     absences: MemberAbsenceTracker,
+    probation: ProbationTracker,
+    stops: StopNotices,
     zones: MemberZoneTracker,
     /// The names of voters that are being replaced, and since when their seats are reserved.
     successors: BTreeMap<NodeName, Time>,
@@ -249,7 +256,7 @@ struct LeaderState {
     had_space: Time,
     disk: LeaderDiskLatency,
     feeders: ObserverFeederAssignment,
-    /// Whether the zones called for other voters at the last heartbeat.
+    /// Whether a steady observer should have had a vote at the last heartbeat.
     is_unbalanced: bool,
     /// Until then, it does not try again to hand over for a zone or a swap.
     stays_until: Time,
@@ -355,6 +362,9 @@ impl SendTiming {
     }
 }
 
+/// The longest heartbeat interval while stopping voters wait: a vote takes a few heartbeats to move.
+const HURRIED_HEARTBEAT: Duration = Duration::from_millis(40);
+
 impl Raft {
     fn on_start(&mut self, now: Time, effects: &mut Effects) {
         self.timers.set(RaftTimer::Heartbeat, now.next_beat(self.config.heartbeat_interval));
@@ -384,8 +394,11 @@ impl Raft {
     /// A member that does not lead sleeps, unless it has a commit index to save.
     fn plan_heartbeat(&mut self, now: Time) {
         if self.leads() || self.unsaved.commit_index < self.commit_index {
-            self.timers
-                .set_first(RaftTimer::Heartbeat, now.next_beat(self.config.heartbeat_interval));
+            let interval = match self.must_replace_stopping(now) {
+                true => self.config.heartbeat_interval.min(HURRIED_HEARTBEAT),
+                false => self.config.heartbeat_interval,
+            };
+            self.timers.set_first(RaftTimer::Heartbeat, now.next_beat(interval));
         }
     }
 
@@ -395,6 +408,10 @@ impl Raft {
         self.review_balance(now);
         self.name_feeders(now, effects);
         self.consider_demotion(now, effects);
+        if self.is_retiring && self.must_replace_stopping(now) {
+            // Its first possible successor may only just have been promoted.
+            self.begin_transfer(now, None, effects);
+        }
         self.record_profiles(now, effects);
         self.forget_absent(now, effects);
         self.announce_everywhere(effects);
@@ -409,7 +426,7 @@ impl Raft {
         self.peers.insert(node, hello.patience(self.config.election_timeout));
         self.snapshots.forget(node);
         self.health.on_peer_up(now, hello);
-        self.note_return(hello, effects);
+        self.note_return(now, hello, effects);
         self.feeding.on_new_link();
         if let RaftRole::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(&node)
@@ -465,9 +482,14 @@ impl Raft {
             Message::Health(report) => self.on_health(now, from, report, effects),
             Message::Volunteer => self.on_volunteer(now, from, effects),
             Message::Reaches(members) => self.on_reaches(from, members),
-            Message::Stopping => self.on_stopping(from),
+            Message::Stopping => self.on_stopping(now, from, effects),
+            Message::StopConfirmed => self.on_stop_confirmed(from),
+            Message::Failures(counts) => self.on_failures(now, counts),
             Message::Absent(members) => self.on_absent(now, from, members),
-            Message::Profile(profile) => self.on_profile(from, profile),
+            Message::Profile(profile) => self.on_profile(now, from, profile, effects),
+            Message::VotingProfile(profile, voting) => {
+                self.on_profile(now, from, Profile { voting, ..profile }, effects);
+            }
             Message::Removed => self.on_removed(effects),
             Message::Diverged { index } => self.on_diverged(now, index, effects),
         }

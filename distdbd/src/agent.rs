@@ -78,6 +78,11 @@ pub(crate) fn run(
     }
     let (directory, key) = AgentDir::open(data_dir).map_err(DaemonError::at_start)?;
     let (name, absence_ms) = (args.node.clone(), args.forget_after.map_or(ABSENCE_MS_MAX, millis));
+    if absence_ms > ABSENCE_MS_MAX {
+        tracing::warn!(
+            "an agent is forgotten after 30 days of absence, whatever --forget-after says"
+        );
+    }
     let applicant = AgentCredentials { name, key, token: seeds.token, enrolled, absence_ms };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.context("can't start the runtime").map_err(DaemonError::Broken)?;

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{FromArgMatches, Parser, ValueEnum};
-use common::config::{Keeping, Policy, Profile, Seating};
+use common::config::{Keeping, Policy, Profile, Seating, VotingSettings};
 use common::identity::NodeName;
 use common::modes::Mode;
 use common::ops::keys::Moment;
@@ -140,14 +140,20 @@ pub(crate) struct DaemonArgs {
     #[arg(long, env = "DISTDB_SEATS", value_name = "N", default_value = "3", value_parser = clap::value_parser!(u8).range(1..=64))]
     pub(crate) seats: u8,
 
-    /// An observer replaces a voter that has been down or stalled for this long. The leader's
-    /// setting applies [default: 10m; 5s after a clean stop]
+    /// Keep a copy of the data, but never get a vote automatically. A voter gives up its vote once
+    /// another member can take it
+    #[arg(long, env = "DISTDB_OBSERVER", value_parser = switch)]
+    pub(crate) observer: bool,
+
+    /// An observer replaces a voter that has been down or behind for this long. The leader's
+    /// setting applies [default: 10m; 5s after a clean stop, or three failures in a row]
     #[arg(long, env = "DISTDB_SEAT_AFTER", value_name = "DURATION", value_parser = age)]
     pub(crate) seat_after: Option<Duration>,
 
-    /// Permanently remove non-voters that have been down for this long. A member's own setting
-    /// applies, or else the leader's [default: never; for an agent 30d, which is also its maximum]
-    #[arg(long, env = "DISTDB_FORGET_AFTER", value_name = "DURATION", value_parser = age)]
+    /// Permanently remove non-voters that have been down for this long, or 'never'. A member's own
+    /// setting applies, or else the leader's; without either, it stays [default for an agent: 30d,
+    /// which is also its maximum]
+    #[arg(long, env = "DISTDB_FORGET_AFTER", value_name = "DURATION", value_parser = age_or_never)]
     pub(crate) forget_after: Option<Duration>,
 
     /// This machine's rack, data centre or availability zone; voters are spread over the zones
@@ -333,6 +339,10 @@ fn age(text: &str) -> Result<Duration, String> {
     }
 }
 
+fn age_or_never(text: &str) -> Result<Duration, String> {
+    if text.trim().eq_ignore_ascii_case("never") { Ok(Duration::MAX) } else { age(text) }
+}
+
 /// The type can represent more than a year, but that much would not fit in memory.
 const AGE_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
 
@@ -371,8 +381,14 @@ impl DaemonArgs {
     }
 
     pub(crate) fn policy(&self) -> Policy {
-        let profile =
-            Profile { zone: self.zone.clone(), forget_after_ms: self.forget_after.map(millis) };
+        let profile = Profile {
+            zone: self.zone.clone(),
+            forget_after_ms: self.forget_after.map(millis),
+            voting: VotingSettings {
+                is_observer: self.observer,
+                seat_after_ms: self.seat_after.map(millis),
+            },
+        };
         Policy { profile, seat_after_stop: self.seat_after.is_none().then_some(SEAT_AFTER_STOP) }
     }
 
@@ -407,6 +423,10 @@ impl DaemonArgs {
         if self.agent {
             return Ok(());
         }
+        anyhow::ensure!(
+            !self.observer || !self.bootstrap && self.restore.is_none(),
+            "--observer can't be used with --bootstrap or --restore: a cluster's first member votes"
+        );
         // An address that can't be resolved yet may be when it is needed.
         let bound: Vec<_> = self.listen.to_socket_addrs().into_iter().flatten().collect();
         let is_every = bound.iter().any(|it| it.ip().is_unspecified());

@@ -149,7 +149,9 @@ pub(crate) fn core(
     node.delegate_replies();
     let policy = args.policy();
     if node.cluster().is_some() && node.raft().is_none() && policy.profile != Profile::default() {
-        tracing::warn!("--zone and --forget-after have no effect in a broadcast cluster");
+        tracing::warn!(
+            "--zone, --observer, --seat-after and --forget-after have no effect in a broadcast cluster"
+        );
     }
     node.set_policy(policy);
     Ok(node.replacing_after(args.replace_after))

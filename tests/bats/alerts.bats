@@ -139,6 +139,14 @@ only() {
     only DistdbMemberCatchingUp
 }
 
+@test "a vote is still to move" {
+    patience=$((1 * slowness))m begin 3
+    start_node node4 --join "$(invite node1)" --zone other
+    eventually shows 'distdb_vote_pending 1'
+    eventually refute shows 'distdb_member_behind.*'
+    only DistdbVotePending
+}
+
 @test "the disk fills up" {
     begin 1
     fallocate -l $(($(stat -fc '%a * %S' disk) - 5000000)) disk/filler

@@ -16,3 +16,21 @@ voters_are() {
 has_members() {
     [ "$(ctl members | wc -l)" = $(($1 + 1)) ]
 }
+
+explains() {
+    [[ $(ctl --node "$1" explain) == *"$2"* ]]
+}
+
+# join_at MEMBER NAME FLAGS...
+join_at() {
+    start_node "$2" --join "$(invite "$1")" "${@:3}"
+    wait_for "$2" synced
+}
+
+# The first letter of a node's name is its zone.
+start_zones() {
+    local node
+    export DISTDB_NODE=$1
+    start_node "$1" --bootstrap --zone "${1:0:1}"
+    for node in "${@:2}"; do join_at "$1" "$node" --zone "${node:0:1}"; done
+}

@@ -8,32 +8,14 @@ load voters
 # One test starts 260 daemons.
 export BATS_TEST_TIMEOUT=$((600 * slowness))
 
-# join_at MEMBER NAME FLAGS...
-join_at() {
-    start_node "$2" --join "$(invite "$1")" "${@:3}"
-    wait_for "$2" synced
-}
-
 is_led_from() {
     [[ $(leader "$DISTDB_NODE") == "$1"? ]]
-}
-
-explains() {
-    [[ $(ctl --node "$1" explain) == *"$2"* ]]
 }
 
 # changes true|false ARGUMENTS...
 changes() {
     expect 0 ctl -o json member "${@:2}"
     [[ $output == *"\"changed\":$1"* ]]
-}
-
-# The first letter of a node's name is its zone.
-start_zones() {
-    local node
-    export DISTDB_NODE=$1
-    start_node "$1" --bootstrap --zone "${1:0:1}"
-    for node in "${@:2}"; do join_at "$1" "$node" --zone "${node:0:1}"; done
 }
 
 @test "three machines are replaced with no command but start and stop" {

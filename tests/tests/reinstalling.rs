@@ -8,7 +8,7 @@ use common::cluster::forming::Step;
 use common::config::Seating;
 use common::invitation::Verifier;
 use common::key::Key;
-use common::node::Input;
+use common::node::{HostFacts, Input};
 use common::ops::request::Request;
 use common::raft::Raft;
 use common::value::Value;
@@ -55,6 +55,25 @@ fn a_namesake_is_replaced_only_after_its_absence() {
     assert!(has_old(&fleet));
     fleet.run(4);
     assert!(!has_old(&fleet));
+}
+
+#[test]
+fn health_fails_while_a_vote_is_reserved_for_a_successor() {
+    let mut fleet = formed(1, 3);
+    fleet.stop(2);
+    fleet.run(ABSENCE + 1);
+    fleet.install(2, SECRET);
+    let has_two = |fleet: &Fleet| fleet.raft(0).is_some_and(|it| it.configuration().len() == 2);
+    assert!((0..4 * ABSENCE).any(|_| {
+        fleet.run(1);
+        has_two(&fleet)
+    }));
+    fleet.stop(2);
+    fleet.run(4);
+    for machine in 0..2 {
+        let health = fleet.node(machine).health_with(fleet.now, &HostFacts::default());
+        assert!(!health.ok && health.reason.contains("reserved for n2"), "{}", health.reason);
+    }
 }
 
 fn formed(seed: u64, count: usize) -> Fleet {

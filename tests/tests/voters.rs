@@ -10,6 +10,7 @@ use common::config::{Policy, Profile, Seating};
 use common::invitation::INVITATIONS_MAX;
 use common::key::Key;
 use common::ops::admin::TransferLeader;
+use common::ops::placement::LeaderZone;
 use common::ops::request::Request;
 use common::raft::configuration::Configuration;
 use common::value::Value;
@@ -163,6 +164,47 @@ fn one_zone_after_another_can_fail() {
     }
 }
 
+/// The member is the only one of the preferred zone, and fails as soon as it leads.
+#[test]
+fn the_leadership_waits_longer_after_each_failure_but_not_after_a_clean_restart() {
+    let mut trial = FleetRun::new(1, 3, 3, None);
+    let mut preferred = LeaderZone::new();
+    preferred.zone = Some(ZONES[1].to_owned());
+    trial.fleet.ask(0, Request::LeaderZone(preferred));
+    trial.heartbeats_until_led_by(1);
+    let mut return_after = |is_clean| {
+        if is_clean {
+            trial.stop_cleanly(1)
+        } else {
+            trial.fleet.stop(1)
+        }
+        trial.until("another leads", |_| true);
+        trial.fleet.start(1);
+        trial.heartbeats_until_led_by(1)
+    };
+    let clean = [true; 3].map(&mut return_after);
+    let crashed = [false; 6].map(&mut return_after);
+    let (timeouts, slack) = ([5, 10, 20, 40, 60, 60], 8);
+    let is_about = |waited, timeouts: usize| (timeouts * 4..timeouts * 4 + slack).contains(&waited);
+    assert!(clean.into_iter().all(|waited| is_about(waited, 5)), "{clean:?}");
+    assert!(crashed.into_iter().zip(timeouts).all(|(it, due)| is_about(it, due)), "{crashed:?}");
+    assert!(is_about(return_after(true), 5));
+}
+
+#[test]
+fn a_member_that_was_cut_off_blames_nobody_else() {
+    let mut trial = FleetRun::new(1, 4, 3, None);
+    trial.fleet.run(25);
+    trial.fleet.isolate(3);
+    trial.fleet.run(3);
+    trial.fleet.isolated.clear();
+    trial.fleet.run(3);
+    for machine in 0..4 {
+        let pending = trial.fleet.raft(machine).and_then(|it| it.pending_vote(trial.fleet.now));
+        assert_eq!(pending, None);
+    }
+}
+
 impl FleetRun {
     /// The machines are in the three zones in turn. The first ones vote, and the very first leads.
     fn new(seed: u64, machines: usize, seats: usize, forget_after_ms: Option<u64>) -> Self {
@@ -179,7 +221,8 @@ impl FleetRun {
     }
 
     fn place(&mut self, machine: usize, zone: &str) {
-        let profile = Profile { zone: Some(zone.into()), forget_after_ms: self.forget_after_ms };
+        let (zone, forget_after_ms) = (Some(zone.into()), self.forget_after_ms);
+        let profile = Profile { zone, forget_after_ms, ..Profile::default() };
         let policy = Policy { profile, seat_after_stop: Some(beats(AFTER_STOP)) };
         self.fleet.policies.insert(machine, policy);
     }
@@ -196,6 +239,14 @@ impl FleetRun {
         self.fleet.retire(machine);
         self.fleet.settle();
         self.fleet.stop(machine);
+    }
+
+    fn heartbeats_until_led_by(&mut self, machine: usize) -> usize {
+        let waited = (1..HEARTBEATS_MAX * 2).find(|_| {
+            self.fleet.run(1);
+            self.fleet.leader() == Some(machine)
+        });
+        waited.expect("it never leads")
     }
 
     fn any_order(&mut self) -> Vec<usize> {

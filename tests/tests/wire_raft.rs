@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use common::cluster::forming::{BootstrapContact, DiscoveryNodeInfo};
 use common::cluster::joining::Refusal;
-use common::config::Profile;
+use common::config::{Profile, VotingSettings};
 use common::identity::{InvitationId, LeaseId, NodeId, NodeName};
 use common::invitation::Ticket;
 use common::kv::outcome::{Outcome, Refused};
@@ -130,7 +130,8 @@ fn health_keeps_its_bytes_of_version_3() {
         Message::Absent(vec![(NodeId(7), Default::default())]),
         "010012 0107 0000000000",
     );
-    let profile = Profile { zone: Some("a".to_owned()), forget_after_ms: Some(5) };
+    let profile =
+        Profile { zone: Some("a".to_owned()), forget_after_ms: Some(5), ..Profile::default() };
     assert_message(Message::Profile(profile), "010013 010161 0105");
     assert_message(Message::Reaches(vec![NodeId(7)]), "010010 01 07");
     let name = "l".try_into().expect("a key");
@@ -139,6 +140,22 @@ fn health_keeps_its_bytes_of_version_3() {
     assert_message(decided, "0106 07 01 09");
     let what = Ask::ProposeUnder { rules: 5, command: Bytes::from_static(b"c") };
     assert_message(ModeMessage::Ask { ask: 1, term: Term(2), what }, "0101 01 02 03 05 0163");
+}
+
+#[test]
+fn votes_keep_their_bytes_of_version_4() {
+    let voting = VotingSettings { is_observer: true, seat_after_ms: Some(5) };
+    assert_message(Message::VotingProfile(Profile::default(), voting), "010014 0000 01 0105");
+    assert_message(Message::StopConfirmed, "010015");
+    assert_message(Message::Failures(vec![(NodeId(7), 2)]), "010016 01 07 02");
+    let mut members = json!(Configuration::alone(NodeId(7), name(), Default::default()));
+    let placement = json!({"profiles": {}, "leader_zone": null, "outgoing": null});
+    let voting = json!({ NodeId(7).to_string(): voting });
+    (members["seats"], members["version"]) =
+        (json!(0), json!([0xc000_0004_u32, placement, voting]));
+    let members: Configuration = serde_json::from_str(&members.to_string()).expect("it is valid");
+    let expected = "0107026e3101 KEY 00 00 00 848080800c 01 07 0000 00 00 01 07 01 0105";
+    assert_eq!(hex(&members), expected.replace(' ', ""));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use crate::modes::Mode;
 use crate::node::host_facts::HostFacts;
 use crate::node::recovery_advice::{Findings, RecoveryAdvice};
 use crate::node::syncing::hang;
-use crate::node::{Node, zones};
+use crate::node::{Node, voter_warnings, zones};
 use crate::ops::admin::{self, Purpose};
 use crate::ops::cluster::{Explain, Fact};
 use crate::ops::status::{MemberProgress, PeerState, PeerStatus, Status, Suspicion};
@@ -207,6 +207,7 @@ fn explain_raft(
         format!("{subject} don't work{}", why.unwrap_or_default())
     };
     facts.extend(zones::fact(status));
+    facts.extend(voter_warnings::facts(now, raft_mode.raft()));
     Explain { ok, verdict, facts, next }
 }
 

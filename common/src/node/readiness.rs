@@ -95,7 +95,8 @@ impl Node {
             .or_else(|reason| if needs_no_leader { Ok(reason) } else { Err(reason) })
     }
 
-    /// Healthy means: this node and all other members have caught up, and can store writes.
+    /// Healthy means: this node and all other members have caught up and can store writes, and no
+    /// vote is still to move. So the next planned stop is as safe as the members allow.
     fn check_members(&self, now: Time, host: &HostFacts, serves: Check) -> Check {
         let Check { ok, reason } = serves;
         let (up, all) = self.members_up();
@@ -119,9 +120,19 @@ impl Node {
         let refusal = led.and_then(|it| {
             it.takes_writes(now).and_then(|()| it.commits_writes().map_err(str::to_owned)).err()
         });
-        let ok = up == all && refusal.is_none();
-        let reasons: Vec<_> = self.lagging_members().chain(refusal).chain([reason]).collect();
+        let pending_vote = self.raft().and_then(|raft| raft.pending_vote(now));
+        let faults: Vec<_> = self.stopping_members().chain(refusal).chain(pending_vote).collect();
+        let ok = up == all && faults.is_empty();
+        let reasons: Vec<_> = self.lagging_members().chain(faults).chain([reason]).collect();
         Check { ok, reason: reasons.join("; ") }
+    }
+
+    /// The connected members that are about to stop, in words.
+    fn stopping_members(&self) -> impl Iterator<Item = String> {
+        let is_stopping =
+            |id| self.raft().is_some_and(|raft| raft.is_stopping(id) && raft.is_connected(id));
+        let stopping = self.other_members().filter(move |member| is_stopping(member.id));
+        stopping.map(|member| format!("{} is stopping", member.name))
     }
 
     /// The connected members that do not work, in words. This node is among them.

@@ -1,6 +1,7 @@
 //! Members that leave: how long each has been absent, and whether it stopped on purpose.
 //!
-//! 1. A node that is about to stop notifies all its peers.
+//! 1. For its vote, a member is absent until it has caught up, and after a failure until its
+//!    `probation` has ended. For its removal, it is absent until it connects.
 //! 2. Only the leader advances the clocks. So time without a majority counts against nobody, and
 //!    neither does a link that only a follower lacks.
 //! 3. It sends them to the voters once in an election timeout. Each voter passes its copy to the
@@ -10,14 +11,15 @@
 //! The clocks are never stored: after a restart of all voters, every member gets its full time to
 //! return. None of this affects safety.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::cluster::hello::Hello;
 use crate::identity::{Incarnation, NodeId};
 use crate::observe::Event;
+use crate::ops::status::MemberProgress;
 use crate::raft::message::{MemberAbsence, Message};
-use crate::raft::{Effects, Raft, RaftRole, SendTiming};
+use crate::raft::{Effects, Raft, RaftRole};
 use crate::time::{Time, millis};
 
 /// A copy is void after so many election timeouts under a leader that has not repeated it.
@@ -42,17 +44,17 @@ const JOINING_TIMEOUTS: u32 = 10;
 
 #[derive(Debug, Default)]
 pub(super) struct MemberAbsenceTracker {
-    /// The leader's clocks of the members that do not work, or a copy of them.
+    /// The leader's clocks of the absent members, or a copy of them.
     clocks: BTreeMap<NodeId, MemberAbsence>,
     updated: Time,
     /// When the leader last sent them, and whether the voters' copies may list anybody.
     sent: (Time, bool),
-    /// The nodes that have announced their stop, and have not restarted since. This may be one.
-    stopping: BTreeSet<NodeId>,
     /// The peers' processes. One that stops may connect again just before it ends.
     incarnations: BTreeMap<NodeId, Incarnation>,
     /// When this node's links ended.
     unlinked: BTreeMap<NodeId, Time>,
+    /// When the end of a link last left this node without a majority.
+    cut_off_at: Time,
 }
 
 impl MemberAbsenceTracker {
@@ -71,11 +73,6 @@ impl Raft {
 
     pub(super) fn absence_of(&self, member: NodeId) -> MemberAbsence {
         self.absences.clocks.get(&member).copied().unwrap_or_default()
-    }
-
-    /// Whether a member is about to stop, or has stopped on purpose.
-    pub(crate) fn is_stopping(&self, member: NodeId) -> bool {
-        self.absences.stopping.contains(&member)
     }
 
     /// Whether another member has stopped, or has had no link to this node for long.
@@ -108,45 +105,42 @@ impl Raft {
         others.filter(|node| !self.is_connected(*node))
     }
 
-    /// Notifies the peers, once, that this node is about to stop.
-    pub(crate) fn announce_stop(&mut self, effects: &mut Effects) {
-        if self.absences.stopping.insert(self.config.node) {
-            self.peers().for_each(|peer| self.send_at_version_3(peer, Message::Stopping, effects));
-        }
-    }
-
-    pub(super) fn send_at_version_3(&self, to: NodeId, message: Message, effects: &mut Effects) {
-        if self.version() >= 3 && self.sends_reports(to) {
-            self.send_if_connected(to, message, SendTiming::Now, effects);
-        }
-    }
-
-    pub(super) fn on_stopping(&mut self, from: NodeId) {
-        self.absences.stopping.insert(from);
-    }
-
-    pub(super) fn note_return(&mut self, hello: &Hello, effects: &mut Effects) {
-        let MemberAbsenceTracker { clocks, stopping, incarnations, unlinked, .. } =
+    /// A link has come up. Only now is it known whether the peer has failed.
+    pub(super) fn note_return(&mut self, now: Time, hello: &Hello, effects: &mut Effects) {
+        let MemberAbsenceTracker { clocks, incarnations, unlinked, cut_off_at, .. } =
             &mut self.absences;
         let peer = hello.node;
-        if incarnations.insert(peer, hello.incarnation) != Some(hello.incarnation) {
-            stopping.remove(&peer);
-        }
-        unlinked.remove(&peer);
         clocks
             .entry(peer)
             .and_modify(|it| *it = MemberAbsence { idle: it.idle, ..MemberAbsence::default() });
+        // If this node has lost most of its links, the fault is likely its own.
+        let has_lost_link = unlinked.remove(&peer).is_some_and(|at| at > *cut_off_at);
+        let has_failed = match incarnations.insert(peer, hello.incarnation) {
+            Some(last) if last == hello.incarnation => has_lost_link && !self.is_stopping(peer),
+            last => !self.stops.on_restart(peer) && last.is_some(),
+        };
+        // Before version 3, a clean stop looks like a crash.
+        if has_failed && self.version() >= 3 {
+            self.count_failure(now, peer);
+        }
+        self.review_probation(now, peer);
+        self.send_failures(now, peer, effects);
         if self.is_stopping(self.config.node) {
             self.send_at_version_3(peer, Message::Stopping, effects);
         }
     }
 
     pub(super) fn note_departure(&mut self, now: Time, peer: NodeId) {
+        self.review_probation(now, peer);
         let members = self.configurations.latest();
+        if !members.is_majority(|voter| voter == self.config.node || self.is_connected(voter)) {
+            self.absences.cut_off_at = now;
+        }
         self.absences.unlinked.insert(peer, now);
         self.absences.unlinked.retain(|node, _| members.get(*node).is_some());
         self.absences.incarnations.retain(|node, _| members.get(*node).is_some());
-        self.absences.stopping.retain(|node| members.get(*node).is_some());
+        self.stops.forget_all_but(members);
+        self.probation.forget_all_but(members);
     }
 
     /// This node or another has become the leader, and gets this node's copy.
@@ -179,7 +173,10 @@ impl Raft {
         self.absences.sent.1 = true;
         for (node, theirs) in listed {
             // What has worked under this leader has begun another absence.
-            if leader.progress.get(&node).is_some_and(|it| it.last_working_at == leader.since) {
+            let is_same = leader.progress.get(&node).is_some_and(|it| {
+                it.last_working_at == leader.since || self.is_unreliable(now, node)
+            });
+            if is_same {
                 let own = self.absences.clocks.entry(node).or_default();
                 own.idle = own.idle.max(theirs.idle);
                 own.down = own.down.max(theirs.down);
@@ -194,8 +191,13 @@ impl Raft {
         let timeout = self.config.election_timeout;
         // A pause of this node counts against nobody.
         let passed = now.since(self.absences.updated).min(timeout);
-        let failing = leader.progress.iter().filter(|(node, _)| !self.is_working(now, **node));
-        let clocks = failing.map(|(node, progress)| {
+        let is_present = |node| {
+            self.is_heard(now, node)
+                && self.progress_of(node) == MemberProgress::CaughtUp
+                && !self.is_unreliable(now, node)
+        };
+        let absent = leader.progress.iter().filter(|(node, _)| !is_present(**node));
+        let clocks = absent.map(|(node, progress)| {
             let (before, is_down) = (self.absences.clocks.get(node), !self.is_connected(*node));
             let has_stopped = self.is_stopping(*node) || before.is_some_and(|it| it.has_stopped);
             let unnoticed = now.since(progress.last_working_at).min(timeout);

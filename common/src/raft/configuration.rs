@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::capacity;
 use crate::cluster::hello::PROTOCOL;
 use crate::cluster::members::REMOVED_MAX;
-use crate::config::Profile;
+use crate::config::{Profile, VotingSettings};
 use crate::identity::{NAME_BYTES_MAX, NodeId, NodeName, PublicKey};
 use crate::raft::configuration::placement::{
-    ConfigVersionAndPlacement, PROFILE_BYTES, VoterPlacement,
+    ConfigVersionAndPlacement, PROFILE_BYTES, VOTING_BYTES, VoterPlacement,
 };
 use crate::sizes::ITEM_BYTES_MAX;
 use crate::term::Index;
@@ -30,7 +30,7 @@ const MEMBER_BYTES: usize = ID_BYTES + NAME_BYTES_MAX + 3 + size_of::<PublicKey>
 
 // A configuration is an entry of the log, and a part of the first item of a snapshot.
 const _: () = assert!(
-    (MEMBERS_MAX + 1) * (MEMBER_BYTES + PROFILE_BYTES) + REMOVED_MAX * ID_BYTES
+    (MEMBERS_MAX + 1) * (MEMBER_BYTES + PROFILE_BYTES + VOTING_BYTES) + REMOVED_MAX * ID_BYTES
         < ITEM_BYTES_MAX / 2
 );
 
@@ -43,7 +43,7 @@ pub struct Member {
     /// Whether it votes. If not, it gets the log, but does not count for majorities: it is a
     /// learner while a seat is free for it (thesis §4.2.1), and else an observer.
     pub votes: bool,
-    /// Whether it stays an observer even if a seat is free.
+    /// Whether it stays an observer even if a seat is free. A voter with this mark is replaced.
     pub is_observer: bool,
     /// The key that it joined with. It sends the members later ones itself, like its address.
     pub key: PublicKey,
@@ -212,6 +212,11 @@ impl Configuration {
         self.voters.iter().copied()
     }
 
+    /// The members that do not vote, but may get a vote automatically.
+    pub(crate) fn spares(&self) -> impl Iterator<Item = NodeId> {
+        self.members().filter(|(_, it)| !it.votes && !it.is_observer).map(|(node, _)| node)
+    }
+
     /// Whether `node` votes.
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.get(node).is_some_and(|member| member.votes)
@@ -266,7 +271,11 @@ impl Configuration {
                 let member = next.members.get_mut(node).filter(|member| !member.votes)?;
                 (member.votes, member.is_observer) = (true, false);
             }
-            Change::Demote(node) => next.members.get_mut(node).filter(|it| it.votes)?.votes = false,
+            Change::Demote(node) => {
+                let member = next.members.get_mut(node).filter(|it| it.votes)?;
+                member.votes = false;
+                member.is_observer |= self.profile_of(*node).voting.is_observer;
+            }
             Change::Seats(seats) => next.seats = Some(*seats).filter(|it| *it != self.seats)?,
             Change::Version(to) => next.version = Some(*to).filter(|it| *it > self.version)?,
             Change::Remove(node) if self.get(*node).is_none() && self.is_removed(*node) => {
@@ -296,13 +305,21 @@ impl Configuration {
     }
 
     pub(crate) fn profile_of(&self, node: NodeId) -> &Profile {
-        static DEFAULT: Profile = Profile { zone: None, forget_after_ms: None };
+        const VOTING: VotingSettings = VotingSettings { is_observer: false, seat_after_ms: None };
+        static DEFAULT: Profile = Profile { zone: None, forget_after_ms: None, voting: VOTING };
         self.placement.profiles.get(&node).unwrap_or(&DEFAULT)
     }
 
     /// This configuration with other profiles for some of its members.
     pub(crate) fn with_profiles(&self, changed: BTreeMap<NodeId, Profile>) -> Self {
         let mut next = self.clone();
+        for (node, profile) in &changed {
+            // Only a change counts, so an invitation's mark and an operator's promotion stay.
+            let is_observer = profile.voting.is_observer;
+            if is_observer != self.profile_of(*node).voting.is_observer {
+                next.members.entry(*node).and_modify(|it| it.is_observer = is_observer);
+            }
+        }
         let profiles = &mut next.placement.profiles;
         profiles.extend(changed);
         profiles.retain(|node, it| self.get(*node).is_some() && *it != Profile::default());
@@ -455,10 +472,13 @@ mod tests {
     #[test]
     fn a_placement_is_read_back_before_other_data_and_leaves_no_trace() {
         let (plain, zone) = (of(4).with_seats(3), "z".repeat(NAME_BYTES_MAX));
-        let profile = Profile { zone: Some(zone.clone()), forget_after_ms: Some(u64::MAX) };
-        let placed = plain.with_profiles([(NodeId(2), profile)].into());
+        let voting = VotingSettings::default();
+        let profile = Profile { zone: Some(zone.clone()), forget_after_ms: Some(u64::MAX), voting };
+        let placed = plain.with_profiles([(NodeId(2), profile.clone())].into());
         let placed = placed.with_leader_zone(Some(&zone)).with_outgoing(NodeId(2));
-        for it in [&plain, &placed] {
+        let voting = VotingSettings { is_observer: true, seat_after_ms: Some(u64::MAX) };
+        let observing = placed.with_profiles([(NodeId(2), Profile { voting, ..profile })].into());
+        for it in [&plain, &placed, &observing] {
             let bytes = postcard::to_stdvec(&(it, 7_u8)).expect("it has no unsized part");
             assert!(bytes.len() <= it.bytes());
             assert_eq!(postcard::from_bytes(&bytes), Ok((it.clone(), 7_u8)));

@@ -170,7 +170,7 @@ impl Raft {
     /// The members that may be promoted next. Their speed is measured by their answers.
     fn candidates(&self, now: Time) -> Vec<NodeId> {
         let RaftRole::Leader(leader) = &self.role else { return Vec::new() };
-        if !self.is_seat_open() {
+        if !self.is_seat_open(now) {
             return Vec::new();
         }
         let is_eligible = |(id, it): &(&NodeId, &FollowerProgress)| {

@@ -65,7 +65,7 @@ impl HealthMonitor {
     pub(super) fn on_peer_up(&mut self, now: Time, hello: &Hello) {
         self.exchange.on_peer_down(hello.node);
         if hello.protocol_max >= VERSION {
-            self.exchange.on_peer_up(now, hello.node);
+            self.exchange.on_peer_up(now, hello.node, hello.protocol_max);
         }
     }
 
@@ -132,7 +132,30 @@ impl Raft {
 
     /// Whether a member is this node, or is connected and supports the messages of version 3.
     pub(crate) fn sends_reports(&self, member: NodeId) -> bool {
-        member == self.config.node || self.health.exchange.includes(member)
+        self.supports(member, VERSION)
+    }
+
+    /// Whether a member is this node, or is connected and supports `version`, which is 3 or later.
+    pub(super) fn supports(&self, member: NodeId, version: u32) -> bool {
+        member == self.config.node || self.health.exchange.version_of(member) >= Some(version)
+    }
+
+    pub(super) fn send_at_version_3(&self, to: NodeId, message: Message, effects: &mut Effects) {
+        if self.version() >= 3 && self.sends_reports(to) {
+            self.send_if_connected(to, message, SendTiming::Now, effects);
+        }
+    }
+
+    /// For a message that leaves nothing in the log, and so need not wait for the finalization.
+    pub(super) fn send_on_link_of_version_4(
+        &self,
+        to: NodeId,
+        message: Message,
+        effects: &mut Effects,
+    ) {
+        if self.supports(to, 4) {
+            self.send_if_connected(to, message, SendTiming::Now, effects);
+        }
     }
 
     /// Whether this node would refuse writes for its quota. That matters only while it leads.
@@ -153,7 +176,13 @@ impl Raft {
 
     fn report_of(&self, member: NodeId) -> HealthReport {
         if member == self.config.node {
-            let (progress, obstacle) = (self.health.gauge.progress(), self.health.blocker);
+            // No leader promotes a member that has not caught up.
+            let least = match self.is_unrecorded_observer() {
+                true => MemberProgress::CatchingUp,
+                false => MemberProgress::CaughtUp,
+            };
+            let (progress, obstacle) =
+                (self.health.gauge.progress().max(least), self.health.blocker);
             HealthReport { progress, is_disk_full: self.free_space != FreeSpace::Free, obstacle }
         } else if self.is_connected(member) {
             self.health.exchange.of(member)
@@ -197,6 +226,10 @@ impl Raft {
         self.health.led_since = led_in.and(self.health.led_since.or(Some(now)));
         self.health.blocker = self.find_write_blocker(now);
         let (own, members) = (self.report_of(self.config.node), self.configuration().len());
+        let expired = self.health.exchange.expire(now, members);
+        for member in expired.into_iter().chain([self.config.node]) {
+            self.review_probation(now, member);
+        }
         let peers = self.health.exchange.due(now, own, members);
         if !peers.is_empty() {
             effects.send_early(Recipients::Each(peers.into()), Message::Health(own));
@@ -225,6 +258,7 @@ impl Raft {
         effects: &mut Effects,
     ) {
         self.health.exchange.on_report(now, from, report);
+        self.review_probation(now, from);
         self.consider_promotion(now, from, effects);
         if self.leader() == Some(from)
             && report.obstacle == Some(WriteStallCause::NoMajority)

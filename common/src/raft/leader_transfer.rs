@@ -86,8 +86,10 @@ impl Raft {
                 it.delay.at(now) < SLOW_TIME_MIN && it.match_index() >= self.commit_index
             };
             let is_preferred = self.configuration().is_in_leader_zone(*voter);
+            let is_reliable = !self.is_unreliable(now, *voter);
             progress.map(|it| {
-                (it.free_space == FreeSpace::Free, is_fast(it), is_preferred, it.match_index())
+                let has_space = it.free_space == FreeSpace::Free;
+                (has_space, is_fast(it), is_reliable, is_preferred, it.match_index())
             })
         })
     }
@@ -135,5 +137,15 @@ impl Raft {
         self.announce_stop(effects);
         // Without a successor, the members will notice on their own that this leader is gone.
         self.begin_transfer(now, None, effects);
+    }
+
+    /// A member has announced its stop. If a retiring leader hands over to it, it chooses again.
+    pub(super) fn retarget_retirement(&mut self, now: Time, member: NodeId, effects: &mut Effects) {
+        if let RaftRole::Leader(leader) = &mut self.role
+            && self.is_retiring
+            && leader.transfer.take_if(|transfer| transfer.target == member).is_some()
+        {
+            self.begin_transfer(now, None, effects);
+        }
     }
 }

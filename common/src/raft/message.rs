@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::Profile;
+use crate::config::{Profile, VotingSettings};
 use crate::identity::NodeId;
 use crate::ops::placement::read_zone;
 use crate::ops::status::MemberProgress;
@@ -83,17 +83,23 @@ pub enum Message {
     Reaches(Vec<NodeId>),
     /// The sender is about to stop. This and the next two are sent from version 3 on.
     Stopping,
-    /// The members that do not work: from the leader to the voters, or from one to a new leader.
+    /// The absent members: from the leader to the voters, or from one to a new leader.
     Absent(Vec<(NodeId, MemberAbsence)>),
     /// The sender asks the leader to record its settings.
     Profile(Profile),
+    /// `Profile` with the settings that it does not encode. From version 4 on.
+    VotingProfile(Profile, VotingSettings),
+    /// The answer to `Stopping`. This and the next go only to peers that support version 4.
+    StopConfirmed,
+    /// How often these members have failed lately.
+    Failures(Vec<(NodeId, u32)>),
 }
 
 /// For how long a member has been absent, by the leader's clock.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct MemberAbsence {
-    /// How long it has been down, silent or stalled.
+    /// How long it has been down, silent, behind or unreliable.
     pub(super) idle: Duration,
     /// How long it has not been connected.
     pub(super) down: Duration,
@@ -201,6 +207,9 @@ impl Message {
             | Self::Stopping
             | Self::Absent(_)
             | Self::Profile(_)
+            | Self::VotingProfile(..)
+            | Self::StopConfirmed
+            | Self::Failures(_)
             | Self::Reaches(_)
             | Self::Diverged { .. }
             | Self::Everywhere(_)
@@ -253,8 +262,12 @@ impl Message {
                 members.len() <= LISTED_MAX
                     && members.iter().all(|(_, it)| it.idle.max(it.down).as_secs() < NUMBER_MAX)
             }
-            Self::Profile(it) => it.zone.as_ref().is_none_or(|zone| read_zone(zone).is_ok()),
+            Self::Failures(members) => members.len() <= LISTED_MAX,
+            Self::Profile(it) | Self::VotingProfile(it, _) => {
+                it.zone.as_ref().is_none_or(|zone| read_zone(zone).is_ok())
+            }
             Self::Stopping
+            | Self::StopConfirmed
             | Self::Removed
             | Self::FeedFrom(_)
             | Self::Sated

@@ -39,8 +39,6 @@ pub(super) struct FollowerProgress {
     /// When the member last answered without being stalled, or else when this leader first knew of
     /// it.
     pub(super) last_working_at: Time,
-    /// When the member was last unfit for a vote, or else when this leader first knew of it.
-    pub(super) last_unfit_at: Time,
     /// When `match_index` last grew.
     pub(super) last_match_at: Time,
     /// The highest round of reads that it acknowledged.
@@ -96,7 +94,6 @@ impl FollowerProgress {
             last_snapshot_round: None,
             last_heard_at: None,
             last_working_at: now,
-            last_unfit_at: now,
             last_match_at: now,
             round: 0,
             round_sent: 0,

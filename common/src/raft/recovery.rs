@@ -165,6 +165,8 @@ impl Raft {
             health: Default::default(),
             policy: Default::default(),
             absences: Default::default(),
+            probation: Default::default(),
+            stops: Default::default(),
             zones: Default::default(),
             feeding: ObserverReplicationState::default(),
             successors: BTreeMap::new(),

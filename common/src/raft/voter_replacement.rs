@@ -4,8 +4,9 @@
 //! too many: the first is demoted by a second entry. One entry for both would change two voters,
 //! and the majorities before and after it need not overlap (thesis §4.1). Spec: Promote, Demote.
 //!
-//! The same two steps move a vote to another zone, but only to a member that has been fit for a
-//! while. `voter_selection` decides both steps.
+//! The same two steps move a vote to another zone, but only to a member that is steady
+//! (`probation`). `voter_selection` decides both steps, and lets every member tell whether one is
+//! still to come.
 //!
 //! A voter whose data was lost is removed before its successor is added. The seat is reserved
 //! meanwhile, or an observer would take it. It is reserved for the name, because the successor may
@@ -21,19 +22,46 @@ use std::time::Duration;
 
 use crate::identity::{NodeId, NodeName};
 use crate::ops::status::MemberProgress;
-use crate::raft::configuration::{Change, Configuration, Member};
+use crate::raft::configuration::{Change, Configuration};
+use crate::raft::message::MemberAbsence;
 use crate::raft::voter_selection::{
     VoterCandidate, VoterFitness, VoterTieBreakRank, choose_voters,
 };
 use crate::raft::{Effects, Raft, RaftRole};
-use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::Time;
 
-/// A member is steady once it has been fit for so many election timeouts.
-const STEADY_TIMEOUTS: u32 = 5;
-
 impl Raft {
+    /// Why the voters are not yet the best that the members allow, if that is so. Every member can
+    /// tell. It takes all observers that work for steady, since they soon will be.
+    #[doc(hidden)]
+    pub fn pending_vote(&self, now: Time) -> Option<String> {
+        let members = self.configuration();
+        let name = |node| members.get(node).map(|it| &it.name);
+        let voters = members.voters().count();
+        if voters > members.seats()
+            || !members.voters().eq(self.configurations.at(self.commit_index).voters())
+        {
+            return Some("a vote is moving".to_owned());
+        }
+        if let Some(successor) = self.reservations(now).next().filter(|_| voters < members.seats())
+        {
+            return Some(format!("a vote is reserved for {successor}, which is being replaced"));
+        }
+        let wanted = self.wanted_voters(now, members, |node| self.as_if_steady(node));
+        if let Some(next) = wanted.into_iter().find(|node| !members.is_voter(*node)) {
+            return Some(format!("a vote is still to move to {}", name(next)?));
+        }
+        let unreliable = members.voters().find(|it| self.is_unreliable(now, *it))?;
+        let is_better = |it: &NodeId| self.can_store(*it) && !self.is_unreliable(now, *it);
+        let (voter, spare) = (name(unreliable)?, name(members.spares().find(is_better)?)?);
+        Some(format!("{voter} has failed recently, and {spare} gets its vote if it keeps failing"))
+    }
+
+    fn as_if_steady(&self, node: NodeId) -> Option<(VoterFitness, VoterTieBreakRank)> {
+        self.can_store(node).then_some((VoterFitness::Fit, VoterTieBreakRank::Observer))
+    }
+
     /// Whether this leader may give `node` a vote.
     pub(super) fn has_seat_for(&self, now: Time, node: NodeId) -> bool {
         let members = self.configuration();
@@ -42,69 +70,69 @@ impl Raft {
         if member.is_observer || self.is_stopping(node) || self.zones.is_unrecorded(node) {
             return false;
         }
-        if voters < seats && self.has_reservation(now, &member.name) {
+        if voters < seats && self.reservations(now).any(|name| *name == member.name) {
             return true;
         }
-        let reserved = self.successors.keys().filter(|it| self.has_reservation(now, it)).count();
-        if voters + reserved >= seats && !(voters == seats && self.is_seat_open()) {
+        let is_for_stop = self.must_replace_stopping(now);
+        let reserved = if is_for_stop { 0 } else { self.reservations(now).count() };
+        if voters + reserved >= seats && !(voters == seats && self.is_seat_open(now)) {
             return false;
         }
-        let is_urgent = self.has_vacancy();
-        let rank_of = |other| match (other == node, is_urgent) {
-            (true, true) => Some(VoterTieBreakRank::Applicant),
-            (false, true) => self.is_fit(now, other).then_some(VoterTieBreakRank::Observer),
-            (true, false) => self.is_steady(now, other).then_some(VoterTieBreakRank::Applicant),
-            (false, false) => self.is_steady(now, other).then_some(VoterTieBreakRank::Observer),
+        let is_urgent = self.has_vacancy(now);
+        let takes_any = is_for_stop && self.loses_majority_for_sure(members);
+        let standing_of = |other| {
+            let is_ready = match is_urgent {
+                true => other == node || self.is_heard(now, other) && self.is_fit(other),
+                false => self.is_heard(now, other) && self.is_steady(now, other),
+            };
+            let fitness = match self.is_unreliable(now, other) {
+                true => takes_any.then_some(VoterFitness::Failing)?,
+                false => VoterFitness::Fit,
+            };
+            let rank = match other == node {
+                true => VoterTieBreakRank::Applicant,
+                false => VoterTieBreakRank::Observer,
+            };
+            is_ready.then_some((fitness, rank))
         };
-        self.wanted_voters(members, rank_of).contains(&node)
+        self.wanted_voters(now, members, standing_of).contains(&node)
     }
 
     /// Whether a member should be promoted.
-    pub(super) fn is_seat_open(&self) -> bool {
-        self.has_vacancy() || matches!(&self.role, RaftRole::Leader(leader) if leader.is_unbalanced)
+    pub(super) fn is_seat_open(&self, now: Time) -> bool {
+        self.has_vacancy(now)
+            || matches!(&self.role, RaftRole::Leader(leader) if leader.is_unbalanced)
     }
 
     /// Whether a seat is free, or its voter is away.
-    fn has_vacancy(&self) -> bool {
+    fn has_vacancy(&self, now: Time) -> bool {
         let members = self.configuration();
-        members.voters().count() < members.seats() || members.voters().any(|it| self.is_away(it))
+        members.voters().count() < members.seats()
+            || members.voters().any(|voter| self.is_away(now, voter))
     }
 
-    fn is_away(&self, voter: NodeId) -> bool {
-        let absence = self.absence_of(voter);
-        let after_stop = self.policy.seat_after_stop.filter(|_| absence.has_stopped);
-        absence.idle >= self.seat_timeout() || after_stop.is_some_and(|it| absence.down >= it)
+    fn is_away(&self, now: Time, voter: NodeId) -> bool {
+        let MemberAbsence { idle, down, has_stopped } = self.absence_of(voter);
+        let short = self.policy.seat_after_stop;
+        if self.is_flapping(now, voter) && idle >= short.unwrap_or(self.seat_timeout()) {
+            return true;
+        }
+        let is_back = self.progress_of(voter) == MemberProgress::CaughtUp
+            && (!self.leads() || self.is_heard(now, voter));
+        !is_back && idle >= self.seat_timeout()
+            || has_stopped && short.is_some_and(|it| down >= it)
+            || self.is_stopping(voter) && self.must_replace_stopping(now)
     }
 
-    /// Whether a member could take a vote or the leadership now.
-    fn is_fit(&self, now: Time, node: NodeId) -> bool {
-        let RaftRole::Leader(leader) = &self.role else { return false };
-        self.is_heard(now, node)
-            && self.progress_of(node) == MemberProgress::CaughtUp
-            && self.can_store(node)
-            && !self.is_stopping(node)
-            && leader.progress.get(&node).is_none_or(|it| !it.feed.lags(now))
-    }
-
-    pub(super) fn is_steady(&self, now: Time, node: NodeId) -> bool {
-        let RaftRole::Leader(leader) = &self.role else { return false };
-        let fit_for = leader.progress.get(&node).map(|it| now.since(it.last_unfit_at));
-        fit_for >= Some(self.config.election_timeout * STEADY_TIMEOUTS) && self.is_fit(now, node)
-    }
-
-    /// At each heartbeat, the leader checks whether the zones call for other voters.
+    /// At each heartbeat, the leader checks whether a steady observer would be the better voter.
     pub(super) fn review_balance(&mut self, now: Time) {
         let members = self.configuration();
-        let (mut unfit, mut is_unbalanced) = (Vec::new(), false);
-        if self.leads() && members.has_zones() {
-            unfit.extend(members.members().map(|it| it.0).filter(|it| !self.is_fit(now, *it)));
-            let rank_of = |node| self.is_steady(now, node).then_some(VoterTieBreakRank::Observer);
-            is_unbalanced = !self.wanted_voters(members, rank_of).into_iter().eq(members.voters());
-        }
-        let RaftRole::Leader(leader) = &mut self.role else { return };
-        leader.is_unbalanced = is_unbalanced;
-        for node in unfit {
-            leader.progress.entry(node).and_modify(|it| it.last_unfit_at = now);
+        let is_unbalanced = self.leads() && members.spares().next().is_some() && {
+            let steady = |node| self.as_if_steady(node).filter(|_| self.is_steady(now, node));
+            !self.wanted_voters(now, members, steady).into_iter().eq(members.voters())
+        };
+        if let RaftRole::Leader(leader) = &mut self.role {
+            leader.is_unbalanced = is_unbalanced;
         }
     }
 
@@ -115,41 +143,40 @@ impl Raft {
         members: &Configuration,
         zone: Option<&str>,
     ) -> bool {
-        let wanted = self.wanted_voters(members, |it| {
-            self.is_working(now, it).then_some(VoterTieBreakRank::Observer)
-        });
+        let wanted = self.wanted_voters(now, members, |node| self.as_if_steady(node));
         wanted.iter().any(|node| !members.is_voter(*node) && members.zone_of(*node) == zone)
     }
 
-    /// The best voters among the present ones, and the non-voters that have a rank.
+    /// The best voters among the present ones, and the spares that have a standing.
     fn wanted_voters(
         &self,
+        now: Time,
         members: &Configuration,
-        rank_of: impl Fn(NodeId) -> Option<VoterTieBreakRank>,
+        standing_of: impl Fn(NodeId) -> Option<(VoterFitness, VoterTieBreakRank)>,
     ) -> BTreeSet<NodeId> {
-        let others = members.members().filter(|(_, it)| !it.votes && !it.is_observer);
-        let others = others.filter_map(|(node, _)| {
-            let (zone, idle) = (members.zone_of(node), Duration::ZERO);
-            Some(VoterCandidate {
-                node,
-                zone,
-                fitness: VoterFitness::Fit,
-                rank: rank_of(node)?,
-                idle,
-            })
+        let spares = members.spares().filter_map(|node| {
+            let ((fitness, rank), zone) = (standing_of(node)?, members.zone_of(node));
+            Some(VoterCandidate { node, zone, fitness, rank, idle: Duration::ZERO })
         });
-        let all = members.voters().map(|voter| self.incumbent(members, voter)).chain(others);
+        let all = members.voters().map(|voter| self.incumbent(now, members, voter)).chain(spares);
         choose_voters(members.seats(), members.leader_zone(), all.collect())
     }
 
     /// A voter counts as fit until it is away, so that a restart moves no vote.
-    fn incumbent<'a>(&self, members: &'a Configuration, node: NodeId) -> VoterCandidate<'a> {
-        let fitness = match (self.is_away(node), members.outgoing() == Some(node)) {
+    fn incumbent<'a>(
+        &self,
+        now: Time,
+        members: &'a Configuration,
+        node: NodeId,
+    ) -> VoterCandidate<'a> {
+        let is_outgoing =
+            members.outgoing() == Some(node) || members.get(node).is_some_and(|it| it.is_observer);
+        let fitness = match (self.is_away(now, node), is_outgoing) {
             (true, _) => VoterFitness::Away,
             (false, true) => VoterFitness::Outgoing,
             (false, false) => VoterFitness::Fit,
         };
-        let rank = match (node == self.config.node, self.progress_of(node)) {
+        let rank = match (self.leader() == Some(node), self.progress_of(node)) {
             (true, _) => VoterTieBreakRank::Leader,
             (false, MemberProgress::CaughtUp) => VoterTieBreakRank::Voter,
             (false, _) => VoterTieBreakRank::LaggingVoter,
@@ -162,18 +189,17 @@ impl Raft {
         self.config.seating.seat_after.max(self.config.election_timeout)
     }
 
-    /// A successor keeps its reservation as long as a voter would keep its seat, and beyond that
-    /// while it is catching up.
-    fn has_reservation(&self, now: Time, name: &NodeName) -> bool {
-        let RaftRole::Leader(leader) = &self.role else { return false };
-        let (members, node) = (self.configuration(), self.configuration().named(name));
-        let has_space =
-            |node| leader.progress.get(&node).is_some_and(|it| it.free_space == FreeSpace::Free);
-        let is_catching_up = node.is_some_and(|node| has_space(node) && self.is_working(now, node));
-        let is_coming = |since: &Time| now.since(*since) < self.seat_timeout() || is_catching_up;
-        let needs_seat = |member: &Member| !member.votes && !member.is_observer;
-        self.successors.get(name).is_some_and(is_coming)
-            && node.and_then(|node| members.get(node)).is_none_or(needs_seat)
+    /// The names for which seats are reserved. A successor keeps its reservation as long as a voter
+    /// would keep its seat, and beyond that while it is catching up.
+    fn reservations(&self, now: Time) -> impl Iterator<Item = &NodeName> {
+        let members = self.configuration();
+        let valid = self.successors.iter().filter(move |(name, since)| {
+            let is_recent = now.since(**since) < self.seat_timeout();
+            members.named(name).map_or(is_recent, |node| {
+                members.spares().any(|it| it == node) && (is_recent || self.can_store(node))
+            })
+        });
+        valid.map(|(name, _)| name)
     }
 
     /// The configuration at `index` is being applied. If it removes a voter, reserves the seat for
@@ -201,7 +227,7 @@ impl Raft {
     fn least_wanted(&self, now: Time) -> Option<NodeId> {
         let members = self.configuration();
         let voters = members.voters().map(|node| {
-            let it = self.incumbent(members, node);
+            let it = self.incumbent(now, members, node);
             let works = self.is_working(now, node) && !self.is_stopping(node);
             let fails = !works && it.rank != VoterTieBreakRank::Leader;
             if fails {

@@ -1,5 +1,5 @@
-//! The pure function that chooses the voters. Promotion, demotion and swaps all call it, so none of
-//! them undoes another.
+//! The pure function that chooses the voters. Promotion, demotion, swaps and `health` all call it,
+//! so none of them contradicts another.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,11 +23,11 @@ pub(super) struct VoterCandidate<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum VoterFitness {
     Fit,
-    /// The member does not work at the moment.
+    /// The member does not work at the moment, or is unreliable.
     Failing,
-    /// An operator has swapped the member for another.
+    /// An operator has swapped the member for another, or has declared it an observer.
     Outgoing,
-    /// The member has not worked for so long that it is to be replaced.
+    /// The member is to be replaced: it has been absent for long, or its stop would end the majority.
     Away,
 }
 

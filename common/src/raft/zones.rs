@@ -8,10 +8,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::config::{Policy, Profile};
+use crate::config::{Policy, Profile, VotingSettings};
 use crate::identity::NodeId;
 use crate::raft::message::Message;
-use crate::raft::{Effects, Raft};
+use crate::raft::probation::PROBATION_TIMEOUTS_MIN;
+use crate::raft::{Effects, Raft, RaftRole};
 use crate::time::Time;
 
 /// A leader that hands over because of its slow disk does not volunteer for this long.
@@ -52,12 +53,16 @@ impl Raft {
         let Some(leader) = self.leader().filter(|_| is_due) else { return };
         self.zones.speaks_at = now + self.config.election_timeout / 2;
         let (own, members) = (self.config.node, self.configuration());
-        if *members.profile_of(own) != self.policy.profile {
-            let profile = self.policy.profile.clone();
+        let profile = self.recordable(self.policy.profile.clone());
+        if *members.profile_of(own) != profile {
+            let voting = profile.voting;
             if leader == own {
-                self.on_profile(own, profile);
-            } else {
+                self.zones.unrecorded.insert(own, profile);
+            } else if voting == VotingSettings::default() {
                 self.send_at_version_3(leader, Message::Profile(profile), effects);
+            } else {
+                let message = Message::VotingProfile(profile, voting);
+                self.send_on_link_of_version_4(leader, message, effects);
             }
         } else if members.is_in_leader_zone(own)
             && !members.is_in_leader_zone(leader)
@@ -68,9 +73,31 @@ impl Raft {
         }
     }
 
-    pub(super) fn on_profile(&mut self, from: NodeId, profile: Profile) {
+    /// The part of a profile that the cluster's version can record.
+    fn recordable(&self, profile: Profile) -> Profile {
+        let voting = if self.version() >= 4 { profile.voting } else { VotingSettings::default() };
+        Profile { voting, ..profile }
+    }
+
+    /// Whether this node should not vote, but could still be promoted.
+    pub(crate) fn is_unrecorded_observer(&self) -> bool {
+        self.policy.profile.voting.is_observer
+            && self
+                .configuration()
+                .get(self.config.node)
+                .is_none_or(|it| !it.votes && !it.is_observer)
+    }
+
+    pub(super) fn on_profile(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        profile: Profile,
+        effects: &mut Effects,
+    ) {
         if self.leads() && self.version() >= 3 {
-            self.zones.unrecorded.insert(from, profile);
+            self.zones.unrecorded.insert(from, self.recordable(profile));
+            self.record_profiles(now, effects);
         }
     }
 
@@ -88,8 +115,11 @@ impl Raft {
 
     /// Hands over to a volunteer if it is in the preferred zone, and this leader is not.
     pub(super) fn yield_to_zone(&mut self, now: Time, to: NodeId, effects: &mut Effects) {
+        let RaftRole::Leader(leader) = &self.role else { return };
         let members = self.configuration();
-        if self.leads()
+        // An operator who has moved the leadership gets the time to stop the former leader.
+        if now.since(leader.since) >= self.config.election_timeout * PROBATION_TIMEOUTS_MIN
+            && leader.progress.get(&to).is_some_and(|it| !it.feed.lags(now))
             && members.is_voter(to)
             && members.is_in_leader_zone(to)
             && !members.is_in_leader_zone(self.config.node)

@@ -3,7 +3,8 @@
 //! 1. Draining: the clients that wait for `stopping`, such as gateways, are answered. The node
 //!    serves as usual until they have finished their work and disconnected.
 //! 2. Retiring: the socket is removed, and new requests are refused. The node transfers its
-//!    leadership, and answers the open requests of its clients and of other nodes.
+//!    leadership, and answers the open requests of its clients and of other nodes. If its stop would
+//!    end the majority, it waits until an observer has its vote.
 //! 3. The remaining clients are notified that the node is stopping, and everything is sent.
 //!
 //! Each step has a deadline, counted from the signal. The process must have ended after 5 s.
@@ -166,6 +167,7 @@ impl Driver {
 
     /// Whether the loop can end: there is nothing left to hand over or to answer, or no time.
     pub(super) fn may_end(&mut self) -> bool {
+        let is_vote_needed = self.shutdown.is_some() && self.is_vote_needed();
         let Some(GracefulShutdown { until, step, .. }) = &mut self.shutdown else { return false };
         let (now, node) = (Instant::now(), &self.node);
         let is_alone = !node.other_members().any(|member| node.is_connected(member.id));
@@ -185,8 +187,13 @@ impl Driver {
         }
         let is_done = matches!(step, ShutdownPhase::Retiring)
             && (is_alone || !node.is_handing_over() && !node.owes_answers())
-            && self.clients.are_answered();
+            && self.clients.are_answered()
+            && !is_vote_needed;
         is_done || *until <= now
+    }
+
+    fn is_vote_needed(&self) -> bool {
+        self.node.raft().is_some_and(|raft| raft.must_delay_stop(self.now()))
     }
 
     /// Answers the remaining clients, and sends everything.

@@ -163,7 +163,10 @@ fn after_raft(kind: &Raft) -> Option<Raft> {
         Raft::Reaches(_) => Raft::Stopping,
         Raft::Stopping => Raft::Absent(vec![(node, Default::default())]),
         Raft::Absent(_) => Raft::Profile(Default::default()),
-        Raft::Profile(_) => return None,
+        Raft::Profile(_) => Raft::VotingProfile(Default::default(), Default::default()),
+        Raft::VotingProfile(..) => Raft::StopConfirmed,
+        Raft::StopConfirmed => Raft::Failures(vec![(node, u32::MAX)]),
+        Raft::Failures(_) => return None,
     })
 }
 

@@ -6,11 +6,14 @@ use std::fmt;
 use serde::de::{self, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::config::Profile;
+use crate::config::{Profile, VotingSettings};
 use crate::identity::{NAME_BYTES_MAX, NodeId};
 
 /// The most bytes of a member's id and profile, and of the other fields together.
 pub(super) const PROFILE_BYTES: usize = NAME_BYTES_MAX + 24;
+
+/// The most bytes of a member's id and voting settings.
+pub(super) const VOTING_BYTES: usize = 24;
 
 /// The inputs for the choice of voters and leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,17 +27,28 @@ pub(super) struct VoterPlacement {
 
 impl VoterPlacement {
     pub(super) fn bytes(&self) -> usize {
-        if *self == Self::default() { 0 } else { PROFILE_BYTES * (self.profiles.len() + 1) }
+        if *self == Self::default() {
+            return 0;
+        }
+        PROFILE_BYTES * (self.profiles.len() + 1) + VOTING_BYTES * self.voting().count()
+    }
+
+    /// The voting settings that differ from the default.
+    fn voting(&self) -> impl Iterator<Item = (NodeId, VotingSettings)> {
+        let all = self.profiles.iter().map(|(node, profile)| (*node, profile.voting));
+        all.filter(|(_, voting)| *voting != VotingSettings::default())
     }
 }
 
 /// The last field of an encoded configuration: its version, and the placement unless that is empty.
 ///
 /// The encoding is positional, and more data follows a configuration. So a bit of the version says
-/// whether a placement follows. Without one, the bytes are those of the earlier versions.
+/// whether a placement follows, and another whether voting settings follow that. Without them, the
+/// bytes are those of the earlier versions.
 pub(super) struct ConfigVersionAndPlacement(pub(super) u32, pub(super) VoterPlacement);
 
 const HAS_PLACEMENT: u32 = 1 << 31;
+const HAS_VOTING: u32 = 1 << 30;
 
 impl Serialize for ConfigVersionAndPlacement {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -42,7 +56,11 @@ impl Serialize for ConfigVersionAndPlacement {
         if *placement == VoterPlacement::default() {
             return version.serialize(serializer);
         }
-        (version | HAS_PLACEMENT, placement).serialize(serializer)
+        let voting: BTreeMap<_, _> = placement.voting().collect();
+        if voting.is_empty() {
+            return (version | HAS_PLACEMENT, placement).serialize(serializer);
+        }
+        (version | HAS_PLACEMENT | HAS_VOTING, placement, voting).serialize(serializer)
     }
 }
 
@@ -51,7 +69,7 @@ impl<'de> Deserialize<'de> for ConfigVersionAndPlacement {
         if deserializer.is_human_readable() {
             deserializer.deserialize_any(ConfigVersionVisitor)
         } else {
-            deserializer.deserialize_tuple(2, ConfigVersionVisitor)
+            deserializer.deserialize_tuple(3, ConfigVersionVisitor)
         }
     }
 }
@@ -81,7 +99,15 @@ impl<'de> Visitor<'de> for ConfigVersionVisitor {
         if version & HAS_PLACEMENT == 0 {
             return Ok(ConfigVersionAndPlacement(version, VoterPlacement::default()));
         }
-        let placement = fields.next_element()?.ok_or_else(|| missing("placement"))?;
-        Ok(ConfigVersionAndPlacement(version & !HAS_PLACEMENT, placement))
+        let mut placement: VoterPlacement =
+            fields.next_element()?.ok_or_else(|| missing("placement"))?;
+        if version & HAS_VOTING != 0 {
+            let voting: BTreeMap<NodeId, VotingSettings> =
+                fields.next_element()?.ok_or_else(|| missing("voting"))?;
+            for (node, settings) in voting {
+                placement.profiles.entry(node).or_default().voting = settings;
+            }
+        }
+        Ok(ConfigVersionAndPlacement(version & !(HAS_PLACEMENT | HAS_VOTING), placement))
     }
 }

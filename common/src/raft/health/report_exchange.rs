@@ -4,7 +4,7 @@
 //! and expires otherwise. So a lost message does no lasting harm, and a sound cluster sends
 //! nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::identity::NodeId;
@@ -23,8 +23,8 @@ const REPEATS_MISSED_MAX: u32 = 5;
 
 #[derive(Debug, Default)]
 pub(super) struct HealthReportExchange {
-    /// The connected peers that know reports.
-    peers: BTreeSet<NodeId>,
+    /// The connected peers that know reports, and the newest version of each.
+    peers: BTreeMap<NodeId, u32>,
     /// The peers that have not been sent a report yet.
     new: Vec<NodeId>,
     /// The last report to all of them, and when it was sent.
@@ -35,8 +35,8 @@ pub(super) struct HealthReportExchange {
 
 impl HealthReportExchange {
     /// A peer counts as catching up until its first report arrives.
-    pub(super) fn on_peer_up(&mut self, now: Time, peer: NodeId) {
-        self.peers.insert(peer);
+    pub(super) fn on_peer_up(&mut self, now: Time, peer: NodeId, version: u32) {
+        self.peers.insert(peer, version);
         self.new.push(peer);
         let unknown = HealthReport { progress: MemberProgress::CatchingUp, ..HealthReport::SOUND };
         self.received.insert(peer, (unknown, now));
@@ -51,13 +51,13 @@ impl HealthReportExchange {
     pub(super) fn on_report(&mut self, now: Time, from: NodeId, report: HealthReport) {
         if report == HealthReport::SOUND {
             self.received.remove(&from);
-        } else if self.peers.contains(&from) {
+        } else if self.peers.contains_key(&from) {
             self.received.insert(from, (report, now));
         }
     }
 
-    pub(super) fn includes(&self, peer: NodeId) -> bool {
-        self.peers.contains(&peer)
+    pub(super) fn version_of(&self, peer: NodeId) -> Option<u32> {
+        self.peers.get(&peer).copied()
     }
 
     /// A peer of an older version counts as sound.
@@ -71,10 +71,16 @@ impl HealthReportExchange {
         is_bad && !self.peers.is_empty() || !self.received.is_empty()
     }
 
-    /// Drops the expired reports, and returns the peers that get this node's `own` now.
+    /// Drops the expired reports, and returns their senders.
+    pub(super) fn expire(&mut self, now: Time, members: usize) -> Vec<NodeId> {
+        let lifetime = repeat_interval(members) * REPEATS_MISSED_MAX;
+        let expired = self.received.extract_if(.., |_, (_, at)| now.since(*at) >= lifetime);
+        expired.map(|(peer, _)| peer).collect()
+    }
+
+    /// The peers that get this node's `own` report now.
     pub(super) fn due(&mut self, now: Time, own: HealthReport, members: usize) -> Vec<NodeId> {
-        let repeat = REPEAT_PER_MEMBER * u32::try_from(members).unwrap_or(0).max(MEMBERS_MIN);
-        self.received.retain(|_, (_, at)| now.since(*at) < repeat * REPEATS_MISSED_MAX);
+        let repeat = repeat_interval(members);
         let new = std::mem::take(&mut self.new);
         let is_current =
             |(report, at)| report == own && (own == HealthReport::SOUND || now.since(at) < repeat);
@@ -82,6 +88,10 @@ impl HealthReportExchange {
             return new;
         }
         self.sent = Some((own, now));
-        self.peers.iter().copied().collect()
+        self.peers.keys().copied().collect()
     }
+}
+
+fn repeat_interval(members: usize) -> Duration {
+    REPEAT_PER_MEMBER * u32::try_from(members).unwrap_or(0).max(MEMBERS_MIN)
 }

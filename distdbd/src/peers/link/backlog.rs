@@ -86,6 +86,9 @@ impl MessageLane {
                 | Raft::Stopping
                 | Raft::Absent(_)
                 | Raft::Profile(_)
+                | Raft::VotingProfile(..)
+                | Raft::StopConfirmed
+                | Raft::Failures(_)
                 | Raft::Unfed(_) => Self::Urgent,
                 Raft::Append(_)
                 | Raft::Fed(_)

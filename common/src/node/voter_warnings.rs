@@ -1,0 +1,84 @@
+//! What `explain` says about votes, and about the settings that decide who keeps a vote or stays a
+//! member.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::config::Profile;
+use crate::identity::NodeName;
+use crate::ops::cluster::Fact;
+use crate::raft::Raft;
+use crate::raft::configuration::Configuration;
+use crate::time::Time;
+
+/// The warnings; none if all is well.
+pub(super) fn facts(now: Time, raft: &Raft) -> impl Iterator<Item = Fact> {
+    let members = raft.configuration();
+    let pending = raft.pending_vote(now).map(|it| format!("{it}; wait for distdbctl health"));
+    let votes = [pending.or_else(|| voting_observer(members)), unrecorded_observer(raft)];
+    let settings = [differing_forget_after(members), differing_seat_after(members)];
+    let all = votes.map(|is| ("votes", is)).into_iter().chain(settings.map(|is| ("settings", is)));
+    all.filter_map(|(what, is)| Some(Fact { what: what.to_owned(), is: is?, ok: false }))
+}
+
+fn voting_observer(members: &Configuration) -> Option<String> {
+    let (_, member) = members.members().find(|(_, it)| it.votes && it.is_observer)?;
+    Some(format!("{} runs with --observer, but votes until a member can replace it", member.name))
+}
+
+fn unrecorded_observer(raft: &Raft) -> Option<String> {
+    let is = "--observer needs cluster version 4, and until then this node reports that it is \
+              catching up; run distdbctl upgrade finalize";
+    (raft.is_unrecorded_observer() && raft.is_member() && raft.version() < 4).then(|| is.to_owned())
+}
+
+fn differing_forget_after(members: &Configuration) -> Option<String> {
+    let values =
+        differences(members, |it| it.forget_after_ms.filter(|ms| *ms != u64::MAX), "never")?;
+    let all = members.members().filter(|(id, _)| members.profile_of(*id).forget_after_ms.is_none());
+    let exposed: Vec<_> = all.map(|(_, member)| &member.name).collect();
+    (!exposed.is_empty()).then(|| {
+        format!(
+            "--forget-after differs ({values}), and the leader's applies to {}; give each member \
+             its own, which may be never",
+            few_of(exposed)
+        )
+    })
+}
+
+fn differing_seat_after(members: &Configuration) -> Option<String> {
+    members.spares().next()?;
+    let values = differences(members, |it| it.voting.seat_after_ms, "the default")?;
+    Some(format!("--seat-after differs ({values}), and the leader's applies; use one value"))
+}
+
+/// The values of a duration among the members that may lead, if they differ. `unset` is the word
+/// for none.
+fn differences(
+    members: &Configuration,
+    setting: fn(&Profile) -> Option<u64>,
+    unset: &str,
+) -> Option<String> {
+    let mut by_value: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (id, member) in members.members().filter(|(_, it)| it.votes || !it.is_observer) {
+        by_value.entry(setting(members.profile_of(id))).or_default().push(&member.name);
+    }
+    let in_words = |ms| humantime::format_duration(Duration::from_millis(ms)).to_string();
+    let values = by_value.into_iter().map(|(ms, names)| {
+        format!("{} on {}", ms.map_or(unset.to_owned(), in_words), few_of(names))
+    });
+    let values: Vec<_> = values.collect();
+    (values.len() > 1).then(|| values.join("; "))
+}
+
+/// A fleet's names would fill the screen.
+const NAMES_MAX: usize = 3;
+
+fn few_of(mut names: Vec<&NodeName>) -> String {
+    names.sort();
+    let first: Vec<_> = names.iter().take(NAMES_MAX).map(|name| name.as_str()).collect();
+    match names.len() - first.len() {
+        0 => first.join(", "),
+        more => format!("{} and {more} more", first.join(", ")),
+    }
+}
