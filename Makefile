@@ -72,7 +72,7 @@ UNITS := lib/systemd/system
 STATIC := -C target-feature=+crt-static -C strip=symbols --cfg getrandom_backend="linux_getrandom" \
     -C link-arg=$(CURDIR)/distdbd/src/static_nss.c -C link-arg=-l:libc.a
 
-.PHONY: bench-limits build build-quick test cluster cluster-stop verify fix public-items spec spec-quick spec-full sim sim-fleet trace-check trace-quick fuzz fuzz-quick \
+.PHONY: bench-limits build build-quick test cluster cluster-stop verify fix public-items spec spec-quick spec-full sim sim-fleet sim-operator trace-check trace-quick fuzz fuzz-quick \
     check-all compat soak upgrade nginx haproxy bench-dns client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-queue bench-agents bench-members measure install deb deb-check rehearsal static image manual clean help
 
 ##@ Everyday
@@ -203,6 +203,9 @@ sim: ## run random histories in the simulator: SEEDS=200 from FIRST=1 on, or jus
 
 sim-fleet: ## replace REPLACEMENTS=1000 machines of a simulated fleet of 9, under a writer
 	TEST_PART=all REPLACEMENTS=$(or $(REPLACEMENTS),1000) cargo test --locked --workspace --test all voters::replacements -- --nocapture
+
+sim-operator: ## let an operator who trusts `health` stop machines and zones of SEEDS=200 simulated fleets
+	TEST_SEEDS=$(SEEDS) cargo test --locked --workspace --test all operator::writes_survive
 
 trace-check: ## validate traces of real clusters, and of SEEDS=200 simulated ones, against the specifications of LAB=all
 	@[ -n "$${TLC:-}" ] || command -v tlc >/dev/null || .ci/tools java pip

@@ -23,6 +23,7 @@ mod kit;
 mod linearizability;
 mod model;
 mod mutants;
+mod operator;
 mod properties;
 mod recovery;
 mod reinstalling;

@@ -140,6 +140,16 @@ impl Fleet {
         self.step(machine, Input::Retire);
     }
 
+    /// The second half: what the node has sent still arrives.
+    pub(super) fn exit(&mut self, machine: usize) {
+        let (mut sent, others): (VecDeque<_>, _) =
+            self.queue.drain(..).partition(|(from, ..)| *from == Some(machine));
+        self.queue = others;
+        self.stop(machine);
+        sent.append(&mut self.queue);
+        self.queue = sent;
+    }
+
     /// Puts an empty machine with a new name in the place of one that is off.
     pub(super) fn exchange(&mut self, machine: usize, name: &str) {
         let address = format!("{name}:7101");
@@ -217,6 +227,10 @@ impl Fleet {
     pub(super) fn settle(&mut self) {
         self.deliver(DELIVERIES_MAX);
         assert!(self.queue.is_empty(), "the nodes never stop talking");
+    }
+
+    pub(super) fn is_quiet(&self) -> bool {
+        self.queue.is_empty()
     }
 
     pub(super) fn deliver(&mut self, most: usize) {
