@@ -102,6 +102,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reports two processes with the identity of one member. Run distdbctl health there."
 
+      - alert: DistdbSecondCluster
+        expr: distdb_second_cluster == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has detected a second cluster, which grants the same locks. Run distdbctl explain there."
+
       - alert: DistdbEntriesLost
         expr: distdb_peer_lost_entries == 1
         labels: {severity: critical}

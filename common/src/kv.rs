@@ -15,6 +15,8 @@ mod map_diff;
 pub mod once;
 pub mod outcome;
 pub mod page;
+#[doc(hidden)]
+pub mod revision_jump;
 pub(crate) mod secrets;
 pub mod session;
 pub mod state;

@@ -3,7 +3,9 @@
 use std::env;
 use std::fs::{self, File, Metadata, OpenOptions, TryLockError};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, lchown};
+use std::os::unix::fs::{
+    DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown, lchown,
+};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
@@ -201,6 +203,20 @@ fn create(path: &Path, mode: u32) -> anyhow::Result<()> {
     created.with_context(|| format!("can't create the directory {}", path.display()))
 }
 
+/// Gives a file that root has opened in a directory to that directory's owner, who runs the daemon.
+/// The file must have been opened with `O_NOFOLLOW`, so that no link can lead to another one.
+pub(crate) fn give_to_owner(file: &File, directory: &Path) {
+    if nix::unistd::geteuid().is_root()
+        && let (Ok(found), Ok(owner)) = (file.metadata(), directory.metadata())
+        && found.nlink() == 1
+        && found.uid() != owner.uid()
+        && owner.uid() != 0
+    {
+        // Some file systems have no owners.
+        let _ = fchown(file, Some(owner.uid()), Some(owner.gid()));
+    }
+}
+
 /// Creates a directory if it does not exist, and locks it.
 pub(crate) fn take(path: &Path, mode: u32) -> anyhow::Result<File> {
     let shown = path.display();
@@ -216,6 +232,7 @@ pub(crate) fn take(path: &Path, mode: u32) -> anyhow::Result<File> {
         .custom_flags(O_NOFOLLOW)
         .open(&file);
     let lock = lock.with_context(|| format!("can't open {}", file.display()))?;
+    give_to_owner(&lock, path);
     match lock.try_lock() {
         Ok(()) => Ok(lock),
         Err(TryLockError::WouldBlock) => bail!("{shown} is in use by a running distdbd"),

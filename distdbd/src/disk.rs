@@ -10,6 +10,7 @@ pub(crate) mod log_writer;
 mod nocow;
 pub(crate) mod nocow_conversion;
 mod open_file;
+pub(crate) mod other_data;
 pub(crate) mod read_only;
 mod segments;
 pub(crate) mod snapshot_file;

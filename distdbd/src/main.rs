@@ -279,10 +279,10 @@ async fn serve(
     let queued = storage.through(BackgroundWriteDisk::start).context("can't start the log writer");
     let (storage, synced) = queued.map_err(DaemonError::Broken)?;
     let (snapshot_writer, written) = SnapshotWriter::start(files.clone());
-    let formation = ClusterFormationState::new(seeds.verifier(), args.initial_members.clone());
+    let formation = ClusterFormationState::new(seeds.verifier(), args);
     let (shared, peer_inputs, dial_events) =
         SharedPeerState::new(view_receiver, faults.clone(), files, descriptors.probes, formation);
-    let discovery = discovery::start(&seeds, &shared);
+    let discovery = discovery::start(&seeds, &shared, storage.disk().path());
     let dialler = PeerDialler::new(shared.clone(), seeds, dial_events);
     let (inputs, client_inputs) = mpsc::channel(control::INPUTS_MAX);
     tokio::spawn(metrics_port::serve(scrapes, inputs.downgrade(), descriptors.scrapes));

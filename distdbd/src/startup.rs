@@ -8,6 +8,7 @@ pub(crate) mod recover;
 pub(crate) mod restore;
 
 use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow};
 use common::config::{Config, Profile};
@@ -16,11 +17,12 @@ use common::node::files::{Scanned, Storage};
 use common::node::{Identity, Node, ReplayError};
 use common::sizes::{LOG_KEPT_BYTES, SEGMENT_BYTES_MIN};
 use common::storage::Disk;
+use common::time::micros;
 
 use crate::args::{DaemonArgs, FsyncMode};
 use crate::disk::integrity::twin_mark;
 use crate::disk::keyring::Keyring;
-use crate::disk::{self, DataDir, nocow_conversion};
+use crate::disk::{self, DataDir, nocow_conversion, other_data};
 use crate::join::seeds::JoinSeeds;
 use crate::process::DaemonError;
 
@@ -29,6 +31,16 @@ pub(crate) struct OpenedDataDir {
     pub(crate) storage: Storage<DataDir>,
     pub(crate) found: Scanned,
     pub(crate) keyring: Keyring,
+}
+
+/// The warning of a restore or a recovery whose revision does not follow from the time.
+const WRONG_CLOCK: &str = "this machine's clock is wrong, or behind the data, so revisions and \
+    fencing tokens may be lower than after an earlier restore or recovery, or higher than after \
+    the next one; check the clock, and reset any resource that checks tokens";
+
+/// The Unix time in microseconds, from which [`common::kv::revision_jump`] makes revisions.
+fn unix_us() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, micros)
 }
 
 /// Checks that a node without data can create a cluster, or join one.
@@ -91,7 +103,12 @@ pub(crate) fn open(
              stop it and start it with an empty data directory; its data stays in {}",
             path.display(),
         ),
-        (None, _) => check_way_in(args, seeds)?,
+        (None, _) => {
+            if let Some(found) = other_data::describe(path, &args.node) {
+                tracing::warn!("{found}");
+            }
+            check_way_in(args, seeds)?;
+        }
         (Some(_), _) => {}
     }
     let own = known.and_then(|it| it.members.iter().find(|member| member.id == it.node));

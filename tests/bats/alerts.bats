@@ -167,6 +167,17 @@ only() {
     only DistdbFilesLost
 }
 
+@test "a reinstalled node has created a second cluster" {
+    begin 2
+    local listen
+    listen=$(address node1)
+    kill_node node1
+    data_dir=$dir/disk/again start_single --metrics "$port"
+    eventually shows 'distdb_second_cluster 1'
+    scrape >before
+    only DistdbSecondCluster
+}
+
 @test "the node is marked as a twin" {
     begin 1
     kill_node node1

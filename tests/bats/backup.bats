@@ -52,7 +52,7 @@ follow() {
     spawn_node new2 --join "$(invite new1)"
     export DISTDB_NODE=new2
     wait_for new2 synced
-    [ "$(of new1 status revision)" = $((revision + 2 ** 32)) ]
+    [ "$(of new1 status revision)" -gt $((revision + 2 ** 32)) ]
     ctl backup >new.backup
     [ "$(hash_of verify new.backup)" = "$(hash_of show old.backup)" ]
     [ "$(ctl list | paste -sd' ')" = $'brief\tv cache/k\tv hits/k\t5 name\tbob tags/k\tblue\\nred' ]

@@ -27,6 +27,7 @@ mod operator;
 mod properties;
 mod recovery;
 mod reinstalling;
+mod restoring;
 mod scripts;
 mod sim;
 mod soak;

@@ -12,8 +12,8 @@ use crate::backup::timeline::{ABSENT, Cover, Damage, RestorePointWalk, Scan, is_
 use crate::identity::ClusterId;
 use crate::ops::keys::Moment;
 
-/// A restored cluster goes on so many revisions later. The old one may have gone on after the
-/// backup, and none of its revisions and fencing tokens may be given out again.
+/// A restored cluster goes on so many revisions later, if the clock can't give it a revision. The
+/// old one may have gone on after the backup, and none of its fencing tokens may be given out again.
 pub const REVISION_GAP: u64 = 1 << 32;
 
 /// The bits of its id that a restored cluster in broadcast mode inherits. It has no revisions by

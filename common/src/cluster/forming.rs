@@ -55,6 +55,10 @@ pub const SECRETS_VERSION: u32 = 3;
 #[derive(Debug, Default)]
 pub struct ClusterFormation {
     initial: BTreeSet<NodeName>,
+    /// Whether this node runs with `--observer`. A cluster's first member has to vote.
+    pub is_observer: bool,
+    /// Describes data on this machine that may be this node's, under a former name.
+    pub other_data: Option<String>,
     standing: ClusterFormationPhase,
     /// Whether the last round has found another candidate.
     has_rival: bool,
@@ -71,6 +75,8 @@ pub struct DiscoveryNodeInfo {
     /// The hash of its initial members, if it is one of them.
     initial: Option<u64>,
     standing: ClusterFormationPhase,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_observer: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,7 +147,7 @@ impl ClusterFormation {
     /// Begins a round of the empty node with the hello `own`. The caller adds the seeds.
     pub fn begin(&mut self, own: &Hello, intent: BootstrapIntent) -> Round {
         // It would wait twice for the same unreachable seeds.
-        if intent == BootstrapIntent::ForcedInit && !self.has_rival {
+        if intent == BootstrapIntent::ForcedInit && !self.has_rival && !self.is_observer {
             self.standing = ClusterFormationPhase::Candidate;
         }
         Round::new(self.node_info(own), intent, self.contacts.values())
@@ -209,7 +215,15 @@ impl ClusterFormation {
         {
             return Err(BootstrapWaitReason::Joining(info.name.clone()));
         }
+        if let Some(data) = &self.other_data
+            && round.intent() != BootstrapIntent::ForcedInit
+        {
+            return Err(BootstrapWaitReason::OtherData(data.clone()));
+        }
         match round.intent() {
+            BootstrapIntent::Init | BootstrapIntent::ForcedInit if self.is_observer => {
+                Err(BootstrapWaitReason::Observer)
+            }
             BootstrapIntent::ForcedInit => Ok(()),
             BootstrapIntent::Init => {
                 round.silent_seed().map_or(Ok(()), |it| Err(BootstrapWaitReason::Unreachable(it)))
@@ -219,9 +233,10 @@ impl ClusterFormation {
     }
 
     fn check_initial(&self, round: &Round) -> Result<(), BootstrapWaitReason> {
-        let first = self.initial.iter().min_by_key(|name| name.as_str().to_ascii_lowercase());
-        let (own, first) =
-            (round.card(), first.ok_or_else(|| BootstrapWaitReason::Init(round.silent_seed()))?);
+        if self.initial.is_empty() {
+            return Err(BootstrapWaitReason::Init(round.silent_seed()));
+        }
+        let own = round.card();
         let node_infos = || round.node_infos().map(|(_, info)| info).chain([own]);
         let hash = Some(self.initial_hash());
         if let Some(info) =
@@ -234,6 +249,11 @@ impl ClusterFormation {
         if !missing.is_empty() {
             return Err(BootstrapWaitReason::Missing(missing.join(", "), round.silent_seed()));
         }
+        let may_vote =
+            |name: &&NodeName| node_infos().all(|it| it.name != **name || !it.is_observer);
+        let voters = self.initial.iter().filter(may_vote);
+        let first = voters.min_by_key(|name| name.as_str().to_ascii_lowercase());
+        let first = first.ok_or(BootstrapWaitReason::OnlyObservers)?;
         if own.name != *first {
             return Err(BootstrapWaitReason::First(first.clone()));
         }
@@ -247,6 +267,7 @@ impl ClusterFormation {
             address: own.address.clone(),
             initial: self.initial.contains(&own.name).then(|| self.initial_hash()),
             standing: self.standing,
+            is_observer: self.is_observer,
         }
     }
 

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::term::Index;
 
-/// How far a recovery raises the index and the revision.
+/// How far a recovery raises the index at least, and the revision if the clock is wrong.
 pub(crate) const RECOVERY_GAP: u64 = 1 << 31;
 
-/// The length of a log, in units of the gap that a recovery leaves. Each recovery adds one.
+/// The length of a log, in units of the least gap that a recovery leaves. Each recovery raises it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Generation(u64);

@@ -35,15 +35,12 @@ use crate::key_map::{KeyMap, KeyMapSubtreeSummary, SummarizedMapValue};
 use crate::kv::history::index::{
     HistoryChangeLocation, HistoryKeyIndex, SEARCHED_MAX, is_landmark,
 };
+use crate::kv::revision_jump;
 use crate::kv::store::{Item, Store};
 use crate::ops::watching::EventKind;
 
 /// The approximate size of a change beyond the value that it replaced, in bytes.
 const CHANGE_BYTES: u64 = 256;
-
-/// A restore or a recovery skips more revisions than this, and a cluster never has so many in a row
-/// that change no key. So history shows such gaps by itself, also in backups of earlier versions.
-const GAP_MIN: u64 = 1 << 30;
 
 /// The user and the time of a change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -192,9 +189,10 @@ impl History {
 
     /// If a restore has skipped `revision`, which is not below the floor: the next one with a
     /// change, or else `latest`. The cluster before the restore may have had that revision, with
-    /// changes that are lost. The gap begins after the last change of a key in the backup.
+    /// changes that are lost. The gap begins after the last change of a key in the backup. Its
+    /// length identifies it, so it also shows in backups of earlier versions.
     pub(crate) fn end_of_gap(&self, revision: u64, latest: u64) -> Option<u64> {
-        let is_far = |next: &u64| next.saturating_sub(revision) >= GAP_MIN;
+        let is_far = |next: &u64| revision_jump::is_gap(revision, *next);
         let latest = Some(latest).filter(is_far)?;
         Some(self.since(revision).next().map_or(latest, |event| event.revision)).filter(is_far)
     }

@@ -9,6 +9,7 @@ use crate::causal::Causal;
 use crate::causal::hybrid::SKEW_MS_MAX;
 use crate::cluster::generation::RECOVERY_GAP;
 use crate::kv::journal::Journal;
+use crate::kv::revision_jump::{index_from, revision_after};
 use crate::kv::state::State;
 use crate::node::Node;
 use crate::ops::backup::{BackedUp, LastBackup};
@@ -71,12 +72,17 @@ impl Node {
     /// The others count as removed, so they stop when they meet this node. They may have got
     /// further: so no revision of theirs is used again, and no watch is resumed from one.
     pub fn into_survivor(self) -> Option<Snapshot> {
+        self.survive(0)
+    }
+
+    /// [`Self::into_survivor`] at a Unix time in microseconds.
+    pub(super) fn survive(self, unix_us: u64) -> Option<Snapshot> {
         let (raft, others) = (self.raft()?, self.other_members().map(|member| member.id));
         let configuration = raft.configuration().only(self.config.node, others)?;
-        let index = Index(raft.log().last().index.0 + RECOVERY_GAP);
+        let index = Index(index_from(raft.log().last().index.0 + RECOVERY_GAP, unix_us));
         let last = EntryId { term: Term(raft.term() + 1), index };
         let mut state = self.raft_mode?.into_last_state();
-        state.revision += RECOVERY_GAP;
+        state.revision = revision_after(state.revision, RECOVERY_GAP, unix_us);
         state.history.compact(state.revision);
         // The others may have used or withdrawn them.
         state.invitations.keep_only_removed_secrets();

@@ -48,9 +48,16 @@ impl Node {
 
     /// [`Self::into_survivor`], which also shuts out the members that only others have heard of.
     pub fn into_survivor_of(self, survey: &Survey) -> Option<Snapshot> {
+        self.into_survivor_at(survey, 0)
+    }
+
+    /// [`Self::into_survivor_of`], whose revision is the Unix time in microseconds, if that can be
+    /// right. So it is above those of earlier recoveries and restores.
+    #[doc(hidden)]
+    pub fn into_survivor_at(self, survey: &Survey, unix_us: u64) -> Option<Snapshot> {
         let (own, running) = (self.config.node, survey.running(&self.knowledge()));
         let named = survey.knowledge().flat_map(Knowledge::names).map(|(id, _)| id);
-        let mut snapshot = self.into_survivor()?;
+        let mut snapshot = self.survive(unix_us)?;
         snapshot.configuration =
             snapshot.configuration.only(own, named.chain(running.into_keys()))?;
         Some(snapshot)

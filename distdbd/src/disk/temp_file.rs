@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use common::storage::TEMPORARY;
 use nix::fcntl::OFlag;
 
+use crate::directories;
 use crate::disk::integrity::truncation::FileLength;
 use crate::disk::nocow;
 use crate::disk::segments::rename_reserve::RenameSpaceReserve;
@@ -36,10 +37,10 @@ impl TempFile {
         let mut options = OpenOptions::new();
         options.create(true).read(true).write(true).truncate(true).mode(0o600);
         // An append can't restore the length of a truncated file. Segments are preallocated.
-        if !name.starts_with(nocow::SEGMENT_PREFIX) {
-            options.custom_flags(OFlag::O_APPEND.bits());
-        }
-        let file = options.open(&path)?;
+        let mut flags = OFlag::O_NOFOLLOW;
+        flags.set(OFlag::O_APPEND, !name.starts_with(nocow::SEGMENT_PREFIX));
+        let file = options.custom_flags(flags.bits()).open(&path)?;
+        directories::give_to_owner(&file, directory);
         nocow::prepare(&file, name);
         let (directory, rename_reserve) = (directory.to_owned(), RenameSpaceReserve::default());
         Ok(Self {

@@ -38,6 +38,7 @@ impl Driver {
         host.wal_bytes = self.storage.wal_bytes();
         host.lacks_space_for_snapshot = shared.lacks_space.load(Ordering::Relaxed);
         host.warnings = self.findings();
+        host.warnings.extend(self.forgotten_flag());
         let is_stopping = self.shutdown.is_some();
         host.out_of_service =
             is_stopping.then(|| shutdown::refusal().message).or_else(|| self.fencing.reason());

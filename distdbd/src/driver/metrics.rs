@@ -71,6 +71,10 @@ impl Driver {
                 u8::from(differs || !raft_mode.is_in_good_standing()),
             );
         }
+        if !self.peers.shared().formation.foreign.current().is_empty() {
+            let help = "1 if a second cluster was detected. If present, run distdbctl explain.";
+            page.gauge("distdb_second_cluster", help, 1);
+        }
         let mut of_peers = |name, help, value: fn(&PeerStatus) -> Option<u64>| {
             page.family(name, "gauge", help);
             for (peer, value) in status.peers.iter().filter_map(|it| Some((&it.name, value(it)?))) {

@@ -1,6 +1,7 @@
 //! The task of a node with `--secret-file`. While the node is empty, only this task joins or
 //! creates a cluster, so the two never overlap.
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use common::cluster::forming::{BootstrapIntent, BootstrapWaitReason, Round, Step, Verdict};
@@ -9,9 +10,10 @@ use common::invitation::secret::ClusterSecret;
 use common::invitation::token::Token;
 use common::ops::forming::Initialized;
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::disk::other_data;
 use crate::join::seeds::JoinSeeds;
 use crate::join::{self, node_inquiry, proof};
 use crate::peers::{PeerInput, PeerLinkClusterView, SharedPeerState, address, foreign_cluster};
@@ -47,11 +49,13 @@ pub(crate) struct PendingClusterInit {
 pub(crate) fn start(
     seeds: &JoinSeeds,
     shared: &SharedPeerState,
+    data_dir: &Path,
 ) -> Option<mpsc::Sender<PendingClusterInit>> {
     let ((sender, queue), seeks) = (mpsc::channel(REQUESTS_MAX), seeds.joins_by_secret());
     let mut discovery = ClusterDiscovery {
         secret: seeds.secret?,
         seeds: seeds.addresses.clone(),
+        data_dir: data_dir.to_owned(),
         shared: shared.clone(),
         queue,
         requests: Vec::new(),
@@ -70,6 +74,7 @@ pub(crate) fn start(
 struct ClusterDiscovery {
     secret: ClusterSecret,
     seeds: Vec<String>,
+    data_dir: PathBuf,
     shared: SharedPeerState,
     queue: mpsc::Receiver<PendingClusterInit>,
     /// The requests that the current round serves.
@@ -82,7 +87,9 @@ impl ClusterDiscovery {
     /// Runs rounds until the node has a cluster.
     async fn seek(&mut self) -> ClusterId {
         let mut pause = Duration::ZERO;
-        let _ = self.shared.inputs.send(waiting(&BootstrapWaitReason::Init(None))).await;
+        let reason = self.look_for_other_data().await;
+        let reason = reason.map_or(BootstrapWaitReason::Init(None), BootstrapWaitReason::OtherData);
+        let _ = self.shared.inputs.send(waiting(&reason)).await;
         loop {
             if let Some(cluster) = self.shared.view().hello.cluster {
                 return cluster;
@@ -98,6 +105,7 @@ impl ClusterDiscovery {
                 round = canvassing => round,
                 Some(request) = self.queue.recv(), if self.requests.len() < REQUESTS_MAX => {
                     self.requests.push(request);
+                    self.look_for_other_data().await;
                     continue;
                 }
             };
@@ -106,6 +114,18 @@ impl ClusterDiscovery {
                 pause = self.conclude(&round).await;
             }
         }
+    }
+
+    /// Only a directory that is named after its node changes with the host name.
+    async fn look_for_other_data(&self) -> Option<String> {
+        let (directory, own) = (self.data_dir.clone(), self.shared.view().hello);
+        if own.cluster.is_some() || !directory.ends_with(own.name.as_str()) {
+            return None;
+        }
+        let found = spawn_blocking(move || other_data::describe(&directory, &own.name)).await;
+        let found = found.ok().flatten();
+        self.shared.formation.lock().other_data.clone_from(&found);
+        found
     }
 
     /// Carries out the verdict. Returns the pause before the next round.

@@ -1,13 +1,12 @@
 //! The shared state of [`common::cluster::forming`]: the cluster secret, the node's part in
 //! creating a cluster, and the other clusters that it has noticed.
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use common::cluster::forming::ClusterFormation;
-use common::identity::NodeName;
 use common::invitation::Verifier;
 
+use crate::args::DaemonArgs;
 use crate::peers::foreign_cluster::{ForeignClusterWarnings, UnrecognizedSeedMember};
 
 /// What the peer port, the discovery task and the driver share.
@@ -15,18 +14,24 @@ use crate::peers::foreign_cluster::{ForeignClusterWarnings, UnrecognizedSeedMemb
 pub(crate) struct ClusterFormationState {
     /// The verifier of `--secret-file`.
     pub(crate) secret: Option<Verifier>,
+    /// `--bootstrap` or `--restore`, if the node runs with one.
+    pub(crate) creating_flag: Option<&'static str>,
     pub(crate) foreign: ForeignClusterWarnings,
     pub(crate) unknown: UnrecognizedSeedMember,
     forming: Arc<Mutex<ClusterFormation>>,
 }
 
 impl ClusterFormationState {
-    pub(crate) fn new(secret: Option<Verifier>, initial: Option<BTreeSet<NodeName>>) -> Self {
+    pub(crate) fn new(secret: Option<Verifier>, args: &DaemonArgs) -> Self {
+        let mut forming = ClusterFormation::new(args.initial_members.clone().unwrap_or_default());
+        forming.is_observer = args.observer;
+        let restore = args.restore.as_ref().map(|_| "--restore");
         Self {
             secret,
+            creating_flag: restore.or(args.bootstrap.then_some("--bootstrap")),
             foreign: ForeignClusterWarnings::default(),
             unknown: UnrecognizedSeedMember::default(),
-            forming: Arc::new(Mutex::new(ClusterFormation::new(initial.unwrap_or_default()))),
+            forming: Arc::new(Mutex::new(forming)),
         }
     }
 

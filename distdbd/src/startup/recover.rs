@@ -96,7 +96,8 @@ impl RecoverArgs {
         };
         let (mut own, history) = (node.knowledge(), node.configuration_history());
         let mut survey = self.survey(&surveyor, &own)?;
-        let snapshot = node.into_survivor_of(&survey).expect("it is a member");
+        let unix_us = startup::unix_us();
+        let snapshot = node.into_survivor_at(&survey, unix_us).expect("it is a member");
         // Only the snapshot has the end of the log applied.
         own.lacks_causal_mode = !snapshot.state.modes.has(Mode::Causal);
         let mut plan = Plan::with_history(&own, &history, &survey, &self.summaries);
@@ -127,6 +128,9 @@ impl RecoverArgs {
                 plan.left_behind(&args.node)
             ));
             note(&format!("causal writes lost: {}", plan.causal_losses(&args.node)));
+            if snapshot.state.revision != unix_us {
+                note(&format!("warning: {}", startup::WRONG_CLOCK));
+            }
         }
         Ok(())
     }

@@ -3,10 +3,12 @@
 use std::fs::{self, File};
 use std::io::{self, BufReader};
 use std::path::Path;
+use std::thread;
 
 use anyhow::{Context, anyhow};
 use common::backup::directory::Chain;
 use common::backup::{Contents, Doubt, REVISION_GAP, Restored, restore, restore_moment, successor};
+use common::kv::revision_jump::{RESTORE_PAUSE, index_from, revision_after};
 use common::node::files::RECORD;
 use common::node::{Identity, Record};
 use common::ops::keys::Moment;
@@ -115,9 +117,15 @@ fn write(
     if contents.mode.has_log() {
         let empty = common::kv::state::State::new(contents.mode);
         let mut state = std::mem::replace(&mut contents.state, empty);
-        state.revision = reached + REVISION_GAP;
-        // The ids of leases are made of the index.
-        let last = EntryId { term: Term(1), index: Index(contents.index + REVISION_GAP) };
+        thread::sleep(RESTORE_PAUSE);
+        let unix_us = startup::unix_us();
+        state.revision = revision_after(reached, REVISION_GAP, unix_us);
+        let is_by_clock = state.revision == unix_us;
+        if !is_by_clock || unix_us / 1_000 < contents.unix_ms {
+            tracing::warn!("{}", startup::WRONG_CLOCK);
+        }
+        let least = contents.index + if is_by_clock { 1 } else { REVISION_GAP };
+        let last = EntryId { term: Term(1), index: Index(index_from(least, unix_us)) };
         let configuration =
             Configuration::alone(owner.node, args.node.clone(), keyring.used.public)
                 .with_seats(args.seats.into());

@@ -15,6 +15,15 @@ pub enum BootstrapWaitReason {
     Missing(String, Option<String>),
     #[error("waiting for {0}, the first of the initial members, to create the cluster")]
     First(NodeName),
+    #[error("all initial members run with --observer; remove it from one, which then votes")]
+    OnlyObservers,
+    #[error("this node runs with --observer; run distdbctl init on a node that may vote")]
+    Observer,
+    #[error(
+        "{0}. Otherwise it waits for a cluster at the addresses of --join; to create an empty one, \
+         rename that directory to NAME.old, and run distdbctl init"
+    )]
+    OtherData(String),
     #[error("{0} has a different --initial-members; give all machines the same list")]
     OtherList(NodeName),
     #[error(

@@ -1,4 +1,4 @@
-//! `init`, and what `explain` says about secrets and second clusters.
+//! `init`, and what `explain` says about secrets, forgotten flags and second clusters.
 
 use std::time::Duration;
 
@@ -66,6 +66,17 @@ impl Driver {
         let foreign = self.peers.shared().formation.foreign.current().into_iter();
         let secret = self.secret_trouble().map(|is| fact("secret", is));
         foreign.map(move |is| fact("second cluster", is)).chain(secret)
+    }
+
+    /// A warning if this member would create another cluster after losing its disk.
+    pub(crate) fn forgotten_flag(&self) -> Option<Fact> {
+        let flag = self.peers.shared().formation.creating_flag?;
+        self.node.other_members().next()?;
+        let is = format!(
+            "this node runs with {flag}, so a reinstall would create another cluster; remove it \
+             from the settings, and restart the node"
+        );
+        Some(Fact { what: "flags".to_owned(), is, ok: false })
     }
 
     /// Why this member could not join again with its settings.
