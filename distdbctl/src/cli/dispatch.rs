@@ -5,7 +5,7 @@ use crate::cli::command_table::Command;
 use crate::cli::{batch, completion, help};
 use crate::cmd::cluster::debug_bundle::{self, DebugCommand};
 use crate::cmd::cluster::member::flags::MemberCommand;
-use crate::cmd::cluster::member::{agents, credentials, placement};
+use crate::cmd::cluster::member::{self, agents, credentials, placement};
 use crate::cmd::cluster::status::{self, StatusArgs};
 use crate::cmd::cluster::{backup, bridge, secret, wait};
 use crate::cmd::config::{apply, diff, edit, history, revert};
@@ -89,6 +89,7 @@ pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExi
         Command::Member(MemberCommand::RotateKey { member, all }) => {
             credentials::rotate_keys(&mut client()?, member, all, output)
         }
+        Command::Member(MemberCommand::Remove(it)) => member::remove(&mut client()?, it, output),
         Command::Member(MemberCommand::Agents) => agents::list(&mut client()?, output),
         Command::Debug(DebugCommand::Bundle { file, keys }) => {
             debug_bundle::bundle(globals, &file, keys, output)

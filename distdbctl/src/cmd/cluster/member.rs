@@ -5,9 +5,12 @@ pub(crate) mod credentials;
 pub(crate) mod flags;
 pub(crate) mod placement;
 
+use std::time::Duration;
+
 use common::ops::admin::{OfMember, Seats, TransferLeader};
 use common::ops::agents::AgentInvite;
 use common::ops::cluster::{MemberChanged, Settings, Transferred};
+use common::ops::forming::{SecretList, Secrets};
 use common::ops::request::Request;
 use common::ops::trust::Invite;
 use common::time::millis;
@@ -16,17 +19,19 @@ use crate::cmd::cluster::member::flags::{MemberChangeArgs, MemberCommand};
 use crate::cmd::cluster::status;
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
+use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::CliError;
+use crate::term::exit::CliExitCode;
+use crate::term::output::CliOutputStreams;
+
+/// Enough for an election. Without an answer, the removal goes ahead and reports its own error.
+const SECRETS_TIMEOUT: Duration = Duration::from_secs(3);
+
+const SECRET_WARNING: &str = "if the removed machine had the cluster's secret, it still knows it, \
+    and can join again; to rotate it, run distdbctl secret add NEW and distdbctl secret remove \
+    OLD (see distdbctl help cluster)";
 
 pub(crate) fn member(member: MemberCommand) -> Result<PreparedRequest, CliError> {
-    let change = |request: fn(OfMember) -> Request, change: MemberChangeArgs| {
-        let MemberChangeArgs { member, dry_run, if_exists } = change;
-        PreparedRequest::new(request(OfMember { member, dry_run }), move |reply: MemberChanged| {
-            let is_ok = !dry_run || reply.safe;
-            CommandOutput::new(TextOutput::plain(&reply.summary), reply).fail_unless(is_ok)
-        })
-        .if_exists(if_exists)
-    };
     Ok(match member {
         MemberCommand::Invite { name, uses, ttl, observer, agent: None } => {
             let invite = Invite { name, uses, ttl_ms: millis(ttl), observer, ..Invite::new() };
@@ -55,8 +60,8 @@ pub(crate) fn member(member: MemberCommand) -> Result<PreparedRequest, CliError>
             return Err(CliError::usage("rotate-key is not allowed in a batch"));
         }
         MemberCommand::List => status::members(),
-        MemberCommand::Remove(it) => change(Request::MemberRemove, it),
-        MemberCommand::Promote(it) => change(Request::MemberPromote, it),
+        MemberCommand::Remove(it) => change(Request::MemberRemove, it, None),
+        MemberCommand::Promote(it) => change(Request::MemberPromote, it, None),
         MemberCommand::Prune { down_for, dry_run } => placement::prune(down_for, dry_run),
         MemberCommand::Swap { .. } => {
             return Err(CliError::usage("swap is not allowed in a batch"));
@@ -68,4 +73,30 @@ pub(crate) fn member(member: MemberCommand) -> Result<PreparedRequest, CliError>
             PreparedRequest::new(Request::TransferLeader(TransferLeader { member }), to_output)
         }
     })
+}
+
+/// Asks for the secrets first, because the node may be the one that is removed.
+pub(crate) fn remove(
+    client: &mut CliNodeClient,
+    args: MemberChangeArgs,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
+    let deadline = Deadline::after(SECRETS_TIMEOUT.min(client.timeout() / 2));
+    let listed = client.call_until::<SecretList>(&Request::Secrets(Secrets::new()), deadline);
+    let has_secret = listed.ok().and_then(|it| it.result).is_some_and(|it| !it.secrets.is_empty());
+    let warning = (has_secret && !args.dry_run).then_some(SECRET_WARNING);
+    change(Request::MemberRemove, args, warning).run(client, output)
+}
+
+fn change(
+    request: fn(OfMember) -> Request,
+    MemberChangeArgs { member, dry_run, if_exists }: MemberChangeArgs,
+    warning: Option<&'static str>,
+) -> PreparedRequest {
+    PreparedRequest::new(request(OfMember { member, dry_run }), move |reply: MemberChanged| {
+        let is_ok = !dry_run || reply.safe;
+        let answer = CommandOutput::new(TextOutput::plain(&reply.summary), reply);
+        answer.with_warning(warning.map(str::to_owned)).fail_unless(is_ok)
+    })
+    .if_exists(if_exists)
 }
