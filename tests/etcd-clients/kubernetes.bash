@@ -31,10 +31,10 @@ query() {
     api "$1" | jq -r "$2"
 }
 
-# start_apiserver ENDPOINTS [FLAG...]
+# start_apiserver ENDPOINTS [FLAG...]: a second one needs its own $apiserver (a name) and $api_port.
 start_apiserver() {
     # Collecting garbage less often saves much of the CPU time of a start.
-    GOGC=400 serve apiserver "$programs/kube-apiserver" --etcd-servers "$1" "${@:2}" \
+    GOGC=400 serve "${apiserver:-apiserver}" "$programs/kube-apiserver" --etcd-servers "$1" "${@:2}" \
         --bind-address 127.0.0.1 --advertise-address 127.0.0.1 --secure-port "$api_port" \
         --endpoint-reconciler-type none --service-cluster-ip-range 10.0.0.0/24 \
         --tls-cert-file api.crt --tls-private-key-file api.key --token-auth-file tokens.csv \

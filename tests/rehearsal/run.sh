@@ -13,7 +13,7 @@ source "$here/../container.bash"
 STEPS=(upgrade finalize passwords agent restart certificates killed-leader hung-disk slow-restart
     many-objects replace)
 # These build clusters of their own.
-STEPS+=(ansible containers)
+STEPS+=(ansible containers restores)
 # The start or a step that takes this much longer than STEP_SECONDS hangs.
 OVERTIME_SECONDS_MAX=600
 
