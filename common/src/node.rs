@@ -385,6 +385,13 @@ impl Node {
         self.policy = Some(policy);
     }
 
+    /// Replaces the address that this node advertises. Its links stay.
+    #[doc(hidden)]
+    pub fn set_address(&mut self, address: String, effects: &mut Effects<Self>) {
+        self.tick_clock(&Input::Tick, effects);
+        self.with_membership(effects, |it| it.set_address(address));
+    }
+
     /// How this node introduces itself to a peer.
     pub fn hello(&self) -> cluster::hello::Hello {
         let hello = self.membership.hello();

@@ -114,7 +114,7 @@ pub(crate) struct DaemonArgs {
     pub(crate) restore_only: bool,
 
     /// The address that peers connect to, if it differs from --listen [default with --secret-file
-    /// and a wildcard address: the one that routes to --join]
+    /// and a wildcard address: detected, and corrected if peers can't reach it]
     #[arg(long, env = "DISTDB_ADVERTISE", value_name = "HOST:PORT", value_parser = address::reachable)]
     pub(crate) advertise: Option<String>,
 

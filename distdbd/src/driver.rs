@@ -329,6 +329,7 @@ impl Driver {
             PeerInput::Forming(step) => self.node.step(now, Input::Forming(step), effects),
             PeerInput::Removed(address) => self.on_shut_out(&address, effects),
             PeerInput::Enrol(request) => self.node.on_enrol_request(*request, effects),
+            PeerInput::OwnAddress(address) => self.node.set_address(address, effects),
             PeerInput::KeyMade(key) => self.node.step(now, Input::KeyMade(key), effects),
             PeerInput::Verified { node, outcome } => {
                 self.node.step(now, Input::Verified { node, outcome }, effects);
@@ -396,7 +397,7 @@ impl Driver {
         if let Some(leader) = self.node.raft().and_then(Raft::leader) {
             self.clients.meter.see_leader(leader);
         }
-        let mut current = PeerLinkClusterView::of(&self.node, &self.keyring.used);
+        let mut current = self.peers.view_of(&self.node, &self.keyring.used);
         self.log_progress(current.hello.node);
         self.view.send_if_modified(|view| {
             if self.is_view_behind {

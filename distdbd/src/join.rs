@@ -4,9 +4,11 @@
 //! - [`seeds`] reads the addresses, the token and the secret, and [`proof`] proves the last two.
 //! - [`discovery`] joins or creates a cluster with a secret, and serves `init`. It queries each
 //!   address with a [`node_inquiry`].
-//! - [`own_address`] chooses this node's address, and [`address_check`] tests a newcomer's.
+//! - [`own_address`] chooses this node's address, [`dial_back`] lets a peer test it, and
+//!   [`address_check`] tests a newcomer's.
 
 pub(crate) mod address_check;
+pub(crate) mod dial_back;
 pub(crate) mod discovery;
 pub(crate) mod node_inquiry;
 pub(crate) mod own_address;

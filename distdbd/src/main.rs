@@ -61,6 +61,7 @@ use tokio_util::task::TaskTracker;
 use crate::agent::member_side::MemberSideAgentServer;
 use crate::args::{DaemonArgs, FsyncMode, ParsedCommandLine};
 use crate::connect::accept;
+use crate::connect::address_monitor::AddressMonitor;
 use crate::connect::dial::PeerDialler;
 use crate::connect::rebind::PeerPortRebinder;
 use crate::control::agent_clients::AgentClientAcceptor;
@@ -193,6 +194,7 @@ fn run(args: &DaemonArgs) -> Result<(), DaemonError> {
     if args.restore_only {
         return Ok(());
     }
+    let monitor = AddressMonitor::new(own_address::detection(args), &seeds);
     let args = &own_address::complete(args, &seeds.addresses, start.found.identity.as_ref())?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -201,7 +203,8 @@ fn run(args: &DaemonArgs) -> Result<(), DaemonError> {
         .map_err(DaemonError::Broken)?;
     let outcome = runtime.block_on(async {
         let socket_dir = SocketDir::open(socket_dir).map_err(DaemonError::at_start)?;
-        let peer_port = PeerPort::open(args, start.found.identity.as_ref(), &socket_dir.path).await;
+        let identity = start.found.identity.as_ref();
+        let peer_port = PeerPort::open(args, identity, &socket_dir.path, monitor).await;
         let peer_port = peer_port.map_err(DaemonError::at_start)?;
         let scrapes = metrics_port::listen(args.metrics).await.map_err(DaemonError::at_start)?;
         // The control socket comes last, so that a client that finds it gets answers.
@@ -215,7 +218,7 @@ fn run(args: &DaemonArgs) -> Result<(), DaemonError> {
 
 /// The port for peers, and the address that is advertised to them.
 struct PeerPort {
-    listening: (TcpListener, Option<PeerPortRebinder>),
+    listening: (TcpListener, Option<PeerPortRebinder>, AddressMonitor),
     address: String,
 }
 
@@ -224,6 +227,7 @@ impl PeerPort {
         args: &DaemonArgs,
         identity: Option<&Identity>,
         socket_dir: &Path,
+        monitor: AddressMonitor,
     ) -> anyhow::Result<Self> {
         let listener = match bind_again(args, identity).await {
             Some(listener) => Ok(listener),
@@ -245,7 +249,7 @@ impl PeerPort {
         directories::publish(&file, &format!("{bound}\n"))
             .with_context(|| format!("can't write {}", file.display()))?;
         Ok(Self {
-            listening: (listener, PeerPortRebinder::new(&args.listen, bound, file)),
+            listening: (listener, PeerPortRebinder::new(&args.listen, bound, file), monitor),
             address,
         })
     }

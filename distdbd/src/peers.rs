@@ -9,6 +9,7 @@
 //! [`remote_report`], [`member_survey`] and [`snapshot_transfer`] use separate connections.
 
 pub(crate) mod address;
+pub(crate) mod address_findings;
 pub(crate) mod dial_event;
 pub(crate) mod foreign_cluster;
 pub(crate) mod formation;
@@ -21,6 +22,7 @@ pub(crate) mod twin_detection;
 mod unknown_nodes;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -51,6 +53,7 @@ use crate::disk::integrity::truncation::FileLength;
 use crate::disk::integrity::twin_mark;
 use crate::disk::snapshot_writer::SnapshotDir;
 use crate::fault::FaultInjector;
+use crate::peers::address_findings::AddressFindings;
 use crate::peers::dial_event::DialEvent;
 use crate::peers::formation::ClusterFormationState;
 use crate::peers::link::backlog::MessageLane;
@@ -107,6 +110,8 @@ pub(crate) enum PeerInput {
     Surveyed(Box<SurveyedExplainRequest>),
     /// An agent should be enrolled, or its enrolment renewed.
     Enrol(Box<AgentEnrolRequest>),
+    /// The address that this node should advertise.
+    OwnAddress(String),
     /// A new key of this node is on the disk.
     KeyMade(PublicKey),
     /// Whether a node can be reached at its address; if not, why.
@@ -146,6 +151,7 @@ impl PeerInput {
             | Self::Queried(_)
             | Self::Surveyed(_)
             | Self::Inspected(..)
+            | Self::OwnAddress(_)
             | Self::KeyMade(_)
             | Self::Enrol(_)
             | Self::Verified { .. }
@@ -178,18 +184,31 @@ pub(crate) struct PeerLinkClusterView {
 pub(crate) struct PeerLinkMemberView {
     pub(crate) name: NodeName,
     pub(crate) address: String,
-    /// If it is connected: the address at which it says it can be dialled.
+    /// If it is connected: the address that it advertised when the link began.
     pub(crate) linked_at: Option<String>,
+    /// The process at the other end of that link, from version 0.4.0 on.
+    process: Option<DaemonIncarnationId>,
     pub(crate) votes: bool,
 }
 
+impl PeerLinkMemberView {
+    pub(crate) fn is_linked(&self) -> bool {
+        self.linked_at.is_some()
+    }
+}
+
 impl PeerLinkClusterView {
-    /// The current view of `node`.
+    /// The view of a node that has no links.
     pub(crate) fn of(node: &Node, key: &NodeTlsIdentity) -> Self {
+        Self::with_links(node, key, &BTreeMap::new())
+    }
+
+    fn with_links(node: &Node, key: &NodeTlsIdentity, links: &BTreeMap<NodeId, PeerLink>) -> Self {
         let member_view = |member: &Member| PeerLinkMemberView {
             name: member.name.clone(),
             address: member.address.clone(),
             linked_at: node.address_of(member.id).map(str::to_owned),
+            process: links.get(&member.id).and_then(|it| it.twin_detector.linked_process()),
             votes: node.raft().is_some_and(|raft| raft.configuration().is_voter(member.id)),
         };
         let members = node.other_members().map(|member| (member.id, member_view(member)));
@@ -224,7 +243,11 @@ impl PeerLinkClusterView {
     /// Whether this is the address of a connected member, or of this one.
     pub(crate) fn is_linked_at(&self, address: &str) -> bool {
         self.hello.cluster.is_some() && self.hello.address == address
-            || self.members.values().any(|it| it.linked_at.as_deref() == Some(address))
+            || self.members.values().any(|it| it.is_linked() && it.address == address)
+    }
+
+    pub(crate) fn has_links(&self) -> bool {
+        self.members.values().any(PeerLinkMemberView::is_linked)
     }
 
     /// Whether `node` is a member, and this is its key.
@@ -238,13 +261,16 @@ impl PeerLinkClusterView {
             && self.hello.check(theirs, Relation::Member(theirs.keys)).is_ok()
     }
 
-    /// Whether this node accepts a peer with the hello `theirs`.
-    pub(crate) fn check(&self, theirs: &Hello) -> Result<(), HelloError> {
+    /// Whether this node accepts a peer with this greeting.
+    pub(crate) fn check(&self, greeting: &Greeting) -> Result<(), HelloError> {
+        let Greeting { hello: theirs, process, .. } = greeting;
         let relation = self.relations.get(&theirs.node).copied();
         self.hello.check(theirs, relation.unwrap_or(Relation::Stranger))?;
-        // A process never changes its address.
-        let linked_at = self.members.get(&theirs.node).and_then(|it| it.linked_at.as_ref());
-        let is_other = linked_at.is_some_and(|address| *address != theirs.address);
+        // Only the process that has the link may come with another address.
+        let is_other = self.members.get(&theirs.node).is_some_and(|member| {
+            member.linked_at.as_ref().is_some_and(|address| *address != theirs.address)
+                && (process.is_none() || member.process != *process)
+        });
         if is_other { Err(HelloError::Copy) } else { Ok(()) }
     }
 }
@@ -293,6 +319,7 @@ pub(crate) struct SharedPeerState {
     pub(crate) dial: mpsc::UnboundedSender<DialEvent>,
     pub(crate) faults: FaultInjector,
     pub(crate) link_errors: PeerConnectErrors,
+    pub(crate) addresses: AddressFindings,
     pub(crate) formation: ClusterFormationState,
     pub(crate) strangers: RecentUnknownDiallers,
     /// The strangers from before a recovery.
@@ -308,7 +335,7 @@ pub(crate) struct SharedPeerState {
     pub(crate) receiving: Arc<Semaphore>,
     /// Whether the last of these did not fit on the disk.
     pub(crate) lacks_space: Arc<AtomicBool>,
-    /// Permits for checking the addresses of joining nodes.
+    /// Permits for checking the addresses of other nodes.
     pub(crate) probes: Arc<Semaphore>,
     /// Permits for long frames.
     pub(crate) long_frames: Arc<Semaphore>,
@@ -338,6 +365,7 @@ impl SharedPeerState {
             dial,
             faults,
             link_errors: PeerConnectErrors::default(),
+            addresses: AddressFindings::default(),
             formation,
             strangers: RecentUnknownDiallers::default(),
             left_behind: RecentUnknownDiallers::default(),
@@ -393,6 +421,16 @@ impl PeerLinks {
     /// What the tasks around the links share.
     pub(crate) fn shared(&self) -> &SharedPeerState {
         &self.shared
+    }
+
+    /// The current view of `node`.
+    pub(crate) fn view_of(&self, node: &Node, key: &NodeTlsIdentity) -> PeerLinkClusterView {
+        PeerLinkClusterView::with_links(node, key, &self.links)
+    }
+
+    /// Whether a link uses another address of this machine than `own`.
+    pub(crate) fn use_other_than(&self, own: IpAddr) -> bool {
+        self.links.values().any(|link| link.local_ip.is_some_and(|it| it != own))
     }
 
     /// Adds a link to a peer that has none.

@@ -23,7 +23,7 @@ impl BroadcastReplica {
             node: self.config.name.clone(),
             id: self.config.node,
             cluster: membership.cluster(),
-            address: self.config.address.clone(),
+            address: membership.address().to_owned(),
             incarnation: self.incarnation.0,
             role: ROLE.to_owned(),
             leader: None,

@@ -35,8 +35,8 @@ pub struct Member {
     /// Where it can be dialled.
     pub address: String,
     /// Of two records with the same name, the one with the higher epoch is later. A member
-    /// increases it at each start. A node that takes over the name of an absent member begins with
-    /// the next one.
+    /// increases it at each start and each change of its address. A node that takes over the name of
+    /// an absent member begins with the next one.
     pub epoch: u64,
     /// A peer that has none of these is not this member.
     pub keys: Keys,

@@ -1,5 +1,6 @@
 //! The peer port: accepts connections from other nodes.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -16,9 +17,11 @@ use tokio::time::Instant;
 
 use crate::agent::handshake;
 use crate::agent::member_side::MemberSideAgentServer;
+use crate::connect::address_monitor::AddressMonitor;
 use crate::connect::handshake_limits::{self, HandshakeLimiter, PendingHandshake};
 use crate::connect::rebind::PeerPortRebinder;
 use crate::join;
+use crate::join::dial_back::{self, DialBackRequest};
 use crate::join::node_inquiry::{self, NodeInfoRequest};
 use crate::peers::dial_event::DialEvent;
 use crate::peers::foreign_cluster::{self, SameClusterQuery};
@@ -42,7 +45,7 @@ const DENIALS_LOGGED_MAX: u32 = 16;
 
 /// Accepts until the process ends.
 pub(crate) async fn accept(
-    (mut listener, rebinder): (TcpListener, Option<PeerPortRebinder>),
+    (mut listener, rebinder, monitor): (TcpListener, Option<PeerPortRebinder>, AddressMonitor),
     host: MemberSideAgentServer,
     descriptors: DescriptorLimits,
 ) {
@@ -50,12 +53,20 @@ pub(crate) async fn accept(
     if let Some(rebinder) = rebinder {
         tokio::spawn(rebinder.run(host.shared.views(), sender));
     }
+    // The second listener is for the other IP version.
+    let ((sender, mut additions), mut second) = (mpsc::channel(1), None);
+    tokio::spawn(monitor.run(host.shared.clone(), sender));
     widen_queue(&listener);
     let mut pending = HandshakeLimiter::new(descriptors.handshakes, descriptors.agent_handshakes);
     let refusals = Arc::new(Mutex::new(PeerRefusalLog::default()));
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
+            Some(accepted) = accept_if_open(second.as_ref()) => accepted,
+            Some(added) = additions.recv() => {
+                widen_queue(second.insert(added));
+                continue;
+            }
             Some(moved) = listeners.recv() => {
                 listener = moved;
                 widen_queue(&listener);
@@ -82,6 +93,12 @@ pub(crate) async fn accept(
         // A handshake takes as long as dozens of requests, which get their turn in between.
         tokio::task::yield_now().await;
     }
+}
+
+async fn accept_if_open(
+    listener: Option<&TcpListener>,
+) -> Option<io::Result<(TcpStream, SocketAddr)>> {
+    Some(listener?.accept().await)
 }
 
 /// A fleet of agents overflows the default queue, and each dropped connection loses a second.
@@ -121,6 +138,7 @@ impl FirstPeerFrame {
 enum PeerQueryFrame {
     Inquiry(Box<NodeInfoRequest>),
     Comparison(SameClusterQuery),
+    DialBack(Box<DialBackRequest>),
 }
 
 impl PeerQueryFrame {
@@ -136,6 +154,7 @@ impl PeerQueryFrame {
         match self {
             Self::Inquiry(it) => node_inquiry::answer(channel, *it, shared).await,
             Self::Comparison(it) => foreign_cluster::answer(channel, it, shared).await,
+            Self::DialBack(it) => dial_back::answer(channel, *it, shared).await,
         }
     }
 }
@@ -211,7 +230,7 @@ async fn receive_node(
         }
         shared.strangers.note(member_of(&theirs));
     }
-    if let Err(error) = ours.check(&theirs) {
+    if let Err(error) = ours.check(&greeting) {
         // A new member is dialled by others before it has heard of them.
         let is_early = error == HelloError::Stranger && ours.is_new;
         return channel.refuse(error).await.or_else(|error| is_early.then_some(()).ok_or(error));
@@ -226,7 +245,7 @@ async fn receive_node(
         let Hello { node, incarnation, address, .. } = theirs;
         let _ = shared.dial.send(DialEvent::Knocked { node, incarnation, address });
     } else {
-        link::start(channel, greeting, shared).await;
+        link::start(channel, greeting, &ours.hello, shared).await;
     }
     Ok(())
 }

@@ -435,7 +435,7 @@ async fn attempt(
         return Err(HandshakeError::Fault);
     }
     if ours.hello.is_dialler_to(theirs.hello.node) {
-        link::start(channel, theirs, shared).await;
+        link::start(channel, theirs, &ours.hello, shared).await;
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
 use crate::directories;
+use crate::join::own_address;
 use crate::peers::{PeerLinkClusterView, address};
 
 /// The pause between two checks. A missing member is dialled, and so looked up, more often.
@@ -83,9 +84,7 @@ impl PeerPortRebinder {
 
     /// Whether this machine still has the bound address. A listener is not notified of its loss.
     fn is_local(&self) -> bool {
-        let mut any_port = self.bound;
-        any_port.set_port(0);
-        address::check_bind(&any_port).is_ok()
+        own_address::is_own(&self.bound)
     }
 
     fn publish(&self) {

@@ -65,14 +65,27 @@ impl Driver {
         self.node.ready(self.now(), &self.host_facts())
     }
 
-    /// The core's answer, unless a twin of another member runs.
+    /// The core's answer, unless a twin of another member runs, or an address can't be reached.
     pub(super) fn health(&self) -> Health {
         let health = self.node.health_with(self.now(), &self.host_facts());
-        self.twins().fold(health, |health, twin| Health {
+        self.twins().chain(self.address_faults()).fold(health, |health, fault| Health {
             ok: false,
-            reason: format!("{twin}; {}", health.reason),
+            reason: format!("{fault}; {}", health.reason),
             ..health
         })
+    }
+
+    /// A sentence for each advertised address that can't be reached, or is in doubt.
+    fn address_faults(&self) -> impl Iterator<Item = String> {
+        let (findings, own) = (&self.peers.shared().addresses, self.node.header().node);
+        let in_doubt = findings.unchecked().filter(|ip| self.peers.use_other_than(*ip));
+        let in_doubt =
+            in_doubt.map(|ip| format!("{own} is checking whether peers reach it at {ip}"));
+        let others = self.node.other_members().filter_map(move |member| {
+            let (name, address) = (&member.name, findings.unreachable(member)?);
+            Some(format!("{own} can't reach {name} at its advertised address {address}"))
+        });
+        findings.own().or(in_doubt).into_iter().chain(others)
     }
 
     /// A sentence for each twin of another member that runs.
@@ -102,6 +115,7 @@ impl Driver {
         let own = self.node.header().node;
         let mut facts = Vec::from_iter(self.fencing.finding(&own));
         facts.extend(self.twins().map(|is| fact("twin", is)));
+        facts.extend(self.address_faults().map(|is| fact("address", is)));
         facts.extend(self.forming_facts());
         facts.extend(slow_disk(&own, self.node.sync_time(self.now())));
         for MemberTimingMeasurements { name, timing, has_fallen_back } in self.measured() {

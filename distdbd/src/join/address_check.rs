@@ -26,7 +26,7 @@ pub(crate) fn start(node: NodeId, key: PublicKey, address: String, shared: Share
     });
 }
 
-async fn probe(
+pub(super) async fn probe(
     address: &str,
     key: PublicKey,
     shared: &SharedPeerState,

@@ -1,14 +1,41 @@
-//! The defaults of `--listen` and `--advertise` for a node with `--secret-file`.
+//! The defaults of `--listen` and `--advertise` for a node with `--secret-file`, and the addresses
+//! of this machine. [`crate::connect::address_monitor`] corrects the first choice later.
+//!
+//! The systemd unit allows no netlink sockets, so nothing here uses getifaddrs(3).
 
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
 use anyhow::anyhow;
 use common::node::Identity;
+use socket2::{Domain, Socket, Type};
+use tokio::net::TcpListener;
 
 use crate::args::address::DEFAULT_PORT;
 use crate::args::{DaemonArgs, defaults};
-use crate::peers::address::{check_bind, is_loopback};
+use crate::peers::address::is_loopback;
 use crate::process::DaemonError;
+
+/// The listener of a node whose address is detected. It limits the choice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AddressDetection {
+    /// Without `--listen`, the port is opened for each IP version that is needed.
+    AnyVersion,
+    Ipv4Only,
+    DualStack,
+}
+
+/// `None` if the operator has chosen the address.
+pub(crate) fn detection(args: &DaemonArgs) -> Option<AddressDetection> {
+    if args.secret_file.is_none() || args.advertise.is_some() {
+        return None;
+    }
+    match resolve(&args.listen).find(|it| it.ip().is_unspecified()) {
+        Some(SocketAddr::V4(_)) => Some(AddressDetection::Ipv4Only),
+        Some(SocketAddr::V6(_)) => Some(AddressDetection::DualStack),
+        None => args.listen.is_empty().then_some(AddressDetection::AnyVersion),
+    }
+}
 
 /// The settings with both addresses. An advertised port 0 stands for the one that gets bound.
 pub(crate) fn complete(
@@ -23,13 +50,11 @@ pub(crate) fn complete(
     let members = identity.map(|identity| &identity.broadcast.members);
     let former = members.and_then(|it| it.named(&args.node)).map(|own| &own.address);
     let sources = [Some(&args.listen), args.advertise.as_ref(), former, seeds.first()];
-    let port = sources.into_iter().flatten().find_map(|it| it.rsplit_once(':')?.1.parse().ok());
-    let port: u16 = port.unwrap_or(DEFAULT_PORT);
-    let wildcard = resolve(&args.listen).find(|it| it.ip().is_unspecified());
-    if args.advertise.is_none() && (args.listen.is_empty() || wildcard.is_some()) {
+    let port = sources.into_iter().flatten().find_map(|it| port_of(it)).unwrap_or(DEFAULT_PORT);
+    if let Some(detection) = detection(&args) {
         let others = members.iter().flat_map(|it| it.iter()).map(|member| &member.address);
         let targets: Vec<_> = seeds.iter().chain(others).collect();
-        let host = detect(former, &targets, wildcard.is_some_and(|it| it.is_ipv4()));
+        let host = detect(former, &targets, detection == AddressDetection::Ipv4Only);
         let host = host.ok_or_else(|| {
             DaemonError::Unready(anyhow!(
                 "can't determine this machine's address, because no address of --join resolves \
@@ -51,7 +76,6 @@ pub(crate) fn complete(
 fn detect(former: Option<&String>, targets: &[&String], needs_ipv4: bool) -> Option<String> {
     let fits = |it: &SocketAddr| it.is_ipv4() || !needs_ipv4;
     let is_shared = |it: &SocketAddr| fits(it) && !it.ip().is_loopback();
-    let is_own = |it: &SocketAddr| check_bind(&SocketAddr::new(it.ip(), 0)).is_ok();
     let sources = || targets.iter().flat_map(|it| resolve(it)).filter_map(source_for);
     let kept = former.and_then(|it| it.parse().ok()).filter(is_shared).filter(is_own);
     if let Some(found) = kept.or_else(|| sources().find(is_shared)) {
@@ -68,6 +92,69 @@ fn detect(former: Option<&String>, targets: &[&String], needs_ipv4: bool) -> Opt
     found.or_else(|| former.map(|it| host_of(it))).or(targets.is_empty().then_some(name))
 }
 
+/// Whether this machine has the address. That it can be bound proves nothing: with
+/// `ip_nonlocal_bind`, any can. No packet is sent.
+pub(crate) fn is_own(address: &SocketAddr) -> bool {
+    let mut address = *address;
+    address.set_port(0);
+    let routed = UdpSocket::bind(address).and_then(|socket| {
+        let bound = socket.local_addr()?;
+        socket.connect(bound).map(|()| bound)
+    });
+    match routed {
+        // IPv4 has no route from a foreign address. IPv6 has, but prefers the target as the source
+        // (RFC 6724 §5, rule 1).
+        Ok(it) if it.ip().to_canonical().is_ipv4() => true,
+        Ok(it) => source_for(it).is_none_or(|source| source.ip() == it.ip()),
+        // Other errors, such as a lack of descriptors, say nothing about the address.
+        Err(error) => !matches!(
+            error.kind(),
+            io::ErrorKind::AddrNotAvailable
+                | io::ErrorKind::NetworkUnreachable
+                | io::ErrorKind::HostUnreachable
+                | io::ErrorKind::InvalidInput
+        ),
+    }
+}
+
+/// The network addresses from which this machine would reach `targets`.
+pub(crate) fn routing_to(targets: impl Iterator<Item = SocketAddr>) -> Vec<SocketAddr> {
+    targets.filter_map(source_for).filter(|it| !it.ip().is_loopback()).collect()
+}
+
+/// The addresses of this machine, except for loopback and link-local ones.
+pub(crate) fn of_interfaces() -> Vec<SocketAddr> {
+    let read = |name| std::fs::read_to_string(format!("/proc/self/net/{name}")).unwrap_or_default();
+    let (routes, interfaces) = (read("fib_trie"), read("if_inet6"));
+    let mut all = Vec::new();
+    // A line with an address is followed by one line for each of its routes.
+    let mut last = None;
+    for line in routes.lines().map(str::trim) {
+        match line.strip_prefix("|-- ") {
+            Some(address) => last = address.parse::<Ipv4Addr>().ok(),
+            None if line == "/32 host LOCAL" => {
+                all.extend(last.filter(|it| !it.is_link_local()).map(IpAddr::from));
+            }
+            None => {}
+        }
+    }
+    let ipv6 = interfaces.lines().filter_map(|it| u128::from_str_radix(it.get(..32)?, 16).ok());
+    all.extend(ipv6.map(Ipv6Addr::from).filter(|it| !it.is_unicast_link_local()).map(IpAddr::from));
+    all.into_iter().filter(|it| !it.is_loopback()).map(|it| SocketAddr::new(it, 0)).collect()
+}
+
+/// Listens at the port of `address`, on all addresses of its IP version only.
+pub(crate) fn listen_on_all(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
+    socket.set_reuse_address(true)?;
+    if address.is_ipv6() {
+        socket.set_only_v6(true)?;
+    }
+    socket.bind(&SocketAddr::new(wildcard_for(address), address.port()).into())?;
+    socket.listen(1)?; // The peer port widens the queue.
+    TcpListener::from_std(socket.into())
+}
+
 /// The address from which this machine would reach `target`. No packet is sent.
 fn source_for(target: SocketAddr) -> Option<SocketAddr> {
     let socket = UdpSocket::bind((wildcard_for(target), 0)).ok()?;
@@ -80,6 +167,10 @@ fn wildcard_for(address: SocketAddr) -> IpAddr {
 
 fn resolve(address: &str) -> impl Iterator<Item = SocketAddr> + use<> {
     address.to_socket_addrs().into_iter().flatten()
+}
+
+pub(crate) fn port_of(address: &str) -> Option<u16> {
+    address.rsplit_once(':')?.1.parse().ok()
 }
 
 fn host_of(address: &str) -> String {

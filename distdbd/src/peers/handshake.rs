@@ -129,7 +129,7 @@ pub(crate) async fn dial(
     if (theirs.hello.node, theirs.hello.keys.current) != (node, channel.peer) {
         return Err(HandshakeError::Another);
     }
-    ours.check(&theirs.hello)?;
+    ours.check(&theirs)?;
     Ok((channel, theirs))
 }
 

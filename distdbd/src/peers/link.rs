@@ -8,12 +8,14 @@ pub(crate) mod round_trip;
 mod sender;
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use common::cluster::greeting::Greeting;
+use common::cluster::hello::Hello;
 use common::identity::{NodeId, NodeName};
 use common::node::Message;
 use common::peer::frame;
@@ -44,12 +46,18 @@ const LONG_BYTES: usize = 256 * 1024;
 /// The size of the longest read.
 const READ_BYTES: usize = 64 * 1024;
 
+/// Earlier versions refuse a connected member's hello with another address than its link began
+/// with, even for a snapshot. So a link to one of them ends when this node's address changes.
+const ADDRESS_CHANGE_VERSION: u32 = 4;
+
 /// The driver's end of a connection. If it is dropped, the connection ends.
 #[derive(Debug)]
 pub(crate) struct PeerLink {
     pub(crate) name: NodeName,
     /// Unique among all links of the process.
     pub(crate) serial: u64,
+    /// This node's end of the connection.
+    pub(super) local_ip: Option<IpAddr>,
     /// Frames that are written together; only while the link is idle.
     piece: Vec<u8>,
     outgoing: Arc<LinkSender>,
@@ -156,12 +164,16 @@ impl PeerLink {
 pub(crate) async fn start(
     TlsChannel { stream, tls, rest, .. }: TlsChannel,
     Greeting { hello, process, .. }: Greeting,
+    ours: &Hello,
     shared: &SharedPeerState,
 ) {
     static SERIALS: AtomicU64 = AtomicU64::new(1);
     let serial = SERIALS.fetch_add(1, Ordering::Relaxed);
     let (from, name) = (hello.node, hello.name.clone());
     let cancelled = CancellationToken::new();
+    let local_ip = stream.local_addr().ok().map(|it| it.ip().to_canonical());
+    let (mut views, address) = (shared.views(), ours.address.clone());
+    let is_tied_to_address = hello.protocol_max < ADDRESS_CHANGE_VERSION;
     let (read_half, write_half) = stream.into_split();
     let faults = shared.faults.clone();
     let outgoing = Arc::new(LinkSender::new(write_half, tls.clone(), &hello, faults.clone()));
@@ -169,6 +181,7 @@ pub(crate) async fn start(
     let link = PeerLink {
         name: name.clone(),
         serial,
+        local_ip,
         piece: Vec::new(),
         outgoing: Arc::clone(&outgoing),
         pulses: RoundTripMeter::new(Instant::now()),
@@ -192,8 +205,10 @@ pub(crate) async fn start(
         LinkReader { stream: read_half, tls, from, serial, name, faults, long_frames, busy };
     let inputs = shared.inputs.clone();
     tokio::spawn(async move {
+        let moved = async { views.wait_for(|it| it.hello.address != address).await.is_ok() };
         tokio::select! {
             () = cancelled.cancelled() => {}
+            true = moved, if is_tied_to_address => cancelled.cancel(),
             () = reader.run(rest, &inputs) => cancelled.cancel(),
         }
         let _ = inputs.send(PeerInput::Down { from, serial }).await;

@@ -139,7 +139,7 @@ impl MemberSurveyor {
                 false => InboundPeerTrust::Stranger(member_of(theirs)),
             })
         } else {
-            self.ours.check(theirs).ok().map(|()| InboundPeerTrust::Trusted(member_of(theirs)))
+            self.ours.check(&greeting).ok().map(|()| InboundPeerTrust::Trusted(member_of(theirs)))
         }
     }
 }

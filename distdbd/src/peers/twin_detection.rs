@@ -75,6 +75,10 @@ impl DuplicateNodeDetector {
         Self { linked, address, callers: VecDeque::new() }
     }
 
+    pub(super) fn linked_process(&self) -> Option<DaemonIncarnationId> {
+        self.linked
+    }
+
     pub(super) fn judge(
         &mut self,
         now: Instant,

@@ -23,6 +23,19 @@ impl Membership {
         self.note_members();
     }
 
+    /// Where this node can be dialled.
+    pub(crate) fn address(&self) -> &str {
+        &self.config.address
+    }
+
+    /// Sets this node's address, and notifies all members if its entry has another one.
+    pub(crate) fn set_address(&mut self, address: String) {
+        self.config.address = address;
+        if self.own_record().is_some_and(|own| own.address != self.config.address) {
+            self.learn_of(self.next_record(self.keys()));
+        }
+    }
+
     pub(super) fn next_record(&self, keys: Keys) -> Member {
         let name = self.config.name.clone();
         let epoch = self.members.named(&name).map_or(1, |known| known.epoch + 1);

@@ -1,0 +1,91 @@
+//! The advertised addresses that can't be reached, for `health` and `explain`: this node's own, and
+//! those of other members. [`crate::connect::address_monitor`] describes the checks.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use common::cluster::members::Member;
+use common::identity::NodeId;
+use tokio::time::Instant;
+
+/// A single failure may be due to lost packets.
+const REPORTED_FAILURES: u32 = 2;
+
+/// A failure that is not repeated within this time is dropped: its member has stopped.
+const KEPT_FOR: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct AddressFindings(Arc<Mutex<Findings>>);
+
+#[derive(Debug, Default)]
+struct Findings {
+    own: Option<String>,
+    unchecked: Option<IpAddr>,
+    members: BTreeMap<NodeId, FailedAddress>,
+}
+
+/// An address at which this node has failed to reach a member that runs.
+#[derive(Debug)]
+struct FailedAddress {
+    address: String,
+    /// The epoch of the hello that had the address. It may be later than the member's record.
+    epoch: u64,
+    failures: u32,
+    failed_at: Instant,
+}
+
+impl AddressFindings {
+    /// What is wrong with this node's address, as a sentence.
+    pub(crate) fn own(&self) -> Option<String> {
+        self.lock().own.clone()
+    }
+
+    pub(crate) fn set_own(&self, finding: Option<String>) {
+        let before = std::mem::replace(&mut self.lock().own, finding.clone());
+        if let Some(finding) = finding.filter(|it| Some(it) != before.as_ref()) {
+            tracing::warn!("{finding}");
+        }
+    }
+
+    /// This node's address, if it was detected and no peer has confirmed it.
+    pub(crate) fn unchecked(&self) -> Option<IpAddr> {
+        self.lock().unchecked
+    }
+
+    pub(crate) fn set_unchecked(&self, address: Option<IpAddr>) {
+        self.lock().unchecked = address;
+    }
+
+    pub(crate) fn on_reached(&self, node: NodeId, address: &str) {
+        self.lock().members.retain(|id, it| *id != node || it.address != address);
+    }
+
+    pub(crate) fn on_failed(&self, node: NodeId, address: &str, epoch: u64) {
+        let members = &mut self.lock().members;
+        let earlier = members.get(&node).filter(|it| it.address == address);
+        let failures = earlier.map_or(1, |it| it.failures.saturating_add(1));
+        let (address, failed_at) = (address.to_owned(), Instant::now());
+        members.insert(node, FailedAddress { address, epoch, failures, failed_at });
+    }
+
+    /// Whether the last attempt to reach a member at this address has failed.
+    pub(crate) fn has_failed(&self, node: NodeId, address: &str) -> bool {
+        self.lock().members.get(&node).is_some_and(|it| it.address == address)
+    }
+
+    /// The address that a member advertises, if this node can't reach it there.
+    pub(crate) fn unreachable(&self, member: &Member) -> Option<String> {
+        let findings = self.lock();
+        let failed = findings.members.get(&member.id)?;
+        let is_current = failed.address == member.address || failed.epoch > member.epoch;
+        (is_current && failed.failures >= REPORTED_FAILURES).then(|| failed.address.clone())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Findings> {
+        let mut findings = self.0.lock().expect("no holder panics");
+        findings.members.retain(|_, it| it.failed_at.elapsed() < KEPT_FOR);
+        findings
+    }
+}
