@@ -11,7 +11,7 @@ source "$here/../container.bash"
 
 # Each has a file in steps/.
 STEPS=(upgrade finalize passwords agent restart certificates killed-leader hung-disk slow-restart
-    many-objects replace)
+    many-objects zone-reboot replace)
 # These build clusters of their own.
 STEPS+=(ansible containers restores)
 # The start or a step that takes this much longer than STEP_SECONDS hangs.
