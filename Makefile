@@ -267,7 +267,7 @@ client-check: ## build a program outside the checkout against distdb-client, fro
 	$(if $(DISTDB_BIN),,$(BUILD_DEV))
 	DISTDB_BIN="$(or $(DISTDB_BIN),$(BUILT)/debug)" tests/outside.sh
 
-nginx: ## let a real nginx, configured by register and render, serve through a restart of its backends
+nginx: ## let a real nginx, configured by register and render, serve through restarts and rollouts of its backends
 	@PATH="$$PATH:/usr/sbin" .ci/tools cargo cc bats curl nginx
 	$(if $(DISTDB_BIN),,$(BUILD_DEV))
 	PATH="$$PATH:/usr/sbin" DISTDB_BIN="$(or $(DISTDB_BIN),$(BUILT)/debug)" bats tests/nginx.bats

@@ -49,7 +49,10 @@ impl ForwardedSignal {
         let mut pids = vec![command];
         if self.is_for_group && !is_leader {
             pids.extend(descendants::of(command));
-            pids.retain(|pid| *pid == command || getpgid(Some(*pid)) == group);
+            // What runs below a guard, which has left the group, gets its signals from that guard.
+            let apart: Vec<_> = pids.extract_if(1.., |pid| getpgid(Some(*pid)) != group).collect();
+            let guarded: Vec<_> = apart.into_iter().flat_map(descendants::of).collect();
+            pids.retain(|pid| !guarded.contains(pid));
         }
         for signal in signals.into_iter().flatten() {
             for pid in &pids {

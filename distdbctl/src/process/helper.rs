@@ -7,12 +7,13 @@
 pub(crate) mod descendants;
 pub(crate) mod guard;
 
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, PipeWriter, Read};
 use std::os::fd::AsRawFd;
 use std::os::unix::process::CommandExt;
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
 
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
@@ -29,6 +30,10 @@ use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 const LAUNCH: &str = "__launch";
 const GUARD: &str = "__guard";
+const DRY_RUN: &str = "__dry_run";
+
+/// Left free beside a command's arguments and variables, for those that a wrapper adds.
+const SPARE_BYTES: usize = 2_048;
 
 /// What a command gets from the process that the user has started.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -131,6 +136,18 @@ impl ChildLaunchSpec {
     }
 }
 
+/// Starts a process that exits at once, with the arguments and variables of a command. Only the
+/// kernel knows whether they fit together.
+pub(crate) fn dry_run(
+    setup: &ChildSetup,
+    words: &[OsString],
+    variables: &BTreeMap<String, OsString>,
+) -> io::Result<()> {
+    let mut command = setup.command(DRY_RUN, &" ".repeat(SPARE_BYTES), words);
+    let status = command.envs(variables).stdin(Stdio::null()).status()?;
+    status.success().then_some(()).ok_or_else(|| io::Error::other(status.to_string()))
+}
+
 pub(crate) fn pid_of(child: &Child) -> Pid {
     Pid::from_raw(i32::try_from(child.id()).expect("it is a process id"))
 }
@@ -148,6 +165,7 @@ pub(crate) fn run(words: &[OsString]) -> Option<CliExitCode> {
     match name.to_str()? {
         LAUNCH => Some(read::<ChildLaunchSpec>(settings)?.run(words)),
         GUARD => Some(guard::run(&read(settings)?, words)),
+        DRY_RUN => Some(CliExitCode::DONE),
         _ => None,
     }
 }

@@ -66,6 +66,13 @@ pub(crate) struct ReceivedSignal {
     pub(crate) is_ending: bool,
 }
 
+impl ReceivedSignal {
+    /// To a service, SIGHUP from a process may mean to reload.
+    pub(crate) fn asks_to_stop(self) -> bool {
+        self.is_ending && (self.signal != Signal::SIGHUP || self.is_from_terminal)
+    }
+}
+
 impl UnixSignalReader {
     /// Starts catching the signals needed to run commands. Call it before spawning any thread.
     pub(crate) fn catch() -> Result<&'static Self, CliError> {

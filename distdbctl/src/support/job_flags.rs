@@ -1,4 +1,29 @@
-//! Parsers for the arguments that `once`, `queue`, `register` and `render` share.
+//! The arguments that `once`, `queue`, `register`, `render` and `exec` share.
+
+use clap::Args as ClapArgs;
+use common::ops::keys::Read;
+
+use crate::term::flags::FreshnessFlags;
+
+// How a service gets its keys at its start, when the cluster may be down.
+#[derive(Debug, Clone, Copy, Default, ClapArgs)]
+pub(crate) struct FirstReadFlags {
+    #[command(flatten)]
+    freshness: FreshnessFlags,
+    /// Start from this node's copy, with a warning, if no majority answers within --timeout
+    #[arg(long, conflicts_with_all = ["read", "stale"])]
+    pub(crate) or_stale: bool,
+}
+
+impl FirstReadFlags {
+    pub(crate) fn read(self) -> Option<Read> {
+        self.freshness.read()
+    }
+
+    pub(crate) fn may_be_stale(self) -> bool {
+        self.or_stale || self.read() == Some(Read::Stale)
+    }
+}
 
 /// Short enough that the other parts of a key still fit.
 const NAME_BYTES_MAX: usize = 256;

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use common::client::Patience;
 use common::key::Key;
 use common::modes::Mode;
-use common::ops::failure::ErrorCode;
+use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::{Get, Moment, Range, Read, Selection};
 use common::ops::reply::{self, Header, Item};
 use common::ops::request::Request;
@@ -14,6 +15,7 @@ use serde::de::IgnoredAny;
 
 use crate::support::binary_keys;
 use crate::support::change_watcher::SELECTIONS_MAX;
+use crate::support::job_flags::FirstReadFlags;
 use crate::term::answer;
 use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
@@ -28,6 +30,11 @@ pub(crate) struct LazyKeyValueSnapshot {
     client: CliNodeClient,
     /// Whether access rules may hide keys from us.
     is_limited: bool,
+    freshness: Option<Read>,
+    /// Whether to use the node's copy once a read has failed for lack of a majority.
+    may_fall_back: bool,
+    /// Whether the last read covered only keys in raft mode.
+    was_raft_mode: bool,
     revision: Option<u64>,
     read: BTreeSet<Selection>,
     values: BTreeMap<Key, Vec<u8>>,
@@ -36,7 +43,14 @@ pub(crate) struct LazyKeyValueSnapshot {
 impl LazyKeyValueSnapshot {
     pub(crate) fn new(client: CliNodeClient, hello: &Hello) -> Self {
         let is_limited = hello.peer.as_ref().is_none_or(|peer| peer.uid != 0);
-        Self { client, is_limited, revision: None, read: BTreeSet::new(), values: BTreeMap::new() }
+        let (freshness, may_fall_back, was_raft_mode) = Default::default();
+        let (revision, read, values) = Default::default();
+        Self { client, is_limited, freshness, may_fall_back, was_raft_mode, revision, read, values }
+    }
+
+    #[must_use]
+    pub(crate) fn with_freshness(self, flags: FirstReadFlags) -> Self {
+        Self { freshness: flags.read(), may_fall_back: flags.or_stale, ..self }
     }
 
     /// All that was read.
@@ -89,6 +103,22 @@ impl LazyKeyValueSnapshot {
         Ok(())
     }
 
+    /// Reads a prefix in raft mode apart from the snapshot, now or `at` a revision. Returns the
+    /// revision and the items.
+    pub(crate) fn read_apart(
+        &mut self,
+        prefix: &str,
+        at: Option<u64>,
+    ) -> Result<(u64, Vec<Item>), CliError> {
+        let selection = Selection::Prefix(prefix.to_owned());
+        self.check_complete(&selection)?;
+        let (revisions, items) = self.call(&selection, at.map(Moment::Revision))?;
+        self.check_complete(&selection)?;
+        let revision = at.or(revisions.first().copied()).filter(|_| self.was_raft_mode);
+        let message = || format!("not all keys with the prefix {prefix:?} are in raft mode");
+        Ok((revision.ok_or_else(|| Failure::new(ErrorCode::ModeMismatch, message()))?, items))
+    }
+
     /// What was read. The watch of a prefix goes on when we lose the permission for a part of it,
     /// but that of its [`probe`] ends; so these are added, as far as there is space.
     pub(crate) fn to_watch(&self) -> Vec<Selection> {
@@ -139,8 +169,31 @@ impl LazyKeyValueSnapshot {
         selection: &Selection,
         at: Option<Moment>,
     ) -> Result<(Vec<u64>, Vec<Item>), CliError> {
-        let (mut revisions, mut items) = (Vec::new(), Vec::new());
+        match self.call_as_set(selection, at) {
+            Err(error)
+                if self.may_fall_back
+                    && matches!(error.code, CliErrorCode::Node(_))
+                    && self.client.may_pass(&error, Patience::Lasting) =>
+            {
+                (self.freshness, self.may_fall_back) = (Some(Read::Stale), false);
+                let read = self.call_as_set(selection, at)?;
+                CliOutputStreams::new(&self.client.globals)
+                    .note(&format!("warning: {error}; using the node's copy, which may be stale"));
+                Ok(read)
+            }
+            outcome => outcome,
+        }
+    }
+
+    fn call_as_set(
+        &mut self,
+        selection: &Selection,
+        at: Option<Moment>,
+    ) -> Result<(Vec<u64>, Vec<Item>), CliError> {
+        let (mut revisions, mut items, read) = (Vec::new(), Vec::new(), self.freshness);
+        self.was_raft_mode = true;
         let mut add = |header: &Header, more: Vec<Item>| {
+            self.was_raft_mode &= header.mode == Some(Mode::Raft);
             let counts = match header.mode {
                 // The later pages are read at the revision of the first.
                 Some(Mode::Raft) => revisions.is_empty(),
@@ -154,12 +207,12 @@ impl LazyKeyValueSnapshot {
         };
         match selection.clone() {
             Selection::Key(key) => {
-                let get = Request::Get(Get { at, ..Get::new(key) });
+                let get = Request::Get(Get { at, read, ..Get::new(key) });
                 self.client
                     .pages(get, |header, it: reply::Get| add(header, Vec::from_iter(it.item)))
             }
             Selection::Prefix(prefix) => {
-                let list = Request::List(Range { prefix, at, ..Range::new() });
+                let list = Request::List(Range { prefix, at, read, ..Range::new() });
                 self.client.pages(list, |header, page: reply::List| add(header, page.items))
             }
         }?;

@@ -1,7 +1,7 @@
 //! Acquires a lock under a lease, and runs a command while it is held. `lock`, `elect` and `once`
 //! use all of it; `queue` and `register` use the lease and the supervision.
 
-mod claim;
+pub(crate) mod claim;
 pub(crate) mod flags;
 pub(crate) mod held_lease;
 mod holder;
@@ -49,7 +49,7 @@ pub(crate) struct LockSpec {
 }
 
 impl LockSpec {
-    fn claim(&self, lease: LeaseId, no_wait: bool) -> Request {
+    pub(crate) fn claim(&self, lease: LeaseId, no_wait: bool) -> Request {
         let (sharing, value) = (self.sharing, self.value.clone());
         let lock = Lock { sharing, value, no_wait, ..Lock::new(self.name.clone(), lease) };
         if self.is_election { Request::Elect(lock) } else { Request::Lock(lock) }
@@ -128,7 +128,8 @@ pub(crate) fn get(
     loop {
         let lock = spec.claim(held_lease.id, no_wait);
         let outcome =
-            PendingLockClaim::new(lock, no_wait, give_up_at, &mut held_lease, signals).wait(output);
+            PendingLockClaim::new(lock, no_wait, give_up_at, &mut held_lease, signals.as_fd())
+                .wait(|| signals.ending().is_some(), output);
         match outcome {
             Ok(LockClaimOutcome::Held(token)) => {
                 return Ok(Ok(AcquiredLock { held_lease, token, signals }));
@@ -148,8 +149,9 @@ pub(crate) fn get(
                     }
                 };
             }
-            Ok(LockClaimOutcome::Interrupted(signal)) => {
+            Ok(LockClaimOutcome::Interrupted) => {
                 release_lease(held_lease, None, output);
+                let signal = signals.ending().expect("a signal has interrupted the claim");
                 return Ok(Err(signals::die_of(signal)));
             }
             Err(error) => {

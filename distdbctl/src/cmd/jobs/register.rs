@@ -15,6 +15,8 @@ use std::time::Duration;
 use std::{io, thread};
 
 use clap::Args as ClapArgs;
+use common::client::Patience;
+use common::client::retry::Awaits;
 use common::ops::request::Request;
 use common::ops::status::Hello;
 use nix::errno::Errno;
@@ -30,7 +32,7 @@ use crate::support::job_flags::{name, shell_line};
 use crate::support::locking::supervised_child::SupervisedChild;
 use crate::support::operands;
 use crate::term::arguments::{self, duration, duration_or_zero, ttl};
-use crate::term::client::CliNodeClient;
+use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
@@ -61,6 +63,10 @@ pub(crate) struct RegisterArgs {
     /// The last part of the key; default: the node's name
     #[arg(long, value_name = "NAME", value_parser = name)]
     pub(crate) instance: Option<String>,
+    /// Start CMD even without a daemon, and register later; the default of --instance is then
+    /// --node, or the host name
+    #[arg(long)]
+    pub(crate) start_anyway: bool,
     /// Delete the entry after this time if contact is lost
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = ttl)]
     pub(crate) ttl: Duration,
@@ -72,6 +78,9 @@ pub(crate) struct RegisterArgs {
 /// The deadline of a service.
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
 
+/// With `--start-anyway`, a daemon that is slower than this does not hold up the service.
+const HELLO_MAX: Duration = Duration::from_secs(1);
+
 pub(crate) fn register(
     globals: &GlobalFlags,
     args: &RegisterArgs,
@@ -81,16 +90,16 @@ pub(crate) fn register(
     child::check(&args.command[0])?;
     let value = operands::checked_value(args.value.as_encoded_bytes().to_vec())?;
     let mut client = CliNodeClient::lasting(globals)?;
-    let Hello { node, cluster, .. } = client.call(&Request::Hello)?;
-    // Of several nodes, the one that answers may be another machine's.
-    let first = globals.node.first().filter(|_| globals.node.len() > 1);
-    let instance = args.instance.as_ref().or(first).map_or(node.as_str(), String::as_str);
+    let (instance, hello) = identify(&mut client, args)?;
     let key = arguments::key(OsStr::new(&format!("services/{}/{instance}", args.name)))?;
     let signals = UnixSignalReader::catch()?;
     let (is_healthy, style) = (args.check.is_none(), output.style());
     let (has_left, leaving) = io::pipe().map_err(|_| CliError::broken(Errno::last(), "a pipe"))?;
+    let cluster = hello.as_ref().and_then(|it| it.cluster);
     let mut entry = ServiceEntry::new(client, cluster, key.clone(), value, args.ttl);
-    entry.begin(is_healthy)?;
+    if hello.is_some() {
+        entry.begin(is_healthy)?;
+    }
     let never = BootClockInstant::now() + CENTURY;
     let (variables, deadlines) =
         ([("DISTDB_KEY", key.to_string())], KillDeadlines { term_at: never, kill_at: never });
@@ -111,4 +120,29 @@ pub(crate) fn register(
     let _ = sender.send(ServiceEvent::Ended);
     keeper.join().expect("it does not panic");
     ending?.exit(&key)
+}
+
+/// The last part of the key, and the daemon's answer unless the service starts without one.
+fn identify(
+    client: &mut CliNodeClient,
+    args: &RegisterArgs,
+) -> Result<(String, Option<Hello>), CliError> {
+    let nodes = client.globals.node.clone();
+    let first = nodes.iter().find(|it| !it.is_empty());
+    if !args.start_anyway {
+        let hello: Hello = client.call(&Request::Hello)?;
+        // Of several nodes, the one that answers may be another machine's.
+        let named = args.instance.as_ref().or(first.filter(|_| nodes.len() > 1));
+        return Ok((named.cloned().unwrap_or_else(|| hello.node.to_string()), Some(hello)));
+    }
+    let deadline = Deadline::after(HELLO_MAX.min(client.timeout()));
+    let connected = client.connect(Awaits::Nobody, deadline).map(drop);
+    let hello = match connected.and_then(|()| client.call_until(&Request::Hello, deadline)) {
+        Ok(reply) => reply.result,
+        Err(error) if client.may_pass(&error, Patience::Lasting) => None,
+        Err(error) => return Err(error),
+    };
+    // The key is the same whether or not the daemon was up first.
+    let host = || nix::unistd::gethostname().unwrap_or_default().display().to_string();
+    Ok((args.instance.as_ref().or(first).cloned().unwrap_or_else(host), hello))
 }

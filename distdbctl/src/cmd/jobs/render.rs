@@ -20,6 +20,7 @@ use crate::jinja::render_error::RenderError;
 use crate::process::child::{self, ChildCommandRunner};
 use crate::process::signals;
 use crate::support::change_watcher::{ChangeWaitOutcome, KeyChangeWatcher};
+use crate::support::job_flags::FirstReadFlags;
 use crate::support::key_snapshot::LazyKeyValueSnapshot;
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::exit::CliExitCode;
@@ -110,7 +111,9 @@ impl RenderLoop<'_> {
                 output.note(&format!("{error}; the previous template stays in use"));
             }
             let is_restored = self.target.restore(self.source.mode(), output);
-            let is_due = self.retry.is_some_and(|(at, _)| at <= Instant::now());
+            // Without a majority, the watches may not begin.
+            let is_due = self.retry.is_some_and(|(at, _)| at <= Instant::now())
+                || self.is_first && self.args.first_read.may_be_stale();
             if cause == ChangeWaitOutcome::Changed || has_hung_up || is_restored || is_due {
                 self.pass(output)?;
             }
@@ -168,8 +171,10 @@ impl RenderLoop<'_> {
             None => client.call(&Request::Hello).map_err(RenderError::Read)?,
         };
         let hello = self.hello.insert(hello);
-        let (filled, mut snapshot) =
-            self.source.fill(LazyKeyValueSnapshot::new(client, hello), &hello.node);
+        let freshness =
+            if self.is_first { self.args.first_read } else { FirstReadFlags::default() };
+        let snapshot = LazyKeyValueSnapshot::new(client, hello).with_freshness(freshness);
+        let (filled, mut snapshot) = self.source.fill(snapshot, &hello.node);
         if self.is_first && filled.is_ok() {
             snapshot.note_omitted(output);
         }

@@ -18,6 +18,9 @@ const LOOK: Duration = Duration::from_millis(2);
 /// What can't be killed by then is another user's, or waits for a disk.
 const KILL_MAX: Duration = Duration::from_secs(2);
 
+/// A message stays one line, however many workers a server has.
+const NAMES_MAX: usize = 5;
+
 /// Ends all of them: with SIGTERM until `kill_at`, and then with SIGKILL.
 pub(crate) fn end(kill_at: BootClockInstant) {
     if !reap() && BootClockInstant::now() < kill_at {
@@ -35,6 +38,22 @@ pub(crate) fn end(kill_at: BootClockInstant) {
 pub(crate) fn present() -> Vec<Pid> {
     let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
     if waitid(Id::All, flags) == Err(Errno::ECHILD) { Vec::new() } else { of(getpid()) }
+}
+
+/// The names and pids of those that are running, for a message.
+pub(crate) fn describe() -> Option<String> {
+    if reap() {
+        return None;
+    }
+    let own = numbers("self").first().copied().unwrap_or_else(getpid);
+    let mut running = descendants(own, &parents());
+    running.retain(|pid| !read(&format!("/proc/{pid}/status")).contains("\nState:\tZ"));
+    let name = |pid: &Pid| format!("{} (pid {pid})", read(&format!("/proc/{pid}/comm")).trim_end());
+    let mut names: Vec<_> = running.iter().take(NAMES_MAX).map(name).collect();
+    if running.len() > NAMES_MAX {
+        names.push(format!("and {} more", running.len() - NAMES_MAX));
+    }
+    (!names.is_empty()).then(|| names.join(", "))
 }
 
 /// Kills all of them except `spared` and their descendants, and waits until they are gone.

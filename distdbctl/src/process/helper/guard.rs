@@ -115,6 +115,8 @@ pub(crate) enum GuardProcessReport {
         code: u8,
         /// Whether the guard has ended it.
         is_late: bool,
+        /// The processes that the command left behind, and the guard has ended.
+        leftovers: Option<String>,
     },
 }
 
@@ -197,8 +199,13 @@ impl LockGuardProcess {
             self.wait();
         };
         let grace = if self.is_late { Duration::ZERO } else { GRACE };
+        let leftovers = if self.is_late { None } else { descendants::describe() };
         descendants::end((BootClockInstant::now() + grace).min(self.deadlines.kill_at));
-        self.report(&GuardProcessReport::Ended { code: exit.code(), is_late: self.is_late });
+        self.report(&GuardProcessReport::Ended {
+            code: exit.code(),
+            is_late: self.is_late,
+            leftovers,
+        });
         exit
     }
 
@@ -321,7 +328,7 @@ mod tests {
             let line = serde_json::to_vec(&order).unwrap();
             assert_eq!(serde_json::from_slice::<GuardProcessInstruction>(&line).unwrap(), order);
         }
-        let ended = GuardProcessReport::Ended { code: 3, is_late: true };
+        let ended = GuardProcessReport::Ended { code: 3, is_late: true, leftovers: None };
         for report in [GuardProcessReport::Started(7), ended] {
             let line = serde_json::to_vec(&report).unwrap();
             assert_eq!(serde_json::from_slice::<GuardProcessReport>(&line).unwrap(), report);

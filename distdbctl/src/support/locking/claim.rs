@@ -1,5 +1,6 @@
 //! Waits for a lock, and keeps the lease of the claim alive meanwhile.
 
+use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use common::client::{Machine, lock};
@@ -7,10 +8,8 @@ use common::key::Key;
 use common::ops::failure::ErrorCode;
 use common::ops::request::Request;
 use distdb_client::raw::Clock;
-use nix::sys::signal::Signal;
 
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
-use crate::process::signals::UnixSignalReader;
 use crate::process::waiting;
 use crate::support::locking::held_lease::{HeldLease, not_renewed};
 use crate::support::locking::holder;
@@ -23,23 +22,24 @@ const NOTE_AFTER: Duration = Duration::from_millis(300);
 
 /// What came of a claim.
 #[derive(Debug)]
-pub(super) enum LockClaimOutcome {
+pub(crate) enum LockClaimOutcome {
     /// The lock is ours, under this token.
     Held(u64),
     /// The lease has ended before: the position in the queue is lost.
     Lapsed,
-    /// A signal came first.
-    Interrupted(Signal),
+    /// The caller has given up.
+    Interrupted,
 }
 
 /// A claim to a lock that was not granted yet.
-pub(super) struct PendingLockClaim<'a> {
+pub(crate) struct PendingLockClaim<'a> {
     name: Key,
     /// Whether to fail at once if the lock is taken.
     no_wait: bool,
     claim: lock::Claim,
     held_lease: &'a mut HeldLease,
-    signals: &'a UnixSignalReader,
+    /// Readable when the caller may want to give up.
+    interrupt: BorrowedFd<'a>,
     /// Separate from the lease's client, whose keep-alives must not be blocked.
     client: CliNodeClient,
     /// The lease's count of reconnections when the claim was sent.
@@ -47,22 +47,26 @@ pub(super) struct PendingLockClaim<'a> {
 }
 
 impl<'a> PendingLockClaim<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         lock: Request,
         no_wait: bool,
         give_up_at: Option<BootClockInstant>,
         held_lease: &'a mut HeldLease,
-        signals: &'a UnixSignalReader,
+        interrupt: BorrowedFd<'a>,
     ) -> Self {
         let (client, now) = (held_lease.another_client(), Clock::Boot.now());
         let name = lock.key().expect("a lock has a name").clone();
         let give_up_at = give_up_at.map(|at| now + at.remaining());
         let claim = lock::Claim::new(now, lock, give_up_at, client.policy());
-        Self { name, no_wait, claim, held_lease, signals, client, reconnects: 0 }
+        Self { name, no_wait, claim, held_lease, interrupt, client, reconnects: 0 }
     }
 
     /// Waits until the lock is granted and enough of the lease is left to start a command.
-    pub(super) fn wait(mut self, output: &CliOutputStreams) -> Result<LockClaimOutcome, CliError> {
+    pub(crate) fn wait(
+        mut self,
+        is_interrupted: impl Fn() -> bool,
+        output: &CliOutputStreams,
+    ) -> Result<LockClaimOutcome, CliError> {
         let alarm = BootClockTimer::new()?;
         let (mut token, mut renew_by, mut was_overdue) = (None, None, false);
         let is_watched = !self.no_wait && output.has_spectator();
@@ -71,8 +75,8 @@ impl<'a> PendingLockClaim<'a> {
             if let Err(error) = self.held_lease.turn() {
                 return lapsed(error);
             }
-            if let Some(signal) = self.signals.ending() {
-                return Ok(LockClaimOutcome::Interrupted(signal));
+            if is_interrupted() {
+                return Ok(LockClaimOutcome::Interrupted);
             }
             if token.is_none() {
                 match self.turn() {
@@ -130,7 +134,7 @@ impl<'a> PendingLockClaim<'a> {
         let others = [send_at, note_at].into_iter().flatten().filter(|_| !is_granted);
         let _ = alarm.set(others.fold(self.held_lease.wake_at(), BootClockInstant::min));
         let link = self.client.as_fd().filter(|_| !is_granted);
-        let ours = [Some(alarm.as_fd()), Some(self.signals.as_fd())];
+        let ours = [Some(alarm.as_fd()), Some(self.interrupt)];
         let fds = ours.into_iter().chain([self.held_lease.as_fd(), link]);
         waiting::until_readable(fds.flatten());
     }

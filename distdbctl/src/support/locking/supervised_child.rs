@@ -29,7 +29,7 @@ use crate::process::{terminal, waiting};
 use crate::support::locking::held_lease::{self, HeldLease};
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
-use crate::term::output::StderrMessageStyle;
+use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 /// A guard that has not reported the command's end by then is stopped or hung.
 const GUARD_LATE: Duration = Duration::from_millis(200);
@@ -50,6 +50,11 @@ pub(crate) struct SupervisedChild {
     /// Our descendants that are not the command's, such as the logger of `2> >(logger)`: a process
     /// keeps its children when it executes this program.
     bystanders: Vec<Pid>,
+    /// Whether the command was asked to stop. Then it is no surprise that its children end, too.
+    is_stopping: bool,
+    /// The processes that the guard has ended after the command.
+    leftovers: Option<String>,
+    style: StderrMessageStyle,
 }
 
 /// How it went.
@@ -119,7 +124,19 @@ impl SupervisedChild {
         }
         let bystanders = descendants::present();
         let (guard, line) = (command.spawn()?, Vec::new());
-        Ok(Self { guard, orders, reports, line, command: None, deadlines, lost: None, bystanders })
+        Ok(Self {
+            guard,
+            orders,
+            reports,
+            line,
+            command: None,
+            deadlines,
+            lost: None,
+            bystanders,
+            is_stopping: false,
+            leftovers: None,
+            style,
+        })
     }
 
     /// Keeps the lease until the command has ended, one way or the other.
@@ -158,9 +175,16 @@ impl SupervisedChild {
         let running = self.command;
         let ending = self.read_reports();
         while let Some(received) = next() {
+            self.is_stopping |= received.asks_to_stop();
             if let Some(forward) = ForwardedSignal::of(received, running) {
                 self.order(&GuardProcessInstruction::Signal(forward));
             }
+        }
+        if let Some(names) = self.leftovers.take().filter(|_| !self.is_stopping) {
+            CliOutputStreams::with_style(self.style).note(&format!(
+                "warning: killed what the command left running: {names}; to keep a server \
+                 running, start it through a service manager"
+            ));
         }
         match (running, self.command, &ending) {
             (_, _, Some(ChildOutcome::Ended(_))) => _ = self.guard.wait(),
@@ -245,7 +269,8 @@ impl SupervisedChild {
                         self.lost.take().unwrap_or_else(|| why.to_owned()),
                     ));
                 }
-                Ok(GuardProcessReport::Ended { code, .. }) => {
+                Ok(GuardProcessReport::Ended { code, leftovers, .. }) => {
+                    self.leftovers = leftovers;
                     return Some(ChildOutcome::Ended(CliExitCode::of_code(Some(code.into()))));
                 }
                 Err(_) => {}

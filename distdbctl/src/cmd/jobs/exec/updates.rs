@@ -12,6 +12,7 @@ use common::ops::request::Request;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
 use crate::support::change_watcher::KeyChangeWatcher;
+use crate::support::job_flags::FirstReadFlags;
 use crate::support::key_snapshot::LazyKeyValueSnapshot;
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
@@ -19,18 +20,19 @@ use crate::term::flags::GlobalFlags;
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 /// Changes within this time cause only one restart.
-const SETTLE: Duration = Duration::from_millis(300);
+pub(super) const SETTLE: Duration = Duration::from_millis(300);
 
 /// The pause after the keys could not be read.
-const RETRY_PAUSE: Duration = Duration::from_secs(2);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// All keys with the prefix; those in raft mode at one revision.
 pub(super) fn read(
     mut client: CliNodeClient,
     prefix: &str,
+    freshness: FirstReadFlags,
 ) -> Result<LazyKeyValueSnapshot, CliError> {
     let hello = client.call(&Request::Hello)?;
-    let mut snapshot = LazyKeyValueSnapshot::new(client, &hello);
+    let mut snapshot = LazyKeyValueSnapshot::new(client, &hello).with_freshness(freshness);
     snapshot.read(&Selection::Prefix(prefix.to_owned()))?;
     Ok(snapshot)
 }
@@ -60,7 +62,8 @@ impl ExecKeyUpdateReceiver {
             loop {
                 let values = changes.wait_silently().and_then(|()| {
                     thread::sleep(SETTLE);
-                    read(changes.client.another(), &prefix).map(LazyKeyValueSnapshot::into_values)
+                    read(changes.client.another(), &prefix, FirstReadFlags::default())
+                        .map(LazyKeyValueSnapshot::into_values)
                 });
                 let should_report = std::mem::replace(&mut was_readable, values.is_ok());
                 match values {

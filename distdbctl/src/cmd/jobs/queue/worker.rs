@@ -29,6 +29,10 @@ use crate::term::output::CliOutputStreams;
 /// does not use up its tries.
 const PAUSE: Duration = Duration::from_secs(1);
 
+/// After more consecutive failures than one item has tries by default, the cause is probably not
+/// in the items.
+const FAILURES_AT_FULL_SPEED: u32 = 5;
+
 pub(super) fn take(
     globals: &GlobalFlags,
     take: &QueueTakeArgs,
@@ -67,6 +71,7 @@ enum QueuePollOutcome<'a> {
 impl<'a> QueueWorker<'a> {
     fn serve(&mut self) -> Result<ProcessTermination, CliError> {
         let (take, output, mut when_empty) = (self.take, self.output, None);
+        let mut failures = 0_u32;
         loop {
             let claimed = self.claim();
             if claimed.is_ok() {
@@ -82,6 +87,9 @@ impl<'a> QueueWorker<'a> {
                     let fail = |error| CliOutputStreams::with_style(output.style()).fail(&error);
                     let exit = self.work(&job).unwrap_or_else(fail);
                     when_empty = when_empty.filter(|it| *it != CliExitCode::DONE).or(Some(exit));
+                    failures =
+                        if exit == CliExitCode::DONE { 0 } else { failures.saturating_add(1) };
+                    self.slow_down(failures);
                     continue;
                 }
                 Ok(None) if take.nonblock && self.signals.ending().is_none() => {
@@ -184,7 +192,7 @@ impl<'a> QueueWorker<'a> {
         }
         let is_delayed = outcome.is_ok() && self.take.retry_after.is_some();
         if self.take.repeats && !is_delayed {
-            self.pause();
+            self.pause(PAUSE);
         }
         if outcome.is_ok() {
             self.release();
@@ -194,8 +202,19 @@ impl<'a> QueueWorker<'a> {
         outcome
     }
 
-    fn pause(&self) {
-        let until = Instant::now() + PAUSE;
+    /// Pauses twice as long after each further failure. Other workers can take the items meanwhile.
+    fn slow_down(&self, failures: u32) {
+        let excess = failures.saturating_sub(FAILURES_AT_FULL_SPEED);
+        let pause = PAUSE.saturating_mul(2_u32.saturating_pow(excess)).min(self.take.max_pause);
+        if excess > 0 && !pause.is_zero() && self.signals.ending().is_none() {
+            let text = humantime::format_duration(pause);
+            self.output.note(&format!("{failures} failures in a row; pausing for {text}"));
+            self.pause(pause);
+        }
+    }
+
+    fn pause(&self, duration: Duration) {
+        let until = Instant::now() + duration;
         while self.signals.ending().is_none() && Instant::now() < until {
             waiting::until_readable_by([self.signals.as_fd()], Some(until));
         }

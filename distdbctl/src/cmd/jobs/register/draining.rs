@@ -6,8 +6,6 @@ use std::os::fd::AsFd;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::Signal;
-
 use crate::cmd::jobs::register::entry::ServiceEvent;
 use crate::process::signals::{ReceivedSignal, UnixSignalReader};
 use crate::process::waiting;
@@ -65,8 +63,7 @@ impl ServiceDrain {
     /// The next signal that the service is to get now.
     fn next(&mut self, signals: &UnixSignalReader) -> Option<ReceivedSignal> {
         while let Some(received) = signals.next() {
-            let is_reload = received.signal == Signal::SIGHUP && !received.is_from_terminal;
-            if !received.is_ending || is_reload || !self.holds_back(received) {
+            if !received.asks_to_stop() || !self.holds_back(received) {
                 return Some(received);
             }
         }

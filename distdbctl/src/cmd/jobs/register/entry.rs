@@ -18,6 +18,7 @@ use common::ops::keys::{Put, Selection};
 use common::ops::locks::{LeaseGrant, NamedLease};
 use common::ops::reply::{Get, Item, Lease};
 use common::ops::request::Request;
+use common::ops::status::Hello;
 use common::ops::txn::Txn;
 use common::time::millis;
 use common::value::Value;
@@ -168,6 +169,9 @@ impl ServiceEntry {
 
     /// Renews the lease, and puts the key if it is missing.
     fn keep(&mut self) -> Result<(), CliError> {
+        if self.cluster.is_none() {
+            self.cluster = self.send::<Hello>(&Request::Hello)?.cluster;
+        }
         let renewed = self.on_lease(Request::LeaseKeepAlive)?;
         let Lease { lease, keys_count, .. } = match renewed {
             Some(lease) => lease,
@@ -276,9 +280,12 @@ impl ServiceEntry {
 pub(super) fn watch(globals: &GlobalFlags, key: Key, sender: Sender<ServiceEvent>) {
     let globals = GlobalFlags { quiet: true, ..globals.clone() };
     thread::spawn(move || {
-        // Without it, the next renewal of the lease notices.
-        let Ok(mut changes) = KeyChangeWatcher::new(&globals, vec![Selection::Key(key)]) else {
-            return;
+        // Until the daemon is there. Meanwhile, the next renewal of the lease notices.
+        let mut changes = loop {
+            match KeyChangeWatcher::new(&globals, vec![Selection::Key(key.clone())]) {
+                Ok(changes) => break changes,
+                Err(_) => thread::sleep(RETRY_PAUSE),
+            }
         };
         while changes.wait_silently().is_ok() && sender.send(ServiceEvent::KeyChanged).is_ok() {}
     });

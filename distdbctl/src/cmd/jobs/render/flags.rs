@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args as ClapArgs;
 use nix::unistd::{Group, Uid, User};
 
-use crate::support::job_flags::shell_line;
+use crate::support::job_flags::{FirstReadFlags, shell_line};
 use crate::term::arguments::duration;
 use crate::term::atomic_file::permissions::{FileOwner, FilePermissions};
 
@@ -25,6 +25,9 @@ pub(crate) struct RenderArgs {
     /// A shell command to run after the file has changed
     #[arg(long, value_name = "CMD", value_parser = shell_line)]
     pub(crate) reload: Option<String>,
+    /// Stop a check or a reload that runs for this long; it counts as failed
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(crate) command_timeout: Option<Duration>,
     /// The permissions of the file, such as 640
     #[arg(long, value_name = "OCTAL", value_parser = mode)]
     pub(crate) mode: Option<u32>,
@@ -37,6 +40,8 @@ pub(crate) struct RenderArgs {
     /// Wait until no key has changed for this long, but at most ten times as long
     #[arg(long, value_name = "DURATION", default_value = "300ms", value_parser = duration)]
     pub(crate) settle: Duration,
+    #[command(flatten)]
+    pub(crate) first_read: FirstReadFlags,
 }
 
 impl RenderArgs {

@@ -8,6 +8,7 @@ use std::path::{self, Path, PathBuf};
 
 use crate::cmd::jobs::render::flags::RenderArgs;
 use crate::process::child::{self, ChildCommandRunner};
+use crate::process::time_limit::CommandTimeLimit;
 use crate::term::atomic_file::destination::WriteDestinationKind;
 use crate::term::atomic_file::permissions::{FileOwner, FilePermissions};
 use crate::term::atomic_file::{AtomicFile, sync_name, unwritable};
@@ -154,7 +155,8 @@ impl<'a> RenderOutputFile<'a> {
         let mark = (self.kind == RenderOutputFileKind::File).then(|| mark_of(&self.args.file));
         let is_due = mark.as_deref().map_or(self.is_reload_due, Path::exists);
         let (Some(line), true) = (&self.args.reload, is_due) else { return Ok(CliExitCode::DONE) };
-        let exit = run(line, &self.args.file, runner)?;
+        let limit = CommandTimeLimit::begin("the reload", self.args.command_timeout);
+        let exit = run(line, &self.args.file, limit, runner)?;
         self.is_reload_due = exit != CliExitCode::DONE;
         if let (CliExitCode::DONE, Some(mark)) = (exit, mark) {
             fs::remove_file(&mark).map_err(|error| unwritable(&mark, &error))?;
@@ -239,8 +241,9 @@ impl<'a> RenderOutputFile<'a> {
             RenderOutputFileKind::Stdout | RenderOutputFileKind::Stream => template.file_name(),
         };
         let path = new.end_name_in(name.unwrap_or_default())?;
+        let limit = CommandTimeLimit::begin("the check", self.args.command_timeout);
         // What it prints are messages; our stdout may be the text.
-        run(&format!("exec >&2; {line}"), path, runner)
+        run(&format!("exec >&2; {line}"), path, limit, runner)
     }
 
     fn install(&self, file: AtomicFile) -> Result<(), CliError> {
@@ -254,11 +257,16 @@ impl<'a> RenderOutputFile<'a> {
 }
 
 /// Runs a line of the shell with `DISTDB_FILE`.
-fn run(line: &str, file: &Path, runner: &ChildCommandRunner<'_>) -> Result<CliExitCode, CliError> {
+fn run(
+    line: &str,
+    file: &Path,
+    limit: CommandTimeLimit,
+    runner: &ChildCommandRunner<'_>,
+) -> Result<CliExitCode, CliError> {
     // To nginx, for one, a relative path begins in its own directory.
     let absolute = path::absolute(file).ok().filter(|_| file != Path::new("-"));
     let variables = [("DISTDB_FILE", absolute.as_deref().unwrap_or(file))];
-    runner.run_instead(&child::shell(line), &variables, Vec::new())
+    runner.run_instead(&child::shell(line), &variables, Vec::new(), Some(limit))
 }
 
 /// The file that exists while a reload is due, so that it is not lost if we are killed.
