@@ -90,14 +90,14 @@ prepare() {
 @test "render warns of a hung command, and --command-timeout ends it" {
     start_single
     echo text >template
-    job render template hung --reload 'tail -f /dev/null'
+    job render template hung --reload 'exec tail -f /dev/null'
     hang='trap "exit 0" TERM; (trap "" TERM; exec flock held tail -f /dev/null) & wait'
     expect 7 ctl render template file --once --check "$hang" --command-timeout 1s
     [[ $stderr == *'the check has timed out'* && ! -e file ]]
     flock -n held true
     expect 124 ctl render template file --once --reload "$hang" --command-timeout 1s
     [[ $stderr == *'the reload has timed out'* && $(<file) == text ]]
-    job render template file --reload '[ -e works ] && touch reloaded || tail -f /dev/null' \
+    job render template file --reload '[ -e works ] && touch reloaded || exec tail -f /dev/null' \
         --command-timeout "${slowness}s"
     eventually grep -q 'the reload has timed out' said
     touch works
