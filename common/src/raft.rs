@@ -321,6 +321,7 @@ impl Protocol for Raft {
     }
 
     fn flush(&mut self, now: Time, effects: &mut Effects) {
+        self.retire_when_ready(now, effects);
         self.trim_log();
         if effects.saving != FlushSaveMode::Postponed {
             self.let_disk_log_go(effects);

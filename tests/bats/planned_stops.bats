@@ -95,6 +95,7 @@ start_members() {
     start_members 5
     stop node{1..3}
     ctl --node node4 put after all
+    grep 'votes have moved during this stop; the cluster needs a majority of .*node4, node5' node1.log
 }
 
 @test "a voter that stops while another is down keeps the majority alive" {
@@ -134,6 +135,17 @@ start_members() {
     eventually voters_are node1 'node1 node2 node3'
 }
 
+@test "an invitation's --observer outlasts the flag" {
+    export DISTDB_NODE=node1
+    start_cluster 2
+    start_node node3 --join "$(invite node1 --observer)" --observer --zone first
+    eventually explains node1 ' in first'
+    restart node3 --zone second
+    eventually explains node1 ' in second'
+    eventually is_healthy node1
+    voters_are node1 'node1 node2'
+}
+
 @test "a voter with --observer hands over its vote, but an operator can give it one" {
     start_members 3
     restart node3 --observer
@@ -157,6 +169,13 @@ start_members() {
     }
     eventually crashes_and_is_replaced
     eventually is_healthy node1
+}
+
+@test "health fails beside a crash loop that no observer can end" {
+    start_members 3
+    for _ in 1 2 3; do crash node3; done
+    fails_health_with node1 'node3 keeps failing'
+    explains node2 'node3 keeps failing'
 }
 
 @test "--seat-after runs on while a voter crashes in a loop" {

@@ -323,7 +323,7 @@ impl Fleet {
         (0..self.hosts.len()).for_each(|other| self.unlink(machine, other));
     }
 
-    fn unlink(&mut self, one: usize, other: usize) {
+    pub(super) fn unlink(&mut self, one: usize, other: usize) {
         for (from, to) in [(one, other), (other, one)] {
             if self.links.remove(&(from, to)) {
                 self.queue.retain(|(sender, receiver, _)| (*sender, *receiver) != (Some(from), to));

@@ -9,6 +9,7 @@ use common::cluster::members::REMOVED_MAX;
 use common::config::{Policy, Profile, Seating};
 use common::invitation::INVITATIONS_MAX;
 use common::key::Key;
+use common::node::HostFacts;
 use common::ops::admin::TransferLeader;
 use common::ops::placement::LeaderZone;
 use common::ops::request::Request;
@@ -203,6 +204,32 @@ fn a_member_that_was_cut_off_blames_nobody_else() {
         let pending = trial.fleet.raft(machine).and_then(|it| it.pending_vote(trial.fleet.now));
         assert_eq!(pending, None);
     }
+}
+
+#[test]
+fn an_observers_bad_link_counts_against_no_voter() {
+    let mut trial = FleetRun::new(1, 5, 3, None);
+    trial.fleet.run(25);
+    for voter in [1, 1, 1, 0] {
+        trial.fleet.unlink(4, voter);
+        trial.fleet.run(2);
+    }
+    for machine in 0..5 {
+        let health = trial.fleet.node(machine).health_with(trial.fleet.now, &HostFacts::default());
+        assert!(health.ok, "{}", health.reason);
+    }
+}
+
+/// An election can take most of the time that a stopping daemon has.
+#[test]
+fn a_stopping_leader_moves_the_votes_before_it_hands_over() {
+    let mut trial = FleetRun::new(1, 5, 3, None);
+    trial.fleet.run(25);
+    trial.fleet.retire(0);
+    trial.fleet.retire(1);
+    trial.until("another leads", |it| it.fleet.leader() != Some(0));
+    let staying = (2..5).filter(|machine| trial.votes(*machine));
+    assert_eq!((staying.count(), trial.members().voters().count()), (2, 3));
 }
 
 impl FleetRun {

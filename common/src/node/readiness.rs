@@ -12,6 +12,7 @@ use crate::node::host_facts::HostFacts;
 use crate::node::syncing::hang;
 use crate::ops::reply::Reply;
 use crate::ops::status::{Check, Health, MemberProgress};
+use crate::raft::Raft;
 use crate::raft_mode::RaftMode;
 use crate::time::{Time, millis};
 
@@ -120,10 +121,13 @@ impl Node {
         let refusal = led.and_then(|it| {
             it.takes_writes(now).and_then(|()| it.commits_writes().map_err(str::to_owned)).err()
         });
-        let pending_vote = self.raft().and_then(|raft| raft.pending_vote(now));
-        let faults: Vec<_> = self.stopping_members().chain(refusal).chain(pending_vote).collect();
+        let votes =
+            self.raft().and_then(|it| it.pending_vote(now).or_else(|| it.flapping_voter(now)));
+        let faults: Vec<_> = self.stopping_members().chain(refusal).chain(votes).collect();
         let ok = up == all && faults.is_empty();
-        let reasons: Vec<_> = self.lagging_members().chain(faults).chain([reason]).collect();
+        let warning = self.raft().and_then(Raft::observer_warning);
+        let reasons = self.lagging_members().chain(faults).chain(warning).chain([reason]);
+        let reasons: Vec<_> = reasons.collect();
         Check { ok, reason: reasons.join("; ") }
     }
 

@@ -15,7 +15,11 @@ use crate::time::Time;
 pub(super) fn facts(now: Time, raft: &Raft) -> impl Iterator<Item = Fact> {
     let members = raft.configuration();
     let pending = raft.pending_vote(now).map(|it| format!("{it}; wait for distdbctl health"));
-    let votes = [pending.or_else(|| voting_observer(members)), unrecorded_observer(raft)];
+    let votes = [
+        pending.or_else(|| voting_observer(members)),
+        raft.flapping_voter(now),
+        raft.observer_warning(),
+    ];
     let settings = [differing_forget_after(members), differing_seat_after(members)];
     let all = votes.map(|is| ("votes", is)).into_iter().chain(settings.map(|is| ("settings", is)));
     all.filter_map(|(what, is)| Some(Fact { what: what.to_owned(), is: is?, ok: false }))
@@ -24,12 +28,6 @@ pub(super) fn facts(now: Time, raft: &Raft) -> impl Iterator<Item = Fact> {
 fn voting_observer(members: &Configuration) -> Option<String> {
     let (_, member) = members.members().find(|(_, it)| it.votes && it.is_observer)?;
     Some(format!("{} runs with --observer, but votes until a member can replace it", member.name))
-}
-
-fn unrecorded_observer(raft: &Raft) -> Option<String> {
-    let is = "--observer needs cluster version 4, and until then this node reports that it is \
-              catching up; run distdbctl upgrade finalize";
-    (raft.is_unrecorded_observer() && raft.is_member() && raft.version() < 4).then(|| is.to_owned())
 }
 
 fn differing_forget_after(members: &Configuration) -> Option<String> {
@@ -60,7 +58,7 @@ fn differences(
     unset: &str,
 ) -> Option<String> {
     let mut by_value: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for (id, member) in members.members().filter(|(_, it)| it.votes || !it.is_observer) {
+    for (id, member) in members.members().filter(|(id, _)| !members.is_permanent_observer(*id)) {
         by_value.entry(setting(members.profile_of(id))).or_default().push(&member.name);
     }
     let in_words = |ms| humantime::format_duration(Duration::from_millis(ms)).to_string();

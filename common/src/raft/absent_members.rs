@@ -113,8 +113,10 @@ impl Raft {
         clocks
             .entry(peer)
             .and_modify(|it| *it = MemberAbsence { idle: it.idle, ..MemberAbsence::default() });
-        // If this node has lost most of its links, the fault is likely its own.
-        let has_lost_link = unlinked.remove(&peer).is_some_and(|at| at > *cut_off_at);
+        // If this node has lost most of its links, the fault is likely its own. And a voter does not
+        // need its links to the others.
+        let has_lost_link = unlinked.remove(&peer).is_some_and(|at| at > *cut_off_at)
+            && self.configurations.latest().is_voter(self.config.node);
         let has_failed = match incarnations.insert(peer, hello.incarnation) {
             Some(last) if last == hello.incarnation => has_lost_link && !self.is_stopping(peer),
             last => !self.stops.on_restart(peer) && last.is_some(),
@@ -125,6 +127,9 @@ impl Raft {
         }
         self.review_probation(now, peer);
         self.send_failures(now, peer, effects);
+        if has_lost_link && has_failed {
+            self.report_failures_to_non_voters(now, peer, effects);
+        }
         if self.is_stopping(self.config.node) {
             self.send_at_version_3(peer, Message::Stopping, effects);
         }

@@ -4,11 +4,13 @@
 //!    order, so of two voters that stop at once, at least one hears of the other before it exits.
 //! 2. If the voters that stay are no majority, but would be with the observers, the stopping
 //!    voters count as away, and `voter_replacement` replaces them one at a time.
-//! 3. Each of them keeps running for as long as that holds. The daemon limits the time.
+//! 3. Each of them keeps running for as long as that holds. A leader hands over only
+//!    afterwards. The daemon limits the time.
 //!
 //! The leader and the stopping voter decide by the same function, from the same reports.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use crate::identity::NodeId;
 use crate::ops::status::MemberProgress;
@@ -17,15 +19,28 @@ use crate::raft::message::Message;
 use crate::raft::{Effects, Raft};
 use crate::time::Time;
 
+/// A voter that takes longer to confirm a stop is not waited for.
+const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(1);
+
 #[derive(Debug, Default)]
 pub(super) struct StopNotices {
     /// The nodes that have announced their stop, and have not restarted since. This may be one.
     stopping: BTreeSet<NodeId>,
     /// The peers that have confirmed this node's notice.
     confirmed: BTreeSet<NodeId>,
+    /// Since when this node's daemon has been waiting to exit.
+    due_since: Option<Time>,
 }
 
 impl StopNotices {
+    pub(super) fn on_retire(&mut self, now: Time) {
+        self.due_since.get_or_insert(now);
+    }
+
+    pub(super) fn is_due(&self) -> bool {
+        self.due_since.is_some()
+    }
+
     /// A peer has started again. Returns whether it had announced its stop.
     pub(super) fn on_restart(&mut self, peer: NodeId) -> bool {
         self.stopping.remove(&peer)
@@ -64,8 +79,12 @@ impl Raft {
     #[doc(hidden)]
     pub fn must_delay_stop(&self, now: Time) -> bool {
         let own = self.config.node;
+        let is_early = self.stops.due_since.is_none_or(|it| now.since(it) < CONFIRMATION_TIME_MAX);
         let is_unconfirmed = |voter: NodeId| {
-            voter != own && self.supports(voter, 4) && !self.stops.confirmed.contains(&voter)
+            is_early
+                && voter != own
+                && self.supports(voter, 4)
+                && !self.stops.confirmed.contains(&voter)
         };
         let is_needed_in = |members: &Configuration| {
             members.is_voter(own)

@@ -151,8 +151,14 @@ impl Configuration {
 
     /// Whether `node` is a member for which there is no seat.
     pub fn is_observer(&self, node: NodeId) -> bool {
-        let is_left_out = |it: &Member| it.is_observer || self.voters.len() >= self.seats;
-        self.get(node).is_some_and(|member| !member.votes && is_left_out(member))
+        let is_left_out = self.is_permanent_observer(node) || self.voters.len() >= self.seats;
+        self.get(node).is_some_and(|member| !member.votes && is_left_out)
+    }
+
+    /// Whether a member gets no vote automatically, by its invitation or by its own declaration.
+    pub(crate) fn is_permanent_observer(&self, node: NodeId) -> bool {
+        let has_declared = self.profile_of(node).voting.is_observer;
+        self.get(node).is_some_and(|it| !it.votes && (it.is_observer || has_declared))
     }
 
     /// Whether `node` is a voter or an observer, and not on its way to a seat.
@@ -214,7 +220,8 @@ impl Configuration {
 
     /// The members that do not vote, but may get a vote automatically.
     pub(crate) fn spares(&self) -> impl Iterator<Item = NodeId> {
-        self.members().filter(|(_, it)| !it.votes && !it.is_observer).map(|(node, _)| node)
+        let non_voters = self.members().filter(|(_, it)| !it.votes).map(|(node, _)| node);
+        non_voters.filter(|node| !self.is_permanent_observer(*node))
     }
 
     /// Whether `node` votes.
@@ -273,8 +280,7 @@ impl Configuration {
             }
             Change::Demote(node) => {
                 let member = next.members.get_mut(node).filter(|it| it.votes)?;
-                member.votes = false;
-                member.is_observer |= self.profile_of(*node).voting.is_observer;
+                (member.votes, member.is_observer) = (false, false);
             }
             Change::Seats(seats) => next.seats = Some(*seats).filter(|it| *it != self.seats)?,
             Change::Version(to) => next.version = Some(*to).filter(|it| *it > self.version)?,
@@ -314,9 +320,9 @@ impl Configuration {
     pub(crate) fn with_profiles(&self, changed: BTreeMap<NodeId, Profile>) -> Self {
         let mut next = self.clone();
         for (node, profile) in &changed {
-            // Only a change counts, so an invitation's mark and an operator's promotion stay.
+            // Only a change marks a voter, so an operator can give an observer a vote.
             let is_observer = profile.voting.is_observer;
-            if is_observer != self.profile_of(*node).voting.is_observer {
+            if self.is_voter(*node) && is_observer != self.profile_of(*node).voting.is_observer {
                 next.members.entry(*node).and_modify(|it| it.is_observer = is_observer);
             }
         }

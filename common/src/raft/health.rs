@@ -177,7 +177,7 @@ impl Raft {
     fn report_of(&self, member: NodeId) -> HealthReport {
         if member == self.config.node {
             // No leader promotes a member that has not caught up.
-            let least = match self.is_unrecorded_observer() {
+            let least = match self.avoids_promotion() {
                 true => MemberProgress::CatchingUp,
                 false => MemberProgress::CaughtUp,
             };

@@ -131,10 +131,20 @@ impl Raft {
         }
     }
 
-    /// The node is about to stop: it hands over its leadership, if possible.
+    /// The node is about to stop.
     pub(super) fn on_retire(&mut self, now: Time, effects: &mut Effects) {
-        self.is_retiring = true;
         self.announce_stop(effects);
+        self.stops.on_retire(now);
+        self.retire_when_ready(now, effects);
+    }
+
+    /// Hands over the leadership, if possible. A leader first moves the votes that the majority
+    /// needs: on slow disks, an election would use up the time for that.
+    pub(super) fn retire_when_ready(&mut self, now: Time, effects: &mut Effects) {
+        if self.is_retiring || !self.stops.is_due() || self.leads() && self.must_delay_stop(now) {
+            return;
+        }
+        self.is_retiring = true;
         // Without a successor, the members will notice on their own that this leader is gone.
         self.begin_transfer(now, None, effects);
     }

@@ -3,11 +3,11 @@
 //! 1. A member is *fit* while it has caught up, has free space, and is not stopping.
 //! 2. Each time it becomes fit, it is on *probation* for five election timeouts. After that it is
 //!    *steady*.
-//! 3. A *failure* is a crash, a lost link or a stall; a clean restart is none. Each failure after
+//! 3. A *failure* is a crash, a lost link to a voter, or a stall; a clean restart is none. Each failure after
 //!    the first doubles the probation. Until that has ended, the member is *unreliable*.
 //! 4. Every node keeps its own count, because the member that fails may be the leader, and because
 //!    `health` runs anywhere. When a link comes up, both ends exchange their counts, so a restart
-//!    does not lose them.
+//!    does not lose them. Voters also report a lost link to the non-voters, which count none.
 //!
 //! Nothing is stored, and none of this affects safety.
 
@@ -99,6 +99,13 @@ impl Raft {
         self.probation.failures_of(now, member) >= FLAPPING_FAILURES
     }
 
+    /// A voter that flaps, in words. Whether or not it can be replaced, a majority must not rely on it.
+    pub(crate) fn flapping_voter(&self, now: Time) -> Option<String> {
+        let members = self.configuration();
+        let voter = members.voters().find(|it| self.is_flapping(now, *it))?;
+        Some(format!("{} keeps failing, and is on probation", members.get(voter)?.name))
+    }
+
     /// Starts or interrupts a member's probation. Called whenever its fitness may have changed.
     pub(super) fn review_probation(&mut self, now: Time, member: NodeId) {
         let (is_fit, progress) = (self.is_fit(member), self.progress_of(member));
@@ -124,6 +131,20 @@ impl Raft {
         let counts: Vec<_> = counts.filter(|(_, failures)| *failures > 0).collect();
         if !counts.is_empty() {
             self.send_on_link_of_version_4(to, Message::Failures(counts), effects);
+        }
+    }
+
+    /// The counts go to all non-voters only if a voter has failed: `health` needs no others.
+    pub(super) fn report_failures_to_non_voters(
+        &self,
+        now: Time,
+        failed: NodeId,
+        effects: &mut Effects,
+    ) {
+        let members = self.configuration();
+        if members.is_voter(failed) {
+            let non_voters = self.peers().filter(|peer| !members.is_voter(*peer));
+            non_voters.for_each(|peer| self.send_failures(now, peer, effects));
         }
     }
 

@@ -53,9 +53,9 @@ impl Raft {
             return Some(format!("a vote is still to move to {}", name(next)?));
         }
         let unreliable = members.voters().find(|it| self.is_unreliable(now, *it))?;
-        let is_better = |it: &NodeId| self.can_store(*it) && !self.is_unreliable(now, *it);
-        let (voter, spare) = (name(unreliable)?, name(members.spares().find(is_better)?)?);
-        Some(format!("{voter} has failed recently, and {spare} gets its vote if it keeps failing"))
+        let spare = members.spares().find(|it| self.can_store(*it))?;
+        let (voter, spare) = (name(unreliable)?, name(spare)?);
+        Some(format!("{voter} has failed recently, and {spare} may get its vote"))
     }
 
     fn as_if_steady(&self, node: NodeId) -> Option<(VoterFitness, VoterTieBreakRank)> {
@@ -67,7 +67,10 @@ impl Raft {
         let members = self.configuration();
         let (voters, seats) = (members.voters().count(), members.seats());
         let Some(member) = members.get(node) else { return false };
-        if member.is_observer || self.is_stopping(node) || self.zones.is_unrecorded(node) {
+        if members.is_permanent_observer(node)
+            || self.is_stopping(node)
+            || self.zones.is_unrecorded(node)
+        {
             return false;
         }
         if voters < seats && self.reservations(now).any(|name| *name == member.name) {
@@ -229,12 +232,13 @@ impl Raft {
         let voters = members.voters().map(|node| {
             let it = self.incumbent(now, members, node);
             let works = self.is_working(now, node) && !self.is_stopping(node);
-            let fails = !works && it.rank != VoterTieBreakRank::Leader;
-            if fails {
-                VoterCandidate { fitness: it.fitness.max(VoterFitness::Failing), ..it }
-            } else {
-                it
-            }
+            let fitness = match it.rank == VoterTieBreakRank::Leader {
+                // Its demotion needs an election first, for which a stop may leave no time.
+                true if self.is_stopping(node) => it.fitness.min(VoterFitness::Failing),
+                false if !works => it.fitness.max(VoterFitness::Failing),
+                true | false => it.fitness,
+            };
+            VoterCandidate { fitness, ..it }
         });
         let voters: Vec<_> = voters.collect();
         let kept = choose_voters(voters.len() - 1, members.leader_zone(), voters);

@@ -79,13 +79,31 @@ impl Raft {
         Profile { voting, ..profile }
     }
 
-    /// Whether this node should not vote, but could still be promoted.
-    pub(crate) fn is_unrecorded_observer(&self) -> bool {
+    /// Whether this node should not vote, but the configuration does not say so.
+    fn is_unrecorded_observer(&self) -> bool {
+        let (own, members) = (self.config.node, self.configuration());
         self.policy.profile.voting.is_observer
-            && self
-                .configuration()
-                .get(self.config.node)
-                .is_none_or(|it| !it.votes && !it.is_observer)
+            && !members.profile_of(own).voting.is_observer
+            && !members.is_permanent_observer(own)
+    }
+
+    /// Whether this node has to keep the leader from promoting it. Before version 4 that may last
+    /// for a whole upgrade, so it does so only while the leader may look for a voter.
+    pub(super) fn avoids_promotion(&self) -> bool {
+        let members = self.configuration();
+        self.is_unrecorded_observer()
+            && !members.is_voter(self.config.node)
+            && (self.version() >= 4
+                || members.has_zones()
+                || members.voters().filter(|voter| self.is_fit(*voter)).count() < members.seats())
+    }
+
+    /// Why `--observer` is not recorded, if it waits for the cluster's version.
+    pub(crate) fn observer_warning(&self) -> Option<String> {
+        let warning = "--observer needs cluster version 4; remove the flag until you have run \
+                       distdbctl upgrade finalize";
+        let waits = self.is_unrecorded_observer() && self.is_member() && self.version() < 4;
+        waits.then(|| warning.to_owned())
     }
 
     pub(super) fn on_profile(

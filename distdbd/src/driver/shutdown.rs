@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
+use common::identity::NodeName;
 use common::node::Node;
 use common::ops::condition::Condition::{Leader, Members, Synced};
 use common::ops::failure::{ErrorCode, Failure};
@@ -54,6 +55,8 @@ pub(crate) struct GracefulShutdown {
     /// The deadline of the current step.
     until: Instant,
     step: ShutdownPhase,
+    /// The voters at the time of the signal.
+    voters: Vec<NodeName>,
 }
 
 #[derive(Debug)]
@@ -88,12 +91,31 @@ impl Driver {
         tracing::info!(signal, "shutting down");
         self.supervisor.stopping();
         let (begun, step) = (Instant::now(), ShutdownPhase::Draining(BTreeSet::new()));
-        self.shutdown = Some(GracefulShutdown { begun, until: begun + DRAINED_BY, step });
+        let (until, voters) = (begun + DRAINED_BY, self.voter_names());
+        self.shutdown = Some(GracefulShutdown { begun, until, step, voters });
+    }
+
+    fn voter_names(&self) -> Vec<NodeName> {
+        let members = self.node.raft().into_iter().flat_map(|raft| raft.configuration().members());
+        members.filter(|(_, it)| it.votes).map(|(_, it)| it.name.clone()).collect()
+    }
+
+    /// Someone who shuts everything down must know which machines the next start needs.
+    fn warn_of_moved_votes(&self) {
+        let mut voters = self.voter_names();
+        if self.shutdown.as_ref().is_some_and(|it| it.voters != voters) {
+            voters.sort();
+            let names: Vec<_> = voters.iter().map(NodeName::as_str).collect();
+            tracing::warn!(
+                "votes have moved during this stop; the cluster needs a majority of {}",
+                names.join(", ")
+            );
+        }
     }
 
     /// Announces the stop, and retires once the notified clients have left.
     pub(super) fn await_drain(&mut self, effects: &mut Effects<Node>) {
-        let Some(GracefulShutdown { begun, until, step }) = &mut self.shutdown else { return };
+        let Some(GracefulShutdown { begun, until, step, .. }) = &mut self.shutdown else { return };
         let ShutdownPhase::Draining(notified) = step else { return };
         notified.extend(self.node.announce_stop(effects));
         notified.retain(|connection| self.clients.is_connected(*connection));
@@ -161,8 +183,8 @@ impl Driver {
         self.supervisor.stopping();
         self.socket.remove();
         let begun = self.shutdown.as_ref().map_or_else(Instant::now, |shutdown| shutdown.begun);
-        self.shutdown =
-            Some(GracefulShutdown { begun, until: begun + LEFT_BY, step: ShutdownPhase::Retiring });
+        let (step, voters) = (ShutdownPhase::Retiring, self.voter_names());
+        self.shutdown = Some(GracefulShutdown { begun, until: begun + LEFT_BY, step, voters });
     }
 
     /// Whether the loop can end: there is nothing left to hand over or to answer, or no time.
@@ -171,7 +193,9 @@ impl Driver {
         let Some(GracefulShutdown { until, step, .. }) = &mut self.shutdown else { return false };
         let (now, node) = (Instant::now(), &self.node);
         let is_alone = !node.other_members().any(|member| node.is_connected(member.id));
-        let is_led = !node.is_handing_over() && node.raft().and_then(Raft::leader).is_some();
+        let is_led = !is_vote_needed
+            && !node.is_handing_over()
+            && node.raft().and_then(Raft::leader).is_some();
         match *step {
             ShutdownPhase::Draining(_) => return false,
             ShutdownPhase::HandingOver | ShutdownPhase::PassingBack(_) if is_alone => {
@@ -199,6 +223,7 @@ impl Driver {
     /// Answers the remaining clients, and sends everything.
     pub(super) async fn end(mut self, mut signals: ShutdownSignals) -> io::Result<()> {
         let begun = self.shutdown.as_ref().expect("the loop has ended").begun;
+        self.warn_of_moved_votes();
         // After a pause of the process, the answers still get their time.
         let begun = Instant::now().checked_sub(RETIRED_BY).map_or(begun, |it| it.max(begun));
         let mut effects = Effects::default();

@@ -53,7 +53,9 @@ pub(super) fn prefer(
     }
     let next = members.with_leader_zone(zone);
     if let Some(zone) = zone
-        && !next.members().any(|(node, it)| !it.is_observer && next.is_in_leader_zone(node))
+        && !next
+            .members()
+            .any(|(node, _)| !next.is_permanent_observer(node) && next.is_in_leader_zone(node))
     {
         let message = format!("no member that may vote is in the zone {zone}");
         return Err(Failure::new(ErrorCode::NotFound, message).with_hint("see distdbctl members"));
