@@ -205,7 +205,7 @@ sim-fleet: ## replace REPLACEMENTS=1000 machines of a simulated fleet of 9, unde
 	TEST_PART=all REPLACEMENTS=$(or $(REPLACEMENTS),1000) cargo test --locked --workspace --test all voters::replacements -- --nocapture
 
 sim-operator: ## let an operator who trusts `health` stop machines and zones of SEEDS=200 simulated fleets
-	TEST_SEEDS=$(SEEDS) cargo test --locked --workspace --test all operator::writes_survive
+	FIRST_SEED=$(FIRST) TEST_SEEDS=$(SEEDS) cargo test --locked --workspace --test all operator::writes_survive
 
 trace-check: ## validate traces of real clusters, and of SEEDS=200 simulated ones, against the specifications of LAB=all
 	@[ -n "$${TLC:-}" ] || command -v tlc >/dev/null || .ci/tools java pip

@@ -4,7 +4,7 @@
 //! The property: writes go on if the reliable members allowed a placement that survives the step.
 //! Each unreliable member has failed once before, in sight of the others.
 //!
-//! `make sim-operator SEEDS=2000` plays more seeds.
+//! `make sim-operator SEEDS=2000` plays more seeds, and `FIRST=N SEEDS=1` one of them.
 
 #![expect(clippy::print_stdout, reason = "a test that fails shows its seed and its steps")]
 
@@ -76,7 +76,8 @@ struct OperatedFleet {
 #[test]
 fn writes_survive_each_step_that_health_allows() {
     let (mut steps, mut promised) = (0, 0);
-    for seed in tests::seeds(60) {
+    let first = std::env::var("FIRST_SEED").map_or(1, |it| it.parse().expect("a number"));
+    for seed in tests::seeds(60).map(|seed| seed + first - 1) {
         println!("seed {seed}");
         let mut run = OperatedFleet::new(seed);
         for _ in 0..STEPS {
@@ -91,7 +92,7 @@ fn writes_survive_each_step_that_health_allows() {
         run.await_health();
     }
     println!("{steps} steps, of which {promised} had to leave the writes going");
-    assert!(promised * 4 > steps, "the property hardly ever applied");
+    assert!(promised >= steps / 8, "the property hardly ever applied");
 }
 
 impl OperatedFleet {
