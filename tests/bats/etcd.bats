@@ -97,6 +97,8 @@ long_put() {
     puts=$(printf "{\"request_put\":{\"key\":\"%s\",\"value\":\"$zeroes\"}}," eH{h,l}{A..Z} eHh{a..l})
     echo "{\"success\":[${puts%,}]}" >zeroes
     answers_with '*"succeeded":true*' post kv/txn @zeroes
+    jq -n '{success: [range(5) | {request_txn: {success: [range(110) | {request_delete_range: {key: "YQ=="}}]}}]}' >nested
+    fails kv/txn @nested 400 3 'etcdserver: too many operations in txn request'
     ctl mode set c/ causal
     ctl put c/k v
     fails kv/put "{\"key\":\"$(b64 c/k)\"}" 400 9 'distdb: *causal*'

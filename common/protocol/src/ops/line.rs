@@ -54,7 +54,7 @@ impl Call {
         }
         if members.is_cut {
             let id = id.or_else(|| id_of(line)).filter(|id| !id.is_long());
-            let message = "line has too many JSON values; the limit is a few thousand, and 256 \
+            let message = "line has too many JSON values; the limit is about 128,000, and 256 \
                  operations in a txn";
             return Err(failed(id, Failure::new(ErrorCode::TooLarge, message)));
         }

@@ -8,6 +8,7 @@ use crate::ops::compare::{Compare, Relation, Target};
 use crate::ops::failure::Failure;
 use crate::ops::request::Request;
 pub use crate::ops::request::feature::VersionGatedFeature;
+use crate::ops::transaction::STEPS_MAX;
 
 /// A feature that a request uses only with certain arguments.
 struct VersionGatedArgument {
@@ -17,6 +18,10 @@ struct VersionGatedArgument {
 
 /// The conditions on arguments, the newest first.
 const FEATURES: &[VersionGatedArgument] = &[
+    VersionGatedArgument {
+        feature: VersionGatedFeature { version: 4, name: "a transaction of more than 512 steps" },
+        is_used_by: |it| it.view().results() > STEPS_MAX,
+    },
     VersionGatedArgument {
         feature: VersionGatedFeature { version: 3, name: "a cluster secret" },
         is_used_by: |it| matches!(it, Request::Secrets(it) if it.is_change()),

@@ -2,7 +2,7 @@
 
 use common::ops::compare::{Relation, Target};
 use common::ops::request::Request;
-use common::ops::transaction::{Comparison, Step, StepDone, Transacted, Transaction};
+use common::ops::transaction::{Comparison, STEPS_MAX, Step, StepDone, Transacted, Transaction};
 use common::value::Value;
 
 use crate::api::paged_scan::PagedRangeReader;
@@ -17,8 +17,10 @@ use crate::status::{Code, Status};
 pub(crate) async fn txn(context: CallContext, request: TxnRequest) -> Result<TxnResponse, Status> {
     TxnOperation::Txn(&request).check()?;
     let transaction = transaction_of(&request)?;
-    // All else that this checks was checked before.
-    transaction.check().map_err(|_| Status::TOO_MANY_OPS)?;
+    // All else that `check` refuses was refused before.
+    if transaction.steps().count() > STEPS_MAX || transaction.check().is_err() {
+        return Err(Status::TOO_MANY_OPS);
+    }
     if transaction.writes() {
         check_size(&request)?;
     }

@@ -13,10 +13,11 @@ use serde::de::{
 use serde::{Deserialize, Deserializer, forward_to_deserialize_any};
 
 use crate::ops::codec::JsonFieldReader;
+use crate::ops::transaction::PLAIN_STEPS_MAX;
 
-/// The most values in a line. The longest transaction has half as many. Each takes many times as
-/// much memory as its text.
-const VALUES_MAX: usize = 8_192;
+/// The most values in a line: six for each step of the longest transaction, and some for all else.
+/// Each takes many times as much memory as its text.
+const VALUES_MAX: usize = 6 * PLAIN_STEPS_MAX + 8_192;
 
 #[derive(Debug)]
 pub(super) enum JsonValue<'a> {
@@ -136,7 +137,8 @@ impl<'de> Visitor<'de> for BoundedJsonSeed<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<JsonValue<'de>, A::Error> {
         #[derive(Deserialize)]
         struct JsonFieldName<'a>(#[serde(borrow)] Cow<'a, str>);
-        let mut left = Vec::with_capacity(8);
+        // Only the outermost object reserves space: there may be very many others.
+        let mut left = Vec::with_capacity(if self.0.get() == VALUES_MAX - 1 { 8 } else { 0 });
         while let Some(JsonFieldName(name)) = map.next_key()? {
             match map.next_value_seed(self)? {
                 JsonValue::Null => {} // Counts as missing.

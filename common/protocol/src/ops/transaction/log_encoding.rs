@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::ops::keys::Incr;
 use crate::ops::scan::{DeleteRange, Scan};
-use crate::ops::transaction::{Assign, Comparison, DEPTH_MAX, STEPS_MAX, Step, Transaction};
+use crate::ops::transaction::{Assign, Comparison, DEPTH_MAX, PLAIN_STEPS_MAX, Step, Transaction};
 
 /// Add variants only at the end.
 #[derive(Serialize, Deserialize)]
@@ -24,7 +24,7 @@ enum TxnEncodingToken<'a> {
 }
 
 /// A nested transaction takes three tokens.
-const TOKENS_MAX: usize = 3 * STEPS_MAX;
+const TOKENS_MAX: usize = 3 * PLAIN_STEPS_MAX;
 
 pub(super) fn serialize<S: Serializer>(steps: &[Step], to: S) -> Result<S::Ok, S::Error> {
     let mut tokens = Vec::with_capacity(steps.len());

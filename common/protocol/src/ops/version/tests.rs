@@ -63,7 +63,15 @@ fn a_new_operation_in_the_log_needs_a_new_version() {
 fn some_arguments_need_a_later_version_than_their_operation() {
     let steps = r#""then":[{"op":"incr","key":"k"}]"#;
     let long = "v".repeat(VALUE_BYTES_MAX + 1);
+    let many = vec![r#"{"op":"incr","key":"k"}"#; STEPS_MAX + 1].join(",");
+    let large = "a transaction of more than 512 steps";
     for (fields, version, called) in [
+        (format!(r#""op":"transact","else":[{many}]"#), 4, large),
+        (
+            format!(r#""op":"transact_fenced","then":[{{"op":"transact","then":[{many}]}}]"#),
+            4,
+            large,
+        ),
         (format!(r#""op":"transact",{steps}"#), 2, "a general transaction"),
         (format!(r#""op":"transact_fenced",{steps}"#), 3, "a fenced transaction"),
         (format!(r#""op":"put","key":"k","value":"{long}""#), 2, "a value of more than 1 MiB"),
