@@ -16,3 +16,4 @@ pub(crate) mod output;
 pub(crate) mod quoting;
 pub(crate) mod ssh_logins;
 pub(crate) mod state_file;
+pub(crate) mod table;

@@ -68,7 +68,7 @@ is_refused() {
     is_refused f.toml "a = $deep" 'line 1'
     is_refused f.json "$deep" 'line 1'
     is_refused f.yaml "a0: &a0 x\n$(for n in {0..40}; do echo "a$((n + 1)): &a$((n + 1)) [*a$n, *a$n]"; done)" aliases
-    is_refused f.env "$(seq -f K%g=1 513)" 'limited to 512'
+    is_refused f.env "$(seq -f K%g=1 20001)" 'limited to 20000'
     mkdir large
     for n in {1..5}; do head -c 1000000 /dev/zero | tr '\0' x >"large/$n"; done
     expect 65 ctl apply large --prefix app/ --dry-run
@@ -131,4 +131,69 @@ SCRIPT
     printf 'db:\n\302\240\302\240host: a\n' >f.yaml
     expect 65 ctl apply f.yaml --prefix app/
     [[ $stderr == *'line 2: '*'no-break space'* ]]
+}
+
+@test "a final newline gets a warning, and --trim drops one" {
+    mkdir tree
+    printf 'db1\n' >tree/HOST
+    printf '5432\r\n' >tree/PORT
+    printf 'a\nb\n\n' >tree/TEXT
+    expect 0 ctl apply tree app/
+    [[ $stderr == *'newline'*': 2 (first: app/HOST); --trim'* ]]
+    ctl get app/HOST -o raw | cmp - tree/HOST
+    expect 0 ctl apply tree app/ --trim
+    [[ $stderr != *warning* && $(ctl exec app/ -- sh -c 'echo "$HOST:$PORT:$TEXT."') == $'db1:5432:a\nb\n.' ]]
+    expect 2 ctl apply tree/HOST app/ --from env --trim
+}
+
+# The key l, as a file in this format gives it.
+list_of() {
+    printf '%b' "$2" | ctl apply - p/ --from "$1" >/dev/null
+    ctl get p/l
+}
+
+@test "nulls, truth values and numbers in a list keep their type" {
+    [ "$(list_of yaml 'l:\n- a: ~\n- a:\n- NULL\n- "~"\n- !!str ~\n')" = '[{"a":null},{"a":null},null,"~","~"]' ]
+    [ "$(list_of yaml 'l: [True, +1, -0x10, 1_000, .5, 2., 1.10]')" = '[true,1,-16,1000,0.5,2.0,1.10]' ]
+    [ "$(list_of yaml 'l: [no, 010, .inf, _1, 1.2.3, 0x, 1.x]')" = '["no","010",".inf","_1","1.2.3","0x","1.x"]' ]
+    [ "$(list_of toml 'l = [1_000, 0xf_f, 0o17, 0b11, +1_0.5e1_0, inf]')" = '[1000,255,15,3,10.5e10,"inf"]' ]
+    [ "$(list_of toml 'l = 1_000')$(list_of yaml 'l: ~')" = '1_000~' ]
+}
+
+@test "YAML may continue brackets and quotes at any indentation" {
+    cat >f.yaml <<'END'
+a: [ # it's ]
+  "x]", it's
+]
+text: |
+  b: [
+  ]
+c:
+  - d: &d {
+    e: 1,
+f: [
+2]
+  }
+    g: "one
+two"
+h: not [ a list
+i: 1
+END
+    expect 0 ctl apply f.yaml p/
+    printf '+\tp/%s\t%s\n' a $'["x]","it\'s"]' c '[{"d":{"e":1,"f":[2]},"g":"one two"}]' h 'not [ a list' \
+        i 1 text 'b: [\n]\n' | diff - <(echo "$output")
+    is_refused f.yaml 'a: [\n]\nb: c: d\n' 'line 3'
+    is_refused f.yaml 'a: [1\nb: 2\n' 'line 2'
+}
+
+@test "an error in JSON names a comment or a trailing comma" {
+    for text in '{\n// note\n"a": 1}' '{"a": 1\n/* note */}' '{"a": [\n# note\n]}' '{"a": 1}\n// note'; do
+        is_refused f.json "$text" 'line 2: JSON allows no comments'
+    done
+    for text in '{"ö": 1,\n}' '{"a": [1,\n ]}' '{"a":\n{"ö": 1,}}'; do
+        is_refused f.json "$text" 'line 2: trailing comma'
+    done
+    is_refused f.json '{"a": "\\#"}' 'invalid escape'
+    expect 65 ctl import <<<$'{\n// note\n"a": 1}'
+    [[ $stderr == *'line 2: '*'no comments'* ]]
 }

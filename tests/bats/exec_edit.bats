@@ -72,3 +72,25 @@ prepare() {
     EDITOR='echo aborted >"$1"; false' expect 1 ctl edit k
     [[ $stderr == *"$TMPDIR"* && $(ctl get k) == theirs ]]
 }
+
+@test "a shell that reads an exported .env file runs nothing" {
+    shells=(bash dash)
+    names=$(bash --norc -ic 'compgen -v' 2>/dev/null)
+    if command -v zsh >/dev/null; then
+        shells+=(zsh)
+        names+=$'\n'$(zsh -fc 'print -l ${(k)parameters}')
+    fi
+    value='path[$(: >ran)1]'
+    grep -E '^[A-Za-z][A-Za-z_]*$' <<<"$names"$'\nERRNO\nPLAIN' | sort -u | sed "s|.*|put a/& '$value'|" | ctl batch >/dev/null
+    expect 0 ctl export a/ --format env
+    [[ $stderr == *'OPTIND is left out'* && $output == *"PLAIN='$value'"* ]]
+    # An assignment to a read-only variable ends a shell, so each line gets its own.
+    for shell in "${shells[@]}"; do
+        "$shell" -c 'while read -r line; do (eval "$line"); done' <<<"$output" 2>/dev/null || true
+        [ ! -e ran ]
+    done
+    printf 'put b/%s\n' 'UID 1000' 'RANDOM OTHER' 'PROMPT costs\ $5' | ctl batch
+    [ "$(ctl export b/ --format env)" = $'PROMPT=\'costs $5\'\nUID=1000' ]
+    ctl export b/ --format env --allow RANDOM | grep -x RANDOM=OTHER
+    [ "$(ctl exec b/ -- printenv RANDOM)" = OTHER ]
+}

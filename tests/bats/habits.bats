@@ -191,7 +191,7 @@ warns() {
 @test "ordinary commands get no warning" {
     echo text | tee app.json >port
     for command in 'put dir/ x' 'put dir/a x' 'put glob/* x' 'put site.example/a x' 'get dir/' \
-        'get glob/*' 'list glob/*' 'list none/' 'list none' 'export cfg' 'export site.example' \
+        'get glob/*' 'list glob/*' 'list none/' 'list none' 'export cfg/' 'export site.example' \
         'export none/' 'get none' 'get none/' 'get cfg' 'delete none' 'delete --prefix none/' \
         'delete dir/' 'put k port' 'put k other.json' "put k $PWD/app.json" 'put k -- app.json' \
         'put k @channel' 'put k a=b' 'put dc=example' 'put app.json' 'backup ./list' 'watch glob/* --initial --count 1'; do

@@ -152,11 +152,18 @@ keeps_its_version_until_finalized() {
     else
         ctl --node node1 apply - --from env --prefix many/ <<<KEY1=3
     fi
+    seq -f KEY%g=4 513 >large.env
+    if [ "$version" -lt 4 ]; then
+        expect 76 ctl --node node1 apply large.env many/
+        [[ $stderr == *'512 steps needs version 4'*'distdbctl upgrade finalize'* ]]
+        expect 76 ctl --node node2 call transact "$(jq -nc '{then: [range(513) | {op: "incr", key: "n"}]}')"
+    fi
     expect 0 ctl --node node1 upgrade finalize
     [ "$output" = "$(finalized_message)" ]
     [[ $version -ge 3 || $stderr == *history*'30 days'* ]]
     for node in node1 node2; do ctl --node $node txn "$txn"; done
     ctl --node node1 apply - --from env --prefix many/ <<<KEY1=2
+    ctl --node node1 apply large.env many/ >/dev/null
 }
 
 @test "the released data directories open with the same content, and take writes" {

@@ -99,3 +99,17 @@ shows() {
     shows 'did you mean: distdbctl get /cfg/a' 'get cfg/a'
     shows 'did you mean: distdbctl list /cfg/' 'list cfg/'
 }
+
+@test "all tables on a terminal are aligned columns without borders" {
+    printf '%s\n' 'put a 1' 'put longer 2' 'queue push q x' 'lease grant 1h' | xargs -L 1 distdbctl >/dev/null
+    for command in status 'status -v' members 'lease list' 'mode list' list 'diff 1' 'history --prefix ""' 'queue list q'; do
+        on_terminal "distdbctl $command" || true
+        grep -q '[^ ]  \+[^ ]' screen
+        refute env LC_ALL=C grep -P '\t|[\x80-\xff]' screen
+    done
+    on_terminal 'distdbctl list --end m'
+    [ "$(<screen)" = $'a       1\nlonger  2' ]
+    on_terminal 'distdbctl lease list'
+    grep -E '^LEASE +TTL +REMAINING +KEYS$' screen
+    [ "$(ctl lease list | head -n 1)" = $'lease\tttl\tremaining\tkeys' ]
+}

@@ -5,12 +5,13 @@ mod value_warnings;
 
 use std::ffi::OsString;
 
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args as ClapArgs, CommandFactory, FromArgMatches, Parser, Subcommand};
 use distdb_input::flags;
 use distdb_input::variables::Variables;
 
+use crate::cli::args::translation::command_line::RewritableCommandLine;
 use crate::cli::command_table::{Command, HelpArgs};
 use crate::cmd::data::conflicts::{ConflictsCommand, ResolveConflictArgs};
 use crate::cmd::data::get::GetArgs;
@@ -42,7 +43,7 @@ pub(crate) struct CliArgs {
 pub(crate) enum ArgsError {
     /// What clap has to say: a mistake, or the version.
     Parser(clap::Error),
-    /// The command is that of another tool, and the error says what to type instead.
+    /// The command is that of another tool or lacks its group, and the error says what to type instead.
     ForeignCommand(CliError),
 }
 
@@ -71,10 +72,25 @@ pub(crate) fn read_or_translate(words: &mut Vec<OsString>) -> Result<CliArgs, Ar
     };
     let typed = words.get(1..).filter(|_| !is_understood);
     let Some(translation) = typed.and_then(translation::translate) else {
-        return own.map_err(ArgsError::Parser);
+        return own.map_err(|error| {
+            without_group(&error, words).map_or(ArgsError::Parser(error), ArgsError::ForeignCommand)
+        });
     };
     words.splice(1.., translation.map_err(ArgsError::ForeignCommand)?);
     parse(words).map_err(ArgsError::Parser)
+}
+
+/// The error for a command such as `invite`, which exists only after another word.
+fn without_group(error: &clap::Error, words: &[OsString]) -> Option<CliError> {
+    let name = error.get(ContextKind::InvalidSubcommand)?.to_string();
+    RewritableCommandLine::leading(words.get(1..)?).first().filter(|first| **first == *name)?;
+    let mut root = CliArgs::command();
+    root.build();
+    let groups = root.get_subcommands().filter(|group| group.find_subcommand(&name).is_some());
+    let meant =
+        Vec::from_iter(groups.map(|group| format!("distdbctl {} {name}", group.get_name())));
+    let hint = (!meant.is_empty()).then(|| format!("use: {}", meant.join(", or ")))?;
+    Some(CliError::usage(format!("unrecognized subcommand '{name}'")).with_hint(hint))
 }
 
 /// Without a path, `backup export` writes a backup to the file `export`, as in 0.3.0.

@@ -84,7 +84,7 @@ pub(crate) fn complete(
             call(&globals, Request::Members, Deadline::after(TIME_MAX))
                 .map(|all: Members| all.members.iter().map(|it| it.name.to_string()).collect())
         }
-        Some("key" | "prefix") => keys(&globals, typed),
+        Some("key" | "prefix" | "prefix_flag") => keys(&globals, typed),
         Some("words") if is_waited_for => keys(&globals, typed),
         Some(_) | None => return Ok(CliExitCode::NO),
     };

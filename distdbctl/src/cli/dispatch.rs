@@ -9,9 +9,8 @@ use crate::cmd::cluster::member::{self, agents, credentials, placement};
 use crate::cmd::cluster::status::{self, StatusArgs};
 use crate::cmd::cluster::{backup, bridge, secret, wait};
 use crate::cmd::config::{apply, diff, edit, history, revert};
-use crate::cmd::data::conflicts::{self, ConflictsCommand, ResolveConflictArgs};
 use crate::cmd::data::lease::{self, LeaseCommand};
-use crate::cmd::data::{add_remove, call, delete, export, import, list, watch};
+use crate::cmd::data::{add_remove, call, conflicts, delete, export, import, list, watch};
 use crate::cmd::jobs::{elect, exec, leader, lock, once, queue, register, render};
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
@@ -53,11 +52,7 @@ pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExi
         Command::Remove(remove) => {
             add_remove::all(&mut client()?, add_remove::remove(&remove)?, output)
         }
-        Command::Conflicts(ConflictsCommand::Resolve(ResolveConflictArgs {
-            key,
-            take: Some(dot),
-            ..
-        })) => conflicts::take(&mut client()?, (&key, dot), output),
+        Command::Conflicts(it) => conflicts::run(&mut client()?, it, output),
         Command::History(history) => history::log::print(&mut client()?, &history, output),
         Command::Diff(diff) => diff::diff_any(globals, &diff, output),
         Command::Revert(revert) => revert::revert(globals, &revert, output),

@@ -34,7 +34,7 @@ pub(crate) fn help(
 
 /// The short help, for a command line without any word. That is a mistake in a script.
 pub(crate) fn overview() -> CliExitCode {
-    output::complain(&pages::short(&[]));
+    output::complain(&pages::overview());
     CliExitCode::USAGE
 }
 

@@ -19,6 +19,17 @@ const PROTECTED: &str = "PATH HOME SHELL ENV IFS CDPATH SHELLOPTS BASHOPTS BASH_
     NODE_OPTIONS NODE_PATH CLASSPATH JAVA_TOOL_OPTIONS JDK_JAVA_OPTIONS _JAVA_OPTIONS \
     DOTNET_STARTUP_HOOKS GIT_SSH* GIT_CONFIG* GIT_EXEC_PATH GIT_ASKPASS SSH_ASKPASS DISTDB_*";
 
+/// Variables whose values bash, dash or zsh evaluate as arithmetic, despite any quotes. That runs
+/// the command in `a[$(...)]`, also if the value only names a variable that holds this text.
+const ARITHMETIC: &str = "BAUD COLUMNS DIRSTACKSIZE EGID ERRNO EUID FUNCNEST GID HISTCMD HISTSIZE \
+    KEYTIMEOUT LINES LISTMAX LOGCHECK MAILCHECK MENUSCROLL OPTIND PERIOD RANDOM REPORTMEMORY \
+    REPORTTIME SAVEHIST SECONDS SHLVL SRANDOM TMOUT TRY_BLOCK_ERROR TRY_BLOCK_INTERRUPT UID \
+    ZLE_RPROMPT_INDENT";
+
+/// Prompts and messages, in which an interactive shell may substitute commands.
+const EXPANDED: &str = "MAILPATH mailpath PROMPT PROMPT2 PROMPT3 PROMPT4 PROMPT_EOL_MARK prompt \
+    PS3 RPROMPT RPROMPT2 RPS1 RPS2 SPROMPT";
+
 /// The limit of Linux for `NAME=VALUE`.
 const VARIABLE_BYTES_MAX: usize = 128 * 1024 - 1;
 
@@ -62,6 +73,25 @@ impl EnvNamingFlags {
             .collect())
     }
 
+    /// A .env file, without the values that a shell would run when it reads the file.
+    pub(crate) fn to_file(
+        &self,
+        mut variables: BTreeMap<String, OsString>,
+        output: &CliOutputStreams,
+    ) -> Result<String, CliError> {
+        variables.retain(|name, value| {
+            let is_kept = self.allow.contains(name) || !may_run(name, &value.to_string_lossy());
+            if !is_kept {
+                output.note(&format!(
+                    "warning: {name} is left out: a shell would evaluate its value; to set it, add \
+                     --allow {name}"
+                ));
+            }
+            is_kept
+        });
+        quoted_lines(&variables)
+    }
+
     fn name(&self, rest: &str) -> Result<String, String> {
         if rest.starts_with('/') {
             return Err("the prefix lacks its final /".to_owned());
@@ -95,8 +125,15 @@ fn check_value(key: &Key, name: &str, value: &[u8]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A .env file, with quotes that a shell and `import` read alike.
-pub(crate) fn to_file(variables: &BTreeMap<String, OsString>) -> Result<String, CliError> {
+fn may_run(name: &str, value: &str) -> bool {
+    let is_among = |names: &str| names.split(' ').any(|it| it == name);
+    let is_number = value.chars().all(|it| it.is_ascii_digit() || "+-. ".contains(it));
+    let substitutes = ["$(", "${", "$[", "`"].iter().any(|it| value.contains(it));
+    is_among(ARITHMETIC) && !is_number || is_among(EXPANDED) && substitutes
+}
+
+/// With quotes that a shell and `import` read alike.
+fn quoted_lines(variables: &BTreeMap<String, OsString>) -> Result<String, CliError> {
     let line = |(name, value): (&String, &OsString)| {
         let text = value.to_str().filter(|it| !it.contains('\r')).ok_or_else(|| {
             Failure::bad_request(format!(

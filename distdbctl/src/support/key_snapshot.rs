@@ -222,7 +222,7 @@ impl LazyKeyValueSnapshot {
 
 /// A key that we may read just if we may read all of a prefix. Rules are for prefixes, so that is
 /// the prefix itself. No key is empty; a noncharacter stands in, for which nobody has a rule.
-fn probe(selection: &Selection) -> Option<Key> {
+pub(super) fn probe(selection: &Selection) -> Option<Key> {
     let Selection::Prefix(prefix) = selection else { return None };
     Key::try_from(if prefix.is_empty() { "\u{10ffff}" } else { prefix.as_str() }).ok()
 }

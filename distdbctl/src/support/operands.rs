@@ -1,9 +1,10 @@
 //! Turns the values and prefixes on a command line into those of a request.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::io::{IsTerminal, Read, stdin};
 use std::os::unix::ffi::OsStrExt;
 
+use clap::Args as ClapArgs;
 use common::ops::failure::{ErrorCode, Failure};
 use common::sizes::RAFT_VALUE_BYTES_MAX;
 use common::value::Value;
@@ -11,6 +12,23 @@ use common::value::Value;
 use crate::support::flags::ValueSourceArgs;
 use crate::term::arguments;
 use crate::term::error::{CliError, LocalErrorCode};
+
+// A prefix that is required, as an operand or as a flag.
+#[derive(Debug, ClapArgs)]
+#[group(required = true, multiple = false)]
+pub(crate) struct RequiredPrefix {
+    /// The prefix of the keys, such as app/; required, here or with --prefix
+    prefix: Option<OsString>,
+    /// The same as the operand PREFIX
+    #[arg(long = "prefix", value_name = "PREFIX")]
+    prefix_flag: Option<OsString>,
+}
+
+impl RequiredPrefix {
+    pub(crate) fn read(&self) -> Result<String, CliError> {
+        prefix(self.prefix.as_deref().or(self.prefix_flag.as_deref()))
+    }
+}
 
 pub(crate) fn value_of(text: &OsStr) -> Result<Value, CliError> {
     checked_value(text.as_encoded_bytes().to_vec())

@@ -16,7 +16,9 @@ use common::ops::request::{Call, Request};
 use common::ops::scan::{DeleteRange, Page, Scan};
 use common::ops::span::Span;
 use common::ops::status::Status;
-use common::ops::transaction::{Assign, Comparison, STEPS_MAX, Step, Transacted, Transaction};
+use common::ops::transaction::{
+    Assign, Comparison, PLAIN_STEPS_MAX, STEPS_MAX, Step, Transacted, Transaction,
+};
 use common::sizes::LINE_BYTES_MAX;
 use common::value::Value;
 
@@ -30,6 +32,9 @@ use crate::term::output::CliOutputStreams;
 
 /// So many keys can each have a condition, beside the one for their prefix.
 const NAMED_MAX: usize = STEPS_MAX - 1;
+
+/// What the client adds to a line: the timeout, and the id that makes a retry harmless.
+const CALL_ENVELOPE_BYTES: usize = 160;
 
 /// What a key has, or should have.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -113,14 +118,19 @@ impl PrefixSnapshot {
             return Ok(CliExitCode::DONE);
         }
         let request = self.request(&changes, wanted).map_err(|it| it.applied(Applied::No))?;
+        let is_large = changes.len() > STEPS_MAX;
+        let explain = |error| if is_large { error } else { self.explain(error) };
+        // An older daemon would call a large one too large, without the way out.
+        if (is_dry_run || is_large)
+            && let Some(raft) = client.call::<Status>(&Request::Status)?.raft
+        {
+            let checked = request.check_version(raft.cluster_version);
+            checked.map_err(|it| explain(CliError::from(it)).applied(Applied::No))?;
+        }
         if is_dry_run {
-            if let Some(raft) = client.call::<Status>(&Request::Status)?.raft {
-                let checked = request.check_version(raft.cluster_version);
-                checked.map_err(|it| self.explain(it.into()).applied(Applied::No))?;
-            }
             return output.answer(&differences::listed(changes)?);
         }
-        let done: Transacted = client.call(&request).map_err(|it| self.explain(it))?;
+        let done: Transacted = client.call(&request).map_err(explain)?;
         if !done.succeeded {
             let message = format!(
                 "another client has changed {:?} meanwhile; nothing was applied",
@@ -164,12 +174,12 @@ impl PrefixSnapshot {
             let failure = Failure::new(ErrorCode::TooLarge, message);
             Err(failure.with_hint("nothing was applied; split it by longer prefixes").into())
         };
-        if changes.len() > STEPS_MAX {
-            return too_large(changes.len(), "keys", STEPS_MAX);
+        if changes.len() > PLAIN_STEPS_MAX {
+            return too_large(changes.len(), "keys", PLAIN_STEPS_MAX);
         }
         let steps = changes.iter().map(|it| self.step(&it.key, wanted.get(&it.key)));
         let call = Call::new(self.unless_changed(Transaction::of(steps)));
-        let bytes = call.to_line().len();
+        let bytes = call.to_line().len() + CALL_ENVELOPE_BYTES;
         if bytes > LINE_BYTES_MAX {
             too_large(bytes, "bytes", LINE_BYTES_MAX)
         } else {

@@ -7,7 +7,7 @@ use common::ops::compare::{Relation, Target};
 use common::ops::failure::{Applied, ErrorCode, Failure};
 use common::ops::keys;
 use common::ops::reply::{Item, Written};
-use common::ops::request::Request;
+use common::ops::request::{OnceId, Request};
 use common::ops::scan::{DeleteRange, RangeDeleted, Scan, Sort};
 use common::ops::span::Span;
 use common::ops::transaction::{Assign, Comparison, Step, StepDone, Transacted, Transaction};
@@ -18,7 +18,7 @@ use crate::support::printing::items::{self, cells};
 use crate::support::printing::truncation;
 use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::client::{CliNodeClient, decode};
-use crate::term::error::CliError;
+use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::flags::words;
 use crate::term::output::CliOutputStreams;
@@ -88,12 +88,34 @@ pub(crate) fn put_keeping(put: keys::Put, keep_value: bool, keep_lease: bool) ->
     PreparedRequest::trying(Request::Transact(transaction), kept)
 }
 
-fn kept(done: Transacted) -> Result<CommandOutput<Written>, CliError> {
-    let Some(StepDone::Put { previous }) = done.results.into_iter().next() else {
+/// Sends a put whose lease may be the one that its key has. Only its owner may name a lease, but
+/// anybody may keep it. That needs cluster version 2, so it is tried second.
+pub(crate) fn put_with_lease(
+    client: &mut CliNodeClient,
+    put: keys::Put,
+    once: Option<&OnceId>,
+) -> Result<Written, CliError> {
+    match client.call_raw(&Request::Put(put.clone()), once) {
+        Err(it) if put.lease.is_some() && it.code == CliErrorCode::Node(ErrorCode::Denied) => {
+            let keeping = put_keeping(keys::Put { lease: None, ..put }, false, true);
+            written(&decode::result(&client.call_raw(&keeping.request, once)?)?)
+        }
+        line => decode::result(&line?),
+    }
+}
+
+fn written(done: &Transacted) -> Result<Written, CliError> {
+    if !done.succeeded {
         return Err(Failure::new(ErrorCode::ConditionFailed, "the condition is false").into());
+    }
+    Ok(Written { duplicate: done.duplicate, ..Written::at(done.revision) })
+}
+
+fn kept(done: Transacted) -> Result<CommandOutput<Written>, CliError> {
+    let written = written(&done)?;
+    let Some(StepDone::Put { previous: Some(page) }) = done.results.into_iter().next() else {
+        return Ok(items::written(written));
     };
-    let written = Written { duplicate: done.duplicate, ..Written::at(done.revision) };
-    let Some(page) = previous else { return Ok(items::written(written)) };
     if let Some(revision) = page.revision.filter(|_| page.cut) {
         let message = "the value was stored, but the previous one is too long for the answer";
         let error = CliError::from(Failure::new(ErrorCode::TooLarge, message));

@@ -67,7 +67,7 @@ pub(crate) enum TextOutput {
     Set(Vec<Vec<u8>>, Vec<u8>),
     /// Lines of cells, in which is escaped what would end them.
     Cells(Vec<Vec<Vec<u8>>>),
-    /// Rows below the names of their columns; for people with borders.
+    /// Rows below the names of their columns.
     Table(&'static [&'static str], Vec<Vec<String>>),
 }
 

@@ -15,6 +15,7 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::{GlobalFlags, OutputFormat};
 use crate::term::manual::markdown::MarkdownBlock;
 use crate::term::manual::render::TerminalLayout;
+use crate::term::table;
 
 /// What is written at once.
 const WRITE_BYTES: usize = 64 * 1024;
@@ -167,20 +168,22 @@ impl CliOutputStreams {
             }
             TextOutput::Value(value) | TextOutput::Previous(_, Some(value)) => self.line(&value)?,
             TextOutput::Set(elements, _) => elements.iter().try_for_each(|it| self.cells(&[it]))?,
+            TextOutput::Cells(lines) if self.is_for_people() => {
+                let rows: Vec<_> = lines.iter().map(|it| it.iter().map(shown).collect()).collect();
+                self.bytes(table::aligned(&rows).as_bytes())?;
+            }
             TextOutput::Cells(lines) => lines.iter().try_for_each(|cells| self.cells(cells))?,
             TextOutput::Table(header, rows) => self.table(header, &rows)?,
         }
         Ok(answer.exit())
     }
 
-    /// With borders on a terminal, else lines of cells, the first of which names them.
+    /// Aligned on a terminal, else lines of cells, the first of which names them.
     fn table(&mut self, header: &[&str], rows: &[Vec<String>]) -> Result<(), CliError> {
         if self.is_for_people() {
             let width = terminal_size::terminal_size().map(|(width, _)| width.0);
-            // Escapes widen the text, so they come before the layout.
-            let shown = |cell: &String| visible(cell.replace('\n', r"\n").as_bytes()).into_owned();
             let rows: Vec<_> = rows.iter().map(|row| row.iter().map(shown).collect()).collect();
-            return self.line(drawn(header, &rows, width).as_bytes());
+            return self.bytes(table::with_header(header, &rows, width).as_bytes());
         }
         self.cells(header)?;
         rows.iter().try_for_each(|row| self.cells(row))
@@ -208,23 +211,11 @@ impl CliOutputStreams {
     }
 }
 
-/// A table with borders. If the terminal is too narrow for it, each column becomes a line.
-fn drawn(header: &[&str], rows: &[Vec<String>], width: Option<u16>) -> String {
-    let mut table = comfy_table::Table::new();
-    table.load_style(comfy_table::presets::UTF8_FULL_CONDENSED);
-    table.set_header(header).add_rows(rows);
-    let drawn = table.to_string();
-    let longest = drawn.lines().map(|line| line.chars().count()).max().unwrap_or(0);
-    let Some(width) = width.filter(|width| longest > usize::from(*width)) else { return drawn };
-    let column = |at: usize| {
-        let cells = rows.iter().map(move |row| row[at].as_str());
-        std::iter::once(header[at]).chain(cells)
-    };
-    let mut table = comfy_table::Table::new();
-    table.load_style(comfy_table::presets::UTF8_FULL_CONDENSED);
-    table.set_content_arrangement(comfy_table::ContentArrangement::Dynamic).set_width(width);
-    table.set_header(column(0)).add_rows((1..header.len()).map(column));
-    table.to_string()
+/// A cell as a terminal gets it. Escapes widen the text, so they come before the layout.
+fn shown(cell: impl AsRef<[u8]>) -> String {
+    let mut escaped = Vec::new();
+    escape(cell.as_ref(), &mut escaped);
+    visible(&escaped).into_owned()
 }
 
 /// How help is laid out.

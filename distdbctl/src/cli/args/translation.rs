@@ -67,7 +67,7 @@ const RULES: &[CliTranslationRule] = &[
     ("lock", "lock", watch_lock::lock),
     ("unlock", "lock", watch_lock::unlock),
     ("elect", "elect", watch_lock::elect),
-    ("exec", "exec", watch_lock::separate),
+    ("exec", "exec", watch_lock::exec),
     ("once", "once", watch_lock::separate),
     ("register", "register", watch_lock::separate),
     ("queue take", "queue take", watch_lock::separate),

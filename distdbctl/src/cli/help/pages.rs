@@ -57,10 +57,13 @@ const GROUPS: [&str; 8] = files![
 ];
 
 /// The commands that the short help shows. With more, it would not fit on a screen of 24 lines.
-const EVERYDAY: [&str; 14] = [
+const EVERYDAY: [&str; 17] = [
     "put", "get", "delete", "list", "watch", "wait", "lock", "once", "queue", "register", "render",
-    "status", "explain", "member",
+    "status", "explain", "member", "apply", "exec", "backup",
 ];
+
+/// So many of them fit on a screen of 24 lines.
+const ON_ONE_SCREEN: usize = 14;
 
 /// All pages: the topics, then the commands.
 pub(crate) fn pages() -> Vec<ManualPage> {
@@ -105,6 +108,15 @@ pub(crate) fn page(word: &str) -> Option<ManualPage> {
 
 /// What `-h` shows after these commands.
 pub(crate) fn short(path: &[String]) -> Vec<MarkdownBlock> {
+    short_with(path, &EVERYDAY)
+}
+
+/// What a command line without any word shows.
+pub(crate) fn overview() -> Vec<MarkdownBlock> {
+    short_with(&[], &EVERYDAY[..ON_ONE_SCREEN])
+}
+
+fn short_with(path: &[String], common: &[&str]) -> Vec<MarkdownBlock> {
     let root = definition();
     let command = path.iter().fold(&root, |at, name| at.find_subcommand(name).unwrap_or(at));
     let mut blocks = vec![MarkdownBlock::heading("Usage"), usage::synopsis(command)];
@@ -114,7 +126,7 @@ pub(crate) fn short(path: &[String]) -> Vec<MarkdownBlock> {
         blocks.push(usage::arguments(command, false));
         format!("`distdbctl help {name}` has details and examples.")
     } else {
-        let commands = EVERYDAY.iter().filter_map(|name| root.find_subcommand(name));
+        let commands = common.iter().filter_map(|name| root.find_subcommand(name));
         let commands = MarkdownBlock::List(commands.map(usage::summary).collect());
         blocks.extend([MarkdownBlock::heading("Common commands"), commands]);
         "`distdbctl --help` lists all commands, the global flags and the guides. \

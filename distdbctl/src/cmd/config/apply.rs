@@ -4,15 +4,15 @@ mod directory;
 mod file;
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::Args as ClapArgs;
 use common::ops::failure::{ErrorCode, Failure};
 
 use crate::cmd::config::apply::file::ConfigFileFormat;
+use crate::support::operands::RequiredPrefix;
 use crate::support::prefix_update::{PrefixSnapshot, ValueWithLease};
-use crate::term::arguments;
+use crate::support::prefix_warnings;
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
@@ -26,15 +26,17 @@ const SOURCE_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub(crate) struct ApplyArgs {
     /// A directory, or a YAML, TOML, JSON or .env file; '-' for stdin
     path: PathBuf,
-    /// The prefix of the keys, such as app/
-    #[arg(long)]
-    prefix: OsString,
+    #[command(flatten)]
+    prefix: RequiredPrefix,
     /// Delete the other keys with this prefix
     #[arg(long)]
     prune: bool,
     /// Only print what would change
     #[arg(long)]
     dry_run: bool,
+    /// Drop one final newline of each file in the directory
+    #[arg(long)]
+    trim: bool,
     /// The format of the file; default: by its name
     #[arg(long, value_enum, value_name = "FORMAT")]
     from: Option<ConfigFileFormat>,
@@ -45,7 +47,7 @@ pub(crate) fn apply(
     args: &ApplyArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let (path, prefix) = (&args.path, arguments::prefix(&args.prefix)?);
+    let (path, prefix) = (&args.path, args.prefix.read()?);
     // With `app`, it would write `appport`, and prune `apple/`.
     if prefix.ends_with(|it: char| it.is_alphanumeric() || it == '*') {
         let hint = format!("write --prefix {}/", prefix.trim_end_matches(['*', '/']));
@@ -55,8 +57,11 @@ pub(crate) fn apply(
         return Err(CliError::usage("with an empty prefix, --prune would delete all other keys"));
     }
     let values = match (path.is_dir(), args.from) {
-        (true, None) => directory::read(path, &prefix)?,
+        (true, None) => directory::read(path, &prefix, args.trim, output)?,
         (true, Some(_)) => return Err(CliError::usage("--from needs a file, not a directory")),
+        (false, _) if args.trim && (path.exists() || path.as_os_str() == "-") => {
+            return Err(CliError::usage("--trim needs a directory, not a file"));
+        }
         (false, format) => file::read(path, format, &prefix, output)?,
     };
     if values.is_empty() {
@@ -69,6 +74,7 @@ pub(crate) fn apply(
     }
     let client = &mut CliNodeClient::new(globals)?;
     let now = PrefixSnapshot::read(client, &prefix, None)?;
+    prefix_warnings::if_partly_hidden(client, &prefix, output);
     if args.prune && now.omits_any(client)? {
         output.note("binary keys stay as they are; list --binary shows them");
     }

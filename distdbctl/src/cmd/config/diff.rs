@@ -12,7 +12,7 @@ use crate::support::flags::RevisionOrTime;
 use crate::support::prefix_update::{self, PrefixSnapshot};
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::differences;
-use crate::support::{binary_keys, operands};
+use crate::support::{binary_keys, operands, prefix_warnings};
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
@@ -60,14 +60,15 @@ pub(crate) fn diff_any(
     diff: &DiffArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let span = Span::prefix(&operands::prefix(diff.prefix.as_deref())?);
+    let prefix = operands::prefix(diff.prefix.as_deref())?;
     let client = &mut CliNodeClient::new(globals)?;
     let exit = match diff.revisions() {
         Some(_) => self::diff(diff)?.run(client, output)?,
         None => diff_times(client, diff, output)?,
     };
     let moments = [Some(diff.from.moment), diff.to.as_ref().map(|to| to.moment)];
-    binary_keys::note_omitted(client, &span, &moments, output);
+    binary_keys::note_omitted(client, &Span::prefix(&prefix), &moments, output);
+    prefix_warnings::if_partly_hidden(client, &prefix, output);
     Ok(exit)
 }
 

@@ -18,7 +18,7 @@ use tempfile::TempDir;
 
 use crate::process::child::{self, ChildCommandRunner};
 use crate::support::printing::items;
-use crate::support::{operands, pipeline, prefix_update};
+use crate::support::{operands, pipeline, prefix_update, ranges};
 use crate::term::atomic_file::unwritable;
 use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
@@ -117,9 +117,6 @@ fn store(
     let if_revision = Some(old.map_or(0, |item| item.mod_revision));
     let conditions = Conditions { if_revision, ..Conditions::default() };
     let lease = old.and_then(|item| item.lease);
-    client.call(&Request::Put(Put {
-        conditions,
-        lease,
-        ..Put::new(key.clone(), operands::checked_value(new)?)
-    }))
+    let put = Put { conditions, lease, ..Put::new(key.clone(), operands::checked_value(new)?) };
+    ranges::put_with_lease(client, put, None)
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 use clap::Args as ClapArgs;
+use common::identity::LeaseId;
 use common::key::Key;
 use common::ops::compare::Conditions;
 use common::ops::failure::{ErrorCode, Failure};
@@ -13,9 +14,10 @@ use common::ops::reply::{self, Item};
 use common::ops::request::Request;
 
 use crate::cmd::config::history::log;
-use crate::support::flags::{IdempotencyFlag, RevisionOrTime};
+use crate::support::flags::{AsOfFlags, IdempotencyFlag, RevisionOrTime};
 use crate::support::prefix_update::{self, PrefixSnapshot, ValueWithLease};
 use crate::support::printing::{differences, items};
+use crate::support::{prefix_warnings, ranges};
 use crate::term::arguments;
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode};
@@ -27,7 +29,7 @@ use crate::term::output::CliOutputStreams;
 pub(crate) struct RevertArgs {
     /// The key, unless you give --prefix
     key: Option<OsString>,
-    /// Restore the state as of this revision or time; required
+    /// Restore the state as of this revision or time; required, here or with --rev or --at
     revision: Option<OsString>,
     /// Restore all keys with this prefix at once, and delete those created since
     #[arg(long, conflicts_with = "once")]
@@ -35,6 +37,8 @@ pub(crate) struct RevertArgs {
     /// Only print what would change
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    when: AsOfFlags,
     #[command(flatten)]
     once: IdempotencyFlag,
 }
@@ -45,13 +49,18 @@ pub(crate) fn revert(
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
     // clap fills the operands from the left.
-    let ((Some(name), Some(point), None) | (None, Some(name), Some(point))) =
-        (&args.prefix, &args.key, &args.revision)
-    else {
-        return Err(CliError::usage("expected KEY REVISION, or --prefix PREFIX REVISION"));
+    let words = Vec::from_iter([&args.prefix, &args.key, &args.revision].into_iter().flatten());
+    let (name, at) = match (words.as_slice(), args.when.moment()) {
+        (&[name], Some(at)) => (name, at),
+        (&[name, point], None) => {
+            let wrong = |why| CliError::usage(format!("{point:?} is no revision or time: {why}"));
+            (name, RevisionOrTime::read(&point.to_string_lossy()).map_err(wrong)?.warned(output))
+        }
+        _ => {
+            let error = CliError::usage("expected KEY REVISION, or --prefix PREFIX REVISION");
+            return Err(error.with_hint("--rev or --at may stand for REVISION"));
+        }
     };
-    let wrong = |why| CliError::usage(format!("{point:?} is no revision or time: {why}"));
-    let at = RevisionOrTime::read(&point.to_string_lossy()).map_err(wrong)?.warned(output);
     let client = &mut CliNodeClient::new(globals)?;
     if args.prefix.is_some() {
         all(client, &arguments::prefix(name)?, at, args.dry_run, output)
@@ -82,14 +91,16 @@ fn all(
         now.add_binary(client)?;
         output.escape_controls();
     }
+    prefix_warnings::if_ambiguous(prefix, then.settings.keys().chain(now.settings.keys()), output);
+    prefix_warnings::if_partly_hidden(client, prefix, output);
     if then.settings.is_empty() && now.settings.is_empty() {
         let message = format!("no key has the prefix {prefix:?}, and none had it then");
         return Err(Failure::new(ErrorCode::NotFound, message).into());
     }
-    let (mut wanted, mut warnings) = (BTreeMap::new(), Vec::new());
+    let (mut wanted, mut warnings, mut usable) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
     for (key, then) in then.settings {
         let now = now.settings.get(&key);
-        let setting = restored(client, &then, now)?;
+        let setting = restored(client, &then, now, &mut usable)?;
         if now.is_none() && then.lease.is_some() && setting.lease.is_none() {
             // It may be the registration of a service that is gone.
             warnings.push(format!("{key} is not restored, because its lease has ended"));
@@ -118,7 +129,10 @@ fn one(
     let then = old_item(client, key, at)?.as_ref().map(ValueWithLease::of).transpose()?;
     let item = client.call::<reply::Get>(&Request::get(key.clone(), None))?.item;
     let now = item.as_ref().map(ValueWithLease::of).transpose()?;
-    let wanted = then.as_ref().map(|then| restored(client, then, now.as_ref())).transpose()?;
+    let wanted = then
+        .as_ref()
+        .map(|then| restored(client, then, now.as_ref(), &mut BTreeMap::new()))
+        .transpose()?;
     let warning = match (then.as_ref().zip(wanted.as_ref()), &now) {
         (Some((then, wanted)), _) => lost_ttl(key, then, now.as_ref(), wanted),
         (None, Some(_)) => Some(format!("{key} did not exist then, so reverting deletes it")),
@@ -135,13 +149,13 @@ fn one(
     // Done once it is the same whenever it is tried: it must not name what is seen this time.
     let if_revision = once.is_none().then(|| item.map_or(0, |item| item.mod_revision));
     let conditions = Conditions { if_revision, ..Conditions::default() };
-    let request = match wanted {
-        Some(ValueWithLease { value, lease }) => {
-            Request::Put(Put { conditions, lease, ..Put::new(key.clone(), value) })
-        }
-        None => Request::Delete(Delete { conditions, ..Delete::new(Selection::Key(key.clone())) }),
+    let written = if let Some(ValueWithLease { value, lease }) = wanted {
+        let put = Put { conditions, lease, ..Put::new(key.clone(), value) };
+        ranges::put_with_lease(client, put, once)?
+    } else {
+        let delete = Delete { conditions, ..Delete::new(Selection::Key(key.clone())) };
+        decode::result(&client.call_raw(&Request::Delete(delete), once)?)?
     };
-    let written: reply::Written = decode::result(&client.call_raw(&request, once)?)?;
     let warning = warning.filter(|_| !written.duplicate);
     output.answer(&items::written(written).with_warning(warning))
 }
@@ -158,26 +172,32 @@ fn old_item(client: &mut CliNodeClient, key: &Key, at: Moment) -> Result<Option<
 }
 
 /// A key that had a lease keeps its current one, or else gets the old one, if that still exists.
+/// `usable` remembers that: many keys may share a lease, and each answer lists its keys.
 fn restored(
     client: &mut CliNodeClient,
     then: &ValueWithLease,
     now: Option<&ValueWithLease>,
+    usable: &mut BTreeMap<LeaseId, bool>,
 ) -> Result<ValueWithLease, CliError> {
     let lease = match (then.lease, now.and_then(|now| now.lease)) {
         (None, _) => None,
         (Some(_), Some(current)) => Some(current),
         (Some(old), None) => {
-            match client.call::<reply::Lease>(&Request::LeaseShow(LeaseShow::new(old))) {
-                Err(it)
-                    if it.is_lease_over() || it.code == CliErrorCode::Node(ErrorCode::Denied) =>
-                {
-                    None
-                }
-                shown => Some(shown?.lease),
-            }
+            let known = usable.get(&old).copied().map_or_else(|| is_usable(client, old), Ok)?;
+            usable.insert(old, known);
+            known.then_some(old)
         }
     };
     Ok(ValueWithLease { value: then.value.clone(), lease })
+}
+
+fn is_usable(client: &mut CliNodeClient, lease: LeaseId) -> Result<bool, CliError> {
+    match client.call::<reply::Lease>(&Request::LeaseShow(LeaseShow::new(lease))) {
+        Err(it) if it.is_lease_over() || it.code == CliErrorCode::Node(ErrorCode::Denied) => {
+            Ok(false)
+        }
+        shown => shown.map(|_| true),
+    }
 }
 
 fn lost_ttl(

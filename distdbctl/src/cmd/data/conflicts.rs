@@ -12,6 +12,7 @@ use common::ops::{keys, reply};
 
 use crate::support::flags::ValueSourceArgs;
 use crate::support::operands;
+use crate::support::prefix_warnings;
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::{items, siblings};
 use crate::term::answer::{self, CommandOutput, TextOutput};
@@ -79,6 +80,30 @@ pub(crate) fn list(prefix: Option<&OsStr>) -> Result<PreparedRequest, CliError> 
     }))
 }
 
+/// Outside a batch, `resolve` has `--take`, and `list` says if it saw only a part.
+pub(crate) fn run(
+    client: &mut CliNodeClient,
+    command: ConflictsCommand,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
+    match command {
+        ConflictsCommand::List { prefix } => {
+            let exit = list(prefix.as_deref())?.run(client, output)?;
+            prefix_warnings::if_partly_hidden(
+                client,
+                &operands::prefix(prefix.as_deref())?,
+                output,
+            );
+            Ok(exit)
+        }
+        ConflictsCommand::Show { key } => show(&key)?.run(client, output),
+        ConflictsCommand::Resolve(ResolveConflictArgs { key, take: Some(dot), .. }) => {
+            take(client, (&key, dot), output)
+        }
+        ConflictsCommand::Resolve(args) => resolve(args)?.run(client, output),
+    }
+}
+
 pub(crate) fn show(key: &OsStr) -> Result<PreparedRequest, CliError> {
     Ok(PreparedRequest::trying(Request::get(arguments::key(key)?, None), siblings::shown))
 }
@@ -91,7 +116,7 @@ pub(crate) fn resolve(resolve: ResolveConflictArgs) -> Result<PreparedRequest, C
 }
 
 /// Replaces the current siblings with one of them. A sibling written meanwhile is kept.
-pub(crate) fn take(
+fn take(
     client: &mut CliNodeClient,
     (key, dot): (&OsStr, Dot),
     output: &mut CliOutputStreams,

@@ -14,6 +14,7 @@ use common::ops::span::Span;
 use crate::support::binary_keys::{self, BinaryKeysFlag};
 use crate::support::flags::{ConditionFlags, WriteFlags, check_acks, conditions};
 use crate::support::operands::prefix;
+use crate::support::prefix_warnings;
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::ranges::{self, RangeFlags};
 use crate::term::answer::{self, CommandOutput, TextOutput};
@@ -98,7 +99,11 @@ pub(crate) fn delete_any(
     delete: DeleteArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
+    let whole = delete.prefix.clone().filter(|_| !delete.bounds.are_given());
     let prepared = self::delete(delete)?;
+    if let Some(prefix) = whole.as_deref().and_then(OsStr::to_str) {
+        prefix_warnings::if_ambiguous_at_node(client, prefix, output);
+    }
     if let Some(span) = prepared.request.span() {
         return ranges::delete_and_list(client, &prepared, span, output);
     }
@@ -107,7 +112,7 @@ pub(crate) fn delete_any(
             if error.code == CliErrorCode::Node(ErrorCode::ModeMismatch)
                 && prepared.once.is_none() =>
         {
-            let reply = delete_of_modes(client, &prepared.request, error)?;
+            let reply = delete_of_modes(client, &prepared.request, error, output)?;
             output.answer(&deleted(reply, false)?)
         }
         line => output.answer(&*(prepared.view)(&line?)?),
@@ -120,6 +125,7 @@ fn delete_of_modes(
     client: &mut CliNodeClient,
     request: &Request,
     refusal: CliError,
+    output: &CliOutputStreams,
 ) -> Result<reply::Delete, CliError> {
     let Request::Delete(delete) = request else { return Err(refusal) };
     let Selection::Prefix(prefix) = &delete.selection else { return Err(refusal) };
@@ -140,6 +146,7 @@ fn delete_of_modes(
         }
         Ok(())
     })?;
+    prefix_warnings::if_partly_hidden(client, prefix, output);
     if binary_keys::has_any(client, prefix, None)? {
         let rest = Request::DeleteRange(DeleteRange::new(Span::prefix(prefix)));
         let RangeDeleted { deleted, revision, .. } = client.call(&rest)?;

@@ -15,10 +15,10 @@ use common::ops::reply::{Get, Item, Leases, List};
 use common::ops::request::Request;
 use common::ops::span::Span;
 
-use crate::formats::env_variables::{self, EnvNamingFlags};
+use crate::formats::env_variables::EnvNamingFlags;
 use crate::formats::export_lines::{ExportLine, ExportTrailer, TTL_MS_MIN};
 use crate::support::prefix_update::modes;
-use crate::support::{binary_keys, operands};
+use crate::support::{binary_keys, operands, prefix_warnings};
 use crate::term::answer;
 use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
@@ -78,6 +78,8 @@ pub(crate) fn export(
         Ok(())
     })?;
     output.json(&ExportTrailer { end: true, lines })?;
+    prefix_warnings::if_ambiguous_at_node(client, &prefix, output);
+    prefix_warnings::if_partly_hidden(client, &prefix, output);
     if let Some(why) = torn {
         output.note(&format!("the export is not a point-in-time snapshot: {why}"));
     }
@@ -141,7 +143,9 @@ fn export_variables(
         Ok(())
     })?;
     binary_keys::note_omitted(client, &Span::prefix(&prefix), &[None], output);
-    let text = env_variables::to_file(&naming.variables(&prefix, &values, output)?)?;
+    prefix_warnings::if_ambiguous(&prefix, values.keys(), output);
+    prefix_warnings::if_partly_hidden(client, &prefix, output);
+    let text = naming.to_file(naming.variables(&prefix, &values, output)?, output)?;
     output.bytes(text.as_bytes()).map(|()| CliExitCode::DONE)
 }
 

@@ -18,7 +18,9 @@ use crate::process::child;
 use crate::process::helper::not_run;
 use crate::process::signals::UnixSignalReader;
 use crate::support::job_flags::{FirstReadFlags, name, shell_line};
-use crate::term::arguments::{self, duration};
+use crate::support::operands::RequiredPrefix;
+use crate::support::prefix_warnings;
+use crate::term::arguments::duration;
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
@@ -27,8 +29,8 @@ use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ExecArgs {
-    /// The key PREFIX + NAME sets the variable NAME
-    prefix: OsString,
+    #[command(flatten)]
+    prefix: RequiredPrefix,
     #[command(flatten)]
     naming: EnvNamingFlags,
     /// Restart the command when its variables change
@@ -58,13 +60,14 @@ pub(crate) fn exec(
     args: &ExecArgs,
     output: &CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let (prefix, program) = (arguments::prefix(&args.prefix)?, &args.command[0]);
+    let (prefix, program) = (args.prefix.read()?, &args.command[0]);
     if args.restart {
         child::close_inherited();
     }
     let connect = if args.rollout.is_some() { CliNodeClient::lasting } else { CliNodeClient::new };
     let mut snapshot = updates::read(connect(globals)?, &prefix, args.first_read)?;
     snapshot.note_omitted(output);
+    prefix_warnings::if_ambiguous(&prefix, snapshot.values().keys(), output);
     if let Some(name) = &args.rollout {
         return rollout::run(globals, args, name, &prefix, snapshot, output);
     }

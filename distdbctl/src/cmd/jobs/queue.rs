@@ -167,6 +167,7 @@ fn list(
 ) -> Result<CliExitCode, CliError> {
     let (taken, tries) = (queue.values(client, "taken/")?, queue.values(client, "tries/")?);
     client.pages(Request::List(queue.range("items/")), |_, page: List| {
+        let (mut lines, mut rows) = (Vec::new(), Vec::new());
         for item @ Item { value, value_b64, .. } in &page.items {
             let id = queue.id(&item.key);
             let tries = tries.get(id).and_then(|tries| tries.parse().ok()).unwrap_or(0);
@@ -178,9 +179,10 @@ fn list(
             let mut cells =
                 Vec::from([id.to_owned(), state, tries.to_string()].map(String::into_bytes));
             cells.extend(answer::value(value, value_b64)?);
-            output.answer(&CommandOutput::new(TextOutput::Cells(vec![cells]), row))?;
+            lines.push(cells);
+            rows.push(row);
         }
-        Ok(())
+        output.answer(&CommandOutput::each(TextOutput::Cells(lines), rows)).map(drop)
     })?;
     Ok(CliExitCode::DONE)
 }

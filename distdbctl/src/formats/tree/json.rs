@@ -1,6 +1,7 @@
-//! Reads JSON into a tree.
+//! Reads JSON into a tree, and spells the scalars of the other formats in JSON.
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
 use crate::formats::json_nesting::JsonNesting;
@@ -18,6 +19,37 @@ pub(crate) fn read(text: &str) -> Result<ConfigTreeNode, ConfigTreeParseError> {
         check_depth(nesting.depth(), line)?;
     }
     tree(parse(text, 1)?, &LineIndex::new(text))
+}
+
+/// The null, truth value or number that a scalar without quotes stands for. `None` for a word, for
+/// what JSON lacks, such as `inf`, and for what the versions of YAML disagree on: `no` and `010`.
+pub(crate) fn literal(bare: &str) -> Option<String> {
+    match bare {
+        "" | "~" | "null" | "Null" | "NULL" => Some("null".to_owned()),
+        "true" | "True" | "TRUE" | "false" | "False" | "FALSE" => Some(bare.to_ascii_lowercase()),
+        _ => number(bare),
+    }
+}
+
+fn number(bare: &str) -> Option<String> {
+    let sign = if bare.starts_with('-') { "-" } else { "" };
+    let body = bare.strip_prefix(['+', '-']).unwrap_or(bare);
+    let is_digit = |it: char| it.is_ascii_digit();
+    if !body.strip_prefix('.').unwrap_or(body).starts_with(is_digit) {
+        return None;
+    }
+    let body = body.replace('_', "");
+    for (mark, radix) in [("0x", 16), ("0o", 8), ("0b", 2)] {
+        if let Some(digits) = body.strip_prefix(mark).filter(|it| !it.starts_with('+')) {
+            return u64::from_str_radix(digits, radix).ok().map(|it| format!("{sign}{it}"));
+        }
+    }
+    let text = match body.split_once('.') {
+        Some(("", fraction)) => format!("{sign}0.{fraction}"),
+        Some((whole, rest)) if !rest.starts_with(is_digit) => format!("{sign}{whole}.0{rest}"),
+        Some(_) | None => format!("{sign}{body}"),
+    };
+    serde_json::from_str::<IgnoredAny>(&text).is_ok().then_some(text)
 }
 
 fn tree(value: &RawValue, lines: &LineIndex<'_>) -> Result<ConfigTreeNode, ConfigTreeParseError> {
@@ -52,7 +84,25 @@ fn parse<'a, T: Deserialize<'a>>(text: &'a str, line: u64) -> Result<T, ConfigTr
     serde_json::from_str(text).map_err(|error| {
         let why = error.to_string();
         let why = why.rsplit_once(" at line ").map_or(&*why, |(why, _)| why);
+        let why = extension_at(text, &error).unwrap_or(why);
         let line = line + (error.line() as u64).saturating_sub(1);
         ConfigTreeParseError::new(line, format!("{why} near column {}", error.column().max(1)))
     })
+}
+
+/// Names the cause of an error, if it is something that JSON5 and many editors accept.
+pub(crate) fn extension_at(text: &str, error: &serde_json::Error) -> Option<&'static str> {
+    let earlier = text.split_inclusive('\n').take(error.line().checked_sub(1)?);
+    let at = earlier.map(str::len).sum::<usize>() + error.column().checked_sub(1)?;
+    let (before, rest) = text.split_at_checked(at)?;
+    let mut nesting = JsonNesting::default();
+    before.bytes().for_each(|byte| nesting.take(byte));
+    if nesting.is_in_string() {
+        None
+    } else if ["//", "/*", "#"].iter().any(|it| rest.starts_with(it)) {
+        Some("JSON allows no comments, but there is one")
+    } else {
+        let is_trailing = rest.starts_with([']', '}']) && before.trim_end().ends_with(',');
+        is_trailing.then_some("trailing comma")
+    }
 }

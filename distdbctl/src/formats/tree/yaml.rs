@@ -1,5 +1,7 @@
 //! Reads one YAML document into a tree, with its aliases and merge keys (`<<`) resolved.
 
+mod continuation_lines;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
@@ -18,6 +20,10 @@ pub(crate) fn read(text: &str) -> Result<ConfigTreeNode, ConfigTreeParseError> {
             "it has a NUL byte",
         ));
     }
+    parse(text).or_else(|error| parse(&continuation_lines::indented(text).ok_or(error)?))
+}
+
+fn parse(text: &str) -> Result<ConfigTreeNode, ConfigTreeParseError> {
     let parser = Parser::new_from_str(text);
     let last = text.rsplit(['\n', '\r']).next().filter(|line| !line.trim().is_empty());
     let breaks = text.matches(['\n', '\r']).count() - text.matches("\r\n").count();

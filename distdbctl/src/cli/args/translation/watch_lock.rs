@@ -40,6 +40,12 @@ pub(super) fn separate(line: &mut RewritableCommandLine) -> CliTranslationResult
     Ok(())
 }
 
+/// The scanner has taken the value of `--prefix` for the first operand, which means the same.
+pub(super) fn exec(line: &mut RewritableCommandLine) -> CliTranslationResult {
+    line.prefix();
+    separate(line)
+}
+
 pub(super) fn watch(line: &mut RewritableCommandLine) -> CliTranslationResult {
     if line.switch(&["-i", "--interactive"]) {
         return lacking("watch has no interactive mode", "run one watch for each key or prefix");

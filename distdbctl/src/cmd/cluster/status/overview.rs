@@ -2,22 +2,22 @@
 
 use common::ops::status::{MemberProgress, MemberStatus, PeerState, Status};
 
+use crate::term::table;
+
 const HEADER: [&str; 5] = ["MEMBER", "ROLE", "ZONE", "ADDRESS", "STATE"];
+const ZONE_COLUMN: usize = 2;
 
 /// A summary of the node that was asked, and a line for each member.
 pub(super) fn text(status: &Status, members: &[MemberStatus]) -> String {
     let header = HEADER.map(str::to_owned);
     let rows = members.iter().map(|member| row(status, member));
-    let rows: Vec<_> = [header].into_iter().chain(rows).collect();
-    let width = |at: usize| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0);
-    let (names, roles, zones, addresses) = (width(0), width(1), width(2), width(3));
-    let lines = rows.iter().map(|[name, role, zone, address, state]| {
-        let zone = if status.zones.is_empty() { String::new() } else { format!("{zone:zones$}  ") };
-        format!("{name:names$}  {role:roles$}  {zone}{address:addresses$}  {state}\n")
-    });
+    let mut rows: Vec<_> = [header].into_iter().chain(rows).map(Vec::from).collect();
+    if status.zones.is_empty() {
+        rows.iter_mut().for_each(|row| drop(row.remove(ZONE_COLUMN)));
+    }
     let Status { node, keys, revision, .. } = status;
     let noun = if *keys == 1 { "key" } else { "keys" };
-    let lines: String = lines.collect();
+    let lines = table::aligned(&rows);
     format!("As seen by {node}: {keys} {noun}, revision {revision}\n\n{lines}")
 }
 

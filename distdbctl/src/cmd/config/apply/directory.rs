@@ -16,8 +16,14 @@ use crate::support::operands;
 use crate::support::pipeline::unreadable;
 use crate::term::arguments;
 use crate::term::error::CliError;
+use crate::term::output::CliOutputStreams;
 
-pub(super) fn read(root: &Path, prefix: &str) -> Result<BTreeMap<Key, Value>, CliError> {
+pub(super) fn read(
+    root: &Path,
+    prefix: &str,
+    trims: bool,
+    output: &CliOutputStreams,
+) -> Result<BTreeMap<Key, Value>, CliError> {
     let root = root.canonicalize().map_err(|error| in_file(root, unreadable(&error)))?;
     let (mut values, mut bytes, mut folders) = (BTreeMap::new(), 0, vec![root.clone()]);
     while let Some(folder) = folders.pop() {
@@ -32,16 +38,30 @@ pub(super) fn read(root: &Path, prefix: &str) -> Result<BTreeMap<Key, Value>, Cl
                 folders.push(path);
                 continue;
             }
-            let (key, value) = file(&root, &path, prefix).map_err(|it| in_file(&path, it))?;
+            let (key, value) =
+                file(&root, &path, prefix, trims).map_err(|it| in_file(&path, it))?;
             bytes += key.as_str().len() + value.as_bytes().len();
             check_size(bytes)?;
             values.insert(key, value);
         }
     }
+    let mut ended = values.iter().filter(|(_, value)| !trims && is_ended_line(value.as_bytes()));
+    if let Some((first, _)) = ended.next() {
+        output.note(&format!(
+            "warning: one-line values that keep the final newline of their file: {} (first: \
+             {first}); --trim drops it",
+            1 + ended.count()
+        ));
+    }
     Ok(values)
 }
 
-fn file(root: &Path, path: &Path, prefix: &str) -> Result<(Key, Value), CliError> {
+/// In a file of several lines, such as a certificate, the final newline is meant.
+fn is_ended_line(bytes: &[u8]) -> bool {
+    str::from_utf8(bytes).is_ok_and(|it| it.ends_with('\n') && !it.trim_end().contains('\n'))
+}
+
+fn file(root: &Path, path: &Path, prefix: &str, trims: bool) -> Result<(Key, Value), CliError> {
     // Whoever can commit a link must not get other files of this machine into the keys.
     let real = path.canonicalize().map_err(|error| unreadable(&error))?;
     if !real.is_file() || !real.strip_prefix(root).is_ok_and(|it| !it.iter().any(is_of_git)) {
@@ -50,9 +70,13 @@ fn file(root: &Path, path: &Path, prefix: &str) -> Result<(Key, Value), CliError
     }
     let (mut key, mut bytes) = (OsString::from(prefix), Vec::new());
     key.push(path.strip_prefix(root).expect("it was found below it"));
-    let read = File::open(real)
-        .and_then(|it| it.take(RAFT_VALUE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
+    let read = File::open(real).and_then(|it| {
+        it.take((RAFT_VALUE_BYTES_MAX + "\r\n".len() + 1) as u64).read_to_end(&mut bytes)
+    });
     read.map_err(|error| unreadable(&error))?;
+    if trims && bytes.pop_if(|last| *last == b'\n').is_some() {
+        bytes.pop_if(|last| *last == b'\r');
+    }
     Ok((arguments::key(&key)?, operands::checked_value(bytes)?))
 }
 

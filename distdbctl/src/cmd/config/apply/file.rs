@@ -9,7 +9,6 @@ use common::key::Key;
 use common::ops::failure::Failure;
 use common::text::CONVERT_HINT;
 use common::value::Value;
-use serde::de::IgnoredAny;
 
 use crate::cmd::config::apply::{SOURCE_BYTES_MAX, check_size, in_file};
 use crate::formats::dotenv;
@@ -116,15 +115,12 @@ fn flatten(
     Ok(())
 }
 
-/// A scalar that JSON can't spell in the same way, such as `no` or `010`, becomes a string.
 fn json(tree: &ConfigTreeNode) -> String {
     let string =
         |it: &ConfigTreeNode| serde_json::to_string(&it.as_scalar()).expect("any string is JSON");
     match &tree.shape {
-        ConfigTreeValue::Bare(text) if serde_json::from_str::<IgnoredAny>(text).is_ok() => {
-            text.clone()
-        }
-        ConfigTreeValue::Bare(_) | ConfigTreeValue::Text(_) => string(tree),
+        ConfigTreeValue::Bare(text) => tree::json::literal(text).unwrap_or_else(|| string(tree)),
+        ConfigTreeValue::Text(_) => string(tree),
         ConfigTreeValue::List(items) => {
             format!("[{}]", Vec::from_iter(items.iter().map(json)).join(","))
         }

@@ -17,7 +17,7 @@ use distdb_client::raw::Clock;
 use serde::Serialize;
 
 use crate::cmd::config::history::{HistoryArgs, cells};
-use crate::support::{binary_keys, operands, prefix_update};
+use crate::support::{binary_keys, operands, prefix_update, prefix_warnings};
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
@@ -32,6 +32,9 @@ const PROGRESS: Duration = Duration::from_millis(100);
 
 /// The requests that are sent at once. With the longest keys, they still fit into a socket.
 const BATCH: usize = 64;
+
+/// The rows that are copied for printing at once. On a terminal, their columns are aligned.
+const ALIGNED_ROWS: usize = 256;
 
 #[derive(Serialize)]
 struct HistoryRow {
@@ -59,6 +62,7 @@ pub(crate) fn print(
                 &[Some(Moment::Revision(floor)), None],
                 output,
             );
+            prefix_warnings::if_partly_hidden(client, &prefix, output);
             (floor, rows)
         }
     };
@@ -66,10 +70,14 @@ pub(crate) fn print(
     if shown.len() < limit || shown.first().is_some_and(|row| row.version.revision < floor) {
         cut_at(floor).iter().for_each(|warning| output.note(warning));
     }
-    for row in shown {
-        let mut line = cells(&row.version)?;
-        line.splice(4..4, row.key.as_ref().map(|key| key.as_str().into()));
-        output.answer(&CommandOutput::new(TextOutput::Cells(vec![line]), row))?;
+    for page in shown.chunks(ALIGNED_ROWS) {
+        let mut lines = Vec::new();
+        for row in page {
+            let mut line = cells(&row.version)?;
+            line.splice(4..4, row.key.as_ref().map(|key| key.as_str().into()));
+            lines.push(line);
+        }
+        output.answer(&CommandOutput::each(TextOutput::Cells(lines), Vec::from_iter(page)))?;
     }
     Ok(CliExitCode::DONE)
 }

@@ -14,6 +14,7 @@ use crate::formats::entries::{ImportDocument, ImportEntries, ImportEntry, wrong}
 use crate::formats::export_lines::ExportTrailer;
 use crate::formats::import_warnings::{ImportWarning, shown};
 use crate::formats::json_object::{self, OrderedJsonObject};
+use crate::formats::tree;
 use crate::term::error::CliError;
 
 /// What the documents so far have shown.
@@ -288,6 +289,7 @@ fn parse<'a, T: Deserialize<'a>>(text: &'a str, line: u64) -> Result<T, CliError
         }
         let why = error.to_string();
         let why = shown(why.rsplit_once(" at line ").map_or(&*why, |(why, _)| why));
+        let why = tree::json::extension_at(text, &error).unwrap_or(&why);
         // Column 0 is the newline before a line.
         let later = (error.line() as u64).saturating_sub(1 + u64::from(error.column() == 0));
         let begin = if later > 0 {

@@ -40,7 +40,7 @@ const SHORT_SWITCHES: &str = "rfpli";
 
 impl RewritableCommandLine {
     /// The operands, of which the first ones name the command.
-    pub(in crate::cli::args::translation) fn leading(words: &[OsString]) -> Vec<OsString> {
+    pub(in crate::cli::args) fn leading(words: &[OsString]) -> Vec<OsString> {
         let before_dashes = words.split(|word| word == "--").next().unwrap_or_default();
         FlagScanner { command: &ROOT, is_prefix_switch: false }
             .scan(before_dashes, &|_, _| false)

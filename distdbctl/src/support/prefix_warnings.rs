@@ -1,0 +1,83 @@
+//! Warnings that a prefix selects more keys, or fewer, than its user may think. A look-up that
+//! fails gives no warning, and changes neither the result of the command nor its exit code.
+
+use std::time::Duration;
+
+use common::key::Key;
+use common::ops::failure::ErrorCode;
+use common::ops::keys::{Range, Read, Selection};
+use common::ops::reply::List;
+use common::ops::request::{Call, Request};
+use serde::de::IgnoredAny;
+
+use crate::support::key_snapshot;
+use crate::term::client::{CliNodeClient, Deadline, decode};
+use crate::term::error::CliErrorCode;
+use crate::term::output::CliOutputStreams;
+
+/// A hung local node must not make a command take twice its timeout.
+const LOOK_UP_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// Warns if a prefix such as `app` has matched keys both inside and outside `app/`.
+pub(crate) fn if_ambiguous<'a>(
+    prefix: &str,
+    keys: impl IntoIterator<Item = &'a Key>,
+    output: &CliOutputStreams,
+) {
+    let folder = format!("{prefix}/");
+    let keys = keys.into_iter().filter(|_| lacks_separator(prefix));
+    let (inside, outside): (Vec<_>, Vec<_>) = keys.partition(|it| it.as_str().starts_with(&folder));
+    if let (Some(_), Some(other)) = (inside.first(), outside.last()) {
+        output.note(&format!(
+            "warning: the prefix {prefix:?} also matches keys outside {folder}, such as {other}; \
+             to leave them out, write {folder}"
+        ));
+    }
+}
+
+/// Like [`if_ambiguous`], for a command that does not have the keys. It takes the first key before
+/// `PREFIX/`, the first within it, and the first after it.
+pub(crate) fn if_ambiguous_at_node(
+    client: &mut CliNodeClient,
+    prefix: &str,
+    output: &CliOutputStreams,
+) {
+    if !lacks_separator(prefix) {
+        return;
+    }
+    // The time of a remote node includes the login.
+    let limit = if client.globals.host.is_some() { Duration::MAX } else { LOOK_UP_TIME_MAX };
+    let deadline = Deadline::after(client.timeout().min(limit));
+    let first_from = |suffix| {
+        let (start, read) = (Some(format!("{prefix}{suffix}")), Some(Read::Stale));
+        let range = Range { start, read, limit: Some(1), keys_only: true, ..Range::new() };
+        let list = Call::new(Request::List(Range { prefix: prefix.to_owned(), ..range }));
+        decode::result::<List>(&client.call_once(&list, deadline).ok()?).ok()
+    };
+    // `0` is the character after `/`.
+    let pages = ["", "/", "0"].into_iter().map_while(first_from);
+    let keys = Vec::from_iter(pages.flat_map(|page| page.items).map(|item| item.key));
+    if_ambiguous(prefix, &keys, output);
+}
+
+/// Warns if access rules may have hidden keys from a read of this prefix.
+pub(crate) fn if_partly_hidden(
+    client: &mut CliNodeClient,
+    prefix: &str,
+    output: &CliOutputStreams,
+) {
+    let Some(key) = key_snapshot::probe(&Selection::Prefix(prefix.to_owned())) else { return };
+    let line =
+        client.call_once(&Call::new(Request::get(key, Some(Read::Stale))), client.deadline());
+    let error = line.and_then(|line| decode::result::<IgnoredAny>(&line)).err();
+    if error.is_some_and(|it| it.code == CliErrorCode::Node(ErrorCode::Denied)) {
+        output.note(&format!(
+            "warning: this user may read only a part of the prefix {prefix:?}, so the result may be \
+             incomplete"
+        ));
+    }
+}
+
+fn lacks_separator(prefix: &str) -> bool {
+    prefix.ends_with(char::is_alphanumeric)
+}
