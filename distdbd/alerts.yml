@@ -75,7 +75,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A vote is still to move, so the next stop may cost the majority. Run distdbctl health."
+          summary: "A vote is still to move, or a voter flaps, so the next stop may cost the majority. Run distdbctl health."
 
       - alert: DistdbLeaderUnstable
         expr: increase(distdb_leader_changes_total[15m]) > 5

@@ -7,6 +7,8 @@ use std::os::unix::fs::{
     DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown, lchown,
 };
 use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use nix::libc::O_NOFOLLOW;
@@ -217,6 +219,9 @@ pub(crate) fn give_to_owner(file: &File, directory: &Path) {
     }
 }
 
+/// An empty node holds its neighbours' locks for a moment, to see whether they run.
+const PROBE_TIME_MAX: Duration = Duration::from_millis(100);
+
 /// Creates a directory if it does not exist, and locks it.
 pub(crate) fn take(path: &Path, mode: u32) -> anyhow::Result<File> {
     let shown = path.display();
@@ -233,7 +238,11 @@ pub(crate) fn take(path: &Path, mode: u32) -> anyhow::Result<File> {
         .open(&file);
     let lock = lock.with_context(|| format!("can't open {}", file.display()))?;
     give_to_owner(&lock, path);
-    match lock.try_lock() {
+    let locked = lock.try_lock().or_else(|_| {
+        thread::sleep(PROBE_TIME_MAX);
+        lock.try_lock()
+    });
+    match locked {
         Ok(()) => Ok(lock),
         Err(TryLockError::WouldBlock) => bail!("{shown} is in use by a running distdbd"),
         Err(TryLockError::Error(error)) => {

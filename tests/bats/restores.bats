@@ -206,3 +206,25 @@ is_followed() {
     compgen -G 'data-node1/snapshot*'
     [ "$(stat -c %u:%g data-node1/* restored/* | sort -u)" = 70001:70002 ]
 }
+
+@test "a directory from --restore-only starts above the restores that have run since" {
+    start_single
+    use monday
+    ctl backup monday
+    "$bin/distdbd" --node node1 --listen 127.0.0.1:0 --data-dir prepared --restore monday --restore-only
+    restore monday
+    use tuesday
+    seen=$(revision)
+    kill_node node1
+    data_dir=$dir/prepared start_node node1
+    wait_for node1 leader
+    holds node1 k monday
+    use wednesday
+    is_lost "$seen"
+    # Only the first start skips revisions.
+    seen=$(revision)
+    kill_node node1
+    data_dir=$dir/prepared start_node node1
+    holds node1 k wednesday
+    [ "$(revision)" = "$seen" ]
+}

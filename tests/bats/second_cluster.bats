@@ -4,12 +4,16 @@
 load common
 load forming
 
-# boot_named NAME [FLAG...]: the machine at $net.1, whose directory is named after the node.
+# boot_named NAME [FLAG...]: the machine at $net.1, without --data-dir.
 boot_named() {
-    data_dir=$dir/state/$1 listen=$net.1:7101 start_node "$1" --secret-file secret --join "$net.1" "${@:2}"
+    DISTDB_DATA_DIR=$dir/state "$bin/distdbd" --node "$1" --listen "$net.1:7101" --secret-file secret \
+        --join "$seeds" "${@:2}" >>"$1.log" 2>&1 </dev/null 3>&- 4>&- &
+    pids[$1]=$!
+    eventually answers "$1"
 }
 
 leave_old_data() {
+    seeds=$net.1
     boot_named node1
     ctl --node node1 init
     ctl --node node1 put name alice
@@ -37,6 +41,24 @@ leave_old_data() {
     expect 0 ctl --node node2 init --force
 }
 
+@test "old data on any initial member stops the others" {
+    leave_old_data
+    seeds=$net.1,$net.2
+    boot_named node3 --initial-members node2,node3
+    boot 2 --initial-members node2,node3
+    eventually says 2 'the machine of node3 has the data of another node'
+    mv state/node1 state/node1.old
+    await_members 2 3
+}
+
+@test "with --data-dir, old data is only a warning" {
+    leave_old_data
+    data_dir=$dir/state/node2 listen=$net.1:7101 start_node node2 --secret-file secret --join "$net.1"
+    eventually says 2 "data of node1 in $dir/state/node1"
+    expect 0 ctl --node node2 init
+    [[ $stderr == *"data of node1 in $dir/state/node1"* ]]
+}
+
 @test "a node without a secret names old data, too" {
     leave_old_data
     DISTDB_DATA_DIR=$dir/state refused --node node2 --listen 127.0.0.1:0
@@ -45,7 +67,7 @@ leave_old_data() {
 
 @test "the data of a running node is no obstacle to init" {
     data_dir=$dir/state/node1 start_single
-    boot_named node2
+    seeds=$net.1 boot_named node2
     expect 0 ctl --node node2 init
     refute grep 'data of' node2.log
 }

@@ -77,6 +77,8 @@ pub struct DiscoveryNodeInfo {
     standing: ClusterFormationPhase,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_observer: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_other_data: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -215,10 +217,13 @@ impl ClusterFormation {
         {
             return Err(BootstrapWaitReason::Joining(info.name.clone()));
         }
-        if let Some(data) = &self.other_data
-            && round.intent() != BootstrapIntent::ForcedInit
-        {
-            return Err(BootstrapWaitReason::OtherData(data.clone()));
+        if round.intent() != BootstrapIntent::ForcedInit {
+            if let Some(data) = &self.other_data {
+                return Err(BootstrapWaitReason::OtherData(data.clone()));
+            }
+            if let Some((_, info)) = round.node_infos().find(|(_, it)| it.has_other_data) {
+                return Err(BootstrapWaitReason::OtherDataAt(info.name.clone()));
+            }
         }
         match round.intent() {
             BootstrapIntent::Init | BootstrapIntent::ForcedInit if self.is_observer => {
@@ -268,6 +273,7 @@ impl ClusterFormation {
             initial: self.initial.contains(&own.name).then(|| self.initial_hash()),
             standing: self.standing,
             is_observer: self.is_observer,
+            has_other_data: self.other_data.is_some(),
         }
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::time::micros;
 
-/// A restore waits so long before it reads the clock. Then it skips enough revisions for history to
+/// A restore or a recovery waits so long before it reads the clock. Then it skips enough revisions for history to
 /// show the gap, however recent the previous restore is.
 pub const RESTORE_PAUSE: Duration = Duration::from_secs(1);
 

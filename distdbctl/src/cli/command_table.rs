@@ -277,7 +277,7 @@ impl Command {
             Self::Members => Ok(status::members()),
             Self::Nodes => Ok(status::nodes()),
             Self::Secret(SecretArgs { action: Some(action) }) => secret::manage(&action),
-            Self::Init(init) => Ok(init::init(&init)),
+            Self::Init(init) => Ok(init::init(&init, None)),
             Self::Member(member) => member::member(member),
             Self::Access(it) => access::access(it),
             Self::Mode(mode) => mode::mode(mode),

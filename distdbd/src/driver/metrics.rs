@@ -59,8 +59,7 @@ impl Driver {
             let help =
                 "New leaders. If frequent, check disks and network, or raise --election-timeout.";
             page.counter("distdb_leader_changes_total", help, self.clients.meter.leader_changes);
-            let help =
-                "Whether a vote is still to move. If 1, stop no member; see distdbctl health.";
+            let help = "Whether a vote is to move, or a voter flaps. If 1, stop no member; see distdbctl health.";
             let is_pending = raft_mode.raft().pending_vote(self.now()).is_some();
             page.gauge("distdb_vote_pending", help, u8::from(is_pending));
             let differs = self.node.causal().is_some_and(|it| it.differing_peer().is_some());

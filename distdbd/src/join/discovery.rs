@@ -94,6 +94,11 @@ impl ClusterDiscovery {
             if let Some(cluster) = self.shared.view().hello.cluster {
                 return cluster;
             }
+            // The other node may only have been slower to start.
+            let has_other_data = self.shared.formation.lock().other_data.is_some();
+            if has_other_data {
+                self.look_for_other_data().await;
+            }
             self.requests.retain(|request| !request.answer.is_closed());
             let intent = self.requests.iter().map(|it| it.intent).max();
             let canvassing = async {
@@ -116,10 +121,10 @@ impl ClusterDiscovery {
         }
     }
 
-    /// Only a directory that is named after its node changes with the host name.
+    /// Only a default directory changes with the host name.
     async fn look_for_other_data(&self) -> Option<String> {
         let (directory, own) = (self.data_dir.clone(), self.shared.view().hello);
-        if own.cluster.is_some() || !directory.ends_with(own.name.as_str()) {
+        if own.cluster.is_some() || !self.shared.formation.has_default_directory {
             return None;
         }
         let found = spawn_blocking(move || other_data::describe(&directory, &own.name)).await;

@@ -5,8 +5,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use common::cluster::forming::ClusterFormation;
 use common::invitation::Verifier;
+use common::node::files::RECORD;
 
 use crate::args::DaemonArgs;
+use crate::disk::other_data;
 use crate::peers::foreign_cluster::{ForeignClusterWarnings, UnrecognizedSeedMember};
 
 /// What the peer port, the discovery task and the driver share.
@@ -16,6 +18,10 @@ pub(crate) struct ClusterFormationState {
     pub(crate) secret: Option<Verifier>,
     /// `--bootstrap` or `--restore`, if the node runs with one.
     pub(crate) creating_flag: Option<&'static str>,
+    /// Whether `--data-dir` is omitted. Then other data keeps the node from creating a cluster.
+    pub(crate) has_default_directory: bool,
+    /// Otherwise it is only a warning: what this node found beside its empty directory at its start.
+    pub(crate) other_data: Option<String>,
     pub(crate) foreign: ForeignClusterWarnings,
     pub(crate) unknown: UnrecognizedSeedMember,
     forming: Arc<Mutex<ClusterFormation>>,
@@ -26,8 +32,11 @@ impl ClusterFormationState {
         let mut forming = ClusterFormation::new(args.initial_members.clone().unwrap_or_default());
         forming.is_observer = args.observer;
         let restore = args.restore.as_ref().map(|_| "--restore");
+        let empty = args.data_dir.as_ref().filter(|it| !it.join(RECORD).exists());
         Self {
             secret,
+            has_default_directory: args.data_dir.is_none(),
+            other_data: empty.and_then(|directory| other_data::describe(directory, &args.node)),
             creating_flag: restore.or(args.bootstrap.then_some("--bootstrap")),
             foreign: ForeignClusterWarnings::default(),
             unknown: UnrecognizedSeedMember::default(),

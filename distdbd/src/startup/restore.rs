@@ -21,7 +21,7 @@ use common::time::show_unix_ms;
 use crate::args::{DaemonArgs, FsyncMode};
 use crate::disk::integrity::old_format;
 use crate::disk::keyring::Keyring;
-use crate::disk::snapshot_file;
+use crate::disk::{self, snapshot_file};
 use crate::join::seeds::JoinSeeds;
 use crate::process::DaemonError;
 use crate::startup::{self, OpenedDataDir};
@@ -33,7 +33,7 @@ pub(crate) fn open(
     seeds: &JoinSeeds,
 ) -> Result<OpenedDataDir, DaemonError> {
     let Some((Restored { contents, reached, .. }, warnings)) = wanted(args, path)? else {
-        return startup::open(args, path, seeds);
+        return open_existing(args, path, seeds);
     };
     let (hash, revision) = (contents.hash(), contents.state.revision);
     let mut contents = write(args, path, contents, reached)?;
@@ -59,6 +59,30 @@ pub(crate) fn open(
     }
     start.found.broadcast = contents.broadcast;
     Ok(start)
+}
+
+/// Opens a directory that this process does not restore. If `--restore-only` has filled it, and it
+/// has never run, its revision moves to the present: another restore may have run meanwhile.
+fn open_existing(
+    args: &DaemonArgs,
+    path: &Path,
+    seeds: &JoinSeeds,
+) -> Result<OpenedDataDir, DaemonError> {
+    let mut start = startup::open(args, path, seeds)?;
+    // A node's first election is in term 2.
+    let restored = start.found.snapshot.as_mut().filter(|it| it.last.term == Term(1));
+    let (Some(snapshot), Some(owner)) = (restored, start.storage.owner()) else { return Ok(start) };
+    if !start.storage.is_log_empty().map_err(|it| disk::failure(path, &args.node, it))? {
+        return Ok(start);
+    }
+    thread::sleep(RESTORE_PAUSE);
+    let unix_us = startup::unix_us();
+    snapshot.state.revision = revision_after(snapshot.state.revision, 0, unix_us);
+    snapshot.last.index = Index(index_from(snapshot.last.index.0 + 1, unix_us));
+    let written = snapshot_file::write(path, owner, &*snapshot, args.fsync == FsyncMode::Always);
+    written.map_err(DaemonError::of_write)?;
+    drop(start);
+    startup::open(args, path, seeds)
 }
 
 /// Restores the backup only in memory.

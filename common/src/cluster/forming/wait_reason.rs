@@ -24,6 +24,8 @@ pub enum BootstrapWaitReason {
          rename that directory to NAME.old, and run distdbctl init"
     )]
     OtherData(String),
+    #[error("the machine of {0} has the data of another node; run distdbctl explain there")]
+    OtherDataAt(NodeName),
     #[error("{0} has a different --initial-members; give all machines the same list")]
     OtherList(NodeName),
     #[error(

@@ -76,6 +76,21 @@ impl<D: Disk> Storage<D> {
         Self::open_with(disk, name, segment_bytes, drop)
     }
 
+    /// Whether the log has no frame, as before the node's first start.
+    ///
+    /// # Errors
+    ///
+    /// [`StorageError`]
+    #[doc(hidden)]
+    pub fn is_log_empty(&self) -> Result<bool, StorageError> {
+        let mut is_empty = true;
+        self.read_records(|_, _| {
+            is_empty = false;
+            Ok::<_, StorageError>(())
+        })?;
+        Ok(is_empty)
+    }
+
     /// Passes the records of each frame to `each`, in order, until it fails.
     pub(in crate::node) fn read_records<E: From<StorageError>>(
         &self,

@@ -1,11 +1,17 @@
 //! `init`: creates the cluster, unless it exists.
 
 use clap::Args as ClapArgs;
+use common::ops::admin;
+use common::ops::cluster::Explain;
 use common::ops::forming::{self, Initialized};
 use common::ops::request::Request;
 
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
+use crate::term::client::{CliNodeClient, Deadline};
+use crate::term::error::CliError;
+use crate::term::exit::CliExitCode;
+use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct InitArgs {
@@ -14,14 +20,26 @@ pub(crate) struct InitArgs {
     force: bool,
 }
 
-pub(crate) fn init(init: &InitArgs) -> PreparedRequest {
+/// Asks for the node's warnings first: it has them only while it is empty.
+pub(crate) fn run(
+    client: &mut CliNodeClient,
+    args: &InitArgs,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
+    let (request, deadline) = (Request::Explain(admin::Explain::new()), client.timeout() / 4);
+    let explained = client.call_until::<Explain>(&request, Deadline::after(deadline));
+    let mut facts = explained.ok().and_then(|it| it.result).into_iter().flat_map(|it| it.facts);
+    init(args, facts.find(|it| it.what == "other data").map(|it| it.is)).run(client, output)
+}
+
+pub(crate) fn init(init: &InitArgs, warning: Option<String>) -> PreparedRequest {
     let mut request = forming::Init::new();
     request.force = init.force;
-    PreparedRequest::new(Request::Init(request), |reply: Initialized| {
+    PreparedRequest::new(Request::Init(request), move |reply: Initialized| {
         let text = match reply.changed {
             true => format!("created the cluster {}", reply.cluster),
             false => format!("the cluster {} already exists", reply.cluster),
         };
-        CommandOutput::new(TextOutput::plain(text), reply)
+        CommandOutput::new(TextOutput::plain(text), reply).with_warning(warning.clone())
     })
 }

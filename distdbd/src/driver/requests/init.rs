@@ -65,7 +65,10 @@ impl Driver {
         let fact = |what: &str, is| Fact { what: what.to_owned(), is, ok: false };
         let foreign = self.peers.shared().formation.foreign.current().into_iter();
         let secret = self.secret_trouble().map(|is| fact("secret", is));
-        foreign.map(move |is| fact("second cluster", is)).chain(secret)
+        let other = self.peers.shared().formation.other_data.clone();
+        let other =
+            other.filter(|_| self.node.cluster().is_none()).map(|is| fact("other data", is));
+        foreign.map(move |is| fact("second cluster", is)).chain(secret).chain(other)
     }
 
     /// A warning if this member would create another cluster after losing its disk.
