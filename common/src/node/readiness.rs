@@ -121,8 +121,7 @@ impl Node {
         let refusal = led.and_then(|it| {
             it.takes_writes(now).and_then(|()| it.commits_writes().map_err(str::to_owned)).err()
         });
-        let votes =
-            self.raft().and_then(|it| it.pending_vote(now).or_else(|| it.flapping_voter(now)));
+        let votes = self.raft().and_then(|it| it.pending_vote(now));
         let faults: Vec<_> = self.stopping_members().chain(refusal).chain(votes).collect();
         let ok = up == all && faults.is_empty();
         let warning = self.raft().and_then(Raft::observer_warning);

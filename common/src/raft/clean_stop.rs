@@ -125,14 +125,17 @@ impl Raft {
 
     /// The observers that could take a stopping voter's vote.
     fn stand_ins(&self, now: Time, members: &Configuration) -> impl Iterator<Item = NodeId> {
-        let takes_any = self.loses_majority_for_sure(members);
+        // If the majority is lost for sure, even an unreliable observer is better than none.
+        let takes_any = !members.is_majority(|voter| self.stays(voter));
         let fit = members.spares().filter(|node| self.is_fit(*node));
         fit.filter(move |node| takes_any || !self.is_unreliable(now, *node))
     }
 
-    /// If so, even an unreliable observer is better than none.
-    pub(super) fn loses_majority_for_sure(&self, members: &Configuration) -> bool {
-        !members.is_majority(|voter| self.stays(voter))
+    /// Whether no other observer that could take a stopping voter's vote has failed less often.
+    pub(super) fn is_best_stand_in(&self, now: Time, node: NodeId) -> bool {
+        let failures = |it| self.probation.failures_of(now, it);
+        let stand_ins = || self.stand_ins(now, self.configuration());
+        stand_ins().any(|it| it == node) && stand_ins().all(|it| failures(it) >= failures(node))
     }
 
     fn stays(&self, voter: NodeId) -> bool {

@@ -75,7 +75,7 @@ impl ProbationTracker {
     }
 
     /// The failures for which a member is on probation.
-    fn failures_of(&self, now: Time, member: NodeId) -> u32 {
+    pub(super) fn failures_of(&self, now: Time, member: NodeId) -> u32 {
         self.members.get(&member).filter(|it| !it.has_ended(now)).map_or(0, |it| it.failures)
     }
 }
@@ -100,7 +100,7 @@ impl Raft {
     }
 
     /// A voter that flaps, in words. Whether or not it can be replaced, a majority must not rely on it.
-    pub(crate) fn flapping_voter(&self, now: Time) -> Option<String> {
+    pub(super) fn flapping_voter(&self, now: Time) -> Option<String> {
         let members = self.configuration();
         let voter = members.voters().find(|it| self.is_flapping(now, *it))?;
         Some(format!("{} keeps failing, and is on probation", members.get(voter)?.name))

@@ -32,10 +32,15 @@ use crate::term::Index;
 use crate::time::Time;
 
 impl Raft {
-    /// Why the voters are not yet the best that the members allow, if that is so. Every member can
-    /// tell. It takes all observers that work for steady, since they soon will be.
+    /// Why the next stop should wait for the votes, if that is so. Every member can tell.
     #[doc(hidden)]
     pub fn pending_vote(&self, now: Time) -> Option<String> {
+        self.vote_to_move(now).or_else(|| self.flapping_voter(now))
+    }
+
+    /// Why the voters are not yet the best that the members allow. All observers that work count as
+    /// steady, since they soon will be.
+    fn vote_to_move(&self, now: Time) -> Option<String> {
         let members = self.configuration();
         let name = |node| members.get(node).map(|it| &it.name);
         let voters = members.voters().count();
@@ -82,14 +87,14 @@ impl Raft {
             return false;
         }
         let is_urgent = self.has_vacancy(now);
-        let takes_any = is_for_stop && self.loses_majority_for_sure(members);
         let standing_of = |other| {
             let is_ready = match is_urgent {
                 true => other == node || self.is_heard(now, other) && self.is_fit(other),
                 false => self.is_heard(now, other) && self.is_steady(now, other),
             };
             let fitness = match self.is_unreliable(now, other) {
-                true => takes_any.then_some(VoterFitness::Failing)?,
+                true if is_for_stop && self.is_best_stand_in(now, other) => VoterFitness::Failing,
+                true => return None,
                 false => VoterFitness::Fit,
             };
             let rank = match other == node {
