@@ -173,6 +173,36 @@ fn who_asks_to_join_without_the_secret_is_not_dialled() {
     }
 }
 
+#[test]
+fn a_node_dials_back_only_for_a_member_that_asks_as_members_do() {
+    let cluster = LocalCluster::start(2, Mode::Broadcast);
+    let Status { id, node: name, address, cluster: known, .. } = cluster.client(1).status();
+    let key = std::fs::read(cluster.data_dir(1).join("key")).expect("it has one");
+    let key = NodeTlsIdentity::read(&key).expect("a key");
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    listener.set_nonblocking(true).expect("a socket");
+    let target = listener.local_addr().expect("bound").to_string();
+    let dials = |key: &NodeTlsIdentity, hello: &Hello, secret: Option<(InvitationId, [u8; 32])>| {
+        let request = serde_json::json!({ "hello": hello, "dial_back": target, "secret": secret });
+        let stream = TcpStream::connect(cluster.address(0)).expect("it listens");
+        talk(stream, &key.dial().expect("a key"), &json(Kind::Application, &request));
+        listener.accept().is_ok()
+    };
+    for purpose in
+        [Purpose::Join, Purpose::Messages, Purpose::Snapshot, Purpose::Activity, Purpose::Report]
+    {
+        let (name, address) = (name.clone(), address.clone());
+        let impostor = Hello { node: id, name, address, ..hello(known, purpose) };
+        for stranger in [&hello(None, purpose), &hello(known, purpose), &impostor] {
+            for secret in [None, Some((InvitationId(1), [0; 32]))] {
+                assert!(!dials(&KEY, stranger, secret), "{stranger:?}, {secret:?}");
+            }
+        }
+        let member = Hello { keys: Keys::of(key.public), ..impostor };
+        assert_eq!(dials(&key, &member, None), purpose == Purpose::Report, "{purpose:?}");
+    }
+}
+
 /// Ids, names, addresses and public keys can be copied.
 #[test]
 fn nobody_stands_in_for_a_member_that_is_down() {

@@ -142,7 +142,12 @@ fn check(
     if hello.hello.keys.current != channel.peer || !is_address(dial_back) {
         return Err(HelloError::Stranger);
     }
-    let Some((id, theirs)) = secret else { return ours.check(hello) };
+    let Some((id, theirs)) = secret else {
+        // The check of a hello alone also passes any stranger that asks to join.
+        let is_member = ours.knows(hello.hello.node, channel.peer);
+        let is_allowed = is_member && hello.hello.purpose == Purpose::Report;
+        return if is_allowed { ours.check(hello) } else { Err(HelloError::Stranger) };
+    };
     let known = match ours.hello.cluster {
         Some(_) => ours.invitations.get(*id).filter(|it| it.is_secret()).map(|it| it.verifier),
         None => shared.formation.secret,
