@@ -229,3 +229,39 @@ load resolver
     ctl --node "node$n" put k v
     [ "$(moves "$n")" = 0 ]
 }
+
+@test "members whose links outlive their network find new addresses through the seeds" {
+    new_machines 1 2 3
+    for n in 1 2 3; do
+        add_address $n "$PRIVATE.$n"
+        add_address $n "$OTHER.$n"
+        boot $n --advertise "$OTHER.$n:7101"
+    done
+    ctl --node node1 init
+    settles_at "$OTHER".{1,2,3}
+    for n in 1 2 3; do
+        halt $n
+        boot $n
+    done
+    settles_at "$OTHER".{1,2,3}
+    for n in 1 2 3; do
+        for port in $(on $n ss -Htn state established dport = :7101 | awk '{ print $3 }'); do
+            on $n ip rule add pref 10 ipproto tcp sport "${port##*:}" lookup main
+        done
+        for m in 1 2 3; do
+            on $n ip rule add pref 20 to "$OTHER.$m" ipproto tcp dport 7101 prohibit
+        done
+    done
+    settles_at "$PRIVATE".{1,2,3}
+}
+
+@test "an address that is lost for a moment is kept, although peers reach another" {
+    form
+    add_address 1 "$PRIVATE.200"
+    on 1 sh -c 'echo 1 >/proc/sys/net/ipv4/conf/private/promote_secondaries'
+    remove_address 1 "$PRIVATE.1"
+    eventually grep -q 'its machine does not have that address' node1.log
+    add_address 1 "$PRIVATE.1"
+    settles_at "$PRIVATE".{1,2,3}
+    [ "$(moves 1)" = 0 ]
+}

@@ -13,7 +13,8 @@ form_released() {
 
 @test "a rolling upgrade corrects the addresses of members whose private interfaces are late" {
     form_released
-    for n in $(by_id); do
+    # The last has no link at a wrong address, so it guesses. It then dials the others back.
+    for n in $(by_id | tr ' ' '\n' | tac); do
         halt "$n"
         remove_address "$n" "$PRIVATE.$n"
         boot "$n"
@@ -45,6 +46,29 @@ form_released() {
         halt "$n"
         daemon=$released boot "$n"
     done
+}
+
+@test "an upgrade keeps an address that works, and a guess that brings no link is undone" {
+    form_released
+    read -r first second n < <(by_id)
+    # Its connections leave from an address at which it can't be reached.
+    add_address "$n" "$PRIVATE.99"
+    on "$n" ip route replace "$PRIVATE.0/24" dev private src "$PRIVATE.99"
+    for m in "$first" "$second"; do block "$m" "$PRIVATE.99"; done
+    halt "$n"
+    boot "$n"
+    settles_at "$PRIVATE".{1,2,3}
+    [ "$(moves "$n")" = 0 ]
+
+    halt "$n"
+    for m in "$first" "$second"; do block "$m" "$PRIVATE.$n"; done
+    boot "$n"
+    eventually advertises "$n" "$PRIVATE.99"
+    for m in "$first" "$second"; do
+        on "$m" ip rule delete to "$PRIVATE.$n" ipproto tcp dport 7101 prohibit
+    done
+    settles_at "$PRIVATE".{1,2,3}
+    [ "$(moves "$n")" = 2 ]
 }
 
 @test "an upgraded member reports a released one that it can't reach" {

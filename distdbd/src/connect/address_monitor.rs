@@ -3,13 +3,14 @@
 //! # The rules
 //!
 //! 1. The node asks a few peers to [dial it back](dial_back): at its first link, then in rotation.
-//!    Without a link, it also asks the seeds, since all stored addresses may be wrong.
+//!    Without a link or an answer, it also asks the seeds, since all stored addresses may be wrong.
 //! 2. If one fails, it asks all members, and repeats that until none fails. Both sides report a
 //!    failure only the second time.
 //! 3. A detected address is replaced if more peers reach another address of this machine. So one
-//!    that works for all is never given up, unless the machine has lost it.
-//! 4. If only earlier versions answer, an address counts as reached if a connection with one of
-//!    them uses it. That may replace a detected address, but is never reported.
+//!    that works for all is never given up, unless the machine has lost it for some time.
+//! 4. Earlier versions don't dial back. If only they answer, the node guesses, but only if it has
+//!    nothing to lose: for some time, its address is lost or it has no link. If a guess brings no
+//!    link, the next one undoes it.
 //! 5. A node that is alone follows the route to its seeds, as at its start. Without seeds, it
 //!    stays as close to its first address as it can.
 //!
@@ -25,7 +26,7 @@ use rand::seq::SliceRandom;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::join::dial_back::{self, DialBackAnswer, DialBackPeer};
 use crate::join::own_address::{self, AddressDetection, is_own};
@@ -52,6 +53,17 @@ const QUERIES_MAX: usize = 16;
 /// The most other addresses that a round tries: each may take a timeout.
 const CANDIDATES_MAX: usize = 8;
 
+/// So many failing rounds in a row try other addresses. After that, one in so many does, since the
+/// fault is probably that of a peer.
+const SEARCH_ROUNDS: usize = 8;
+
+/// How long a node keeps an address that its machine has lost, or at which no earlier version dials
+/// it. A network that restarts is back by then.
+const GRACE_TIME: Duration = Duration::from_secs(6);
+
+/// How long a node with links waits for the addresses of its seeds: one silent name server.
+const RESOLVING_TIME_MAX: Duration = Duration::from_secs(7);
+
 /// The most peers that a finding names.
 const NAMED_MAX: usize = 3;
 
@@ -63,6 +75,8 @@ enum AddressState {
     Unchecked,
     Reached,
     Failing,
+    /// Only members of earlier versions answer, and none has a link.
+    Unlinked,
 }
 
 /// The settings of the checks.
@@ -94,6 +108,7 @@ impl AddressMonitor {
     ) {
         let (mut state, mut views, mut number) = (AddressState::Unchecked, shared.views(), 0);
         self.first_address = shared.view().hello.address.parse().ok();
+        let (mut doubted_since, mut failing_rounds) = (None, 0_usize);
         while !shared.excluded.is_cancelled() {
             let ours = shared.view();
             let (had_links, members) = (ours.has_links(), ours.members.len());
@@ -103,11 +118,30 @@ impl AddressMonitor {
             let detected = self.detection.and(ours.hello.address.parse::<SocketAddr>().ok());
             let unchecked = |state| detected.filter(|_| state == AddressState::Unchecked);
             shared.addresses.set_unchecked(unchecked(state).map(|it| it.ip()));
+            let is_lost = detected.is_some_and(|it| !is_own(&it));
+            let is_doubted = is_lost || state == AddressState::Unlinked;
+            doubted_since = is_doubted.then(|| doubted_since.unwrap_or_else(Instant::now));
+            let may_change = match doubted_since {
+                Some(since) => since.elapsed() >= GRACE_TIME,
+                None => {
+                    failing_rounds < SEARCH_ROUNDS || failing_rounds.is_multiple_of(SEARCH_ROUNDS)
+                }
+            };
             if self.detection.is_some() || members > 0 {
-                let seeds = self.resolve_seeds(&shared).await;
-                let (shared, listeners) = (&shared, &listeners);
+                // A node with a link waits for no name server.
+                let seeds = tokio::select! {
+                    biased;
+                    _ = views.wait_for(PeerLinkClusterView::has_links) => Vec::new(),
+                    seeds = self.resolve_seeds(&ours.hello.address) => seeds,
+                };
+                let (shared, listeners, before) = (&shared, &listeners, ours.hello.address.clone());
                 let round = CheckRound { monitor: &self, shared, listeners, ours, seeds, number };
-                state = round.run(state, detected.is_some_and(|it| !is_own(&it))).await;
+                state = round.run(state, is_lost, may_change).await;
+                failing_rounds =
+                    if state == AddressState::Failing { failing_rounds + 1 } else { 0 };
+                if shared.view.borrow().hello.address != before {
+                    (doubted_since, failing_rounds) = (None, 0);
+                }
             }
             let mut pause = ROUND_PAUSE;
             if had_links {
@@ -125,26 +159,17 @@ impl AddressMonitor {
         shared.addresses.set_own(None);
     }
 
-    /// The addresses of the seeds. A node with a link needs none, and waits for no name server.
-    async fn resolve_seeds(&self, shared: &SharedPeerState) -> Vec<String> {
-        let (mut views, own) = (shared.views(), shared.view().hello.address);
-        let resolving = async {
-            let mut look_ups = JoinSet::new();
-            for seed in self.seeds.clone() {
-                let own = own.clone();
-                look_ups.spawn(async move { address::each_of(&own, &seed).await });
-            }
-            let mut addresses = Vec::new();
-            while let Some(ended) = look_ups.join_next().await {
-                addresses.extend(ended.into_iter().flatten().flatten());
-            }
-            addresses
-        };
-        tokio::select! {
-            biased;
-            _ = views.wait_for(PeerLinkClusterView::has_links) => Vec::new(),
-            addresses = resolving => addresses,
+    async fn resolve_seeds(&self, own: &str) -> Vec<String> {
+        let mut look_ups = JoinSet::new();
+        for seed in self.seeds.clone() {
+            let own = own.to_owned();
+            look_ups.spawn(async move { address::each_of(&own, &seed).await });
         }
+        let mut addresses = Vec::new();
+        while let Some(ended) = look_ups.join_next().await {
+            addresses.extend(ended.into_iter().flatten().flatten());
+        }
+        addresses
     }
 }
 
@@ -160,31 +185,31 @@ struct CheckRound<'a> {
 
 impl CheckRound<'_> {
     /// `is_lost` says that the address was detected, and that this machine does not have it.
-    async fn run(&self, state: AddressState, is_lost: bool) -> AddressState {
-        let current = &self.ours.hello.address;
+    async fn run(mut self, state: AddressState, is_lost: bool, may_change: bool) -> AddressState {
         if let Some(detection) = self.monitor.detection {
             // The others may be able to find this node only as a seed.
             for seed in self.seed_addresses().filter(|it| !it.ip().is_loopback()).filter(is_own) {
                 self.listen_for(seed, detection);
             }
         }
-        let mut answers = Vec::new();
-        if state != AddressState::Failing && !is_lost {
-            answers = self.ask(self.sample(state), current).await;
-        }
-        if state == AddressState::Failing || is_lost || answers.iter().any(|(_, it)| !it) {
-            let everyone = self.members().chain(self.seed_peers().take(QUERIES_MAX));
-            answers = self.ask(everyone.collect(), current).await;
-        }
-        let is_failing = is_lost || answers.iter().any(|(_, is_reached)| !is_reached);
+        let answers = self.check(state, is_lost).await;
+        let is_failing = is_lost || count(&answers, false) > 0;
+        let has_verdict = answers.iter().any(|it| it.is_reached.is_some());
+        let is_alone = self.ours.members.is_empty();
+        let is_unlinked = !has_verdict && !is_alone && !self.shared.view.borrow().has_links();
         self.shared.addresses.set_own(self.finding(&answers, is_lost));
-        let better = match self.monitor.detection {
-            Some(detection) if answers.is_empty() && self.ours.members.is_empty() => {
+        let better = match self.monitor.detection.filter(|_| may_change) {
+            Some(detection) if is_alone && !has_verdict => {
                 self.follow_route(detection, is_lost).await
             }
             Some(_) if answers.is_empty() => None,
-            Some(detection) if is_failing => self.find_better(detection, &answers, is_lost).await,
-            Some(_) => Some(current.clone()),
+            Some(detection) if is_failing && has_verdict => {
+                self.find_better(detection, &answers, is_lost).await
+            }
+            Some(detection) if is_lost || is_unlinked && state == AddressState::Unlinked => {
+                self.guess(detection, &answers).await
+            }
+            Some(_) => Some(self.ours.hello.address.clone()),
             None => None,
         };
         if let Some(address) = better {
@@ -192,10 +217,39 @@ impl CheckRound<'_> {
         }
         match state {
             _ if is_failing => AddressState::Failing,
+            _ if !answers.is_empty() && is_unlinked => AddressState::Unlinked,
             _ if !answers.is_empty() => AddressState::Reached,
             AddressState::Reached => AddressState::Reached,
-            AddressState::Unchecked | AddressState::Failing => AddressState::Unchecked,
+            AddressState::Unchecked | AddressState::Failing | AddressState::Unlinked => {
+                AddressState::Unchecked
+            }
         }
+    }
+
+    /// Asks about the current address.
+    async fn check(&mut self, state: AddressState, is_lost: bool) -> Vec<DialBackAnswer> {
+        let current = &self.ours.hello.address;
+        let asks_everyone = state == AddressState::Failing || is_lost;
+        let peers = if asks_everyone { self.everyone() } else { self.sample(state) };
+        if peers.is_empty() {
+            return Vec::new();
+        }
+        let mut answers = self.ask(peers, current).await;
+        if answers.is_empty() && self.ours.has_links() {
+            // Links can outlive the addresses at which they began.
+            let resolving = timeout(RESOLVING_TIME_MAX, self.monitor.resolve_seeds(current));
+            self.seeds = resolving.await.unwrap_or_default();
+            let count = if asks_everyone { QUERIES_MAX } else { SAMPLE_MAX };
+            answers = self.ask(self.seed_peers().take(count).collect(), current).await;
+        }
+        if !asks_everyone && count(&answers, false) > 0 {
+            answers = self.ask(self.everyone(), current).await;
+        }
+        answers
+    }
+
+    fn everyone(&self) -> Vec<DialBackPeer> {
+        self.members().chain(self.seed_peers().take(QUERIES_MAX)).collect()
     }
 
     fn members(&self) -> impl Iterator<Item = DialBackPeer> {
@@ -229,7 +283,7 @@ impl CheckRound<'_> {
         linked.retain(|it| it.member.is_some_and(|id| self.is_linked(id)));
         let count = match state {
             AddressState::Reached => usize::from(self.number.is_multiple_of(IDLE_ROUNDS)),
-            AddressState::Unchecked | AddressState::Failing => SAMPLE_MAX,
+            AddressState::Unchecked | AddressState::Failing | AddressState::Unlinked => SAMPLE_MAX,
         };
         // Each node begins its rotation elsewhere.
         let offset = self.ours.members.range(..self.ours.hello.node).count();
@@ -243,8 +297,8 @@ impl CheckRound<'_> {
         self.ours.members.get(&member).is_some_and(PeerLinkMemberView::is_linked)
     }
 
-    /// The answers that count, one for each node, and whether it reaches this one at `address`.
-    async fn ask(&self, peers: Vec<DialBackPeer>, address: &str) -> Vec<(DialBackAnswer, bool)> {
+    /// Asks whether peers reach this node at `address`. Returns one answer for each node.
+    async fn ask(&self, peers: Vec<DialBackPeer>, address: &str) -> Vec<DialBackAnswer> {
         let (mut waiting, mut queries) = (peers.into_iter(), JoinSet::new());
         let mut by_key = BTreeMap::new();
         loop {
@@ -255,36 +309,17 @@ impl CheckRound<'_> {
             let Some(ended) = queries.join_next().await else { break };
             by_key.extend(ended.ok().flatten().map(|answer| (answer.key, answer)));
         }
-        let judge = |answer: DialBackAnswer| {
-            let is_reached = answer.is_reached.unwrap_or_else(|| self.is_in_use(&answer, address));
-            (answer, is_reached)
-        };
-        let mut answers: Vec<_> = by_key.into_values().map(judge).collect();
-        let may_guess = self.monitor.detection.is_some();
-        if !may_guess || answers.iter().any(|(it, _)| it.is_reached.is_some()) {
-            answers.retain(|(it, _)| it.is_reached.is_some());
-        } else if answers.iter().any(|(_, is_in_use)| *is_in_use) {
-            answers.retain(|(_, is_in_use)| *is_in_use);
-        }
-        answers
+        by_key.into_values().collect()
     }
 
-    /// Whether this node has dialled a peer from `address`, or has a link that the peer dialled.
-    fn is_in_use(&self, answer: &DialBackAnswer, address: &str) -> bool {
-        let hello = &self.ours.hello;
-        let has_dialled = |id| !hello.is_dialler_to(id) && self.is_linked(id);
-        self.with_port(answer.source) == address
-            || hello.address == address && answer.peer.member.is_some_and(has_dialled)
-    }
-
-    fn finding(&self, answers: &[(DialBackAnswer, bool)], is_lost: bool) -> Option<String> {
+    fn finding(&self, answers: &[DialBackAnswer], is_lost: bool) -> Option<String> {
         let (name, address) = (&self.ours.hello.name, &self.ours.hello.address);
         let name_of = |answer: &DialBackAnswer| {
             let member = self.ours.members.iter().find(|(id, _)| self.ours.knows(**id, answer.key));
             member.map_or_else(|| answer.peer.address.clone(), |(_, it)| it.name.to_string())
         };
-        let failed = answers.iter().filter(|(it, _)| it.is_reached == Some(false));
-        let mut names: Vec<_> = failed.map(|(it, _)| name_of(it)).collect();
+        let failed = answers.iter().filter(|it| it.is_reached == Some(false));
+        let mut names: Vec<_> = failed.map(name_of).collect();
         names.sort();
         let more = if names.len() > NAMED_MAX { " and others" } else { "" };
         names.truncate(NAMED_MAX);
@@ -301,12 +336,11 @@ impl CheckRound<'_> {
     async fn find_better(
         &self,
         detection: AddressDetection,
-        answers: &[(DialBackAnswer, bool)],
+        answers: &[DialBackAnswer],
         is_lost: bool,
     ) -> Option<String> {
-        let reached = |all: &[(DialBackAnswer, bool)]| all.iter().filter(|(_, it)| *it).count();
-        let (mut best, mut most) = (None, if is_lost { 0 } else { reached(answers) });
-        let peers: Vec<_> = answers.iter().map(|(it, _)| it).collect();
+        let (mut best, mut most) = (None, if is_lost { 0 } else { count(answers, true) });
+        let peers: Vec<_> = answers.iter().filter(|it| it.is_reached.is_some()).collect();
         let mut others = spawn_blocking(own_address::of_interfaces).await.ok()?;
         // A machine may have more addresses than a round tries.
         others.shuffle(&mut rand::rng());
@@ -317,9 +351,9 @@ impl CheckRound<'_> {
                 continue;
             }
             let asked = peers.iter().map(|it| it.peer.clone()).collect();
-            let count = reached(&self.ask(asked, &address).await);
-            if count > most {
-                (best, most) = (Some(address.clone()), count);
+            let reached = count(&self.ask(asked, &address).await, true);
+            if reached > most {
+                (best, most) = (Some(address.clone()), reached);
             }
             tried.push(address);
             if most == peers.len() || tried.len() > CANDIDATES_MAX {
@@ -327,6 +361,22 @@ impl CheckRound<'_> {
             }
         }
         best
+    }
+
+    /// Another address to try: one from which peers were reached, or else the first one, or any.
+    async fn guess(
+        &self,
+        detection: AddressDetection,
+        answers: &[DialBackAnswer],
+    ) -> Option<String> {
+        let mut others = spawn_blocking(own_address::of_interfaces).await.ok()?;
+        others.shuffle(&mut rand::rng());
+        let first = self.monitor.first_address.filter(is_own);
+        let candidates = answers.iter().map(|it| it.source).chain(first).chain(others);
+        candidates
+            .filter(|it| self.with_port(*it) != self.ours.hello.address)
+            .find(|it| self.listen_for(*it, detection))
+            .map(|it| self.with_port(it))
     }
 
     /// The address for a node that has no peer to ask, if it should change.
@@ -384,6 +434,11 @@ impl CheckRound<'_> {
     fn port(&self) -> u16 {
         own_address::port_of(&self.ours.hello.address).expect("an advertised address has a port")
     }
+}
+
+/// The number of peers that have dialled back with this result.
+fn count(answers: &[DialBackAnswer], is_reached: bool) -> usize {
+    answers.iter().filter(|it| it.is_reached == Some(is_reached)).count()
 }
 
 /// At most `count` peers, beginning at `first` and wrapping around.
