@@ -156,6 +156,7 @@ list_of() {
     [ "$(list_of yaml 'l:\n- a: ~\n- a:\n- NULL\n- "~"\n- !!str ~\n')" = '[{"a":null},{"a":null},null,"~","~"]' ]
     [ "$(list_of yaml 'l: [True, +1, -0x10, 1_000, .5, 2., 1.10]')" = '[true,1,-16,1000,0.5,2.0,1.10]' ]
     [ "$(list_of yaml 'l: [no, 010, .inf, _1, 1.2.3, 0x, 1.x]')" = '["no","010",".inf","_1","1.2.3","0x","1.x"]' ]
+    [ "$(list_of yaml 'l: [0_x1f, 0_b1, 2_e4, 1e_5]')" = '["0_x1f","0_b1","2_e4","1e_5"]' ]
     [ "$(list_of toml 'l = [1_000, 0xf_f, 0o17, 0b11, +1_0.5e1_0, inf]')" = '[1000,255,15,3,10.5e10,"inf"]' ]
     [ "$(list_of toml 'l = 1_000')$(list_of yaml 'l: ~')" = '1_000~' ]
 }
@@ -184,6 +185,8 @@ END
         i 1 text 'b: [\n]\n' | diff - <(echo "$output")
     is_refused f.yaml 'a: [\n]\nb: c: d\n' 'line 3'
     is_refused f.yaml 'a: [1\nb: 2\n' 'line 2'
+    is_refused f.yaml 'a: "x\n---\nb: y"\n' 'line '
+    is_refused f.yaml 'a: [1,\n...\nb]\n' 'line '
 }
 
 @test "an error in JSON names a comment or a trailing comma" {

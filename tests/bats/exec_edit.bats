@@ -93,4 +93,6 @@ prepare() {
     [ "$(ctl export b/ --format env)" = $'PROMPT=\'costs $5\'\nUID=1000' ]
     ctl export b/ --format env --allow RANDOM | grep -x RANDOM=OTHER
     [ "$(ctl exec b/ -- printenv RANDOM)" = OTHER ]
+    printf 'put c/%s\n' 'PERIOD daily' 'BAUD X' 'X 1' "TMOUT '$value'" | ctl batch
+    [ "$(ctl export c/ --format env)" = $'PERIOD=daily\nX=1' ]
 }

@@ -49,6 +49,21 @@ limited() {
     done
 }
 
+@test "the lines of a batch get the warnings about prefixes" {
+    puts 'app/web/port 80' 'app/db/password x' 'apple 1'
+    allow read app/web/
+    ctl mode set app/web/seen/ causal
+    for line in 'diff 1 --prefix app/' 'conflicts list app/'; do
+        run --separate-stderr limited batch <<<"$line"
+        [[ $stderr == *'only a part of the prefix "app/"'* && $output != error* ]]
+        run --separate-stderr limited batch <<<"${line}web/"
+        [ -z "$stderr" ]
+    done
+    puts 'db/port 1' 'dbus 1'
+    expect 0 ctl batch <<<'delete --prefix db'
+    [[ $stderr == *'outside db/, such as dbus;'* && $output == $'ok\t2' ]]
+}
+
 @test "a user who may only write deletes a prefix as before" {
     puts 'app/a 1' 'apple 1'
     allow write app
@@ -94,6 +109,9 @@ limited() {
     ctl get app/k -o json | jq -e ".value == \"good\" and .lease == $lease"
     limited revert app/k "$good" --once id
     limited revert app/k "$good" --once id -o json | jq -e .duplicate
+    ctl delete app/k
+    expect 0 limited revert app/k "$good"
+    [[ $stderr == *'becomes permanent'*"another user's"* ]]
 }
 
 @test "apply and exec take the prefix in both ways, and revert takes --rev and --at" {
@@ -102,6 +120,9 @@ limited() {
     [ "$(ctl exec --prefix app/ -- printenv A)$(ctl exec app/ -- printenv A)" = 22 ]
     expect 2 ctl exec --prefix app/ env
     [[ $stderr == *'use: distdbctl exec app/ -- env' ]]
+    touch f.yaml
+    expect 2 ctl apply app/ f.yaml
+    [[ $stderr == *'the file comes first'* ]]
     expect 2 ctl exec -- true
     expect 2 ctl exec app/ --prefix app/ -- true
     expect 2 ctl apply - --from env </dev/null

@@ -1,16 +1,18 @@
 //! `batch`: runs one command or request per line, over one connection.
 
 mod line;
+mod prefix_checker;
 mod script;
 mod words;
 
 use common::ops::failure::Applied;
 use serde::de::IgnoredAny;
 
+use crate::cli::batch::prefix_checker::BatchPrefixChecker;
 use crate::cli::batch::script::BatchScript;
 use crate::cli::command_table::BatchArgs;
 use crate::support::pipeline::{self, InvalidInputLine, PipelineLineOutcome};
-use crate::term::client::decode;
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
@@ -22,7 +24,9 @@ pub(crate) fn batch(
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
     let (mut first_failure, mut warning, mut is_in_doubt) = (None, None, false);
-    let script = BatchScript::new(pipeline::open(batch.file.as_deref())?, output.style());
+    let input = pipeline::open(batch.file.as_deref())?;
+    let checker = BatchPrefixChecker::new(CliNodeClient::new(globals)?, output.style());
+    let script = BatchScript::new(input, checker, output.style());
     let ended = pipeline::run(globals, script, output, |outcome, output| {
         let exit = match outcome {
             PipelineLineOutcome::Answered(format, reply) => {

@@ -1,6 +1,6 @@
 //! Keys as environment variables, for `exec` and `export --format env`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
@@ -21,10 +21,13 @@ const PROTECTED: &str = "PATH HOME SHELL ENV IFS CDPATH SHELLOPTS BASHOPTS BASH_
 
 /// Variables whose values bash, dash or zsh evaluate as arithmetic, despite any quotes. That runs
 /// the command in `a[$(...)]`, also if the value only names a variable that holds this text.
-const ARITHMETIC: &str = "BAUD COLUMNS DIRSTACKSIZE EGID ERRNO EUID FUNCNEST GID HISTCMD HISTSIZE \
-    KEYTIMEOUT LINES LISTMAX LOGCHECK MAILCHECK MENUSCROLL OPTIND PERIOD RANDOM REPORTMEMORY \
-    REPORTTIME SAVEHIST SECONDS SHLVL SRANDOM TMOUT TRY_BLOCK_ERROR TRY_BLOCK_INTERRUPT UID \
-    ZLE_RPROMPT_INDENT";
+const ARITHMETIC: &str = "COLUMNS EGID ERRNO EUID FUNCNEST GID HISTCMD HISTSIZE KEYTIMEOUT LINES \
+    LISTMAX LOGCHECK MAILCHECK OPTIND RANDOM SAVEHIST SECONDS SHLVL SRANDOM TRY_BLOCK_ERROR \
+    TRY_BLOCK_INTERRUPT UID ZLE_RPROMPT_INDENT";
+
+/// Like these, but only zsh evaluates them, and not when it reads the file. Programs have settings
+/// with such names, so a word stays unless the file makes it a variable.
+const ARITHMETIC_LATER: &str = "BAUD DIRSTACKSIZE MENUSCROLL PERIOD REPORTMEMORY REPORTTIME TMOUT";
 
 /// Prompts and messages, in which an interactive shell may substitute commands.
 const EXPANDED: &str = "MAILPATH mailpath PROMPT PROMPT2 PROMPT3 PROMPT4 PROMPT_EOL_MARK prompt \
@@ -79,8 +82,10 @@ impl EnvNamingFlags {
         mut variables: BTreeMap<String, OsString>,
         output: &CliOutputStreams,
     ) -> Result<String, CliError> {
+        let names = BTreeSet::from_iter(variables.keys().cloned());
         variables.retain(|name, value| {
-            let is_kept = self.allow.contains(name) || !may_run(name, &value.to_string_lossy());
+            let is_kept =
+                self.allow.contains(name) || !may_run(name, &value.to_string_lossy(), &names);
             if !is_kept {
                 output.note(&format!(
                     "warning: {name} is left out: a shell would evaluate its value; to set it, add \
@@ -125,11 +130,14 @@ fn check_value(key: &Key, name: &str, value: &[u8]) -> Result<(), Failure> {
     Ok(())
 }
 
-fn may_run(name: &str, value: &str) -> bool {
+fn may_run(name: &str, value: &str, variables: &BTreeSet<String>) -> bool {
     let is_among = |names: &str| names.split(' ').any(|it| it == name);
     let is_number = value.chars().all(|it| it.is_ascii_digit() || "+-. ".contains(it));
     let substitutes = ["$(", "${", "$[", "`"].iter().any(|it| value.contains(it));
-    is_among(ARITHMETIC) && !is_number || is_among(EXPANDED) && substitutes
+    let mut words = value.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
+    is_among(ARITHMETIC) && !is_number
+        || is_among(ARITHMETIC_LATER) && (substitutes || words.any(|it| variables.contains(it)))
+        || is_among(EXPANDED) && substitutes
 }
 
 /// With quotes that a shell and `import` read alike.

@@ -78,6 +78,6 @@ pub(crate) fn if_partly_hidden(
     }
 }
 
-fn lacks_separator(prefix: &str) -> bool {
+pub(crate) fn lacks_separator(prefix: &str) -> bool {
     prefix.ends_with(char::is_alphanumeric)
 }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::cli::args::CommandParser;
+use crate::cli::batch::prefix_checker::BatchPrefixChecker;
 use crate::cmd::data::call;
 use crate::support::prepared_request::{PreparedRequest, ReplyDecoder};
 use crate::support::printing::truncation;
@@ -50,11 +51,13 @@ pub(super) fn request(line: &[u8], id: u64) -> Result<(Asked, BatchReplyFormat),
 
 pub(super) fn command(
     reader: &mut CommandParser,
+    checker: &mut BatchPrefixChecker,
     words: Vec<Vec<u8>>,
 ) -> Result<(Asked, BatchReplyFormat), CliError> {
     let words = words.into_iter().map(OsString::from_vec).collect();
-    let PreparedRequest { request, once, view, warnings, .. } =
-        reader.read(words)?.into_request()?;
+    let command = reader.read(words)?;
+    checker.check(&command);
+    let PreparedRequest { request, once, view, warnings, .. } = command.into_request()?;
     let list = request.lists().then(|| Box::new(request.clone()));
     let call = Call { once, ..Call::new(request) };
     Ok((Asked::Command(Box::new(call)), BatchReplyFormat::Command(view, warnings, list)))

@@ -12,6 +12,7 @@ use common::text::{self, CONVERT_HINT};
 
 use crate::cli::args::CommandParser;
 use crate::cli::batch::line::{self, BatchReplyFormat};
+use crate::cli::batch::prefix_checker::BatchPrefixChecker;
 use crate::cli::batch::words::ShellWords;
 use crate::formats::json_nesting::JsonNesting;
 use crate::support::pipeline::{
@@ -27,6 +28,7 @@ const COMMAND_BYTES_MAX: usize = 16 * VALUE_BYTES_MAX;
 pub(super) struct BatchScript {
     input: PipelineInput,
     reader: CommandParser,
+    checker: BatchPrefixChecker,
     style: StderrMessageStyle,
     /// The number of lines that were read.
     lines: u64,
@@ -74,8 +76,13 @@ impl PipelineRequestSource for BatchScript {
 }
 
 impl BatchScript {
-    pub(super) fn new(input: PipelineInput, style: StderrMessageStyle) -> Self {
-        Self { input, reader: CommandParser::new(), style, lines: 0, is_crlf: false, open: None }
+    pub(super) fn new(
+        input: PipelineInput,
+        checker: BatchPrefixChecker,
+        style: StderrMessageStyle,
+    ) -> Self {
+        let reader = CommandParser::new();
+        Self { input, reader, checker, style, lines: 0, is_crlf: false, open: None }
     }
 
     fn take(&mut self, line: &[u8], id: u64) -> PipelineReadOutcome<BatchReplyFormat> {
@@ -125,7 +132,9 @@ impl BatchScript {
                         let why = format!("it is not UTF-8; {CONVERT_HINT}");
                         (Err(at_line(line, &why)), is_in_doubt)
                     }
-                    Some(_) | None => (line::command(&mut self.reader, words), is_in_doubt),
+                    Some(_) | None => {
+                        (line::command(&mut self.reader, &mut self.checker, words), is_in_doubt)
+                    }
                 }
             }
         };

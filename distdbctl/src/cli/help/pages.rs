@@ -56,7 +56,7 @@ const GROUPS: [&str; 8] = files![
     "commands/help"
 ];
 
-/// The commands that the short help shows. With more, it would not fit on a screen of 24 lines.
+/// The commands that the short help shows.
 const EVERYDAY: [&str; 17] = [
     "put", "get", "delete", "list", "watch", "wait", "lock", "once", "queue", "register", "render",
     "status", "explain", "member", "apply", "exec", "backup",

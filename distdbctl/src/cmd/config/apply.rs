@@ -50,7 +50,11 @@ pub(crate) fn apply(
     let (path, prefix) = (&args.path, args.prefix.read()?);
     // With `app`, it would write `appport`, and prune `apple/`.
     if prefix.ends_with(|it: char| it.is_alphanumeric() || it == '*') {
-        let hint = format!("write --prefix {}/", prefix.trim_end_matches(['*', '/']));
+        let hint = if Path::new(&prefix).is_file() && !path.exists() && path != Path::new("-") {
+            "the file comes first: apply PATH PREFIX".to_owned()
+        } else {
+            format!("write --prefix {}/", prefix.trim_end_matches(['*', '/']))
+        };
         return Err(CliError::usage("the prefix must end in a separator").with_hint(hint));
     }
     if args.prune && prefix.is_empty() {

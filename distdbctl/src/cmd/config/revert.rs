@@ -103,7 +103,9 @@ fn all(
         let setting = restored(client, &then, now, &mut usable)?;
         if now.is_none() && then.lease.is_some() && setting.lease.is_none() {
             // It may be the registration of a service that is gone.
-            warnings.push(format!("{key} is not restored, because its lease has ended"));
+            warnings.push(format!(
+                "{key} is not restored, because its lease has ended, or is another user's"
+            ));
             continue;
         }
         if now.is_none_or(|now| now.value != then.value) {
@@ -208,7 +210,7 @@ fn lost_ttl(
 ) -> Option<String> {
     let why = match (wanted.lease, then.lease, now.and_then(|now| now.lease)) {
         (Some(_), ..) | (None, None, None) => return None,
-        (None, Some(_), _) => "its lease has ended",
+        (None, Some(_), _) => "its lease has ended, or is another user's",
         (None, None, Some(_)) => "it had no lease then",
     };
     Some(format!("warning: {key} becomes permanent, because {why}; put --ttl makes it expire"))

@@ -47,6 +47,13 @@ pub(crate) struct DeleteArgs {
     pub(crate) binary: BinaryKeysFlag,
 }
 
+impl DeleteArgs {
+    /// The prefix, unless bounds select only a part of it.
+    pub(crate) fn whole_prefix(&self) -> Option<&str> {
+        self.prefix.as_deref().filter(|_| !self.bounds.are_given())?.to_str()
+    }
+}
+
 pub(crate) fn delete(delete: DeleteArgs) -> Result<PreparedRequest, CliError> {
     let (binary, named) = (delete.binary, delete.prefix.as_deref());
     if named.is_some_and(OsStr::is_empty) {
@@ -99,9 +106,9 @@ pub(crate) fn delete_any(
     delete: DeleteArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let whole = delete.prefix.clone().filter(|_| !delete.bounds.are_given());
+    let whole = delete.whole_prefix().map(str::to_owned);
     let prepared = self::delete(delete)?;
-    if let Some(prefix) = whole.as_deref().and_then(OsStr::to_str) {
+    if let Some(prefix) = &whole {
         prefix_warnings::if_ambiguous_at_node(client, prefix, output);
     }
     if let Some(span) = prepared.request.span() {

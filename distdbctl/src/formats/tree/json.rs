@@ -38,12 +38,18 @@ fn number(bare: &str) -> Option<String> {
     if !body.strip_prefix('.').unwrap_or(body).starts_with(is_digit) {
         return None;
     }
-    let body = body.replace('_', "");
     for (mark, radix) in [("0x", 16), ("0o", 8), ("0b", 2)] {
-        if let Some(digits) = body.strip_prefix(mark).filter(|it| !it.starts_with('+')) {
-            return u64::from_str_radix(digits, radix).ok().map(|it| format!("{sign}{it}"));
+        if let Some(digits) = body.strip_prefix(mark).filter(|it| !it.contains('+')) {
+            let number = u64::from_str_radix(&digits.replace('_', ""), radix);
+            return number.ok().map(|it| format!("{sign}{it}"));
         }
     }
+    // Such as `2_e4`, which is a word in every format.
+    let is_stray = |pair: &[u8]| matches!(pair, [b'_', it] | [it, b'_'] if !it.is_ascii_digit());
+    if body.as_bytes().windows(2).any(is_stray) {
+        return None;
+    }
+    let body = body.replace('_', "");
     let text = match body.split_once('.') {
         Some(("", fraction)) => format!("{sign}0.{fraction}"),
         Some((whole, rest)) if !rest.starts_with(is_digit) => format!("{sign}{whole}.0{rest}"),

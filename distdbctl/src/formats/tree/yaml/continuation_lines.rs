@@ -7,12 +7,16 @@
 /// A deep name with very many short lines could otherwise fill the memory.
 const ADDED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// `None` if there is nothing to indent, or too much. All lines keep their numbers.
+/// `None` if there is nothing to indent, too much, or the end of a document. All lines keep their numbers.
 pub(super) fn indented(text: &str) -> Option<String> {
     let (mut all, mut open) = (String::new(), OpenYamlSyntax::default());
     for line in text.split_inclusive(['\n', '\r']) {
         let indent = line.bytes().take_while(|byte| *byte == b' ').count();
         if open.brackets > 0 || open.quote.is_some() {
+            // The end of a document must not become a part of a value.
+            if ["---", "..."].contains(&line.split([' ', '\t', '\n', '\r']).next()?) {
+                return None;
+            }
             all.push_str(&" ".repeat((open.parent + 1).saturating_sub(indent)));
             open.read(line.as_bytes());
         } else if !open.is_in_scalar || indent <= open.parent && !line.trim_ascii().is_empty() {

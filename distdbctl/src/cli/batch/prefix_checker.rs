@@ -1,0 +1,44 @@
+//! Gives the lines of a batch the warnings of [`prefix_warnings`].
+
+use crate::cli::command_table::Command;
+use crate::cmd::data::conflicts::ConflictsCommand;
+use crate::support::{operands, prefix_warnings};
+use crate::term::client::CliNodeClient;
+use crate::term::output::{CliOutputStreams, StderrMessageStyle};
+
+/// A look-up stalls the pipeline, and a batch may delete thousands of prefixes.
+const CHECKED_DELETES_MAX: usize = 16;
+
+/// It connects when a line first needs a look-up, which may overtake the lines in flight.
+pub(super) struct BatchPrefixChecker {
+    client: CliNodeClient,
+    style: StderrMessageStyle,
+    deletes_left: usize,
+}
+
+impl BatchPrefixChecker {
+    pub(super) fn new(client: CliNodeClient, style: StderrMessageStyle) -> Self {
+        Self { client, style, deletes_left: CHECKED_DELETES_MAX }
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others don't cover a prefix")]
+    pub(super) fn check(&mut self, command: &Command) {
+        let output = || CliOutputStreams::with_style(self.style);
+        let read = match command {
+            Command::Diff(diff) => &diff.prefix,
+            Command::Conflicts(ConflictsCommand::List { prefix }) => prefix,
+            Command::Delete(delete) if self.deletes_left > 0 => {
+                let whole = delete.whole_prefix();
+                if let Some(prefix) = whole.filter(|it| prefix_warnings::lacks_separator(it)) {
+                    prefix_warnings::if_ambiguous_at_node(&mut self.client, prefix, &output());
+                    self.deletes_left -= 1;
+                }
+                return;
+            }
+            _ => return,
+        };
+        if let Ok(prefix) = operands::prefix(read.as_deref()) {
+            prefix_warnings::if_partly_hidden(&mut self.client, &prefix, &output());
+        }
+    }
+}
