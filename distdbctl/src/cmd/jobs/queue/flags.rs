@@ -50,9 +50,9 @@ pub(crate) struct QueueTakeArgs {
     /// Delay a failed item this long, and twice as long after each further try
     #[arg(long, value_name = "DURATION", value_parser = delay)]
     pub(crate) retry_after: Option<Duration>,
-    /// With --loop: the longest pause after consecutive failures; 0 never slows down
-    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration_or_zero)]
-    pub(crate) max_pause: Duration,
+    /// With --loop: the longest pause after consecutive failures; default: 1m, or 0 with -n
+    #[arg(long, value_name = "DURATION", requires = "repeats", value_parser = duration_or_zero)]
+    pub(crate) max_pause: Option<Duration>,
     /// Release the item after this time if the worker loses contact
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = ttl)]
     pub(crate) ttl: Duration,

@@ -30,7 +30,7 @@ const DELAY_MAX: Duration = Duration::from_secs(3_600);
 pub(super) struct ClaimedJob<'a> {
     take: &'a QueueTakeArgs,
     queue: QueueKeys,
-    id: String,
+    pub(super) id: String,
     value: Vec<u8>,
     /// The number of this attempt.
     count: i64,

@@ -33,6 +33,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// in the items.
 const FAILURES_AT_FULL_SPEED: u32 = 5;
 
+/// The default of `--max-pause`. It does not apply to `-n`, for whose end a script is waiting.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
 pub(super) fn take(
     globals: &GlobalFlags,
     take: &QueueTakeArgs,
@@ -71,7 +74,8 @@ enum QueuePollOutcome<'a> {
 impl<'a> QueueWorker<'a> {
     fn serve(&mut self) -> Result<ProcessTermination, CliError> {
         let (take, output, mut when_empty) = (self.take, self.output, None);
-        let mut failures = 0_u32;
+        // The failures in a row, and the item of the first.
+        let mut streak: Option<(u32, String)> = None;
         loop {
             let claimed = self.claim();
             if claimed.is_ok() {
@@ -87,9 +91,14 @@ impl<'a> QueueWorker<'a> {
                     let fail = |error| CliOutputStreams::with_style(output.style()).fail(&error);
                     let exit = self.work(&job).unwrap_or_else(fail);
                     when_empty = when_empty.filter(|it| *it != CliExitCode::DONE).or(Some(exit));
-                    failures =
-                        if exit == CliExitCode::DONE { 0 } else { failures.saturating_add(1) };
-                    self.slow_down(failures);
+                    let (failures, first) = streak.get_or_insert_with(|| (0, job.id.clone()));
+                    *failures = failures.saturating_add(1);
+                    if exit == CliExitCode::DONE {
+                        streak = None;
+                    } else if *first != job.id {
+                        // One bad item is no outage, however many tries it has.
+                        self.slow_down(*failures);
+                    }
                     continue;
                 }
                 Ok(None) if take.nonblock && self.signals.ending().is_none() => {
@@ -205,7 +214,9 @@ impl<'a> QueueWorker<'a> {
     /// Pauses twice as long after each further failure. Other workers can take the items meanwhile.
     fn slow_down(&self, failures: u32) {
         let excess = failures.saturating_sub(FAILURES_AT_FULL_SPEED);
-        let pause = PAUSE.saturating_mul(2_u32.saturating_pow(excess)).min(self.take.max_pause);
+        let default = if self.take.nonblock { Duration::ZERO } else { PAUSE_MAX };
+        let longest = self.take.max_pause.unwrap_or(default);
+        let pause = PAUSE.saturating_mul(2_u32.saturating_pow(excess)).min(longest);
         if excess > 0 && !pause.is_zero() && self.signals.ending().is_none() {
             let text = humantime::format_duration(pause);
             self.output.note(&format!("{failures} failures in a row; pausing for {text}"));
