@@ -19,8 +19,7 @@ prepare() {
     ctl access allow role:web read,write,lock
     start_agent web1 --join "$(invite node1 --agent web)"
     start_machines a
-    kill "${machines[a]}"
-    wait "${machines[a]}" || true
+    stop_machine a
     echo 'v={{app/V}}' >template
     expect 0 ctl exec app/ --or-stale -- printenv V
     [ -z "$stderr" ]
@@ -113,6 +112,19 @@ prepare() {
     [ "$(grep -o '[0-9]* failures in a row.*' <<<"$stderr" | tr -dc '0-9\n' | xargs)" = '62 73 83' ]
     mapfile -t began <began
     [[ ${#began[@]} == 10 && $((began[8] - began[5])) -ge 8000 ]]
+}
+
+@test "a worker slows down by default, but neither for one bad item nor with -n" {
+    start_single
+    for item in 1 2 3 4 5 6 7; do ctl queue push jobs $item; done
+    expect 1 ctl queue take jobs --loop -n --retry-after 1h -- false
+    [[ $stderr != *pausing* ]]
+    ctl queue push one bad
+    job queue take one --loop --tries 7 --retry-after 100ms -- false
+    eventually ctl queue take one.failed -n -- true
+    refute grep pausing said
+    ctl queue push one worse
+    eventually grep -q '8 failures in a row; pausing for 8s' said
 }
 
 @test "on a terminal, a restart by exec lets a nested register drain" {

@@ -51,6 +51,16 @@ has_record() {
     ctl get "rollout/web/$1" >/dev/null
 }
 
+# record_is_since NAME REVISION
+record_is_since() {
+    [ "$(ctl get "rollout/web/$1" | scalar revision)" -ge "$2" ]
+}
+
+stop_machine() {
+    kill "${machines[$1]}"
+    wait "${machines[$1]}" || true
+}
+
 is_idle() {
     ! has_record trying && ! ctl leader rollout/web/lock >/dev/null
 }

@@ -97,9 +97,14 @@ prepare() {
     eventually has_record failed
     start_machine c
     eventually runs_with c 1
+    all_say halted a
     # The revert needs a turn only where the change had passed.
     ctl put app/V 1
     eventually runs_with a '1 2 1'
+    # Nor does the failed state become the last good one during that turn.
+    start_machine d
+    eventually grep -q '^d ' runs
+    runs_with d 1
     runs_with b '1 2 1'
 }
 
@@ -190,15 +195,49 @@ prepare() {
     has_record failed
 }
 
-@test "a first start takes an untried repair if the last good state fails" {
+@test "the records outlast compaction after their values are written again" {
     start_single
     start_machines a
-    kill "${machines[a]}"
-    wait "${machines[a]}" || true
-    touch crash.1
+    ctl put app/V bad
+    eventually has_record failed
+    eventually record_is_since failed "$(ctl put app/V bad -v)"
+    ctl put app/V 1
+    eventually refute has_record failed
+    stop_machine a
+    ctl compact "$(ctl put other 1 -v)"
     ctl put app/V 2
+    start_machine b
+    eventually grep -q '^b ' runs
+    [[ $(values_of b) == 1* ]]
+}
+
+@test "a first start takes an untried repair if the last good state fails" {
+    start_single
+    CHECK_TIMEOUT=1h start_machines a
+    # The process dies in the turn of another change, which leaves its marker.
+    touch hold.2
+    ctl put app/V 2
+    eventually runs_with a '1 2'
+    kill -KILL "${machines[a]}"
+    touch crash.1
+    ctl put app/V 3
     start_machine a
-    eventually runs_with a '1 1 2'
+    eventually runs_with a '1 2 1 3'
+}
+
+@test "a first start that fails does not take a change that was halted meanwhile" {
+    start_single
+    start_machines a
+    kill -STOP "${machines[a]}"
+    ctl put app/V crash
+    background "$bin/distdbctl" exec app/ --restart --rollout web --check false --check-timeout 1h \
+        -- sh -c 'echo "b $V" >>runs; until [ -e end ]; do sleep 0.1; done; exit 9'
+    eventually runs_with b 1
+    kill -CONT "${machines[a]}"
+    eventually has_record failed
+    touch end
+    wait "$helper" || [ $? = 9 ]
+    runs_with b 1
 }
 
 @test "a rollout works through an agent, with the permissions of the manual" {
@@ -207,7 +246,12 @@ prepare() {
     token=$(invite node1 --agent web)
     start_agent web1 --join "$token"
     expect 77 ctl --node web1 exec app/ --restart --rollout web -- true
-    ctl access allow role:web read,write,lock rollout/web/
+    ctl access allow role:web read rollout/web/
+    for permission in lock write; do
+        expect 77 ctl --node web1 exec app/ --restart --rollout web -- true
+        [[ $stderr == *"lacks the right $permission"* ]]
+        ctl access allow role:web $permission rollout/web/
+    done
     ctl put app/V 1
     start_machine a --node web1
     eventually has_record good

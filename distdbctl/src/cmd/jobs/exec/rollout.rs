@@ -8,12 +8,13 @@
 //! # Rules
 //!
 //! 1. A first start takes no lock. It uses `good`; without a readable one, it warns and uses the
-//!    current state. If the command fails on `good` while a change is untried, it gets that change
-//!    at once: otherwise, no process would ever live long enough to try the repair.
+//!    current state. If the command fails, and a change is untried by then, it gets that change at
+//!    once: otherwise, no process would ever live long enough to try the repair.
 //! 2. A process queues for the lock if the current state is valid, is not its own, and is not
 //!    `failed`. With the lock, it runs its check, reads everything again, and decides anew.
 //! 3. Before it stops its command, it writes `trying`. If `good` is unreadable, or is the state on
-//!    trial, it also sets `good` to the state that it leaves, in case the new one fails here.
+//!    trial, it also sets `good` to the state that it leaves, in case the new one fails here; but
+//!    not to a state that has failed elsewhere.
 //! 4. The turn passes once the check has passed for a few seconds: `trying` becomes `good`. It
 //!    fails if the command can't be started, exits, or misses the check's timeout: `trying` becomes
 //!    `failed`, and the lock is kept until the previous state runs again. A signal that ends the
@@ -27,6 +28,8 @@
 //!    fails, it tries that state again only after its check has passed.
 //! 8. Without `trying` and `failed`, a healthy process that runs the current state makes it `good`.
 //!    This covers the first start, and a revert that needs no turn.
+//! 9. If the state of `good` or `failed` is written again, the record moves to the new revision.
+//!    Otherwise, it would be lost when its own is compacted.
 //!
 //! ```text
 //!  main thread                coordinator                 cluster
@@ -61,7 +64,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::cmd::jobs::exec::ExecArgs;
-use crate::cmd::jobs::exec::command::{KEPT, RESTARTING, RestartableCommand};
+use crate::cmd::jobs::exec::command::{KEPT, RESTARTING, RestartableCommand, usable};
 use crate::cmd::jobs::exec::rollout::coordinator::{RolloutCoordinator, RolloutOrder};
 use crate::cmd::jobs::exec::rollout::health::CommandHealth;
 use crate::cmd::jobs::exec::rollout::records::{PrefixState, RolloutStore};
@@ -90,7 +93,8 @@ pub(super) fn run(
     output: &CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
     let mut store = RolloutStore::new(globals, name, prefix, args.naming.clone(), reader)?;
-    let (mut own, untried) = first_state(&mut store, output)?;
+    let mut own = first_state(&mut store, output)?;
+    store.check_permissions()?;
     let changes = KeyChangeWatcher::new(globals, store.selections())?;
     let (link, far_end) = ThreadLink::pair()?;
     let (variables, signals) = (store.variables(&own, output)?, UnixSignalReader::catch()?);
@@ -98,8 +102,11 @@ pub(super) fn run(
     let mut health = CommandHealth::new(args, output.style());
     let mut verdict = health.verify(&mut command);
     let has_failed = command.exit().is_some_and(|it| it != CliExitCode::DONE);
-    if let Some(untried) = untried.filter(|_| has_failed && !command.is_ending()) {
-        output.note("the command has failed on the last good revision; using the current keys");
+    if has_failed
+        && !command.is_ending()
+        && let Ok(Some(untried)) = untried_state(&mut store, &own)
+    {
+        output.note(&format!("revision {} fails here; using the current keys", own.revision));
         command.stop();
         command.restart(store.variables(&untried, output)?)?;
         (own, verdict) = (untried, health.verify(&mut command));
@@ -125,11 +132,11 @@ pub(super) fn run(
     exit
 }
 
-/// The state to start with, and the current one if that is untried (rule 1).
+/// The state to start with (rule 1).
 fn first_state(
     store: &mut RolloutStore,
     output: &CliOutputStreams,
-) -> Result<(PrefixState, Option<PrefixState>), CliError> {
+) -> Result<PrefixState, CliError> {
     let (records, current) = store.read()?;
     let (name, good) = (store.name.clone(), store.state_of(records.good.as_ref(), &current)?);
     let is_halted = store.names(records.failed.as_ref(), &current)?;
@@ -138,11 +145,10 @@ fn first_state(
         None => format!("rollout {name} has not tried the current keys"),
     };
     match good.filter(|it| it.variables.is_ok()) {
-        Some(good) if good.variables == current.variables => Ok((current, None)),
+        Some(good) if good.variables == current.variables => Ok(current),
         Some(good) => {
             output.note(&format!("starting with revision {}, as {cause}", good.revision));
-            let is_untried = !is_halted && records.trying.is_none() && current.variables.is_ok();
-            Ok((good, is_untried.then_some(current)))
+            Ok(good)
         }
         None => {
             let why = if records.good.is_some() { "is compacted" } else { "is not recorded yet" };
@@ -150,9 +156,21 @@ fn first_state(
             output.note(&format!(
                 "warning: the last good revision of {name} {why}; using the current keys{halt}"
             ));
-            Ok((current, None))
+            Ok(current)
         }
     }
+}
+
+/// The current state, if it is another than ours, and no process has begun to try it (rule 1).
+fn untried_state(
+    store: &mut RolloutStore,
+    own: &PrefixState,
+) -> Result<Option<PrefixState>, CliError> {
+    let (records, current) = store.read()?;
+    let is_tried = store.names(records.trying.as_ref(), &current)?
+        || store.names(records.failed.as_ref(), &current)?;
+    let is_change = current.variables != own.variables && usable(current.variables.clone()).is_ok();
+    Ok((is_change && !is_tried).then_some(current))
 }
 
 /// Does what the coordinator asks, until the command ends.
@@ -165,7 +183,7 @@ fn obey(
     while command.is_running() {
         match link.receive() {
             Ok(RolloutOrder::Check) => {
-                health.verify(command).into_iter().for_each(|it| link.send(it))
+                health.verify(command).into_iter().for_each(|it| link.send(it));
             }
             Ok(RolloutOrder::Try(new)) => {
                 if let Err(why) = command.check_start(&new) {

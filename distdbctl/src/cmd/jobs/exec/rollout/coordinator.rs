@@ -43,7 +43,9 @@ pub(super) struct RolloutCoordinator {
     output: CliOutputStreams,
     /// The state that the command runs with.
     own: PrefixState,
-    /// The outcome of its last check.
+    /// Whether that state has failed on another machine.
+    has_own_failed: bool,
+    /// The outcome of the command's last check.
     is_healthy: bool,
     /// The state that has failed here without a record (rule 7).
     skipped: Option<PrefixState>,
@@ -63,8 +65,20 @@ impl RolloutCoordinator {
         is_healthy: bool,
         output: CliOutputStreams,
     ) -> Self {
-        let (warned_of, (skipped, last_note, lease)) = (own.to_record(), Default::default());
-        Self { store, link, output, own, is_healthy, skipped, warned_of, last_note, lease }
+        let warned_of = own.to_record();
+        let (has_own_failed, skipped, last_note, lease) = Default::default();
+        Self {
+            store,
+            link,
+            output,
+            own,
+            has_own_failed,
+            is_healthy,
+            skipped,
+            warned_of,
+            last_note,
+            lease,
+        }
     }
 
     /// Runs until the main thread closes the link.
@@ -113,7 +127,7 @@ impl RolloutCoordinator {
         outcome.map(|()| Some(Duration::ZERO))
     }
 
-    /// Applies rules 6 and 8 to the records. Returns the variables to try, if any (rule 2).
+    /// Applies rules 6, 8 and 9 to the records. Returns the variables to try, if any (rule 2).
     fn review(
         &mut self,
         records: &mut RolloutRecords,
@@ -126,16 +140,16 @@ impl RolloutCoordinator {
         if !self.store.names(records.failed.as_ref(), current)? {
             records.failed = None;
         }
+        records.failed.iter_mut().for_each(|it| current.renew(it));
         self.skipped.take_if(|it| self.is_healthy || it.variables != current.variables);
         if current.variables == self.own.variables {
-            (self.own, self.last_note) = (current.clone(), None);
-            let is_undisputed = records.trying.is_none() && records.failed.is_none();
-            if self.is_healthy
-                && is_undisputed
-                && !self.store.names(records.good.as_ref(), current)?
-            {
+            (self.own, self.has_own_failed) = (current.clone(), records.failed.is_some());
+            if self.store.names(records.good.as_ref(), current)? {
+                records.good.iter_mut().for_each(|it| current.renew(it));
+            } else if self.is_healthy && records.trying.is_none() && records.failed.is_none() {
                 records.good = Some(current.to_record());
             }
+            self.note_once(records.failed.as_ref().map(|it| self.store.describe_halt(it)));
             return Ok(None);
         }
         let note = match (command::usable(current.variables.clone()), &records.failed) {
@@ -149,10 +163,15 @@ impl RolloutCoordinator {
                 return Ok(Some(new));
             }
         };
-        if self.last_note.replace(note.clone()).as_ref() != Some(&note) {
-            self.output.note(&note);
-        }
+        self.note_once(Some(note));
         Ok(None)
+    }
+
+    fn note_once(&mut self, note: Option<String>) {
+        if let Some(note) = note.as_ref().filter(|_| note != self.last_note) {
+            self.output.note(note);
+        }
+        self.last_note = note;
     }
 
     /// Waits for the lock, and returns its token; `None` if the lease has ended, or we are ending.
@@ -187,7 +206,7 @@ impl RolloutCoordinator {
         let marker = RolloutRecord { turn, machine, ..current.to_record() };
         if self.is_healthy {
             let good = self.store.state_of(records.good.as_ref(), &current)?;
-            if good.is_none_or(|it| it.variables == current.variables) {
+            if !self.has_own_failed && good.is_none_or(|it| it.variables == current.variables) {
                 records.good = Some(self.own.to_record());
             }
             records.trying = Some(marker.clone());
@@ -197,7 +216,9 @@ impl RolloutCoordinator {
         let verdict = begun.is_ok().then(|| self.ask(RolloutOrder::Try(new))).flatten();
         self.conclude(&marker, verdict.as_ref());
         match verdict {
-            Some(Ok(())) => (self.own, self.is_healthy) = (current, true),
+            Some(Ok(())) => {
+                (self.own, self.has_own_failed, self.is_healthy) = (current, false, true)
+            }
             Some(Err(_)) => {
                 self.skipped = (!self.is_healthy).then_some(current);
                 self.check();

@@ -2,22 +2,25 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
+use std::time::Duration;
 
 use common::key::Key;
 use common::ops::compare::{Compare, Relation, Target};
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::Selection;
+use common::ops::locks::{Claimant, Unlock};
 use common::ops::reply::TxnDone;
 use common::ops::request::Request;
 use common::ops::status::Hello;
 use common::ops::txn::Txn;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use crate::formats::env_variables::EnvNamingFlags;
 use crate::support::job_flags::FirstReadFlags;
 use crate::support::key_snapshot::LazyKeyValueSnapshot;
 use crate::support::operands;
-use crate::term::client::CliNodeClient;
+use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
@@ -28,6 +31,9 @@ const RECORD_NAMES: [&str; 3] = ["good", "trying", "failed"];
 
 /// Compaction may go on while we read the oldest revision.
 const HISTORY_READS_MAX: usize = 4;
+
+/// A refusal needs no majority, so it comes at once.
+const REFUSAL_MAX: Duration = Duration::from_secs(1);
 
 /// The keys of the prefix at one revision.
 #[derive(Clone)]
@@ -47,6 +53,13 @@ impl PrefixState {
     /// Needs no history: if no key was written since, only a deletion could be a change.
     pub(super) fn is_unchanged_since(&self, record: &RolloutRecord) -> bool {
         self.written_at <= record.revision && self.values.len() == record.keys
+    }
+
+    /// Moves a record of the same variables past the last write (rule 9).
+    pub(super) fn renew(&self, record: &mut RolloutRecord) {
+        if self.written_at > record.revision {
+            (record.revision, record.keys) = (self.revision, self.values.len());
+        }
     }
 }
 
@@ -106,6 +119,18 @@ impl RolloutStore {
         let machine = format!("{}:{} at {node}", host.display(), std::process::id());
         let (name, prefix) = (name.to_owned(), prefix.to_owned());
         Ok(Self { name, machine, client, directory, prefix, naming, reader })
+    }
+
+    /// Fails if a turn would be denied. The requests change nothing.
+    pub(super) fn check_permissions(&self) -> Result<(), CliError> {
+        let unlock = Request::Unlock(Unlock { name: self.key("lock")?, by: Claimant::Token(0) });
+        let otherwise = vec![Request::delete(Selection::Key(self.key("trying")?))];
+        let (mut client, deadline) = (self.client.another(), Deadline::after(REFUSAL_MAX));
+        [unlock, Request::Txn(Txn { otherwise, ..Txn::new() })]
+            .iter()
+            .filter_map(|request| client.call_until::<IgnoredAny>(request, deadline).err())
+            .find(|error| error.code == CliErrorCode::Node(ErrorCode::Denied))
+            .map_or(Ok(()), Err)
     }
 
     /// Only a first start may use a stale copy.
