@@ -226,16 +226,17 @@ prepare() {
 }
 
 @test "a first start that fails does not take a change that was halted meanwhile" {
+    mkfifo end
     start_single
     start_machines a
     kill -STOP "${machines[a]}"
     ctl put app/V crash
     background "$bin/distdbctl" exec app/ --restart --rollout web --check false --check-timeout 1h \
-        -- sh -c 'echo "b $V" >>runs; until [ -e end ]; do sleep 0.1; done; exit 9'
+        -- sh -c 'echo "b $V" >>runs; cat end; exit 9'
     eventually runs_with b 1
     kill -CONT "${machines[a]}"
     eventually has_record failed
-    touch end
+    : >end
     wait "$helper" || [ $? = 9 ]
     runs_with b 1
 }
