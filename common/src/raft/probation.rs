@@ -154,8 +154,10 @@ impl Raft {
                 continue;
             }
             let failures = failures.min(FAILURES_MAX);
-            let probation = self.probation.members.entry(member).or_default();
-            if failures > probation.remembered_failures(now) {
+            if failures > self.probation.failures_of(now, member) {
+                let probation = self.probation.members.entry(member).or_default();
+                // The sender may have restarted, and forgotten earlier failures.
+                let failures = failures.max(probation.remembered_failures(now));
                 (probation.failures, probation.ends_at) = (failures, None);
                 self.review_probation(now, member);
             }
