@@ -13,6 +13,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Context, anyhow};
 use common::config::{Config, Profile};
 use common::identity::ClusterId;
+use common::kv::revision_jump::RESTORE_PAUSE;
 use common::node::files::{Scanned, Storage};
 use common::node::{Identity, Node, ReplayError};
 use common::sizes::{LOG_KEPT_BYTES, SEGMENT_BYTES_MIN};
@@ -41,6 +42,12 @@ const WRONG_CLOCK: &str = "this machine's clock is wrong, or behind the data, so
 /// The Unix time in microseconds, from which [`common::kv::revision_jump`] makes revisions.
 fn unix_us() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, micros)
+}
+
+/// The time for a revision that is to be used.
+fn unix_us_after_pause() -> u64 {
+    std::thread::sleep(RESTORE_PAUSE);
+    unix_us()
 }
 
 /// Checks that a node without data can create a cluster, or join one.

@@ -175,9 +175,9 @@ fn the_leadership_waits_longer_after_each_failure_but_not_after_a_clean_restart(
     trial.heartbeats_until_led_by(1);
     let mut return_after = |is_clean| {
         if is_clean {
-            trial.stop_cleanly(1)
+            trial.stop_cleanly(1);
         } else {
-            trial.fleet.stop(1)
+            trial.fleet.stop(1);
         }
         trial.until("another leads", |_| true);
         trial.fleet.start(1);

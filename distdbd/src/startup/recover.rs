@@ -12,7 +12,6 @@ use anyhow::{Context, anyhow, bail, ensure};
 use clap::{ArgGroup, Parser};
 use common::cluster::recovery::{LogSummary, Objection, Plan};
 use common::cluster::survey::{Knowledge, Response, Survey};
-use common::kv::revision_jump::RESTORE_PAUSE;
 use common::modes::Mode;
 use common::node::Node;
 use common::node::files::{RECORD, Storage};
@@ -97,10 +96,7 @@ impl RecoverArgs {
         };
         let (mut own, history) = (node.knowledge(), node.configuration_history());
         let mut survey = self.survey(&surveyor, &own)?;
-        if self.apply {
-            std::thread::sleep(RESTORE_PAUSE);
-        }
-        let unix_us = startup::unix_us();
+        let unix_us = if self.apply { startup::unix_us_after_pause() } else { startup::unix_us() };
         let snapshot = node.into_survivor_at(&survey, unix_us).expect("it is a member");
         // Only the snapshot has the end of the log applied.
         own.lacks_causal_mode = !snapshot.state.modes.has(Mode::Causal);

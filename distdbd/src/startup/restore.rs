@@ -3,12 +3,11 @@
 use std::fs::{self, File};
 use std::io::{self, BufReader};
 use std::path::Path;
-use std::thread;
 
 use anyhow::{Context, anyhow};
 use common::backup::directory::Chain;
 use common::backup::{Contents, Doubt, REVISION_GAP, Restored, restore, restore_moment, successor};
-use common::kv::revision_jump::{RESTORE_PAUSE, index_from, revision_after};
+use common::kv::revision_jump::{index_from, revision_after};
 use common::node::files::RECORD;
 use common::node::{Identity, Record};
 use common::ops::keys::Moment;
@@ -75,8 +74,7 @@ fn open_existing(
     if !start.storage.is_log_empty().map_err(|it| disk::failure(path, &args.node, it))? {
         return Ok(start);
     }
-    thread::sleep(RESTORE_PAUSE);
-    let unix_us = startup::unix_us();
+    let unix_us = startup::unix_us_after_pause();
     snapshot.state.revision = revision_after(snapshot.state.revision, 0, unix_us);
     snapshot.last.index = Index(index_from(snapshot.last.index.0 + 1, unix_us));
     let written = snapshot_file::write(path, owner, &*snapshot, args.fsync == FsyncMode::Always);
@@ -141,8 +139,7 @@ fn write(
     if contents.mode.has_log() {
         let empty = common::kv::state::State::new(contents.mode);
         let mut state = std::mem::replace(&mut contents.state, empty);
-        thread::sleep(RESTORE_PAUSE);
-        let unix_us = startup::unix_us();
+        let unix_us = startup::unix_us_after_pause();
         state.revision = revision_after(reached, REVISION_GAP, unix_us);
         let is_by_clock = state.revision == unix_us;
         if !is_by_clock || unix_us / 1_000 < contents.unix_ms {
