@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::cli::args::CommandParser;
-use crate::cli::batch::prefix_checker::BatchPrefixChecker;
+use crate::cli::command_table::Command;
 use crate::cmd::data::call;
 use crate::support::prepared_request::{PreparedRequest, ReplyDecoder};
 use crate::support::printing::truncation;
@@ -51,12 +51,12 @@ pub(super) fn request(line: &[u8], id: u64) -> Result<(Asked, BatchReplyFormat),
 
 pub(super) fn command(
     reader: &mut CommandParser,
-    checker: &mut BatchPrefixChecker,
+    check: impl FnOnce(&Command),
     words: Vec<Vec<u8>>,
 ) -> Result<(Asked, BatchReplyFormat), CliError> {
     let words = words.into_iter().map(OsString::from_vec).collect();
     let command = reader.read(words)?;
-    checker.check(&command);
+    check(&command);
     let PreparedRequest { request, once, view, warnings, .. } = command.into_request()?;
     let list = request.lists().then(|| Box::new(request.clone()));
     let call = Call { once, ..Call::new(request) };
@@ -162,7 +162,7 @@ mod tests {
     fn read(line: &str) -> Result<Call, CliError> {
         let mut words = ShellWords::default();
         assert_eq!(words.read(line.as_bytes()), Ok(true));
-        match command(&mut CommandParser::new(), words.finish(false))?.0 {
+        match command(&mut CommandParser::new(), |_| (), words.finish(false))?.0 {
             Asked::Command(call) => Ok(*call),
             Asked::Line { .. } => panic!("{line} is a command"),
         }

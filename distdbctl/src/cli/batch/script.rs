@@ -133,7 +133,8 @@ impl BatchScript {
                         (Err(at_line(line, &why)), is_in_doubt)
                     }
                     Some(_) | None => {
-                        (line::command(&mut self.reader, &mut self.checker, words), is_in_doubt)
+                        let check = |command: &_| self.checker.check(command);
+                        (line::command(&mut self.reader, check, words), is_in_doubt)
                     }
                 }
             }
