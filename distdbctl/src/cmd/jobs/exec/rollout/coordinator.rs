@@ -217,7 +217,7 @@ impl RolloutCoordinator {
         self.conclude(&marker, verdict.as_ref());
         match verdict {
             Some(Ok(())) => {
-                (self.own, self.has_own_failed, self.is_healthy) = (current, false, true)
+                (self.own, self.has_own_failed, self.is_healthy) = (current, false, true);
             }
             Some(Err(_)) => {
                 self.skipped = (!self.is_healthy).then_some(current);
