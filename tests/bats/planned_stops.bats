@@ -122,10 +122,10 @@ start_members() {
 @test "a member with --observer never gets a vote, until the flag is removed" {
     export DISTDB_NODE=node1
     refused --node x --listen 127.0.0.1:0 --data-dir x --bootstrap --observer
-    (umask 077 && ctl secret >secret)
-    start_node node1 --bootstrap --secret-file secret
+    (umask 077 && ctl secret >secret.txt)
+    start_node node1 --bootstrap --secret-file secret.txt
     wait_for node1 synced
-    by_secret=(--secret-file secret --join "$(address node1)")
+    by_secret=(--secret-file secret.txt --join "$(address node1)")
     start_node node2 "${by_secret[@]}" --observer
     start_node node3 "${by_secret[@]}"
     eventually has_members 3
