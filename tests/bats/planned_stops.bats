@@ -61,7 +61,7 @@ start_members() {
         ctl metrics | grep -x 'distdb_vote_pending 1'
     done
     eventually is_healthy a1
-    ctl --node a1 metrics | grep -x 'distdb_vote_pending 0'
+    [[ $(ctl --node a1 metrics) != *distdb_vote_pending* ]]
     holds a1 count 3
 }
 

@@ -59,9 +59,11 @@ impl Driver {
             let help =
                 "New leaders. If frequent, check disks and network, or raise --election-timeout.";
             page.counter("distdb_leader_changes_total", help, self.clients.meter.leader_changes);
-            let help = "Whether a vote is to move, or a voter flaps. If 1, stop no member; see distdbctl health.";
-            let is_pending = raft_mode.raft().pending_vote(self.now()).is_some();
-            page.gauge("distdb_vote_pending", help, u8::from(is_pending));
+            let help =
+                "1 if a vote is to move, or a voter flaps. If present, run distdbctl health.";
+            if raft_mode.raft().pending_vote(self.now()).is_some() {
+                page.gauge("distdb_vote_pending", help, 1);
+            }
             let differs = self.node.causal().is_some_and(|it| it.differing_peer().is_some());
             let help = "Whether its data differs from its peers'. If 1, run distdbctl explain.";
             page.gauge(
