@@ -10,6 +10,9 @@
 //! exceed its limit travels in pieces. Other data is refused on arrival (`too_large`), before it
 //! has changed anything.
 
+/// The most steps of any transaction. The parser of lines needs it, too.
+pub(crate) const TRANSACTION_STEPS_MAX: usize = 20_000;
+
 /// The longest text key.
 pub const KEY_BYTES_MAX: usize = 1_024;
 

@@ -15,7 +15,6 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Incr, one_of};
 use crate::ops::scan::{DeleteRange, Page, Scan};
 use crate::ops::span::Span;
-use crate::ops::view::KeyAccess;
 use crate::value::Value;
 
 /// The most steps of a transaction, in all branches together; the same for its conditions.
@@ -24,7 +23,7 @@ pub const STEPS_MAX: usize = 512;
 /// The most steps from cluster version 4 on, if none returns keys or keeps a value: enough to
 /// replace 10,000 keys by others. The work and the result of such a step are as small as its line.
 #[doc(hidden)]
-pub const PLAIN_STEPS_MAX: usize = 20_000;
+pub const PLAIN_STEPS_MAX: usize = crate::sizes::TRANSACTION_STEPS_MAX;
 
 /// The longest result in a line, of a step that returns no keys.
 const PLAIN_RESULT_BYTES_MAX: usize = 64;
@@ -170,8 +169,12 @@ impl Transaction {
     /// `too_large`, or `bad_request`.
     pub fn check(&self) -> Result<(), Failure> {
         let too_large = |message| Err(Failure::new(ErrorCode::TooLarge, message));
-        let mut accesses = self.steps().filter_map(KeyAccess::of_step);
-        let is_plain = !accesses.any(|it| it.returns || it.copies());
+        let is_plain = self.steps().all(|step| match step {
+            Step::Put(it) => !it.previous && !it.keep_value,
+            Step::DeleteRange(it) => !it.previous,
+            Step::Scan(_) => false,
+            Step::Incr(_) | Step::Transact(_) => true,
+        });
         let steps_max = if is_plain { PLAIN_STEPS_MAX } else { STEPS_MAX };
         if self.steps().count() > steps_max || self.comparisons().count() > STEPS_MAX {
             return too_large(format!(

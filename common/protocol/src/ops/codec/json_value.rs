@@ -13,11 +13,11 @@ use serde::de::{
 use serde::{Deserialize, Deserializer, forward_to_deserialize_any};
 
 use crate::ops::codec::JsonFieldReader;
-use crate::ops::transaction::PLAIN_STEPS_MAX;
+use crate::sizes::TRANSACTION_STEPS_MAX;
 
 /// The most values in a line: six for each step of the longest transaction, and some for all else.
 /// Each takes many times as much memory as its text.
-const VALUES_MAX: usize = 6 * PLAIN_STEPS_MAX + 8_192;
+const VALUES_MAX: usize = 6 * TRANSACTION_STEPS_MAX + 8_192;
 
 #[derive(Debug)]
 pub(super) enum JsonValue<'a> {

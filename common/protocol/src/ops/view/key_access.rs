@@ -92,7 +92,7 @@ impl<'a> KeyAccess<'a> {
     }
 
     /// `None` for a nested transaction, whose steps have their own.
-    pub(in crate::ops) fn of_step(step: &'a Step) -> Option<Self> {
+    pub(super) fn of_step(step: &'a Step) -> Option<Self> {
         Some(match step {
             Step::Put(it) => {
                 Self::store(&it.key, it.value.as_ref(), it.lease).returning(it.previous)
