@@ -291,7 +291,8 @@ prepare() {
     background "$bin/distdbctl" exec app/ --restart --allow PATH -- serve a 2>a.said
     background "$bin/distdbctl" exec app/ --restart --allow PATH --rollout web -- serve b 2>b.said
     eventually has_lines runs 2
-    printf 'put app/BIG%s %0100000d\n' 1 0 2 0 3 0 | ctl batch
+    # In one revision, because one or two of them would fit.
+    printf 'put app/BIG%s %0100000d\n' 1 0 2 0 3 0 | ctl txn
     all_say 'too long.*keeps its old variables' a b
     ctl put app/PATH /none
     ctl delete --prefix app/BIG
