@@ -89,6 +89,14 @@ launch() {
     fi
 }
 
+# The node is restarted, because `explain` warns of a member that keeps --bootstrap.
+create_cluster() {
+    launch "$1" --bootstrap
+    kill -TERM "$(<"$run/$1/pid")"
+    wait "$(<"$run/$1/pid")" || die "$1 did not stop in order; its log is $run/$1/log"
+    launch "$1"
+}
+
 is_live() {
     ctl "$1" live >/dev/null 2>&1
 }
@@ -128,7 +136,7 @@ start() {
             token=$(ctl "$first" --timeout ${START_SECONDS_MAX}s member invite --name "$name")
             DISTDB_JOIN=$token launch "$name"
         else
-            launch "$name" --bootstrap
+            create_cluster "$name"
         fi
         started=$((started + 1))
     done

@@ -25,6 +25,7 @@ teardown() {
     [ "$output" = $'name\talice' ]
     expect 0 ctl --node node1 delete name
     [ "$output" = 1 ]
+    [[ $(ctl --node node1 explain) != *--bootstrap* ]]
 }
 
 @test "the leader of a quick start may be killed, and nobody has to do anything" {
