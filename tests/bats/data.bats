@@ -122,6 +122,11 @@ prepare() {
     first=$output
     expect 0 ctl put other v --once job2 -v
     [ "$output" = "$first" ]
+    increment='{"once":"job3","then":[{"op":"incr","key":"n"}]}'
+    ctl txn "$increment"
+    ctl txn --once job3 "$increment"
+    expect 2 ctl txn --once other "$increment"
+    [ "$(ctl get n)" = 44 ]
 }
 
 @test "a transaction is done whole, or else what stands behind else" {

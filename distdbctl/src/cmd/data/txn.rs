@@ -52,7 +52,13 @@ impl TxnArgs {
 const TEXT_BYTES_MAX: u64 = 4 * common::sizes::LINE_BYTES_MAX as u64;
 
 pub(crate) fn txn(txn: TxnArgs) -> Result<PreparedRequest, CliError> {
-    let (request, warnings) = parse(&read(&txn)?)?;
+    let (Call { request, once, .. }, warnings) = parse(&read(&txn)?)?;
+    let once = match (txn.once.once, once) {
+        (Some(flag), Some(field)) if flag != field => {
+            return Err(CliError::usage("--once differs from the transaction's field `once`"));
+        }
+        (flag, field) => flag.or(field),
+    };
     let request = match txn.fence {
         Some(token) => fenced(&request, token)?,
         None => request,
@@ -61,7 +67,7 @@ pub(crate) fn txn(txn: TxnArgs) -> Result<PreparedRequest, CliError> {
     let prepared =
         PreparedRequest::viewing(request, Box::new(move |line| results::answer(&sent, line)));
     let prepared = prepared.explaining(move |error| blame_version(&blamed, error));
-    Ok(PreparedRequest { warnings, ..prepared.once(txn.once) })
+    Ok(PreparedRequest { once, warnings, ..prepared })
 }
 
 fn fenced(request: &Request, token: u64) -> Result<Request, CliError> {
@@ -91,13 +97,13 @@ fn blame_version(request: &Request, error: CliError) -> CliError {
 }
 
 /// A text form, or the JSON object of the protocol. Also returns warnings.
-fn parse(text: &str) -> Result<(Request, Vec<String>), CliError> {
+fn parse(text: &str) -> Result<(Call, Vec<String>), CliError> {
     if !text.trim_start().starts_with('{') {
         let parsed = dialect::parse(text).map_err(|error| Failure::bad_request(error.to_string()));
         let (request, warnings) = parsed?;
         let mut warnings: Vec<_> = warnings.iter().map(ToString::to_string).collect();
         warnings.extend(text.trim().is_empty().then(|| "the transaction is empty".to_owned()));
-        return Ok((request, warnings));
+        return Ok((Call::new(request), warnings));
     }
     let mut members: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text)
         .map_err(|error| Failure::bad_request(format!("the txn is not a JSON object: {error}")))?;
@@ -105,9 +111,9 @@ fn parse(text: &str) -> Result<(Request, Vec<String>), CliError> {
         members.insert("op".to_owned(), "txn".into());
     }
     let line = serde_json::to_vec(&members).expect("it was just parsed");
-    let request = Call::parse(&line).map_err(|error| error.failure)?.request;
-    let warning = warning_of_json(&request);
-    Ok((request, warning.into_iter().collect()))
+    let call = Call::parse(&line).map_err(|error| error.failure)?;
+    let warning = warning_of_json(&call.request);
+    Ok((call, warning.into_iter().collect()))
 }
 
 fn warning_of_json(request: &Request) -> Option<String> {

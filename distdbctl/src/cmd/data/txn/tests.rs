@@ -267,7 +267,7 @@ fn ranges_nesting_and_kept_values_make_a_general_transaction() {
 #[test]
 fn a_range_that_equals_a_prefix_stays_general() {
     for text in ["list --start a --end b", "c(k) = 0\n\ndel a b", "delete --prefix a --previous"] {
-        assert_eq!(super::parse(text).expect(text).0.name(), "transact", "{text}");
+        assert_eq!(super::parse(text).expect(text).0.request.name(), "transact", "{text}");
     }
 }
 
