@@ -87,9 +87,11 @@ impl Raft {
                 && !self.stops.confirmed.contains(&voter)
         };
         let is_needed_in = |members: &Configuration| {
+            // An unreliable observer counts, too: another stop may make it a stand-in.
+            let spares = members.spares().filter(|node| self.is_fit(*node)).count();
             members.is_voter(own)
                 && (self.needs_stopping_voters(now, members)
-                    || self.can_move_vote(now, members) && members.voters().any(is_unconfirmed))
+                    || can_move_vote(members, spares) && members.voters().any(is_unconfirmed))
         };
         self.is_stopping(own)
             && self.version() >= 3
@@ -110,17 +112,13 @@ impl Raft {
         if !members.voters().any(|voter| self.is_stopping(voter) && runs(voter))
             || members.is_majority(|voter| self.stays(voter) && !self.is_unreliable(now, voter))
             || !members.is_majority(runs)
-            || !self.can_move_vote(now, members)
         {
             return false;
         }
         let spares = self.stand_ins(now, members).count();
         let staying = members.voters().filter(|it| runs(*it) && !self.is_stopping(*it)).count();
-        staying + spares > members.seats().min(members.voters().count() + spares) / 2
-    }
-
-    fn can_move_vote(&self, now: Time, members: &Configuration) -> bool {
-        members.voters().count() > members.seats() || self.stand_ins(now, members).next().is_some()
+        can_move_vote(members, spares)
+            && staying + spares > members.seats().min(members.voters().count() + spares) / 2
     }
 
     /// The observers that could take a stopping voter's vote.
@@ -131,14 +129,19 @@ impl Raft {
         fit.filter(move |node| takes_any || !self.is_unreliable(now, *node))
     }
 
-    /// Whether no other observer that could take a stopping voter's vote has failed less often.
+    /// Whether no other observer that could take a stopping voter's vote has run longer without a failure.
     pub(super) fn is_best_stand_in(&self, now: Time, node: NodeId) -> bool {
-        let failures = |it| self.probation.failures_of(now, it);
+        let recovered_at = |it| self.recovered_at(now, it);
         let stand_ins = || self.stand_ins(now, self.configuration());
-        stand_ins().any(|it| it == node) && stand_ins().all(|it| failures(it) >= failures(node))
+        stand_ins().any(|it| it == node)
+            && stand_ins().all(|it| recovered_at(it) >= recovered_at(node))
     }
 
     fn stays(&self, voter: NodeId) -> bool {
         self.progress_of(voter) == MemberProgress::CaughtUp && !self.is_stopping(voter)
     }
+}
+
+fn can_move_vote(members: &Configuration, spares: usize) -> bool {
+    spares > 0 || members.voters().count() > members.seats()
 }

@@ -42,6 +42,7 @@ struct Probation {
     failures: u32,
     /// `None` while the member is not fit.
     ends_at: Option<Time>,
+    started_at: Time,
     /// The failures of an earlier probation, and until when a new one adds to them.
     earlier: (u32, Time),
 }
@@ -49,7 +50,10 @@ struct Probation {
 impl Probation {
     fn on_fit(&mut self, now: Time, timeout: Duration) {
         let timeouts = PROBATION_TIMEOUTS_MIN << self.failures.saturating_sub(1);
-        self.ends_at.get_or_insert(now + timeout * timeouts.min(PROBATION_TIMEOUTS_MAX));
+        if self.ends_at.is_none() {
+            self.started_at = now;
+            self.ends_at = Some(now + timeout * timeouts.min(PROBATION_TIMEOUTS_MAX));
+        }
     }
 
     fn on_unfit(&mut self, now: Time, timeout: Duration) {
@@ -75,7 +79,7 @@ impl ProbationTracker {
     }
 
     /// The failures for which a member is on probation.
-    pub(super) fn failures_of(&self, now: Time, member: NodeId) -> u32 {
+    fn failures_of(&self, now: Time, member: NodeId) -> u32 {
         self.members.get(&member).filter(|it| !it.has_ended(now)).map_or(0, |it| it.failures)
     }
 }
@@ -93,6 +97,12 @@ impl Raft {
 
     pub(super) fn is_unreliable(&self, now: Time, member: NodeId) -> bool {
         self.probation.failures_of(now, member) > 0
+    }
+
+    /// When a member that is fit, but unreliable, came back from its last failure.
+    pub(super) fn recovered_at(&self, now: Time, member: NodeId) -> Option<Time> {
+        let probation = self.probation.members.get(&member)?;
+        self.is_unreliable(now, member).then_some(probation.started_at)
     }
 
     pub(super) fn is_flapping(&self, now: Time, member: NodeId) -> bool {

@@ -233,7 +233,7 @@ impl Raft {
 
     /// The voter that is missed least. One that fails goes before one that works, in any zone.
     fn least_wanted(&self, now: Time) -> Option<NodeId> {
-        let members = self.configuration();
+        let (members, is_for_stop) = (self.configuration(), self.must_replace_stopping(now));
         let voters = members.voters().map(|node| {
             let it = self.incumbent(now, members, node);
             let works = self.is_working(now, node) && !self.is_stopping(node);
@@ -241,6 +241,8 @@ impl Raft {
                 // Its demotion needs an election first, for which a stop may leave no time.
                 true if self.is_stopping(node) => it.fitness.min(VoterFitness::Failing),
                 false if !works => it.fitness.max(VoterFitness::Failing),
+                // It may flap, and yet be the best stand-in for a voter that is stopping.
+                false if is_for_stop => it.fitness.min(VoterFitness::Failing),
                 true | false => it.fitness,
             };
             VoterCandidate { fitness, ..it }
