@@ -203,7 +203,8 @@ serve_web() {
 
 @test "a wrong setting is named" {
     serve_web
-    for flag in --domain={.,a..b,'a b'} --ttl={500ms,2h} --listen={udp://127.0.0.1:0,"127.0.0.1:$port"}; do
+    for flag in --domain={.,a..b,'a b'} --ttl={500ms,2h} --max-records={0,all} \
+        --listen={udp://127.0.0.1:0,"127.0.0.1:$port"}; do
         DISTDB_DNS_LISTEN=127.0.0.1:0 expect 78 timeout "$WAIT_SECONDS_MAX" "${dns[@]}" "$flag"
         [[ $stderr == *"${flag#*=}"* ]]
     done

@@ -2,7 +2,8 @@
 //!
 //! Not done: recursion, zone transfers, DNSSEC, and EDNS options, which are ignored.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
+use std::sync::Once;
 
 use bytes::BytesMut;
 use domain::base::iana::{Class, Opcode, OptRcode, Rcode};
@@ -15,10 +16,12 @@ use domain::base::record::ComposeRecord;
 use domain::base::{
     Message, MessageBuilder, Name, ParsedName, Rtype, Serial, StaticCompressor, ToName, Ttl,
 };
-use domain::rdata::{A, Aaaa, Ns, Soa, Srv};
-use rand::seq::SliceRandom;
+use domain::rdata::{A, Aaaa, Cname, Ns, Soa, Srv};
+use rand::seq::{IndexedRandom, SliceRandom};
 
+use crate::address::{InstanceAddress, InstanceHost};
 use crate::catalog;
+use crate::route::{DnsRoute, DnsTransport, UDP_BYTES_MAX, UDP_BYTES_MIN};
 use crate::server::DnsServer;
 use crate::zone::{self, DnsZone};
 
@@ -28,39 +31,11 @@ type ParsedDnsQuestion<'a> = domain::base::Question<ParsedName<&'a [u8]>>;
 /// Far more than a name and the usual options take.
 pub(crate) const QUERY_BYTES_MAX: usize = 4_096;
 
-/// What every resolver takes (RFC 1035 §4.2.1).
-const UDP_BYTES_MIN: u16 = 512;
-
-/// A longer datagram may be fragmented, and lost.
-const UDP_BYTES_MAX: u16 = 1_232;
-
-/// Loopback does not fragment. HAProxy takes this much, and does not fall back to TCP.
-const LOCAL_UDP_BYTES_MAX: u16 = 8_192;
-
 /// An OPT record without options.
 const OPT_BYTES: usize = 11;
 
-/// How a response travels.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum DnsTransport {
-    Udp,
-    LocalUdp,
-    Tcp,
-}
-
-impl DnsTransport {
-    fn bytes_max(self, edns: Option<&OptRecord<&[u8]>>) -> usize {
-        let offered = edns.map_or(0, OptRecord::udp_payload_size);
-        usize::from(match self {
-            Self::Udp => offered.clamp(UDP_BYTES_MIN, UDP_BYTES_MAX),
-            Self::LocalUdp => offered.clamp(UDP_BYTES_MIN, LOCAL_UDP_BYTES_MAX),
-            Self::Tcp => u16::MAX,
-        })
-    }
-}
-
 /// `None` for less than a header, and for a response: two servers would answer each other for ever.
-pub(crate) fn respond(server: &DnsServer, query: &[u8], route: DnsTransport) -> Option<BytesMut> {
+pub(crate) fn respond(server: &DnsServer, query: &[u8], route: DnsRoute) -> Option<BytesMut> {
     let query = Message::from_slice(query).ok().filter(|it| !it.header().qr())?;
     let (question, edns) = (query.sole_question().ok(), read_edns(query));
     let found = match (&question, &edns) {
@@ -68,16 +43,17 @@ pub(crate) fn respond(server: &DnsServer, query: &[u8], route: DnsTransport) -> 
         (_, Err(code)) => Err(*code),
         (_, Ok(Some(edns))) if edns.version() > 0 => Err(OptRcode::BADVERS),
         (None, _) => Err(OptRcode::FORMERR),
-        (Some(question), _) => ZoneLookup::look_up(server, question),
+        (Some(question), _) => ZoneLookup::look_up(server, question, route),
     };
     let code = found.as_ref().map_or_else(|code| *code, |found| found.code);
     let edns = edns.ok().flatten();
     let mut answer = begin(query, question.as_ref(), code.rcode())?;
     // The library's limit is exclusive. A truncated response needs its OPT, too (RFC 6891 §7).
     let reserved = if edns.is_some() { OPT_BYTES } else { 0 };
-    answer.set_push_limit(route.bytes_max(edns.as_ref()) + 1 - reserved);
+    let offered = edns.as_ref().map_or(0, OptRecord::udp_payload_size);
+    answer.set_push_limit(route.bytes_max(offered) + 1 - reserved);
     let mut response = match found {
-        Ok(found) => found.write(answer, route),
+        Ok(found) => found.write(answer),
         Err(_) => answer.additional(),
     };
     response.clear_push_limit();
@@ -89,9 +65,22 @@ pub(crate) fn respond(server: &DnsServer, query: &[u8], route: DnsTransport) -> 
             Ok(())
         });
         pushed.ok()?;
+    } else if response.header().tc() && question.is_some_and(|it| it.qtype() != Rtype::SRV) {
+        warn_of_truncation(route.client);
     }
     server.count_response(code, response.header().tc());
     Some(response.finish().into_target())
+}
+
+/// musl before 1.2.4 has neither EDNS nor TCP, and dnsmasq empties a truncated response.
+fn warn_of_truncation(client: IpAddr) {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| {
+        tracing::warn!(
+            "truncated an answer for {client}, which uses no EDNS; clients that don't retry over \
+             TCP, such as musl before 1.2.4, need --max-records 8"
+        );
+    });
 }
 
 /// A query has at most one OPT record, with the root's name (RFC 6891 §6.1).
@@ -126,18 +115,21 @@ fn begin(
 /// What a zone has for a question.
 struct ZoneLookup<'a> {
     question: &'a ParsedDnsQuestion<'a>,
+    route: DnsRoute,
     zone: &'a DnsZone,
     ttl: Ttl,
+    records_max: usize,
     code: OptRcode,
     is_apex: bool,
-    /// One for each record, in the order of the response.
-    addresses: Vec<SocketAddr>,
+    /// One for each record that the name has.
+    addresses: Vec<InstanceAddress>,
 }
 
 impl<'a> ZoneLookup<'a> {
     fn look_up(
         server: &'a DnsServer,
         question: &'a ParsedDnsQuestion<'a>,
+        route: DnsRoute,
     ) -> Result<Self, OptRcode> {
         let labels: Vec<_> = question.qname().iter().map(Label::as_slice).collect();
         let path = catalog::path(labels.into_iter().filter(|it| !it.is_empty()));
@@ -151,16 +143,25 @@ impl<'a> ZoneLookup<'a> {
         // A name above another of our domains exists, too (RFC 8020 §2).
         let exists = found.is_some() || server.zones.iter().any(|it| it.path.starts_with(&path));
         let code = if exists { OptRcode::NOERROR } else { OptRcode::NXDOMAIN };
-        let addresses = select(found.unwrap_or_default(), question.qtype());
-        Ok(Self { question, zone, ttl: server.ttl, code, is_apex: below.is_empty(), addresses })
+        let (is_apex, ttl, records_max) = (below.is_empty(), server.ttl, server.records_max);
+        // A cached CNAME would hide the SRV records of a name such as `_web._tcp`.
+        let may_alias = !question.qname().first().as_slice().starts_with(b"_");
+        let addresses = match question.qtype() {
+            // Resolvers prefer this record to the parent's delegation (RFC 2181 §5.4.1).
+            Rtype::NS if is_apex => vec![route.server.into()],
+            kind => select(found.unwrap_or_default(), kind, may_alias),
+        };
+        Ok(Self { question, route, zone, ttl, records_max, code, is_apex, addresses })
     }
 
     fn write(
-        &self,
+        mut self,
         mut answer: AnswerBuilder<DnsResponseBuffer>,
-        route: DnsTransport,
     ) -> AdditionalBuilder<DnsResponseBuffer> {
-        let mut written = self.write_answers(&mut answer);
+        let mut written = match self.question.qtype() {
+            Rtype::SOA | Rtype::ANY if self.is_apex => answer.push(self.soa()),
+            _ => self.write_sample(&mut answer),
+        };
         let mut authority = answer.authority();
         if authority.counts().ancount() == 0 {
             // Its TTL limits negative caching (RFC 2308 §3).
@@ -169,29 +170,55 @@ impl<'a> ZoneLookup<'a> {
         let mut response = authority.additional();
         response.header_mut().set_aa(true);
         // Over TCP there is no larger response to ask for, and a sample is better than a failure.
-        response.header_mut().set_tc(written.is_err() && route != DnsTransport::Tcp);
-        if written.is_ok() && self.question.qtype() == Rtype::SRV {
-            // Those that don't fit are left out without notice (RFC 2181 §9).
-            let _ = select(self.addresses.clone(), Rtype::ANY).iter().try_for_each(|it| {
-                self.write_address(&mut response, self.zone.target(it.ip()), it.ip())
+        response.header_mut().set_tc(written.is_err() && self.route.transport != DnsTransport::Tcp);
+        if written.is_ok() && matches!(self.question.qtype(), Rtype::SRV | Rtype::NS) {
+            self.addresses.truncate(self.records_max);
+            self.addresses.sort_unstable();
+            self.addresses.dedup_by(|it, other| it.host == other.host);
+            // Those that don't fit are left out without notice (RFC 2181 §9), the same each time.
+            let _ = self.addresses.iter().try_for_each(|it| {
+                let name = self.zone.target(&it.host);
+                it.ip().map_or(Ok(()), |ip| self.write_address(&mut response, name, ip))
             });
         }
         response
     }
 
-    fn write_answers(
-        &self,
+    /// Writes a random sample. If that does not fit, a client gets the same part each time, because
+    /// HAProxy takes a missing record for a stopped server.
+    fn write_sample(
+        &mut self,
         answer: &mut AnswerBuilder<DnsResponseBuffer>,
     ) -> Result<(), PushError> {
-        let (name, mut addresses) = (self.question.qname(), self.addresses.iter());
-        match self.question.qtype() {
-            Rtype::SOA | Rtype::ANY if self.is_apex => answer.push(self.soa()),
-            Rtype::NS if self.is_apex => answer.push((name, self.ttl, Ns::new(name_server()))),
-            Rtype::SRV => addresses.try_for_each(|it| {
-                answer.push((name, self.ttl, Srv::new(1, 1, it.port(), self.zone.target(it.ip()))))
-            }),
-            _ => addresses.try_for_each(|it| self.write_address(answer, name, it.ip())),
+        self.addresses.shuffle(&mut rand::rng());
+        let written = self.write_first(answer, self.records_max);
+        if written.is_err() {
+            self.addresses.sort_by_cached_key(|it| it.rank_for(self.route.client));
+            let _ = self.write_first(answer, self.records_max);
+            let fitting = usize::from(answer.counts().ancount());
+            self.addresses[..fitting].shuffle(&mut rand::rng());
+            self.write_first(answer, fitting)?;
         }
+        written
+    }
+
+    /// Replaces the answers with the records of the first addresses.
+    fn write_first(
+        &self,
+        answer: &mut AnswerBuilder<DnsResponseBuffer>,
+        count: usize,
+    ) -> Result<(), PushError> {
+        let (name, ttl) = (self.question.qname(), self.ttl);
+        answer.rewind();
+        self.addresses.iter().take(count).try_for_each(|it| {
+            let target = || self.zone.target(&it.host);
+            match (self.question.qtype(), it.ip()) {
+                (Rtype::SRV, _) => answer.push((name, ttl, Srv::new(1, 1, it.port, target()))),
+                (Rtype::NS, _) => answer.push((name, ttl, Ns::new(target()))),
+                (_, Some(ip)) => self.write_address(answer, name, ip),
+                (_, None) => answer.push((name, ttl, Cname::new(target()))),
+            }
+        })
     }
 
     fn write_address(
@@ -208,27 +235,36 @@ impl<'a> ZoneLookup<'a> {
 
     /// There are no secondary servers, so only the last number matters.
     fn soa(&self) -> impl ComposeRecord {
-        let (server, mailbox) = (name_server(), Name::root_ref());
+        let (server, mailbox) =
+            (self.zone.target(&InstanceHost::Ip(self.route.server)), Name::root());
         let soa = Soa::new(server, mailbox, Serial(1), Ttl::HOUR, Ttl::MINUTE, Ttl::DAY, self.ttl);
         (&self.zone.name, self.ttl, soa)
     }
 }
 
-fn name_server() -> Name<&'static [u8]> {
-    Name::from_octets(&b"\x09localhost\0"[..]).expect("it is a name")
-}
-
-/// The addresses for records of a type, shuffled. No record is repeated (RFC 2181 §5).
-fn select(mut addresses: Vec<SocketAddr>, kind: Rtype) -> Vec<SocketAddr> {
+/// The addresses for records of a type. No record is repeated (RFC 2181 §5).
+fn select(
+    mut addresses: Vec<InstanceAddress>,
+    kind: Rtype,
+    may_alias: bool,
+) -> Vec<InstanceAddress> {
+    // A name has one CNAME or addresses, never both (RFC 2181 §10.1).
+    if may_alias
+        && matches!(kind, Rtype::A | Rtype::AAAA | Rtype::CNAME | Rtype::ANY)
+        && addresses.iter().all(|it| it.ip().is_none())
+    {
+        return addresses.choose(&mut rand::rng()).into_iter().cloned().collect();
+    }
     addresses.retain(|it| match kind {
-        Rtype::A => it.is_ipv4(),
-        Rtype::AAAA => it.is_ipv6(),
-        Rtype::SRV => it.port() != 0,
-        _ => kind == Rtype::ANY,
+        Rtype::A => it.ip().is_some_and(|ip| ip.is_ipv4()),
+        Rtype::AAAA => it.ip().is_some_and(|ip| ip.is_ipv6()),
+        Rtype::SRV => it.port != 0,
+        _ => kind == Rtype::ANY && it.ip().is_some(),
     });
     addresses.sort_unstable();
-    addresses.dedup_by_key(|it| (it.ip(), (kind == Rtype::SRV).then_some(it.port())));
-    addresses.shuffle(&mut rand::rng());
+    addresses.dedup_by(|it, other| {
+        it.host == other.host && (kind != Rtype::SRV || it.port == other.port)
+    });
     addresses
 }
 

@@ -45,6 +45,11 @@ pub(crate) struct DnsArgs {
     #[arg(default_value = "1s", value_parser = ttl)]
     pub(crate) ttl: Ttl,
 
+    /// Answer with at most N records, drawn anew each time; 1 spreads the clients of glibc
+    #[arg(long, env = "DISTDB_DNS_MAX_RECORDS", value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) max_records: Option<u16>,
+
     /// Serve /metrics, /livez and /readyz over HTTP; only on 127.0.0.1, unless an IP address is given
     #[arg(long, env = "DISTDB_DNS_METRICS", value_name = "[IP:]PORT")]
     #[arg(value_parser = address::local)]

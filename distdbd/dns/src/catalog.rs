@@ -1,19 +1,20 @@
 //! The registered services, by their names in the DNS.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
 use std::ops::Bound;
+
+use crate::address::InstanceAddress;
 
 /// `register` writes `services/NAME/INSTANCE`.
 pub(crate) const PREFIX: &str = "services/";
 
-/// The instances of all services. An instance without a port has port 0.
+/// The instances of all services.
 ///
 /// Invariant: no service is empty.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct ServiceCatalog {
     /// For the [`path`] of each service, its keys and their addresses.
-    services: BTreeMap<Vec<u8>, BTreeMap<String, SocketAddr>>,
+    services: BTreeMap<Vec<u8>, BTreeMap<String, InstanceAddress>>,
     /// The keys that are no instances.
     skipped: BTreeSet<String>,
 }
@@ -29,24 +30,24 @@ impl ServiceCatalog {
         {
             self.services.remove(service);
         }
-        let reason = match (service, address_of(value?)) {
+        let reason = match (service, InstanceAddress::parse(value?)) {
             (Some(service), Some(address)) => {
                 self.services.entry(service).or_default().insert(key.to_owned(), address);
                 return None;
             }
             (None, _) => "it is not services/NAME/INSTANCE, with a NAME that is valid in the DNS",
-            (_, None) => "its value is not an address such as 192.0.2.1:80 or [2001:db8::1]:80",
+            (_, None) => "its value is not an address such as 192.0.2.1:80 or db.example.org:80",
         };
         self.skipped.insert(key.to_owned());
         (!was_skipped).then_some(reason)
     }
 
     /// The addresses of a service. The list is empty if only names below it exist.
-    pub(crate) fn find(&self, path: &[u8]) -> Option<Vec<SocketAddr>> {
+    pub(crate) fn find(&self, path: &[u8]) -> Option<Vec<InstanceAddress>> {
         let onwards = (Bound::Included(path), Bound::Unbounded);
         let (next, instances) = self.services.range::<[u8], _>(onwards).next()?;
         let is_exact = next.strip_prefix(path)?.is_empty();
-        Some(if is_exact { instances.values().copied().collect() } else { Vec::new() })
+        Some(if is_exact { instances.values().cloned().collect() } else { Vec::new() })
     }
 
     pub(crate) fn skips(&self, key: &str) -> bool {
@@ -73,14 +74,4 @@ pub(crate) fn path<'a>(labels: impl DoubleEndedIterator<Item = &'a [u8]>) -> Opt
 fn service_of(key: &str) -> Option<Vec<u8>> {
     let (name, instance) = key.strip_prefix(PREFIX)?.split_once('/')?;
     path(name.split('.').map(str::as_bytes)).filter(|_| !instance.contains('/'))
-}
-
-fn address_of(value: &[u8]) -> Option<SocketAddr> {
-    let text = str::from_utf8(value).ok()?.trim();
-    let alone = text.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(text);
-    let without_port = |_| alone.parse().map(|ip: IpAddr| SocketAddr::new(ip, 0));
-    let address: SocketAddr = text.parse().or_else(without_port).ok()?;
-    // A service may listen on 0.0.0.0, but a client would connect to its own machine.
-    let ip = Some(address.ip().to_canonical()).filter(|it| !it.is_unspecified())?;
-    Some(SocketAddr::new(ip, address.port()))
 }

@@ -6,10 +6,13 @@
 //!
 //! A query is answered from memory, and never reaches the daemon.
 
+mod address;
 mod answer;
 mod args;
 mod catalog;
 mod catalog_watch;
+mod datagram;
+mod route;
 mod server;
 mod transport;
 mod zone;
@@ -78,7 +81,7 @@ fn run(args: &DnsArgs) -> anyhow::Result<()> {
 async fn serve(args: &DnsArgs) -> anyhow::Result<()> {
     let mut signals = ShutdownSignals::listen().context("can't handle signals")?;
     let client = Client::new(args.config()?);
-    let server = Arc::new(DnsServer::new(args.domain.clone(), args.ttl));
+    let server = Arc::new(DnsServer::new(args.domain.clone(), args.ttl, args.max_records));
     let mut tasks = JoinSet::new();
     if let Some(address) = args.metrics {
         let listener = TcpListener::bind(address).await;

@@ -25,6 +25,7 @@ const CODES: [OptRcode; 7] = [
 pub(crate) struct DnsServer {
     pub(crate) zones: Vec<DnsZone>,
     pub(crate) ttl: Ttl,
+    pub(crate) records_max: usize,
     /// Whether changes reach the catalog.
     pub(crate) is_current: AtomicBool,
     catalog: RwLock<Option<ServiceCatalog>>,
@@ -33,9 +34,10 @@ pub(crate) struct DnsServer {
 }
 
 impl DnsServer {
-    pub(crate) fn new(zones: Vec<DnsZone>, ttl: Ttl) -> Self {
+    pub(crate) fn new(zones: Vec<DnsZone>, ttl: Ttl, records_max: Option<u16>) -> Self {
         let (is_current, catalog, responses, truncated) = Default::default();
-        Self { zones, ttl, is_current, catalog, responses, truncated }
+        let records_max = records_max.map_or(usize::MAX, usize::from);
+        Self { zones, ttl, records_max, is_current, catalog, responses, truncated }
     }
 
     /// `None` before the first load.

@@ -10,8 +10,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use crate::answer::{self, DnsTransport};
+use crate::route::{DnsRoute, DnsTransport};
 use crate::server::DnsServer;
+use crate::{answer, datagram};
 
 /// For each address; well below the usual limit of 1,024 descriptors.
 const CONNECTIONS_MAX: usize = 256;
@@ -40,7 +41,7 @@ async fn bind(address: SocketAddr) -> io::Result<(TcpListener, UdpSocket)> {
     let mut tries = 1..FREE_PORT_TRIES;
     loop {
         let listener = TcpListener::bind(address).await?;
-        match UdpSocket::bind(listener.local_addr()?) {
+        match datagram::bind(listener.local_addr()?) {
             Err(_) if address.port() == 0 && tries.next().is_some() => {}
             socket => return Ok((listener, socket?)),
         }
@@ -49,31 +50,31 @@ async fn bind(address: SocketAddr) -> io::Result<(TcpListener, UdpSocket)> {
 
 /// With a blocking socket, a query takes only two system calls.
 fn serve_datagrams(socket: &UdpSocket, server: &DnsServer) {
-    let mut query = [0; answer::QUERY_BYTES_MAX];
+    let mut buffer = [0; answer::QUERY_BYTES_MAX];
     loop {
-        let Ok((length, peer)) = socket.recv_from(&mut query) else { continue };
-        let is_local = peer.ip().to_canonical().is_loopback();
-        let route = if is_local { DnsTransport::LocalUdp } else { DnsTransport::Udp };
-        if let Some(response) = answer::respond(server, &query[..length], route) {
-            // The resolver asks again.
-            let _ = socket.send_to(&response, peer);
-        }
+        // After a failure, the resolver asks again.
+        datagram::exchange(socket, &mut buffer, |query, route| {
+            answer::respond(server, query, route)
+        });
     }
 }
 
 async fn serve_stream(mut stream: TcpStream, server: Arc<DnsServer>) -> Option<()> {
     stream.set_nodelay(true).ok()?;
+    let (peer, local) = (stream.peer_addr().ok()?, stream.local_addr().ok()?);
+    let route = DnsRoute::new(DnsTransport::Tcp, peer.ip(), local.ip());
     loop {
-        tokio::time::timeout(EXCHANGE_TIME_MAX, exchange(&mut stream, &server)).await.ok()??;
+        let exchanged = exchange(&mut stream, &server, route);
+        tokio::time::timeout(EXCHANGE_TIME_MAX, exchanged).await.ok()??;
     }
 }
 
 /// `None` ends the connection.
-async fn exchange(stream: &mut TcpStream, server: &DnsServer) -> Option<()> {
+async fn exchange(stream: &mut TcpStream, server: &DnsServer, route: DnsRoute) -> Option<()> {
     let length = usize::from(stream.read_u16().await.ok()?);
     let mut query = (length <= answer::QUERY_BYTES_MAX).then(|| vec![0; length])?;
     stream.read_exact(&mut query).await.ok()?;
-    let response = answer::respond(server, &query, DnsTransport::Tcp)?;
+    let response = answer::respond(server, &query, route)?;
     let length = u16::try_from(response.len()).expect("the route limits it").to_be_bytes();
     stream.write_all(&[&length, &response[..]].concat()).await.ok()
 }

@@ -1,10 +1,11 @@
 //! The names below a domain. They have the forms that Consul's users know.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use bytes::Bytes;
 use domain::base::{Name, NameBuilder};
 
+use crate::address::{InstanceAddress, InstanceHost};
 use crate::catalog::{self, ServiceCatalog};
 
 /// This leaves space for the target of an IPv6 address within the 255 bytes of a name.
@@ -28,12 +29,13 @@ impl DnsZone {
         Ok(Self { path: path.ok_or(wrong)?, name: text.parse().map_err(|_| wrong)? })
     }
 
-    /// The target of an SRV record. It contains the address, so it resolves for as long as a
-    /// resolver keeps that record.
-    pub(crate) fn target(&self, ip: IpAddr) -> Name<Bytes> {
-        let digits = match ip {
-            IpAddr::V4(ip) => format!("{:08x}", ip.to_bits()),
-            IpAddr::V6(ip) => format!("{:032x}", ip.to_bits()),
+    /// The target of an SRV or NS record. That of an IP address contains the address, so it
+    /// resolves for as long as a resolver keeps that record.
+    pub(crate) fn target(&self, host: &InstanceHost) -> Name<Bytes> {
+        let digits = match host {
+            InstanceHost::Ip(IpAddr::V4(ip)) => format!("{:08x}", ip.to_bits()),
+            InstanceHost::Ip(IpAddr::V6(ip)) => format!("{:032x}", ip.to_bits()),
+            InstanceHost::Name(name) => return name.clone(),
         };
         let mut name = NameBuilder::bytes_with_capacity(64);
         for label in [digits.as_bytes(), b"addr"] {
@@ -45,17 +47,17 @@ impl DnsZone {
 
 /// The addresses at a path below the domain; `None` if the name does not exist. One that has only
 /// names below it does exist, or resolvers would not ask for those (RFC 8020 §2).
-pub(crate) fn find(catalog: &ServiceCatalog, path: &[u8]) -> Option<Vec<SocketAddr>> {
+pub(crate) fn find(catalog: &ServiceCatalog, path: &[u8]) -> Option<Vec<InstanceAddress>> {
     match split(path) {
         None | Some((b"service" | b"addr", [])) => Some(Vec::new()),
         Some((b"service", rest)) => catalog.find(rest).or_else(|| find_underscored(catalog, rest)),
-        Some((b"addr", rest)) => Some(vec![SocketAddr::new(address_in(rest)?, 0)]),
+        Some((b"addr", rest)) => Some(vec![address_in(rest)?.into()]),
         Some(_) => find_underscored(catalog, path),
     }
 }
 
 /// `_NAME._tcp` or `_NAME._udp` (RFC 2782), or Consul's `_NAME._TAG` for the service `TAG.NAME`.
-fn find_underscored(catalog: &ServiceCatalog, path: &[u8]) -> Option<Vec<SocketAddr>> {
+fn find_underscored(catalog: &ServiceCatalog, path: &[u8]) -> Option<Vec<InstanceAddress>> {
     let ([b'_', tag @ ..], rest) = split(path)? else { return None };
     let tag = Some(tag).filter(|it| !matches!(*it, b"tcp" | b"udp"));
     match split(rest) {

@@ -1,0 +1,55 @@
+//! UDP responses that come from the address that was asked.
+//!
+//! On a socket that is bound to all addresses, the kernel would choose the source by its routes,
+//! and the client would drop a response from another address (RFC 2181 §4.1).
+
+use std::io::{self, IoSlice, IoSliceMut};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::os::fd::AsRawFd;
+
+use bytes::BytesMut;
+use nix::libc::{in_pktinfo, in6_pktinfo};
+use nix::sys::socket::{
+    ControlMessage, ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, sendmsg, setsockopt,
+    sockopt,
+};
+
+use crate::route::{DnsRoute, DnsTransport};
+
+/// Makes the kernel report each datagram's destination. An IPv6 socket also does so for IPv4.
+pub(crate) fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = UdpSocket::bind(address)?;
+    match address {
+        SocketAddr::V4(_) => setsockopt(&socket, sockopt::Ipv4PacketInfo, &true)?,
+        SocketAddr::V6(_) => setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?,
+    }
+    Ok(socket)
+}
+
+/// Waits for one datagram, and sends its response. `None` if there is none, or it was not sent.
+pub(crate) fn exchange(
+    socket: &UdpSocket,
+    buffer: &mut [u8],
+    respond: impl FnOnce(&[u8], DnsRoute) -> Option<BytesMut>,
+) -> Option<usize> {
+    let (fd, flags) = (socket.as_raw_fd(), MsgFlags::empty());
+    let (mut parts, mut control) = ([IoSliceMut::new(buffer)], nix::cmsg_space!(in6_pktinfo));
+    let received = recvmsg::<SockaddrStorage>(fd, &mut parts, Some(&mut control), flags).ok()?;
+    let (length, peer, info) = (received.bytes, received.address?, received.cmsgs().ok()?.next()?);
+    // Interface 0 leaves the choice to the routes, which may be asymmetric.
+    let (v4, v6);
+    let (client, server, source) = if let ControlMessageOwned::Ipv4PacketInfo(info) = info {
+        v4 = in_pktinfo { ipi_ifindex: 0, ..info };
+        let server = IpAddr::from(info.ipi_spec_dst.s_addr.to_ne_bytes());
+        (peer.as_sockaddr_in()?.ip().into(), server, ControlMessage::Ipv4PacketInfo(&v4))
+    } else if let ControlMessageOwned::Ipv6PacketInfo(info) = info {
+        let server = Ipv6Addr::from(info.ipi6_addr.s6_addr);
+        let ipi6_ifindex = if server.is_unicast_link_local() { info.ipi6_ifindex } else { 0 };
+        v6 = in6_pktinfo { ipi6_ifindex, ..info };
+        (peer.as_sockaddr_in6()?.ip().into(), server.into(), ControlMessage::Ipv6PacketInfo(&v6))
+    } else {
+        return None;
+    };
+    let response = respond(&buffer[..length], DnsRoute::new(DnsTransport::Udp, client, server))?;
+    sendmsg(fd, &[IoSlice::new(&response)], &[source], flags, Some(&peer)).ok()
+}
