@@ -73,7 +73,7 @@ STATIC := -C target-feature=+crt-static -C strip=symbols --cfg getrandom_backend
     -C link-arg=$(CURDIR)/distdbd/src/static_nss.c -C link-arg=-l:libc.a
 
 .PHONY: bench-limits build build-quick test cluster cluster-stop verify fix public-items spec spec-quick spec-full sim sim-fleet sim-operator trace-check trace-quick fuzz fuzz-quick \
-    check-all compat soak upgrade nginx haproxy bench-dns client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-queue bench-agents bench-members measure install deb deb-check rehearsal static image manual clean help
+    check-all compat soak upgrade nginx haproxy resolvers bench-dns client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-queue bench-agents bench-members measure install deb deb-check rehearsal static image manual clean help
 
 ##@ Everyday
 
@@ -272,10 +272,15 @@ nginx: ## let a real nginx, configured by register and render, serve through res
 	$(if $(DISTDB_BIN),,$(BUILD_DEV))
 	PATH="$$PATH:/usr/sbin" DISTDB_BIN="$(or $(DISTDB_BIN),$(BUILT)/debug)" bats tests/nginx.bats
 
-haproxy: ## let real dig, dnsmasq and HAProxy follow a restart of backends through distdb-dns
-	@PATH="$$PATH:/usr/sbin" .ci/tools cargo cc bats curl dig dnsmasq haproxy
+haproxy: ## let real dig, dnsmasq and HAProxy follow a restart of backends through distdb-dns; as root, also 100 instances
+	@PATH="$$PATH:/usr/sbin" .ci/tools cargo cc bats curl dig dnsmasq haproxy ip
 	$(if $(DISTDB_BIN),,$(BUILD_DEV))
 	PATH="$$PATH:/usr/sbin" DISTDB_BIN="$(or $(DISTDB_BIN),$(BUILT)/debug)" bats tests/haproxy.bats
+
+resolvers: ## look up services through real glibc, musl, dnsmasq, systemd-resolved and BIND; as root, on Debian
+	@PATH="$$PATH:/usr/sbin" .ci/tools cargo cc bats curl dig dnsmasq ip musl-gcc systemd-analyze
+	$(if $(DISTDB_BIN),,$(BUILD_DEV))
+	PATH="$$PATH:/usr/sbin" DISTDB_BIN="$(or $(DISTDB_BIN),$(BUILT)/debug)" bats tests/resolvers.bats
 
 compare-etcd: ## send the same OPS=20000 random requests, from SEED=1 on, to a real etcd and to the gateway and the socket of distdb, and show the differences
 	@.ci/tools cargo cc

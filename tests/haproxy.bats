@@ -1,14 +1,10 @@
 #!/usr/bin/env bats
 # Real dig, dnsmasq and HAProxy, with the settings of the manual, follow a rolling restart of three
-# backends. `make haproxy` runs it. The backends are HAProxy, too, and all listen on the loopback.
+# backends on the loopback. HAProxy also follows large services in a network of its own, which needs
+# root. `make haproxy` runs it. The backends are HAProxy, too.
 
 load bats/common
 load bats/dns
-
-# The example of the manual that begins with $1.
-example() {
-    sed -n "/^$1/,/^\`/p" "$root/distdbctl/manual/dns.md" | sed "\$d; s/8600/$port/"
-}
 
 # HAProxy may not hide a dead backend by trying again.
 defaults() {
@@ -52,10 +48,10 @@ all_reach() {
     net=127.$((RANDOM % 250 + 1)).$((RANDOM % 250))
     start_cluster 3
     start_dns
-    example server= >dnsmasq.conf
+    manual_block server= >dnsmasq.conf
     background dnsmasq --no-daemon --conf-file=dnsmasq.conf --no-resolv --no-hosts --bind-interfaces \
         --listen-address "$net.8" --port 8053 2>dnsmasq.log
-    cat <(defaults) <(example resolvers) - >front.cfg <<END
+    cat <(defaults) <(manual_block 'resolvers distdb') - >front.cfg <<END
 frontend front
     bind $net.9:8080
     default_backend web
@@ -83,6 +79,76 @@ END
         echo "# ${file%.*}: $(wc -l <"$file") requests, $(grep -cv '^web.$' "$file") failed" >&3
     done
     refute grep -v '^web.$' ./*.answers
+}
+
+# HAProxy asks a server on a private address for N instances. One process serves them all, and
+# answers with the address that it was called at.
+balance_many() {
+    isolate
+    dns_listen=10.0.0.1:0 dns_ip=10.0.0.1
+    "${inside[@]}" ip route add local 10.1.0.0/16 dev lo
+    serve_many "$1"
+    cat <(defaults) <(manual_block 'resolvers distdb' | sed "${2:-}") - >front.cfg <<END
+frontend front
+    bind 10.0.0.1:80
+    default_backend web
+frontend instances
+    bind :8080
+    http-request return content-type text/plain lf-string "%[dst]\n"
+END
+    background "${inside[@]}" haproxy -f front.cfg 2>haproxy.log
+    pids['haproxy']=$helper
+}
+
+# The instances that 400 requests reach.
+reached() {
+    "${inside[@]}" curl -fsS --noproxy '*' -m 20 --fail-early 'http://10.0.0.1/[1-400]' | sort -u
+}
+
+reaches_all_published() {
+    [ "$(reached)" = "$(ask +short +bufsize=8192 +ignore _web._tcp.service.distdb SRV |
+        sed -E 's/.* (..)(..)(..)(..)\.addr.*/0x\1 0x\2 0x\3 0x\4/' | xargs printf '%d.%d.%d.%d\n' | sort)" ]
+}
+
+# has_counted METRIC N
+has_counted() {
+    [ "$(count_of "$1")" -ge "$2" ]
+}
+
+count_of() {
+    scrape metrics | grep -F "distdb_dns_$1 " | tail -n 1 | cut -d ' ' -f 2
+}
+
+# Waits for ten more of HAProxy's queries, as this metric counts them.
+await_polls() {
+    eventually has_counted "$1" $(($(count_of "$1") + 10))
+}
+
+@test "of 100 instances on a private address, HAProxy takes down only those that stop" {
+    balance_many 100
+    eventually reaches_all_published
+    [ "$(reached | wc -l)" = 100 ]
+    await_polls 'responses_total{code="NOERROR"}'
+    refute grep 'going DOWN' haproxy.log
+    for i in 1 2 3; do
+        printf '%s\n' "delete services/web/$i" "put services/web/new$i 10.1.9.$i:8080" | ctl batch
+        eventually reaches_all_published
+    done
+    await_polls 'responses_total{code="NOERROR"}'
+    [ "$(grep -c 'going DOWN' haproxy.log)" = 3 ]
+    has_metric 'truncated_total 0'
+}
+
+@test "of more instances than a datagram holds, HAProxy keeps using the same" {
+    balance_many 300 's/web 200/web 300/'
+    eventually reaches_all_published
+    await_polls truncated_total
+    refute grep 'going DOWN' haproxy.log
+    stopped=$(reached | tail -n 1)
+    ctl delete "$(ctl list services/ | grep -F "$stopped:" | cut -f 1)"
+    eventually reaches_all_published
+    await_polls truncated_total
+    [ "$(grep -c 'going DOWN' haproxy.log)" = 1 ]
 }
 
 @test "a change at another node is visible within a second" {
