@@ -118,13 +118,9 @@ resolver_says() {
     [[ $(first glibc alias.service.distdb) == 10.1.0.* ]]
 }
 
-@test "BIND resolves a delegated zone, also after an NS query, and follows a CNAME" {
-    # BIND keeps the NS record for the whole test.
-    dns_listen=10.0.0.1:53 serve_many 1 --domain db.example.org --ttl 1h
-    dns_ip=10.0.0.1
-    ctl put services/sql/a sql.example.org:5432
-    eventually has_metric 'instances 2'
-    printf '%s\n' '$TTL 1h' '@ SOA ns . 1 1h 1h 1h 1h' '@ NS ns' 'ns A 10.0.0.53' 'sql A 10.1.9.9' \
+# start_bind RECORD...: it serves example.org with the manual's delegation, and resolves below it.
+start_bind() {
+    printf '%s\n' '$TTL 1h' '@ SOA ns . 1 1h 1h 1h 1h' '@ NS ns' 'ns A 10.0.0.53' "$@" \
         "$(manual_block 'db  *NS')" >example.zone
     printf '%s\n' '. 1h NS ns.example.org.' 'ns.example.org. 1h A 10.0.0.53' >root.hints
     cat >named.conf <<END
@@ -137,7 +133,22 @@ END
     start_unpacked named sbin/named -g -n 1 -c named.conf
     dns_ip=10.0.0.53
     eventually responds 'NOERROR*ANSWER: 1,' db.example.org NS
+}
+
+@test "BIND resolves a delegated zone, also after an NS query, and follows a CNAME" {
+    dns_listen=10.0.0.1:53 serve_many 1 --domain db.example.org --ttl 1h
+    ctl put services/sql/a sql.example.org:5432
+    eventually has_metric 'instances 2'
+    start_bind 'sql A 10.1.9.9'
     resolves 10.1.0.1 web.service.db.example.org
     [ "$(first musl sql.service.db.example.org)" = 10.1.9.9 ]
     resolves '1 1 5432 sql.example.org.' _sql._tcp.service.db.example.org SRV
+}
+
+@test "BIND turns to the second server of a zone, also after an NS query" {
+    dns_listen=10.0.0.1:53 serve_many 1 --domain db.example.org --ttl 1h
+    "${inside[@]}" ip address add 10.0.0.2/24 dev eth0
+    start_bind 'db NS distdb2' 'distdb2 A 10.0.0.2'
+    dns_listen=10.0.0.2:53 restart_dns --domain db.example.org --ttl 1h
+    eventually resolves 10.1.0.1 web.service.db.example.org
 }

@@ -70,8 +70,10 @@ varies() {
         responds 'qr aa rd;*ANSWER: 1,' $flag +ignore $WEB
         eventually varies $flag $WEB
     done
+    refute grep HAProxy dns.log
     target=$(ask +noall +answer +additional $WEB SRV | grep -o '[0-9a-f]*\.addr' | uniq -c | xargs)
     [[ $target == '2 0a0100'??.addr ]]
+    eventually grep -q 'left SRV records out.*HAProxy' dns.log
     has_metric 'truncated_total 0'
     DISTDB_DNS_MAX_RECORDS=50 restart_dns
     responds 'qr aa rd;*ANSWER: 50,*(UDP)' $WEB
@@ -90,6 +92,7 @@ varies() {
         for flag in +notcp +tcp; do
             responds "NS?$3.addr.distdb.*ADDITIONAL SECTION:?$3.addr.distdb.*${1%\%*}" -b "$2" $flag distdb NS
         done
+        responds 'distdb.*[[:space:]]0?IN?NS' distdb NS
         responds "SOA?$3.addr.distdb." distdb SOA
         resolves "${1%\%*}" "$3.addr.distdb" ANY
     }

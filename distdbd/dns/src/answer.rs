@@ -83,6 +83,17 @@ fn warn_of_truncation(client: IpAddr) {
     });
 }
 
+/// SRV queries come mostly from load balancers, which need every instance.
+fn warn_of_sampling(client: IpAddr) {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| {
+        tracing::warn!(
+            "--max-records left SRV records out of an answer for {client}; HAProxy takes them for \
+             stopped servers, so let it ask a distdb-dns without that flag"
+        );
+    });
+}
+
 /// A query has at most one OPT record, with the root's name (RFC 6891 §6.1).
 fn read_edns(query: &Message<[u8]>) -> Result<Option<OptRecord<&[u8]>>, OptRcode> {
     let mut found = None;
@@ -147,10 +158,12 @@ impl<'a> ZoneLookup<'a> {
         // A cached CNAME would hide the SRV records of a name such as `_web._tcp`.
         let may_alias = !question.qname().first().as_slice().starts_with(b"_");
         let addresses = match question.qtype() {
-            // Resolvers prefer this record to the parent's delegation (RFC 2181 §5.4.1).
             Rtype::NS if is_apex => vec![route.server.into()],
             kind => select(found.unwrap_or_default(), kind, may_alias),
         };
+        if question.qtype() == Rtype::SRV && addresses.len() > records_max {
+            warn_of_sampling(route.client);
+        }
         Ok(Self { question, route, zone, ttl, records_max, code, is_apex, addresses })
     }
 
@@ -214,7 +227,9 @@ impl<'a> ZoneLookup<'a> {
             let target = || self.zone.target(&it.host);
             match (self.question.qtype(), it.ip()) {
                 (Rtype::SRV, _) => answer.push((name, ttl, Srv::new(1, 1, it.port, target()))),
-                (Rtype::NS, _) => answer.push((name, ttl, Ns::new(target()))),
+                // In a cache, it would replace the parent's delegation (RFC 2181 §5.4.1), which
+                // also names the other servers.
+                (Rtype::NS, _) => answer.push((name, Ttl::ZERO, Ns::new(target()))),
                 (_, Some(ip)) => self.write_address(answer, name, ip),
                 (_, None) => answer.push((name, ttl, Cname::new(target()))),
             }
