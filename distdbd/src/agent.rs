@@ -19,9 +19,7 @@ mod uplink;
 mod wire_tests;
 
 use std::env;
-use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
@@ -51,19 +49,6 @@ const SOCKET_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) fn is_requested() -> bool {
     env::args_os().any(|word| word == "--agent")
         || env::var("DISTDB_AGENT").is_ok_and(|text| switch(text.trim()) == Ok(true))
-}
-
-/// With huge pages, an idle agent's heap takes 8 MiB more. The allocator reads its settings before
-/// `main`, so an agent executes itself again. If that fails, it only takes more memory.
-pub(crate) fn avoid_huge_pages() {
-    const SETTING: &str = "MIMALLOC_ALLOW_THP";
-    let mut words = env::args_os();
-    if is_requested()
-        && env::var_os(SETTING).is_none()
-        && let (Ok(program), Some(name)) = (env::current_exe(), words.next())
-    {
-        let _ = Command::new(program).arg0(name).args(words).env(SETTING, "0").exec();
-    }
 }
 
 pub(crate) fn run(

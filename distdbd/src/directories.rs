@@ -53,6 +53,30 @@ pub(crate) fn data_dir(args: &DaemonArgs) -> anyhow::Result<PathBuf> {
     Ok(base.join(args.node.as_str()))
 }
 
+/// A warning for each variable that names another directory than its flag. The unit passes both
+/// flags, so these variables have no effect in a node's settings.
+pub(crate) fn overridden_variables(args: &DaemonArgs) -> impl Iterator<Item = String> {
+    let to_move = "; to keep the data on another disk, see 'distdbctl help storage'";
+    let settings = [
+        ("DISTDB_DATA_DIR", "--data-dir", &args.data_dir, args.node.as_str(), to_move),
+        ("DISTDB_RUNTIME_DIR", "--runtime-dir", &args.runtime_dir, "", ""),
+    ];
+    settings.into_iter().filter_map(|(variable, flag, used, subdirectory, advice)| {
+        let named = PathBuf::from(env::var_os(variable).filter(|dir| !dir.is_empty())?);
+        let used = used.as_ref()?;
+        let is_used = |path: &Path| resolved(path) == resolved(used);
+        (!is_used(&named) && !is_used(&named.join(subdirectory))).then(|| {
+            let (named, used) = (named.display(), used.display());
+            format!("{variable}={named} is ignored, because {flag} is {used}{advice}")
+        })
+    })
+}
+
+/// The absolute path, without links if it exists.
+fn resolved(path: &Path) -> PathBuf {
+    path.canonicalize().or_else(|_| std::path::absolute(path)).unwrap_or_else(|_| path.to_owned())
+}
+
 pub(crate) const LOCK: &str = "LOCK";
 
 /// The file beside the socket that shows the address of the peer port.

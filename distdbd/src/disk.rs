@@ -40,7 +40,7 @@ use crate::disk::integrity::{copy_detection, old_format};
 use crate::disk::open_file::InPlaceWriteFile;
 use crate::disk::segments::preallocation;
 use crate::disk::temp_file::TempFile;
-use crate::process::DaemonError;
+use crate::process::{DaemonError, system_facts};
 
 /// A node's data directory. This process holds its lock as long as this exists.
 #[derive(Debug)]
@@ -104,7 +104,7 @@ impl DataDir {
 
     /// The total size of the disk; other users may take part of it.
     pub(crate) fn total_bytes(&self) -> u64 {
-        space(&self.path).map_or(u64::MAX, |(_, total)| total)
+        known_space(&self.path).map_or(u64::MAX, |(_, total)| total)
     }
 
     /// Records the length of a new key file, so that its truncation is noticed.
@@ -213,9 +213,18 @@ pub(crate) fn is_missing(error: &io::Error) -> bool {
         || error.raw_os_error() == Some(Errno::ELOOP as i32)
 }
 
+/// The free part of a file system, from 0 to 1.
+pub(crate) fn free_ratio(path: &Path) -> Option<f64> {
+    known_space(path).map(|(free, total)| free as f64 / total as f64)
+}
+
+fn known_space(path: &Path) -> Option<(u64, u64)> {
+    system_facts::or_log("the size of the disk", space(path))
+}
+
 /// The free and the total bytes of a file system. One in memory without a limit reports 0, and
 /// counts as unlimited.
-pub(crate) fn space(path: &Path) -> io::Result<(u64, u64)> {
+fn space(path: &Path) -> io::Result<(u64, u64)> {
     let disk = statvfs(path)?;
     let bytes = |blocks| if disk.blocks() == 0 { u64::MAX } else { blocks * disk.fragment_size() };
     Ok((bytes(disk.blocks_available()), bytes(disk.blocks())))

@@ -17,7 +17,7 @@
 //! disk, observe: the data directory; logs, traces and the timing of requests
 //! directories: finds and locks the directories of a node
 //! args: the command line
-//! fault, process, tls: failures for tests; exit codes, systemd and descriptors; encryption
+//! fault, process, tls: failures for tests; exit codes, systemd and resources; encryption
 //! ```
 //!
 //! # Threads
@@ -51,8 +51,8 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow};
 use clap::CommandFactory;
 use common::node::{Identity, Node};
-use distdb_process::logging;
 use distdb_process::server::{self, ShutdownSignals};
+use distdb_process::{huge_pages, logging};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -93,7 +93,10 @@ use crate::startup::{OpenedDataDir, check_config, restore};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    agent::avoid_huge_pages();
+    // Even with huge pages of 2 MiB, an idle agent's heap takes 8 MiB more.
+    if agent::is_requested() || huge_pages::are_oversized() {
+        huge_pages::turn_off();
+    }
     server::run(run_command)
 }
 
@@ -128,7 +131,7 @@ fn unused(flag: clap::Arg) -> clap::Arg {
 
 /// Runs what the command line asks for, and says why it has failed.
 fn conclude<A>(
-    ParsedCommandLine { read, warnings, variables }: ParsedCommandLine<A>,
+    ParsedCommandLine { read, mut warnings, variables }: ParsedCommandLine<A>,
     args_of: fn(&A) -> &DaemonArgs,
     run: fn(&A) -> Result<(), DaemonError>,
 ) -> ExitCode {
@@ -148,6 +151,7 @@ fn conclude<A>(
         }
     };
     let args = args_of(&parsed);
+    warnings.extend(directories::overridden_variables(args));
     logging::start_with_copy(args.log, args.log_level, || bug_report::RecentLogLines);
     // They concern what was just typed, so no log level hides them.
     match tracing::enabled!(tracing::Level::WARN) {
@@ -194,6 +198,7 @@ fn run(args: &DaemonArgs) -> Result<(), DaemonError> {
     if args.restore_only {
         return Ok(());
     }
+    startup::log_limits(args, start.storage.disk().total_bytes());
     let monitor = AddressMonitor::new(own_address::detection(args), &seeds);
     let args = &own_address::complete(args, &seeds.addresses, start.found.identity.as_ref())?;
     let runtime = tokio::runtime::Builder::new_current_thread()

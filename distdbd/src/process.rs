@@ -1,6 +1,8 @@
-//! How the process interacts with its environment: exit codes and systemd.
+//! How the process interacts with its environment: exit codes, systemd and its resources.
 
 pub(crate) mod descriptors;
+pub(crate) mod memory;
+pub(crate) mod system_facts;
 pub(crate) mod watchdog;
 
 use std::io::{self, ErrorKind};

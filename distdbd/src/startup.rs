@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow};
-use common::config::{Config, Profile};
+use common::config::{Config, Keeping, Profile};
 use common::identity::ClusterId;
 use common::kv::revision_jump::RESTORE_PAUSE;
 use common::node::files::{Scanned, Storage};
@@ -25,7 +25,7 @@ use crate::disk::integrity::twin_mark;
 use crate::disk::keyring::Keyring;
 use crate::disk::{self, DataDir, nocow_conversion, other_data};
 use crate::join::seeds::JoinSeeds;
-use crate::process::DaemonError;
+use crate::process::{DaemonError, memory};
 
 /// What the data directory holds.
 pub(crate) struct OpenedDataDir {
@@ -126,6 +126,12 @@ pub(crate) fn open(
         found.identity = Some(Identity::bootstrap(id, args.node.clone(), cluster, mode));
     }
     Ok(OpenedDataDir { storage, found, keyring })
+}
+
+/// Logs the limits that depend on the machine, in bytes.
+pub(crate) fn log_limits(args: &DaemonArgs, disk_bytes: u64) {
+    let Keeping { bytes: history, quota_bytes: quota, .. } = args.keeping().on(disk_bytes);
+    tracing::info!(memory = memory::limit_bytes(), history, quota, "limits");
 }
 
 /// The node's core, as it was found on a disk of this size.

@@ -4,8 +4,11 @@
 //! - [`signals`] lets process 1 of a container end like any other process.
 //! - With the feature `server`, `logging` writes structured logs, and `server` has the signals for
 //!   a graceful shutdown and the reports to systemd. `probes` serves metrics and health checks, on
-//!   the connections of `tcp`, and `metrics` writes their text.
+//!   the connections of `tcp`, and `metrics` writes their text. `huge_pages` keeps an idle server
+//!   small.
 
+#[cfg(feature = "server")]
+pub mod huge_pages;
 #[cfg(feature = "server")]
 pub mod logging;
 #[cfg(feature = "server")]

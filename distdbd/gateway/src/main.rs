@@ -9,13 +9,16 @@ use distdb_etcd::args::{self, Args, ParsedGatewayArgs};
 use distdb_etcd::migrate::MigrateArgs;
 use distdb_etcd::passwd::PasswdArgs;
 use distdb_etcd::{GatewayRunError, logging};
-use distdb_process::{server, signals};
+use distdb_process::{huge_pages, server, signals};
 
 /// Returns memory to the system after clients have disconnected.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    if huge_pages::are_oversized() {
+        huge_pages::turn_off();
+    }
     let words: Vec<_> = std::env::args_os().collect();
     if words.get(1).is_some_and(|word| word == "migrate") {
         return run_command(MigrateArgs::parse_from(&words[1..]).run());

@@ -1,5 +1,5 @@
-//! What the daemon knows for `status` and `explain`: slow disks and links, members whose disks have
-//! lost entries, and why links are down.
+//! What the daemon knows for `status` and `explain`: low memory, slow disks and links, members
+//! whose disks have lost entries, and why links are down.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use common::ops::status::{Check, Health, MemberProgress};
 
 use crate::driver::{Driver, shutdown};
 use crate::peers::link::round_trip::PeerLinkTimings;
+use crate::process::memory::MemoryShortage;
 
 /// A sync that takes this long is reported, as by the alert `DistdbDiskSlow`.
 const SLOW_SYNC: Duration = Duration::from_millis(100);
@@ -117,6 +118,7 @@ impl Driver {
         facts.extend(self.twins().map(|is| fact("twin", is)));
         facts.extend(self.address_faults().map(|is| fact("address", is)));
         facts.extend(self.forming_facts());
+        facts.extend(MemoryShortage::current().map(|it| low_memory(&own, it)));
         facts.extend(slow_disk(&own, self.node.sync_time(self.now())));
         for MemberTimingMeasurements { name, timing, has_fallen_back } in self.measured() {
             facts.extend(timing.sync.and_then(|sync| slow_disk(&name, sync)));
@@ -137,6 +139,15 @@ impl Driver {
         }
         facts
     }
+}
+
+fn low_memory(name: &NodeName, shortage: MemoryShortage) -> Fact {
+    let (used, limit) = (shortage.resident_bytes >> 20, shortage.limit_bytes >> 20);
+    let is = format!(
+        "{name} uses {used} of {limit} MiB, and may need twice that for a snapshot; add memory, \
+         or delete keys and lower --quota and --history-size"
+    );
+    fact("memory", is)
 }
 
 fn slow_disk(name: &NodeName, sync: Duration) -> Option<Fact> {

@@ -1,7 +1,6 @@
 //! The node's metrics, in Prometheus' text format. They are read at the time of a scrape, so there
 //! is no registry. No label holds a key (O7). `alerts.yml` has the rules that go with them.
 
-use std::fs;
 use std::time::{Duration, Instant};
 
 use common::ops::failure::ErrorCode;
@@ -14,6 +13,7 @@ use nix::time::{ClockId, clock_gettime};
 use crate::disk;
 use crate::driver::Driver;
 use crate::driver::diagnostics::MemberTimingMeasurements;
+use crate::process::memory::{self, MemoryShortage};
 
 /// The failures that are the node's or the cluster's fault, not the client's.
 const FAILURES: [ErrorCode; 10] = [
@@ -163,8 +163,10 @@ impl Driver {
         let help = "Time to write and sync the log. If high, give the node a faster disk.";
         page.family("distdb_disk_sync_duration_seconds", "histogram", help)
             .histogram("", &self.clients.meter.syncs);
-        let help = "The free part of the data's disk. If low, free space or delete keys.";
-        page.gauge("distdb_disk_free_ratio", help, self.disk_free());
+        if let Some(ratio) = disk::free_ratio(self.storage.disk().path()) {
+            let help = "The free part of the data's disk. If low, free space or delete keys.";
+            page.gauge("distdb_disk_free_ratio", help, ratio);
+        }
         let help = "Whether writes are refused for lack of space. If 1, free space or delete keys.";
         page.gauge("distdb_disk_full", help, u8::from(status.disk_full));
         let help = "Whether the node's files were deleted. If 1, run distdbctl explain at once.";
@@ -182,15 +184,14 @@ impl Driver {
             let help = "CPU time. If near a whole core, find the load with distdbctl top.";
             page.counter("process_cpu_seconds_total", help, Duration::from(cpu).as_secs_f64());
         }
-        if let Some(bytes) = resident_bytes() {
+        if let Some(bytes) = memory::resident_bytes() {
             let help = "Memory in use. If too high, lower --quota or --history-size.";
             page.gauge("process_resident_memory_bytes", help, bytes);
         }
-    }
-
-    fn disk_free(&self) -> f64 {
-        let (free, total) = disk::space(self.storage.disk().path()).unwrap_or((0, 1));
-        free as f64 / total as f64
+        if MemoryShortage::current().is_some() {
+            let help = "1 if it uses over half of its memory. If present, run distdbctl explain.";
+            page.gauge("distdb_memory_low", help, 1);
+        }
     }
 
     /// What `distdbctl top` shows.
@@ -210,7 +211,8 @@ impl Driver {
             now_us: micros(self.origin.elapsed()),
             reads: meter.reads,
             writes: meter.writes,
-            disk_free: self.disk_free(),
+            // The field can't be omitted, and an unknown size counts as unlimited.
+            disk_free: disk::free_ratio(self.storage.disk().path()).unwrap_or(1.0),
             prefixes: meter.busiest(Instant::now(), ROWS_MAX),
             locks,
             locks_held,
@@ -239,10 +241,4 @@ fn of_progress(status: &Status, page: &mut MetricsPage) {
         let state = progress.in_words().replace(' ', "_");
         page.sample(format_args!("{{member=\"{name}\",state=\"{state}\"}}"), 1);
     }
-}
-
-fn resident_bytes() -> Option<u64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let kib = status.split_once("VmRSS:")?.1.split_whitespace().next()?;
-    Some(kib.parse::<u64>().ok()? * 1024)
 }

@@ -14,7 +14,7 @@ use tokio::net::TcpListener;
 use crate::args::address::DEFAULT_PORT;
 use crate::args::{DaemonArgs, defaults};
 use crate::peers::address::is_loopback;
-use crate::process::DaemonError;
+use crate::process::{DaemonError, system_facts};
 
 /// The listener of a node whose address is detected. It limits the choice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -124,8 +124,9 @@ pub(crate) fn routing_to(targets: impl Iterator<Item = SocketAddr>) -> Vec<Socke
 
 /// The addresses of this machine, except for loopback and link-local ones.
 pub(crate) fn of_interfaces() -> Vec<SocketAddr> {
-    let read = |name| std::fs::read_to_string(format!("/proc/self/net/{name}")).unwrap_or_default();
-    let (routes, interfaces) = (read("fib_trie"), read("if_inet6"));
+    let routes = system_facts::read("/proc/self/net/fib_trie").unwrap_or_default();
+    let interfaces = system_facts::read_if_present("/proc/self/net/if_inet6".as_ref());
+    let interfaces = interfaces.unwrap_or_default();
     let mut all = Vec::new();
     // A line with an address is followed by one line for each of its routes.
     let mut last = None;
