@@ -4,8 +4,6 @@ use std::io::{self, Read};
 use std::net::Shutdown;
 use std::time::Instant;
 
-use distdb_client::raw::discovery;
-
 use crate::term::client::connection::NodeConnection;
 use crate::term::client::connection::remote::SshBridgeGreeting;
 use crate::term::client::sockets;
@@ -18,14 +16,9 @@ pub(crate) fn bridge(
     globals: &GlobalFlags,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let mut globals = globals.clone();
-    // A command over ssh has no profile that would name the directory of the system's daemon.
-    if globals.runtime_dir.is_none() && sockets::all(&globals).is_err() {
-        globals.runtime_dir = Some(discovery::SYSTEM.into());
-    }
     let deadline = Instant::now() + globals.timeout;
     let mut stream =
-        match sockets::one(&globals).and_then(|it| NodeConnection::open(&globals, &it, deadline)) {
+        match sockets::one(globals).and_then(|it| NodeConnection::open(globals, &it, deadline)) {
             Ok(connection) => connection.into_stream(),
             Err(error) => return output.json(&greeting(&error)).map(|()| error.exit()),
         };

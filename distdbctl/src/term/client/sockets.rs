@@ -5,13 +5,14 @@
 //! prefers the flag.
 
 use std::ffi::OsString;
-use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::{env, fs};
 
 use common::identity::NodeName;
 use common::ops::failure::{ErrorCode, Failure};
-use distdb_client::raw::discovery::{self, SOCKET, sockets_in};
+use distdb_client::raw::discovery::{self, SOCKET, SYSTEM, sockets_in};
+use nix::unistd::{User, geteuid};
 
 use crate::term::arguments;
 use crate::term::error::{CliError, LocalErrorCode};
@@ -128,10 +129,32 @@ fn no_socket(runtime_dir: &Path) -> CliError {
     )
 }
 
+/// A user who runs no daemon of their own gets the system's directory.
 fn runtime_dir(globals: &GlobalFlags) -> Result<PathBuf, CliError> {
-    let is_root = nix::unistd::geteuid().is_root();
-    let of_session = std::env::var_os("XDG_RUNTIME_DIR");
-    runtime_dir_of(globals.runtime_dir.clone(), is_root, of_session)
+    let is_root = geteuid().is_root();
+    let own = runtime_dir_of(globals.runtime_dir.clone(), is_root, env::var_os("XDG_RUNTIME_DIR"));
+    if is_root || globals.runtime_dir.as_ref().is_some_and(|dir| !dir.is_empty()) {
+        return own;
+    }
+    // Without a daemon of the system, the user's first one may be about to create its directory.
+    let may_be_own = own.as_ref().is_ok_and(|dir| dir.exists() || !Path::new(SYSTEM).exists());
+    if may_be_own || has_private_daemon() { own } else { Ok(SYSTEM.into()) }
+}
+
+/// Whether this user has a default directory of distdbd. Then the system's daemon, which may belong
+/// to another cluster, must not get the requests for a private one that is down.
+fn has_private_daemon() -> bool {
+    let variable = |name| env::var_os(name).filter(|dir| !dir.is_empty()).map(PathBuf::from);
+    let in_home = |home: PathBuf| home.join(".local/state/distdb");
+    let directories = [
+        variable("DISTDB_DATA_DIR"),
+        variable("XDG_STATE_HOME").map(|state| state.join("distdb")),
+        variable("HOME").map(in_home),
+        // Under cron and su, the variables may be missing, or be those of another user.
+        User::from_uid(geteuid()).ok().flatten().map(|user| in_home(user.dir)),
+        Some(format!("/run/user/{}/distdb", geteuid()).into()),
+    ];
+    directories.iter().flatten().any(|dir| dir.exists())
 }
 
 /// The first that is there and not empty.
@@ -142,8 +165,9 @@ fn runtime_dir_of(
 ) -> Result<PathBuf, CliError> {
     discovery::runtime_dir(given, is_root, of_session).ok_or_else(|| {
         let message = "no runtime directory: neither DISTDB_RUNTIME_DIR nor XDG_RUNTIME_DIR is set";
-        CliError::new(LocalErrorCode::Ambiguous, message)
-            .with_hint("set one, or use --runtime-dir (systemd: /run/distdb)")
+        CliError::new(LocalErrorCode::Ambiguous, message).with_hint(
+            "set one for your own daemon, or use --runtime-dir /run/distdb for the system's",
+        )
     })
 }
 
