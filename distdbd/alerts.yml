@@ -144,6 +144,13 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the quota are in use. Delete keys, or raise --quota."
 
+      - alert: DistdbMemoryLow
+        expr: distdb_memory_low == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses over half of its memory, and may need twice that. Add memory, or delete keys."
+
       - alert: DistdbRequestsSlow
         expr: >
           rate(distdb_slow_requests_total[5m])
@@ -177,7 +184,14 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.instance }} is wrong. Check its time service."
 
-      # There is no such metric before the first backup.
+      # There is no age before the first backup. A new cluster gets the same time as for the next one.
+      - alert: DistdbBackupMissing
+        expr: count by (job) (distdb_keys) unless on (job) distdb_backup_age_seconds
+        for: 26h
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster has never had a backup. Enable distdb-backup@NAME on a member."
+
       - alert: DistdbBackupOld
         expr: distdb_backup_age_seconds > 26 * 3600
         for: 10m

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Each fault fires exactly its own alert. node1 is scraped before and after the fault, and promtool
-# runs the rules as if the fault lasted for half an hour.
+# runs the rules as if the fault lasted for half an hour, or for $minutes.
 
 load common
 
@@ -51,14 +51,15 @@ shows() {
 only() {
     [ -e after ] || scrape >after
     {
-        echo "{rule_files: ['$root/distdbd/alerts.yml'], tests: [{interval: 1m, input_series: ["
-        awk 'NR == FNR { before[$1] = $2; next }
+        echo "{rule_files: ['$root/distdbd/alerts.yml'], evaluation_interval: $((${minutes:-30} / 30))m,"
+        echo "tests: [{interval: 1m, input_series: ["
+        awk -v minutes="${minutes:-30}" 'NR == FNR { before[$1] = $2; next }
             { step = $1 ~ /_(total|bucket|sum|count)($|\{)/ ? $2 - before[$1] : 0 }
             $1 == "distdb_clock_seconds" { step = 60 }
             { sub(/\{/, "{job=\"distdb\",", $1) || $1 = $1 "{job=\"distdb\"}" }
-            { printf "{series: \047%s\047, values: \047%f+%fx30\047},\n", $1, $2, step }' before after
+            { printf "{series: \047%s\047, values: \047%f+%fx%d\047},\n", $1, $2, step, minutes }' before after
         echo "], promql_expr_test: [{expr: 'group by (alertname) (ALERTS{alertstate=\"firing\"})',"
-        echo "eval_time: 30m, exp_samples: [${1:+{labels: '{alertname=\"$1\"\}', value: 1\}}]}]}]}"
+        echo "eval_time: ${minutes:-30}m, exp_samples: [${1:+{labels: '{alertname=\"$1\"\}', value: 1\}}]}]}]}"
     } >test.yml
     promtool test rules test.yml
 }
@@ -215,6 +216,22 @@ only() {
     begin 1 --quota 1M
     head -c 900000 /dev/zero | ctl put big
     only DistdbQuotaFilling
+}
+
+# machine.bats shows that a node reports it.
+@test "the memory runs low" {
+    begin 1
+    sed '$a distdb_memory_low 1' before >after
+    only DistdbMemoryLow
+}
+
+@test "a day passes without a first backup" {
+    begin 1
+    cp before after
+    minutes=1560 only DistdbBackupMissing
+    ctl backup saved
+    ctl metrics | grep ^distdb_backup_age_seconds >>after
+    minutes=1560 only ''
 }
 
 @test "clients take nearly all connections" {
