@@ -29,6 +29,10 @@
       ansible.builtin.import_tasks: tasks/node.yml
       when: not distdb_is_running
 
+    # This may need the votes of the nodes that were down, and the empty ones wait for it.
+    - name: Make the cluster accept the secret
+      ansible.builtin.import_tasks: tasks/secret.yml
+
     - name: Create the cluster, unless a node has one
       ansible.builtin.command: distdbctl --node {{ inventory_hostname }} init --output json --timeout 1m
       register: distdb_init
