@@ -17,6 +17,11 @@ MINUTES ?= 30
 OPS ?= 20000
 PREFIX ?= /usr/local
 DESTDIR ?=
+# One architecture for `make dist`. Other tools export this name, so only the command line sets it.
+ARCH =
+# For the packages: `make install` takes the programs of this directory, and runs them with EMULATOR.
+PREBUILT =
+EMULATOR =
 # Files of shell tests at a time, beside half as many integration tests: they mostly wait.
 JOBS ?= $(shell echo $$((3 * $$(nproc))))
 # Of the simulator. With `dev`, it is the one that `make test` has built.
@@ -27,6 +32,7 @@ export MALLOC_CONF ?= thp:always,metadata_thp:always
 
 BUILT := $(shell realpath -ms "$(or $(CARGO_TARGET_DIR),target)")
 RELEASE := $(BUILT)/release
+INSTALLED = $(or $(PREBUILT),$(RELEASE))
 PROGRAMS := -p distdbd -p distdbctl -p distdb-etcd -p distdb-dns
 BINARIES := {distdbd,distdbctl,distdb-etcd,distdb-dns}
 # `make cluster ETCD=1` starts a gateway for etcd's clients beside each node.
@@ -48,12 +54,12 @@ BUILD_KIT := $(if $(filter dev,$(PROFILE)),$(BUILD_DEV),cargo build --locked --p
 AS_CLIPPY := RUSTC_WORKSPACE_WRAPPER="$$(rustup which clippy-driver 2>/dev/null)" \
     CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
 BUILD_DOCS := $(AS_CLIPPY) RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps --quiet
-SCRIPTS := .ci/run .ci/tools .ci/advisories $(wildcard tests/*.sh tests/bench/*sh spec/*.sh tests/bats/*.bash) \
+SCRIPTS := .ci/run .ci/tools .ci/advisories .ci/release $(wildcard tests/*.sh tests/bench/*sh spec/*.sh tests/bats/*.bash) \
     tests/jinja/judge.sh \
     $(wildcard tests/compat/*.sh tests/compat/*.bash distdbd/*.sh distdbd/debian/*.sh) \
     $(wildcard tests/etcd-clients/*.sh tests/etcd-clients/*.bash tests/etcd-clients/scenarios/*) \
     $(wildcard tests/*.bash tests/rehearsal/*sh tests/rehearsal/*/*sh) \
-    $(addprefix distdbd/debian/,config postinst prerm postrm)
+    $(wildcard distdbd/dist/*) $(addprefix distdbd/debian/,config postinst prerm postrm)
 # Within a file, bats waits a second for each free slot. With one job, it refuses that flag.
 BATS := bats --jobs $(JOBS) $(if $(filter-out 1,$(JOBS)),--no-parallelize-within-files)
 # The longest start first, so that none runs alone at the end. These are small, but slow.
@@ -64,16 +70,12 @@ DRAWN := $(if $(SEED),--seed $(SEED),--seed $(FIRST) --seeds $(SEEDS))
 # Not known to shellcheck: what bats and common.bash define, and that each test is a process.
 BATS_EXCLUDED := SC2004,SC2016,SC2030,SC2031,SC2034,SC2154,SC2317
 COMMA := ,
-LGPL := /usr/share/common-licenses/LGPL-2.1
 PACKAGE = $(abspath $(or $(DEB),$(shell ls -t $(BUILT)/distdb_*.deb | head -n 1)))
+CHECKED_ARCHIVE = $(abspath $(or $(ARCHIVE),$(if $(DEB),,$(shell ls -t $(BUILT)/distdb-*.tar.gz | head -n 1))))
 UNITS := lib/systemd/system
-# The C file comes after rustc's libraries, so libc is named again; -lc would be the shared one.
-# Left to itself, getrandom looks for its call with dlsym, finds none, and needs /dev/random.
-STATIC := -C target-feature=+crt-static -C strip=symbols --cfg getrandom_backend="linux_getrandom" \
-    -C link-arg=$(CURDIR)/distdbd/src/static_nss.c -C link-arg=-l:libc.a
 
 .PHONY: bench-limits build build-quick test cluster cluster-stop verify fix public-items spec spec-quick spec-full sim sim-fleet sim-operator trace-check trace-quick fuzz fuzz-quick \
-    check-all compat soak upgrade nginx haproxy resolvers bench-dns client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-queue bench-agents bench-members measure install deb deb-check rehearsal static image manual clean help
+    check-all compat soak upgrade nginx haproxy resolvers bench-dns client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-queue bench-agents bench-members measure install deb deb-check rehearsal static image archive dist arm64-check manual clean help
 
 ##@ Everyday
 
@@ -119,11 +121,14 @@ verify: ## check format, lints, docs, public items, licences, shell scripts and 
 	else \
 	    echo 'warning: ansible-lint is missing; the playbook was not checked' >&2; \
 	fi
+	@! command -v actionlint >/dev/null || actionlint .github/workflows/*.yml
 	tests/tidy.sh
 
 # With sudo, cargo is often out of reach: then what `make build` has built before is installed.
 install: ## install below DESTDIR and PREFIX=/usr/local, systemd units included
-	@if command -v cargo >/dev/null; then \
+	@if [ -n "$(PREBUILT)" ]; then \
+	    [ -e $(PREBUILT)/licenses.txt ] || distdbd/licenses.sh $(PREBUILT); \
+	elif command -v cargo >/dev/null; then \
 	    $(MAKE) --no-print-directory build; \
 	    [ -e $(RELEASE)/licenses.txt ] || distdbd/licenses.sh $(RELEASE); \
 	elif [ ! -e $(RELEASE)/distdbd.d ] || [ ! -e $(RELEASE)/licenses.txt ]; then \
@@ -137,7 +142,7 @@ install: ## install below DESTDIR and PREFIX=/usr/local, systemd units included
 	    $(DESTDIR)$(PREFIX)/share/bash-completion/completions \
 	    $(DESTDIR)$(PREFIX)/share/zsh/site-functions \
 	    $(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d
-	install -m 0755 $(RELEASE)/$(BINARIES) $(DESTDIR)$(PREFIX)/bin
+	install -m 0755 $(INSTALLED)/$(BINARIES) $(DESTDIR)$(PREFIX)/bin
 	for unit in distdbd/systemd/*@.*; do \
 	    sed 's|/usr/local/|$(PREFIX)/|' $$unit >$(DESTDIR)$(PREFIX)/$(UNITS)/$${unit##*/}; \
 	done
@@ -147,14 +152,14 @@ install: ## install below DESTDIR and PREFIX=/usr/local, systemd units included
 	install -Dm 0644 -t $(DESTDIR)$(PREFIX)/share/distdb/ansible distdbd/ansible/*.*
 	install -Dm 0644 -t $(DESTDIR)$(PREFIX)/share/distdb/ansible/tasks distdbd/ansible/tasks/*
 	install -m 0644 distdbd/CHANGELOG.md distdbd/LICENSE-* distdbd/NOTICE $(DESTDIR)$(PREFIX)/share/doc/distdb
-	install -m 0644 $(RELEASE)/{crates,licenses}.txt $(DESTDIR)$(PREFIX)/share/doc/distdb
-	$(RELEASE)/distdbctl completion bash \
+	install -m 0644 $(INSTALLED)/{crates,licenses}.txt $(DESTDIR)$(PREFIX)/share/doc/distdb
+	$(EMULATOR) $(INSTALLED)/distdbctl completion bash \
 	    >$(DESTDIR)$(PREFIX)/share/bash-completion/completions/distdbctl
-	$(RELEASE)/distdbctl completion zsh \
+	$(EMULATOR) $(INSTALLED)/distdbctl completion zsh \
 	    >$(DESTDIR)$(PREFIX)/share/zsh/site-functions/_distdbctl
-	$(RELEASE)/distdbctl completion fish \
+	$(EMULATOR) $(INSTALLED)/distdbctl completion fish \
 	    >$(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d/distdbctl.fish
-	$(RELEASE)/distdbctl man $(DESTDIR)$(PREFIX)/share/man
+	$(EMULATOR) $(INSTALLED)/distdbctl man $(DESTDIR)$(PREFIX)/share/man
 
 ##@ Development
 
@@ -180,7 +185,7 @@ clean: cluster-stop ## stop the cluster, and remove what was built and what it l
 	rm -rf run
 
 help: ## list the targets
-	@sed -nE 's/^##@ (.*)/\n\1:/p; s/^([a-z-]+):[^#]*## (.*)/make \1\t\2/p' $(MAKEFILE_LIST) | \
+	@sed -nE 's/^##@ (.*)/\n\1:/p; s/^([a-z0-9-]+):[^#]*## (.*)/make \1\t\2/p' $(MAKEFILE_LIST) | \
 	    expand -t 20 | tail -n +2
 
 ##@ Models, simulation and fuzzing
@@ -342,29 +347,33 @@ measure: $(if $(DISTDB_BIN),,build) ## measure failover, a million keys, restart
 
 ##@ Packages
 
-deb: ## build the Debian package, target/distdb_VERSION_ARCH.deb
-	@.ci/tools dpkg-shlibdeps
-	distdbd/debian/build.sh $(BUILT)
+dist: ## write archives, Debian packages and images for amd64 and arm64, or one ARCH, and SHA256SUMS to target/dist; STATIC_BIN=DIR DYNAMIC_BIN=DIR
+	@distdbd/dist/all.sh "$(BUILT)" "$(ARCH)"
 
-deb-check: $(if $(DEB),,deb) ## as root: install, upgrade and purge it, or DEB=FILE, in a booted Debian container
-	@.ci/tools bats curl dig ip debootstrap systemd-nspawn
+deb: ## build the Debian package, target/distdb_VERSION_ARCH.deb, or pack the programs in DYNAMIC_BIN=DIR
+	@.ci/tools dpkg-shlibdeps
+	distdbd/debian/build.sh $(BUILT) "$(DYNAMIC_BIN)"
+
+deb-check: $(if $(DEB),,deb $(if $(ARCHIVE),,archive)) ## as root: install, upgrade and purge it, and install the archive, in a booted Debian container; DEB=FILE ARCHIVE=FILE
+	@.ci/tools bats curl dig ip jq debootstrap systemd-nspawn
 	mkdir -p $(BUILT)
-	DISTDB_DEB=$(PACKAGE) DISTDB_BIN=$(BUILT) bats tests/package.bats
+	DISTDB_DEB=$(PACKAGE) DISTDB_ARCHIVE=$(CHECKED_ARCHIVE) DISTDB_BIN=$(BUILT) \
+	    bats tests/package.bats tests/installed.bats
+
+arm64-check: ## run a sample of the shell tests on the arm64 programs under emulation, and mix them with this machine's; ARM64_BIN=DIR DISTDB_BIN=DIR ONLY=data,txn
+	@.ci/tools bats jq socat curl dig openssl
+	$(if $(ARM64_BIN),,distdbd/dist/compile.sh static "$(BUILT)" "$(BUILT)/static-arm64" arm64)
+	$(if $(DISTDB_BIN),,$(BUILD_DEV))
+	@DISTDB_BIN="$(or $(DISTDB_BIN),$(BUILT)/debug)" tests/emulated.sh "$(or $(ARM64_BIN),$(BUILT)/static-arm64)" "$(ONLY)"
 
 rehearsal: $(if $(DEB),,deb) ## as root: upgrade, restart and break a packaged cluster under Kubernetes and Patroni; 30 minutes; ONLY=STEP,... DEB=FILE OLD_DEB=FILE IMAGE=FILE
 	@tests/rehearsal/run.sh "$(PACKAGE)" "$(ONLY)"
 
-# Only with --target do the flags spare build scripts and macros, which can't be static.
 static: ## build the programs in target/static, where they need no library
-	@.ci/tools cargo cc
-	host=$$(rustc --print host-tuple); \
-	RUSTFLAGS='$(STATIC)' cargo build --release --locked --target $$host $(PROGRAMS); \
-	install -Dt $(BUILT)/static $(BUILT)/$$host/release/$(BINARIES)
-	install -m 0644 -t $(BUILT)/static distdbd/LICENSE-* distdbd/NOTICE
-	distdbd/licenses.sh $(BUILT)/static
-	printf '\nThese binaries contain %s.\n' "$$(ldd --version | sed -n '1s/^ldd/glibc/p')" >>$(BUILT)/static/NOTICE
-	[ ! -e $(LGPL) ] || install -m 0644 $(LGPL) $(BUILT)/static/LICENSE-glibc
-	! readelf --dynamic $(BUILT)/static/$(BINARIES) | grep NEEDED
+	distdbd/dist/compile.sh static "$(BUILT)" "$(BUILT)/static"
+
+archive: $(if $(STATIC_BIN),,static) ## pack them, or those in STATIC_BIN=DIR, with an installer, as target/distdb-VERSION-linux-ARCH.tar.gz
+	@distdbd/dist/archive.sh "$(or $(STATIC_BIN),$(BUILT)/static)" "$(BUILT)"
 
 image: $(if $(STATIC_BIN),,static) ## pack them, or those in STATIC_BIN=DIR, as a container image, target/distdb_VERSION_ARCH.tar
 	@distdbd/image.sh "$(or $(STATIC_BIN),$(BUILT)/static)" "$(BUILT)"

@@ -9,31 +9,12 @@ export LC_ALL=C
 
 programs=$1 folder=$2
 here=$(dirname "${BASH_SOURCE[0]}")
+# shellcheck source=distdbd/dist/architectures.bash
+source "$here/dist/architectures.bash"
 
 # The usual one of images without a base. Kubernetes needs a number to see that it is not root.
 USER_ID=65532
 MEDIA=application/vnd.oci.image
-
-die() {
-    echo "image.sh: $1" >&2
-    exit 65
-}
-
-architecture_of() {
-    local headers
-    headers=$(readelf --file-header --program-headers "$1") || die "$1 is not a program"
-    case $headers in
-        *INTERP*) die "$1 needs shared libraries, which the image lacks; use those of make static" ;;
-        *'Advanced Micro Devices'*) echo amd64 ;;
-        *AArch64*) echo arm64 ;;
-        *) die "$1 is neither for amd64 nor for arm64" ;;
-    esac
-}
-
-# The same commit and programs give the same image.
-archive() {
-    tar --format=ustar --sort=name --mtime="@$SOURCE_DATE_EPOCH" --numeric-owner --owner=0 --group=0 "$@"
-}
 
 # Stores stdin, and prints its hash.
 add_blob() {
@@ -49,8 +30,7 @@ describe() {
 }
 
 : "${SOURCE_DATE_EPOCH:=$(git -C "$here" log -1 --format=%ct 2>/dev/null || date +%s)}"
-version=$(sed -n 's/^version = "\(.*\)"$/\1/p' "$here/../Cargo.toml")
-architecture=$(architecture_of "$programs/distdbd")
+architecture=$(architecture_of "$programs")
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 tree=$work/tree blobs=$work/blobs/sha256
@@ -58,8 +38,8 @@ mkdir -p "$folder" "$blobs" "$tree"/{etc,run,tmp,var/lib,usr/{bin,share/doc/dist
 chmod 1777 "$tree/tmp"
 
 for program in "$programs"/distdb{d,ctl,-etcd,-dns}; do
-    its=$(architecture_of "$program")
-    [ "$its" = "$architecture" ] || die "$program is for $its, but distdbd for $architecture"
+    [[ $(readelf --program-headers "$program") != *INTERP* ]] ||
+        die 65 "$program needs shared libraries, which the image lacks; use those of make static"
     install "$program" "$tree/usr/bin"
 done
 for file in {"$here","$programs"}/{LICENSE-*,NOTICE} "$programs"/{crates,licenses}.txt; do
@@ -67,10 +47,10 @@ for file in {"$here","$programs"}/{LICENSE-*,NOTICE} "$programs"/{crates,license
 done
 printf '%s\n' root:x:0:0::/: "distdb:x:$USER_ID:$USER_ID::/var/lib/distdb:" >"$tree/etc/passwd"
 printf '%s\n' root:x:0: "distdb:x:$USER_ID:" >"$tree/etc/group"
-archive -cf "$work/layer" -C "$tree" etc run tmp usr var
+reproducible_tar -cf "$work/layer" -C "$tree" etc run tmp usr var
 # A new volume gets the owner of its directory.
 mkdir "$tree"/{run,var/lib}/distdb
-archive -rf "$work/layer" -C "$tree" --owner=$USER_ID --group=$USER_ID {run,var/lib}/distdb
+reproducible_tar -rf "$work/layer" -C "$tree" --owner=$USER_ID --group=$USER_ID {run,var/lib}/distdb
 layer=$(add_blob <"$work/layer")
 
 # With --data-dir, a node keeps its name if its container gets another host name.
@@ -115,6 +95,6 @@ cat >"$work/manifest.json" <<END
 [{"Config": "blobs/sha256/$config", "RepoTags": ["$name"], "Layers": ["blobs/sha256/$layer"]}]
 END
 echo '{"imageLayoutVersion": "1.0.0"}' >"$work/oci-layout"
-archive -cf "$work/image" -C "$work" oci-layout index.json manifest.json blobs
+reproducible_tar -cf "$work/image" -C "$work" oci-layout index.json manifest.json blobs
 mv "$work/image" "$folder/distdb_${version}_$architecture.tar"
 echo "$folder/distdb_${version}_$architecture.tar"

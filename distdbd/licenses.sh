@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Writes two files about the crates that the programs contain:
-#   distdbd/licenses.sh FOLDER
+#   distdbd/licenses.sh FOLDER [TRIPLE]    TRIPLE is Rust's target, by default this machine
 # crates.txt has their names, versions and licences. licenses.txt has their licence texts and
 # notices, from the crates' own files; a text that several crates share appears once.
 set -euo pipefail
@@ -8,17 +8,18 @@ export LC_ALL=C
 
 mkdir -p "$1"
 folder=$(realpath "$1")
+triple=${2:-$(rustc --print host-tuple)}
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 # Those of the workspace have a path in parentheses.
 crates() {
     cargo tree --locked -p distdbd -p distdbctl -p distdb-etcd -p distdb-dns --edges normal,no-proc-macro \
-        --prefix none --format '{p}: {l}' | sed -E '/^$|\(\//d; s/ \(\*\)$//' | sort -u
+        --target "$triple" --prefix none --format '{p}: {l}' | sed -E '/^$|\(\//d; s/ \(\*\)$//' | sort -u
 }
 
 # Lines of "NAME vVERSION", a tab, and the directory of its source. Building must not need jq.
 directories() {
-    cargo metadata --locked --format-version 1 --filter-platform "$(rustc --print host-tuple)" |
+    cargo metadata --locked --format-version 1 --filter-platform "$triple" |
         grep -oE '\{"name":"[^"]+","version":"[^"]+"|"manifest_path":"[^"]+"' | paste - - |
         awk -F '"' '{ sub(/\/Cargo.toml$/, "", $12); print $4 " v" $8 "\t" $12 }'
 }

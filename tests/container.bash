@@ -29,6 +29,6 @@ has_booted() {
 
 # Runs a script as root in the container of $init, in its home: the argument, or else stdin.
 inside() {
-    nsenter --all --target "$init" env -i -C /root PATH=/usr/sbin:/usr/bin HOME=/root \
+    nsenter --all --target "$init" env -i -C /root PATH=/usr/local/bin:/usr/sbin:/usr/bin HOME=/root \
         DEBIAN_FRONTEND=noninteractive bash -eo pipefail -c "${1:-$(cat)}"
 }

@@ -1,22 +1,31 @@
 #!/usr/bin/env bash
 # Packs what `make install` installs as FOLDER/distdb_VERSION_ARCH.deb. It needs no root.
-#   distdbd/debian/build.sh FOLDER
+#   distdbd/debian/build.sh FOLDER [PROGRAMS]    PROGRAMS has prebuilt ones, of any architecture
 set -euo pipefail
+shopt -s inherit_errexit
 umask 022
 
 mkdir -p "$1"
 folder=$(realpath "$1")
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+programs=${2:+$(realpath "$2")}
+# shellcheck source=distdbd/dist/architectures.bash
+source "$(dirname "${BASH_SOURCE[0]}")/../dist/architectures.bash"
+cd "$checkout"
 
 maintainer=$(distdbd/debian/maintainer.sh)
-version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
-architecture=$(dpkg --print-architecture)
+if [ -n "$programs" ]; then
+    architecture=$(architecture_of "$programs")
+    select_architecture "$architecture"
+else
+    architecture=$(dpkg --print-architecture)
+    select_architecture
+fi
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 # Where dpkg's tools look for a package's files.
 tree=$work/debian/distdb
-make --no-print-directory --silent install PREFIX=/usr DESTDIR="$tree"
+install_tree "$programs" /usr "$tree"
 # The same commit and binaries give the same package. This follows the build, because a new value
 # makes cargo compile the C libraries again, and all that uses them.
 : "${SOURCE_DATE_EPOCH:=$(git log -1 --format=%ct 2>/dev/null || date +%s)}"
@@ -29,7 +38,7 @@ control=$(<distdbd/debian/control)
 cd "$tree"
 # tmpfiles makes it, with its mode.
 rmdir etc/distdb etc
-strip --remove-section=.comment usr/bin/*
+"${cross}strip" --remove-section=.comment usr/bin/*
 mv usr/share/zsh/{site-functions,vendor-completions}
 doc=usr/share/doc/distdb
 cat $doc/NOTICE - $doc/LICENSE-MIT >$doc/copyright <<END
@@ -52,7 +61,10 @@ gzip -9n $doc/changelog $doc/CHANGELOG.md $doc/licenses.txt usr/share/man/*/*
 find usr -type f | LC_ALL=C sort | xargs md5sum >DEBIAN/md5sums
 # It wants the control file of a source package, but needs nothing of it.
 touch "$work/debian/control"
-libraries=$(cd "$work" && dpkg-shlibdeps -O "$tree"/usr/bin/*)
+libraries=$(cd "$work" && DEB_HOST_ARCH=$architecture \
+    dpkg-shlibdeps ${cross:+"-l/usr/${cross%-}/lib"} -O "$tree"/usr/bin/*)
+# The libraries of a cross compiler have other package names than on their own architecture.
+libraries=$(sed -E "s/:$architecture|-$architecture-cross//g" <<<"$libraries")
 # The name is inserted as text: sed would read & and / in it.
 control=${control/@MAINTAINER@/"$maintainer"}
 sed "s/@VERSION@/$version/; s/@ARCHITECTURE@/$architecture/; s/@LIBRARIES@/${libraries#*=}/
