@@ -84,8 +84,7 @@ read_limits() {
     eventually grep -q "WARN.*can't read /proc/self/status" node1.log
     [ "$(grep -c "WARN.*can't read /proc/self/cgroup" node1.log)" = 1 ]
     grep -E ' memory=[1-9]' node1.log
-    ctl put settled yes
-    rm -r data-node1
+    mv data-node1 gone
     ctl metrics >page
     refute grep ^distdb_disk_free_ratio page
 }
@@ -106,7 +105,7 @@ explain_has() {
     done
     eventually explain_has ' of 160 MiB'
     ctl metrics | grep -x 'distdb_memory_low 1'
-    ctl health
+    eventually ctl health
     limit unit/memory.max max
     eventually refute explain_has memory
     [[ $(ctl metrics) != *distdb_memory_low* ]]
@@ -187,7 +186,6 @@ start_system_daemon() {
     while read -r own variable; do
         mkdir -p "$own"
         expect 68 as_user "$variable" distdbctl --timeout 100ms get k
-        expect 68 as_user "$variable" distdbctl --timeout 100ms bridge </dev/null
         rmdir "$own"
     done <<EOF
 session/distdb XDG_RUNTIME_DIR=$dir/session
@@ -196,4 +194,15 @@ home/.local/state/distdb HOME=$dir/home
 state/distdb XDG_STATE_HOME=$dir/state
 data DISTDB_DATA_DIR=$dir/data
 EOF
+}
+
+@test "--host still reaches the system's daemon if the user's own is down, with a warning" {
+    start_system_daemon
+    expect 0 as_user HOME="$dir/home" distdbctl bridge </dev/null
+    [[ $output == '"Connected"' && -z $stderr ]]
+    mkdir -p home/.local/state/distdb
+    expect 0 as_user HOME="$dir/home" distdbctl bridge </dev/null
+    [[ $output == '"Connected"' && $stderr == *'own daemon is down'* ]]
+    expect 0 as_user HOME="$dir/home" distdbctl --runtime-dir /run/distdb bridge </dev/null
+    [[ $output == '"Connected"' && -z $stderr ]]
 }

@@ -130,7 +130,7 @@ fn no_socket(runtime_dir: &Path) -> CliError {
 }
 
 /// A user who runs no daemon of their own gets the system's directory.
-fn runtime_dir(globals: &GlobalFlags) -> Result<PathBuf, CliError> {
+pub(crate) fn runtime_dir(globals: &GlobalFlags) -> Result<PathBuf, CliError> {
     let is_root = geteuid().is_root();
     let own = runtime_dir_of(globals.runtime_dir.clone(), is_root, env::var_os("XDG_RUNTIME_DIR"));
     if is_root || globals.runtime_dir.as_ref().is_some_and(|dir| !dir.is_empty()) {
