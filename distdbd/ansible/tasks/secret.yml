@@ -7,7 +7,11 @@
   failed_when: false
 
 - name: Add the secret through a member
-  when: distdb_started.rc == 0 and (distdb_started.stdout | from_json).result.cluster is string
+  when:
+    - distdb_started.rc == 0
+    - (distdb_started.stdout | from_json).result.cluster is string
+    # Older versions lack the command, and are upgraded only in the next play.
+    - (distdb_started.stdout | from_json).result.version is version('0.4.0', '>=')
   block:
     # The node's own file is replaced only once the cluster has accepted the secret.
     - name: Copy the secret for the command
