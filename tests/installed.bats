@@ -79,7 +79,7 @@ limits_of() {
     install_package
     one_member
     ctl put k kept
-    inside 'hostname node1; mkdir /srv/disk; mount -t tmpfs tmpfs /srv/disk
+    inside 'hostname node1; mkdir /srv/disk; mount -t tmpfs tmpfs /srv/disk; mkdir /srv/disk/distdb
         echo DISTDB_DATA_DIR=/srv/disk >>/etc/distdb/node1.env
         systemctl restart distdbd@node1'
     holds node1 k kept
