@@ -364,7 +364,7 @@ arm64-check: ## run a sample of the shell tests on the arm64 programs under emul
 	@.ci/tools bats jq socat curl dig openssl
 	$(if $(ARM64_BIN),,distdbd/dist/compile.sh static "$(BUILT)" "$(BUILT)/static-arm64" arm64)
 	$(if $(DISTDB_BIN),,$(BUILD_DEV))
-	@DISTDB_BIN="$(or $(DISTDB_BIN),$(BUILT)/debug)" tests/emulated.sh "$(or $(ARM64_BIN),$(BUILT)/static-arm64)" "$(ONLY)"
+	@DISTDB_BIN="$(abspath $(or $(DISTDB_BIN),$(BUILT)/debug))" tests/emulated.sh "$(or $(ARM64_BIN),$(BUILT)/static-arm64)" "$(ONLY)"
 
 rehearsal: $(if $(DEB),,deb) ## as root: upgrade, restart and break a packaged cluster under Kubernetes and Patroni; 30 minutes; ONLY=STEP,... DEB=FILE OLD_DEB=FILE IMAGE=FILE
 	@tests/rehearsal/run.sh "$(PACKAGE)" "$(ONLY)"

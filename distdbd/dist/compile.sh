@@ -20,8 +20,10 @@ cd "$checkout"
 compiler=cc
 if [ -n "$cross" ]; then
     compiler=${cross}gcc linker=CARGO_TARGET_${triple//-/_}_LINKER
-    linker=${linker^^}
-    export "$linker=${!linker:-$compiler}"
+    # Without the second variable, crates with C code would take CC, which conda sets for the host.
+    for variable in "${linker^^}" "CC_${triple//-/_}"; do
+        export "$variable=${!variable:-$compiler}"
+    done
 fi
 [ "$linking" = dynamic ] || export RUSTFLAGS=$STATIC_FLAGS
 # Only with --target do the flags spare build scripts and macros, which can't be static. Without it,

@@ -6,6 +6,8 @@ load common
 
 built=$BATS_FILE_TMPDIR
 dist=$built/dist
+# Outside a git checkout, the files would get the current time.
+export SOURCE_DATE_EPOCH=1700000000
 
 make_dist() {
     DEBFULLNAME=Packaging DEBEMAIL=packaging@distdb.test MAKEFLAGS='' make -s -C "$root" dist \

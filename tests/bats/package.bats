@@ -132,6 +132,14 @@ END
     [ "$(<machine/etc/distdb/node1.env)" = mine ]
 }
 
+@test "installing warns if the files of the archive hide those of the package" {
+    expect 0 maintain postinst configure ''
+    [ -z "$stderr" ]
+    install -D /dev/null machine/usr/local/lib/systemd/system/distdbd@.service
+    expect 0 maintain postinst configure ''
+    [[ $stderr == *'another installation hides'* ]]
+}
+
 @test "an upgrade stops nothing, and restarts a node when the one before serves again" {
     maintain prerm upgrade 9
     [ ! -s calls ]
