@@ -42,7 +42,7 @@ use crate::disk::snapshot_writer::{SnapshotWriteResult, SnapshotWriter};
 use crate::disk::write_queue::BackgroundWriteDisk;
 use crate::driver::requests::backup::BackupStreams;
 use crate::driver::requests::explain::PendingExplainRequests;
-use crate::driver::requests::{invite, login_throttle};
+use crate::driver::requests::{audit_log, invite, login_throttle};
 use crate::driver::wakeup::{EventLoopWaitState, EventLoopWakeReason};
 use crate::fault::FaultInjector;
 use crate::join::discovery::PendingClusterInit;
@@ -93,6 +93,7 @@ pub(crate) struct Driver {
     pub(crate) spare_answers: Vec<(RequestId, Answer)>,
     pub(crate) backups: BackupStreams,
     pub(crate) pending_explains: PendingExplainRequests,
+    pub(crate) audit_log: audit_log::AuditLog,
     pub(crate) login_throttle: login_throttle::LoginThrottle,
     /// The last connection whose watches were sent missing changes.
     pub(crate) fed: u64,

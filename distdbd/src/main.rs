@@ -292,7 +292,6 @@ async fn serve(
     let (shared, peer_inputs, dial_events) =
         SharedPeerState::new(view_receiver, faults.clone(), files, descriptors.probes, formation);
     let discovery = discovery::start(&seeds, &shared, storage.disk().path());
-    let dialler = PeerDialler::new(shared.clone(), seeds, dial_events);
     let (inputs, client_inputs) = mpsc::channel(control::INPUTS_MAX);
     tokio::spawn(metrics_port::serve(scrapes, inputs.downgrade(), descriptors.scrapes));
     let (clients, relayed) = serve_clients(args, listener, &inputs, descriptors.clients);
@@ -313,6 +312,7 @@ async fn serve(
         spare_answers: Vec::new(),
         backups: BackupStreams::new(inputs.clone()),
         pending_explains: Default::default(),
+        audit_log: Default::default(),
         login_throttle: Default::default(),
         answers: inputs,
         fed: 0,
@@ -321,7 +321,7 @@ async fn serve(
         client_inputs,
         held: Default::default(),
         drained: shared.drained.clone(),
-        peers: PeerLinks::new(shared),
+        peers: PeerLinks::new(shared.clone()),
         peer_inputs,
         newcomers: VecDeque::new(),
         secrets: BTreeMap::new(),
@@ -337,7 +337,7 @@ async fn serve(
         settings: bug_report::settings(args),
         shutdown: None,
     };
-    drive(driver, dialler, signals).await
+    drive(driver, PeerDialler::new(shared, seeds, dial_events), signals).await
 }
 
 fn listen_for_signals() -> Result<ShutdownSignals, DaemonError> {

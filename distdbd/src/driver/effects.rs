@@ -163,6 +163,7 @@ impl Driver {
         let ended = match answer {
             Answer::Reply(header, outcome) => {
                 self.secrets.remove(&request);
+                self.audit_log.on_reply(request, outcome.as_ref().err());
                 let is_in_doubt = self.fencing.is_fenced() && self.clients.may_change(request);
                 let outcome = if is_in_doubt {
                     self.fencing.check_write(&outcome).and(outcome)

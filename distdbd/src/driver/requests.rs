@@ -1,6 +1,6 @@
 //! The requests that the daemon answers itself ([`DaemonOp`]). All others go to the core.
 
-mod audit_log;
+pub(crate) mod audit_log;
 pub(crate) mod backup;
 pub(crate) mod bug_report;
 pub(crate) mod explain;
@@ -36,7 +36,7 @@ impl Driver {
         {
             return effects.answer(id, Answer::Reply(self.node.header(), outcome));
         }
-        audit_log::log(&self.node, &mut call);
+        self.audit_log.on_request(&self.node, id, &mut call);
         if DaemonOp::of(&call.request).is_none() {
             return self.node.step(now, Input::Request { id, call }, effects);
         }
