@@ -205,6 +205,53 @@ switch_to() {
     refute grep -E 'guess[0-9]|-password|[$]2b|"secret":"[^"]' node1.log gateway.log
 }
 
+# try USER PASSWORD COUNT: logs in so often at once, and prints the outcomes. A % is the number.
+try() {
+    local n bodies=()
+    for ((n = 0; n < $3; n++)); do bodies+=("{\"name\":\"$1\",\"password\":\"${2//%/$n}\"}"); done
+    together auth/authenticate "${bodies[@]}" | jq -r '.message // "accepted"'
+}
+
+@test "distinct guesses are limited while the right password is cached, and the daemon judges that" {
+    start_with_users
+    log_in root
+    began=$SECONDS
+    try root guess% 80 >errors
+    # Ten at once, two that wait, and then two a second.
+    [ "$(grep -c 'authentication failed' errors)" -le $((12 + 2 * (SECONDS - began + 1))) ]
+    [ "$(grep -c 'authentication failed' errors)" -ge 10 ]
+    [ "$(grep -c 'authentication failed\|too many requests' errors)" = 80 ]
+    log_in bob
+    as root works auth/user/delete '{"name":"bob"}'
+    refute log_in bob
+}
+
+@test "a crowd with one password gets in, and a refused password is no new guess" {
+    start_with_users
+    [ "$(try ann ann-password 200 | uniq -c | xargs)" = '200 accepted' ]
+    as root works auth/user/changepw '{"name":"ann","password":"new"}'
+    [ "$(try ann ann-password 60 | grep -c 'authentication failed')" = 60 ]
+    # Only the first ones were hashed, side by side.
+    [ "$(grep -c 'a login has failed' gateway.log)" -le 8 ]
+    [ "$(try ann new 20 | uniq -c | xargs)" = '20 accepted' ]
+    grep -q 'repeats a refused password.*ann' gateway.log
+    as root works auth/user/changepw '{"name":"ann","password":"ann-password"}'
+    log_in ann
+}
+
+@test "the audit log says that a prefix delete was refused, but not without limit" {
+    start_with_users
+    as ann works kv/deleterange "{$(keys a/ a0)}"
+    refute grep 'change refused' node1.log
+    as ann denied kv/deleterange "{$(keys b/ b0)}"
+    eventually grep -q 'change refused.*etcd_user="ann".*error="denied".*b/' node1.log
+    began=$SECONDS
+    mapfile -t more < <(yes "$url/v3/kv/deleterange" | head -n 150)
+    as ann post kv/deleterange "{$(keys b/ b0)}" "${more[@]}" >/dev/null
+    eventually answers_with 152 grep -c 'change requested.*b/' node1.log
+    [ "$(grep -c 'change refused' node1.log)" -le $((60 * (2 + (SECONDS - began) / 60))) ]
+}
+
 @test "guessing through a socket is limited, except for the member's gateway" {
     start_with_users
     ctl access allow role:web read a/

@@ -216,6 +216,17 @@ is_refused() {
     is_refused soon '"CN=soon": .*not signed by an authority in --client-ca'
 }
 
+@test "a crowd of handshakes is served, and clients that stall in theirs hold no thread" {
+    self_sign ca && issue server 100
+    start_with_tls
+    for _ in {1..20}; do
+        exec {fd}<>"/dev/tcp/127.0.0.1/$port"
+        printf '\x16\x03\x01' >&"$fd"
+    done
+    fetch 'livez?[1-100]' --http1.1 --parallel --parallel-immediate --parallel-max 100 >answers
+    [ "$(grep -c '^ok$' answers)" = 100 ]
+}
+
 @test "a certificate of version 1 serves the port, and a client with one is told the fix" {
     self_sign ca && issue client 100
     request server | openssl x509 -req -CA ca.crt -CAkey ca.key -set_serial 2 -out server.crt

@@ -34,4 +34,22 @@ load etcd
     answers_with '*"count":"1"}' post kv/range '{"key":"AA==","range_end":"AA=="}'
     follow denied watch "{\"create_request\":{\"key\":\"$(b64 secret)\"}}"
     eventually grep -q '"canceled":true.*PermissionDenied desc = etcdserver: permission denied' denied
+    grep -q 'WARN.*Snapshot.*which backup requires.*distdbctl access allow 70001 admin' gateway.log
+    grep -q 'WARN.*Compact.*which compact requires.*distdbctl access allow 70001 admin' gateway.log
+    refute grep 'as an administrator' gateway.log
+}
+
+@test "a gateway warns that its user may do everything, and is not ready while that may do nothing" {
+    as_packaged
+    start_single --socket-mode 0666
+    start_gateway
+    grep -q 'WARN anyone on this machine can act as an administrator' gateway.log
+    ctl access allow --yes 70002 read other/
+    for probe in readyz health; do
+        answers_with '*distdbctl access allow 70001 read,write*503' fetch $probe -w '%{http_code}'
+    done
+    for probe in livez 'health?serializable=true'; do fetch "$probe" --fail; done
+    eventually grep -q 'ERROR.*may use no key.*distdbctl access allow 70001 read,write' gateway.log
+    ctl access allow --yes 70001 read app/
+    answers_with ok fetch readyz
 }

@@ -11,6 +11,7 @@ pub(crate) mod lease;
 pub(crate) mod lock;
 mod lock_queue;
 mod paged_scan;
+pub(crate) mod permissions;
 mod range;
 pub(crate) mod snapshot;
 pub(crate) mod txn;

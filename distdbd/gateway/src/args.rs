@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use clap::Parser;
 use common::identity::NodeName;
+use common::ops::transaction::PLAIN_STEPS_MAX;
 use common::ops::urls::{URL_BYTES_MAX, URLS_MAX};
 use distdb_client::Config;
 use distdb_client::raw::discovery;
@@ -33,8 +34,8 @@ Clients act as the user who runs the gateway. Restrict that user with 'distdbctl
 The port is open only while the daemon is serving, so that clients fail over to another member.
 
 Limits: keys are UTF-8 without control characters, up to 1,024 bytes. A message has up to 2 MiB \
-(as JSON 4 MiB), a write 1.5 MiB. A transaction has up to 128 operations in a branch, 512 in all, \
-and 7 levels. There are up to 16,384 connections and 16,384 calls at a time.
+(as JSON 4 MiB), a write 1.5 MiB. A transaction has up to 7 levels, and --max-txn-ops operations in \
+a branch. There are up to 16,384 connections and 16,384 calls at a time.
 
 Exit codes: 0 stopped on request; 71 the system is not ready yet, try again; 78 the configuration \
 is wrong.";
@@ -110,6 +111,12 @@ pub struct Args {
     /// The maximum number of watches, waiting locks and observed elections; by default 131,072
     #[arg(long, env = "DISTDB_ETCD_MAX_WATCHES", value_name = "N")]
     pub max_watches: Option<NonZeroUsize>,
+
+    /// The maximum number of operations in a branch of a transaction, up to 20,000. One with more
+    /// than 512 in all may have no ranges, prev_kv or ignore_value
+    #[arg(long, env = "DISTDB_ETCD_MAX_TXN_OPS", value_name = "N")]
+    #[arg(default_value = "128", value_parser = txn_ops)]
+    pub max_txn_ops: usize,
 
     /// Where the nodes' sockets are, as for distdbctl
     #[arg(long, env = "DISTDB_RUNTIME_DIR", value_name = "DIR", hide_short_help = true)]
@@ -232,6 +239,13 @@ fn switch(text: &str) -> Result<bool, String> {
         "0" | "false" | "no" | "off" => Ok(false),
         _ => Err("expected 1 or 0, true or false, yes or no, on or off".to_owned()),
     }
+}
+
+fn txn_ops(text: &str) -> Result<usize, String> {
+    let read = text.trim().parse().ok().filter(|it| (1..=PLAIN_STEPS_MAX).contains(it));
+    read.ok_or(format!(
+        "expected a number from 1 to {PLAIN_STEPS_MAX}, the most that distdbd takes"
+    ))
 }
 
 fn token_ttl(text: &str) -> Result<Duration, String> {

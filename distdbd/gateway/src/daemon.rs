@@ -23,7 +23,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::node::{CallContext, LeaderPresence, NodeHandle, TIMEOUT, stopping};
+use crate::node::{CallContext, NodeHandle, TIMEOUT, stopping};
 
 /// How often a daemon with a leader is polled for its status. Its end shows at once, without that.
 const POLL: Duration = Duration::from_millis(500);
@@ -34,9 +34,6 @@ pub(crate) const POLL_EAGER: Duration = Duration::from_millis(50);
 /// A daemon never waits for a disk or a peer before it reports its status. After this time it
 /// hangs.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-
-/// Clients that require a leader are turned away after this time without one, as by etcd.
-const ELECTION_MAX: Duration = Duration::from_secs(3);
 
 /// A node that has been cut off counts as leaderless for this much longer, in case it lacks little.
 const RETURN_GRACE: Duration = Duration::from_millis(500);
@@ -127,7 +124,6 @@ impl DaemonConnection {
 
     /// Keeps `node` up to date. Returns why the daemon no longer serves.
     pub(crate) async fn follow(&mut self, node: &NodeHandle) -> Error {
-        let mut led_at = Instant::now();
         loop {
             let status = match self.status().await {
                 Ok(status) => status,
@@ -141,17 +137,12 @@ impl DaemonConnection {
             node.note_term(status.term, status.ready);
             node.note_version(&status);
             node.note_revision(status.revision);
-            let (leadership, pause) = match status.leader {
-                Some(_) => {
-                    led_at = Instant::now();
-                    (LeaderPresence::Known, POLL)
-                }
-                None if led_at.elapsed() < ELECTION_MAX => (LeaderPresence::Electing, POLL_EAGER),
-                None => (LeaderPresence::Lost, POLL_EAGER),
-            };
-            node.leadership.send_if_modified(|it| std::mem::replace(it, leadership) != leadership);
-            if let Ok(Ok(Some(_)) | Err(_)) = timeout(pause, self.receive()).await {
-                return closed();
+            node.leader.on_status(status.leader.is_some());
+            let pause = if status.leader.is_some() { POLL } else { POLL_EAGER };
+            tokio::select! {
+                line = self.receive() => if !matches!(line, Ok(None)) { return closed() },
+                () = node.leader.poll_wanted.notified() => {}
+                () = sleep(pause) => {}
             }
         }
     }

@@ -22,6 +22,7 @@
 mod api;
 pub mod args;
 pub mod client;
+mod cpu_queue;
 mod daemon;
 mod lifecycle;
 mod log_throttle;

@@ -22,6 +22,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use crate::api::permissions;
 use crate::args::{Args, NO_URL};
 use crate::daemon::{self, DaemonConnection, POLL_EAGER, check_version};
 use crate::metrics;
@@ -122,9 +123,12 @@ async fn serve_until(args: &Args, stop: &CancellationToken) -> Result<(), Gatewa
         }
         let settings = settings(args, config.clone(), port.address, &daemon, &status);
         let urls = settings.client_urls.join(",");
+        let node = Arc::new(NodeHandle::new(settings, &status, server.read_budget()));
+        if is_first && args.client_ca.is_none() && !args.is_exposed() {
+            stop.run_until_cancelled(permissions::warn_if_unrestricted(&node)).await;
+        }
         tracing::info!(node = %status.node, listen = %port.address, %urls, "serving etcd clients");
         notify(&[NotifyState::Ready, NotifyState::Status(&format!("serving {urls}"))]);
-        let node = Arc::new(NodeHandle::new(settings, &status, server.read_budget()));
         current.send_replace(Some(Arc::clone(&node)));
         serve_node(&server, listener, daemon, &node, stop).await;
         current.send_replace(None);
@@ -148,6 +152,7 @@ async fn serve_node(
     let grace = tokio::select! {
         never = server.accept(&listener, node, &mut connections) => match never {},
         never = daemon::publish_urls(node, daemon.is_agent) => match never {},
+        never = permissions::monitor(node) => match never {},
         error = daemon.follow(node) => report_loss(&error),
         () = stop.cancelled() => STOP_GRACE,
     };
@@ -242,6 +247,7 @@ fn settings(
         has_binary_keys: daemon.has_binary_keys,
         has_auth: daemon.has_auth,
         token_ttl: args.auth_token_ttl,
+        txn_ops_max: args.max_txn_ops,
         watches_max: limit(daemon.is_trusting() || daemon.has_frames),
         waiters_max: limit(daemon.is_trusting()),
         progress_interval: args.progress_interval,

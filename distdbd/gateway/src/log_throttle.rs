@@ -1,7 +1,6 @@
 //! Limits the warnings that any client can cause.
 
 use std::fmt::Display;
-use std::net::SocketAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -17,7 +16,17 @@ impl ThrottledWarning {
         Self(text, Mutex::new(None))
     }
 
-    pub(crate) fn log(&self, client: SocketAddr, reason: impl Display) {
+    pub(crate) fn log(&self, client: impl Display, reason: impl Display) {
+        self.write(Some(&client), &reason);
+    }
+
+    /// For a cause that no single client has.
+    pub(crate) fn log_without_client(&self, reason: impl Display) {
+        self.write(None, &reason);
+    }
+
+    fn write(&self, client: Option<&dyn Display>, reason: &dyn Display) {
+        let client = client.map(tracing::field::display);
         let mut period = self.1.lock().unwrap_or_else(PoisonError::into_inner);
         period.take_if(|(start, _)| start.elapsed() >= PERIOD);
         let (_, count) = period.get_or_insert_with(|| (Instant::now(), 0));
@@ -25,9 +34,9 @@ impl ThrottledWarning {
         // The reason may quote the client.
         let line = || format!("{}: {reason}", self.0).replace(char::is_control, " ");
         if *count <= LINES_MAX {
-            tracing::warn!(%client, "{}", line());
+            tracing::warn!(client, "{}", line());
         } else {
-            tracing::debug!(%client, "{}", line());
+            tracing::debug!(client, "{}", line());
         }
     }
 }

@@ -88,6 +88,10 @@ numbers! {
         "Writes of this gateway that the daemon has not answered.",
     WRITES_FAILED counter "etcd_server_proposals_failed_total"
         "Writes of this gateway that have timed out, or found no leader.",
+    HEALTH_SUCCESSES counter "etcd_server_health_success"
+        "Requests for /health that have succeeded.",
+    HEALTH_FAILURES counter "etcd_server_health_failures"
+        "Requests for /health that have failed.",
     GRPC_RECEIVED counter "etcd_network_client_grpc_received_bytes_total"
         "The size of gRPC messages from clients.",
     GRPC_SENT counter "etcd_network_client_grpc_sent_bytes_total"

@@ -2,9 +2,11 @@
 
 pub(crate) mod batching;
 pub(crate) mod caller;
+pub(crate) mod leader_monitor;
 mod text_only;
 pub(crate) mod watch_feed;
 pub(crate) mod watch_inbox;
+mod watch_message;
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -22,13 +24,13 @@ use common::sizes::RAFT_VALUE_BYTES_MAX;
 use distdb_client::Config;
 use distdb_client::tokio::Client;
 use serde::de::DeserializeOwned;
-use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::metrics::{self, GaugeIncrementGuard};
 use crate::node::batching::PendingBatches;
 use crate::node::caller::CallPrincipal;
+use crate::node::leader_monitor::LeaderMonitor;
 use crate::node::watch_feed::WatchFeedPool;
 use crate::proto::ResponseHeader;
 use crate::status::{Code, Status};
@@ -48,6 +50,7 @@ pub(crate) struct GatewaySettings {
     /// Whether the daemon checks the permissions of etcd users. If not, the cluster has none.
     pub(crate) has_auth: bool,
     pub(crate) token_ttl: Duration,
+    pub(crate) txn_ops_max: usize,
     pub(crate) watches_max: usize,
     /// How many of them may be for locks and elections, which have a connection each.
     pub(crate) waiters_max: usize,
@@ -76,20 +79,11 @@ pub(crate) struct NodeHandle {
     reads: PendingBatches<Scan>,
     pub(crate) hub: WatchFeedPool,
     pub(crate) budget: ReadMemoryBudget,
-    pub(crate) leadership: watch::Sender<LeaderPresence>,
+    pub(crate) leader: LeaderMonitor,
     /// Cancelled when the port closes.
     pub(crate) stopping: CancellationToken,
     /// Set when the daemon is stopping: later writes are refused.
     pub(crate) writes_until: OnceLock<Instant>,
-}
-
-/// Whether the node knows a leader.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LeaderPresence {
-    Known,
-    Electing,
-    /// There was none for longer than elections take.
-    Lost,
 }
 
 impl NodeHandle {
@@ -110,7 +104,7 @@ impl NodeHandle {
             reads: PendingBatches::default(),
             hub: WatchFeedPool::new(settings.config.clone(), settings.progress_interval),
             budget,
-            leadership: watch::Sender::new(LeaderPresence::Known),
+            leader: LeaderMonitor::new(),
             stopping: CancellationToken::new(),
             writes_until: OnceLock::new(),
             settings,
@@ -206,13 +200,15 @@ pub(crate) struct CallContext {
     pub(crate) node: Arc<NodeHandle>,
     /// For each request to the daemon.
     pub(crate) timeout: Duration,
+    /// When the client stops waiting, if it has said so.
+    pub(crate) deadline: Option<Instant>,
     pub(crate) caller: CallPrincipal,
 }
 
 impl CallContext {
     /// For the gateway's own requests.
     pub(crate) fn new(node: &Arc<NodeHandle>, timeout: Duration) -> Self {
-        Self { node: Arc::clone(node), timeout, caller: CallPrincipal::Gateway }
+        Self { node: Arc::clone(node), timeout, deadline: None, caller: CallPrincipal::Gateway }
     }
 
     pub(crate) fn with_timeout(&self, timeout: Duration) -> Self {
@@ -222,6 +218,12 @@ impl CallContext {
     /// For requests that the client's permissions do not limit.
     pub(crate) fn as_gateway(&self) -> Self {
         Self::new(&self.node, self.timeout)
+    }
+
+    /// Limits a wait that has no timeout of its own.
+    pub(crate) async fn until_deadline<F: Future>(&self, wait: F) -> Result<F::Output, Status> {
+        let Some(deadline) = self.deadline else { return Ok(wait.await) };
+        timeout_at(deadline, wait).await.map_err(|_| Status::DEADLINE_EXCEEDED)
     }
 
     /// Sends a request, with retries.
@@ -297,7 +299,8 @@ fn lane_of(request: &Request) -> usize {
 }
 
 fn is_unavailable(error: &Error) -> bool {
-    Status::from(error.clone()).code == Code::Unavailable
+    // Converting a denial would log it.
+    error.code() != Some(ErrorCode::Denied) && Status::from(error.clone()).code == Code::Unavailable
 }
 
 pub(crate) fn version_of(status: &NodeStatus) -> u32 {

@@ -48,7 +48,7 @@ fn parse(hash: &str) -> Option<HashParts> {
     hash.parse().ok().filter(|it: &HashParts| COSTS.contains(&it.get_cost()))
 }
 
-fn random<const N: usize>() -> [u8; N] {
+pub(crate) fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).expect("the kernel has random numbers");
     bytes

@@ -69,8 +69,6 @@ const STREAM_STALL_TIMEOUT: Duration = Duration::from_secs(1);
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 const ANSWER_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
-
 /// HTTP/1 has no GOAWAY, and closing an idle connection may cross a request. So after the port has
 /// closed, a client has this long for one more, whose response ends the connection.
 const LAST_REQUEST_TIME_MAX: Duration = Duration::from_millis(500);
@@ -217,7 +215,7 @@ impl SharedServerState {
         stream.set_nodelay(true)?;
         SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE)?;
         let Some(tls) = &self.tls else { return Ok(ClientTransport::new(stream)) };
-        let stream = timeout(HANDSHAKE_TIME_MAX, tls.accept(stream, client)).await??;
+        let stream = tls.accept(stream, client).await?;
         if let Some(identity) = identity::of_certificate(stream.get_ref().1) {
             certified.get_or_init(|| identity);
         }

@@ -8,6 +8,8 @@ use common::ops::etcd_auth::AuthRefusal;
 use common::ops::failure::{Applied, ErrorCode};
 use hyper::StatusCode;
 
+use crate::log_throttle::ThrottledWarning;
+
 /// The status codes of gRPC that the gateway uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -96,7 +98,16 @@ errors_of_etcd! {
     TIMED_OUT: Unavailable "request timed out",
 }
 
+static DENIED: ThrottledWarning = ThrottledWarning::new("the access rules deny a call");
+static ADMIN_DENIED: ThrottledWarning = ThrottledWarning::new(
+    "the access rules deny a Compact, a Snapshot or another administrative call",
+);
+
 impl Status {
+    /// etcd passes on this error of Go.
+    pub(crate) const DEADLINE_EXCEEDED: Self =
+        Self { code: Code::DeadlineExceeded, message: Cow::Borrowed("context deadline exceeded") };
+
     /// An error with exactly this text.
     pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
         Self { code, message: message.into() }
@@ -141,7 +152,10 @@ impl From<Error> for Status {
             ErrorCode::Quota => Self::NO_SPACE,
             ErrorCode::Corrupt => Self::CORRUPT,
             ErrorCode::Denied => {
-                tracing::debug!(reason = error.message(), "the access rules denied a request");
+                // Ordinary denials must not use up the warnings about the rare calls.
+                let warning = if lacks_admin(&error) { &ADMIN_DENIED } else { &DENIED };
+                let advice = advice_on_denial(&error);
+                warning.log_without_client(advice.as_deref().unwrap_or(error.message()));
                 Self::DENIED
             }
             ErrorCode::BadRequest => Self::own(Code::InvalidArgument, error),
@@ -156,6 +170,18 @@ impl From<Error> for Status {
             | ErrorCode::Conflict => Self::own(Code::FailedPrecondition, error),
         }
     }
+}
+
+/// If the gateway's Unix user or role lacks a permission: which one, and the command that grants it.
+pub(crate) fn advice_on_denial(error: &Error) -> Option<String> {
+    let message = Some(error.message()).filter(|_| error.code() == Some(ErrorCode::Denied))?;
+    let who = message.split_once(" lacks the right ")?.0.rsplit(' ').next()?;
+    let rights = if lacks_admin(error) { "admin" } else { "read,write PREFIX" };
+    Some(format!("{message}; to grant it, run: distdbctl access allow {who} {rights}"))
+}
+
+fn lacks_admin(error: &Error) -> bool {
+    error.message().contains(" lacks the right admin")
 }
 
 impl From<AuthRefusal> for Status {

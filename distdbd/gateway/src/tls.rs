@@ -4,6 +4,7 @@
 pub(crate) mod certificate;
 mod client_certificate;
 pub(crate) mod handshake_errors;
+mod handshake_pool;
 
 use std::io;
 use std::net::SocketAddr;
@@ -75,7 +76,15 @@ impl ReloadingTls {
 
     /// Runs the handshake. An error names the client's certificate, the defect and its fix.
     pub(crate) async fn accept(
-        &self,
+        self: &Arc<Self>,
+        stream: TcpStream,
+        client: SocketAddr,
+    ) -> io::Result<TlsStream<TcpStream>> {
+        handshake_pool::run(stream, |stream| Arc::clone(self).handshake(stream, client)).await
+    }
+
+    async fn handshake(
+        self: Arc<Self>,
         stream: TcpStream,
         client: SocketAddr,
     ) -> io::Result<TlsStream<TcpStream>> {

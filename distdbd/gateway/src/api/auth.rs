@@ -1,17 +1,17 @@
 //! etcd's Auth service. The users and roles are in the daemon, which checks each request.
 
+pub(crate) mod login;
+mod login_cache;
 mod login_limits;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use common::ops::etcd_auth::{AuthChange, AuthChanged, AuthFacts, AuthQuery, AuthQuestion};
-use common::ops::etcd_auth::{
-    AuthRefusal, Binary, EtcdAccess, EtcdLogin, EtcdPermission, NAME_BYTES_MAX,
-};
+use common::ops::etcd_auth::{AuthRefusal, Binary, EtcdAccess, EtcdLogin, EtcdPermission};
 use common::ops::keys::Read;
 use common::ops::request::Request;
 
-use crate::api::auth::login_limits::{LoginAttempt, off_the_loop};
+use crate::api::auth::login::off_the_loop;
 use crate::node::caller::CallPrincipal;
 use crate::node::{CallContext, LAG_MAX};
 use crate::password;
@@ -19,8 +19,8 @@ use crate::proto::{
     AuthNameRequest, AuthRequest, AuthResponse, AuthRoleGetResponse,
     AuthRoleGrantPermissionRequest, AuthRoleRequest, AuthRoleRevokePermissionRequest,
     AuthRolesResponse, AuthStatusResponse, AuthUserAddRequest, AuthUserChangePasswordRequest,
-    AuthUserGrantRoleRequest, AuthUserListResponse, AuthUserRevokeRoleRequest, AuthenticateRequest,
-    AuthenticateResponse, Permission, PermissionType,
+    AuthUserGrantRoleRequest, AuthUserListResponse, AuthUserRevokeRoleRequest, Permission,
+    PermissionType,
 };
 use crate::status::{Code, Status};
 
@@ -73,30 +73,6 @@ pub(crate) async fn login_of(
             facts => Ok(facts.login),
         },
     }
-}
-
-pub(crate) async fn authenticate(
-    context: CallContext,
-    AuthenticateRequest { mut name, mut password }: AuthenticateRequest,
-) -> Result<AuthenticateResponse, Status> {
-    let CallPrincipal::Anonymous(client) = context.caller else {
-        return Err(Status::AUTH_NOT_ENABLED);
-    };
-    // The rest makes no difference, and must take no memory in the queue.
-    for text in [&mut name, &mut password] {
-        *text = text.chars().take(NAME_BYTES_MAX + 1).collect();
-    }
-    let context = context.as_gateway();
-    let salt = query(&context, AuthQuestion::Salt(name.clone())).await?.salt;
-    let attempt = tokio::time::timeout(context.timeout, LoginAttempt::begin(client, &name)).await;
-    let attempt = attempt.map_err(|_| Status::TOO_MANY_REQUESTS)??;
-    let hash = off_the_loop(move || password::hash_like(&password, salt.as_deref())).await?;
-    let facts = query_locally(&context, AuthQuestion::Login { user: name.clone(), hash }).await;
-    let facts = facts
-        .inspect_err(|error| tracing::warn!(%client, user = ?name, %error, "a login has failed"))?;
-    let token = facts.login.ok_or(AuthRefusal::WrongPassword)?.token;
-    attempt.forgive();
-    Ok(AuthenticateResponse { header: context.node.latest_header(), token })
 }
 
 pub(crate) async fn enable(context: CallContext, _: AuthRequest) -> AuthChangeResult {

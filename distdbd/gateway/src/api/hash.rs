@@ -29,9 +29,14 @@ pub(crate) async fn hash_kv(
     }
     // As in etcd, the hash of an empty store is not 0, which JSON would omit.
     let mut hasher = crc32fast::Hasher::new_with_initial(1);
+    let mut encoded = Vec::new();
     loop {
         let pairs: Vec<_> = page.items.into_iter().map(keys::pair).collect();
-        pairs.iter().for_each(|pair| hasher.update(&pair.encode_length_delimited_to_vec()));
+        for pair in &pairs {
+            encoded.clear();
+            pair.encode_length_delimited(&mut encoded).expect("a vector grows");
+            hasher.update(&encoded);
+        }
         let Some(last) = pairs.last().filter(|_| page.cut) else { break };
         rest.key = [&last.key, ZERO].concat().into();
         (page, _) = kv::first_page(&context, &rest).await?;

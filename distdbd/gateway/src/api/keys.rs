@@ -51,7 +51,7 @@ pub(super) fn key_bytes(key: &Key) -> Bytes {
 }
 
 /// The value in the two fields of an answer.
-pub(super) fn value(text: Option<TextBytes>, base64: Option<Base64Bytes>) -> Bytes {
+fn value(text: Option<TextBytes>, base64: Option<Base64Bytes>) -> Bytes {
     join(text, base64).ok().flatten().map(Bytes::from).unwrap_or_default()
 }
 

@@ -40,7 +40,7 @@ pub(crate) async fn range(
         {
             // A read that waits holds no page, and no revision that may be compacted meanwhile.
             drop(page);
-            Box::pin(reader.queue(expected)).await;
+            Box::pin(context.until_deadline(reader.queue(expected))).await?;
             continue;
         }
         match reader.complete(page, || scan_of(&request)).await {
@@ -94,6 +94,18 @@ async fn read_locally(context: &CallContext, mut scan: Scan) -> Result<(Page, u6
     }
     (scan.read, scan.min_revision) = (Some(Read::Session), Some(known));
     context.with_timeout(LAG_MAX).request_at(Request::Scan(scan)).await.or(stale)
+}
+
+/// Whether this node has lost the state at a revision.
+pub(super) async fn is_compacted(context: &CallContext, revision: u64) -> Result<bool, Status> {
+    let mut probe = Scan::new(keys::nothing());
+    (probe.revision, probe.read) = (Some(revision), Some(Read::Stale));
+    match context.request::<Page>(Request::Scan(probe)).await {
+        Ok(_) => Ok(false),
+        Err(error) if error.code() == Some(ErrorCode::Compacted) => Ok(true),
+        // Clients resume a stream only after such an error.
+        Err(_) => Err(Status::TIMED_OUT),
+    }
 }
 
 /// Waits until the node has applied all that is committed. That takes a majority.

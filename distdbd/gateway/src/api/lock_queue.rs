@@ -87,7 +87,8 @@ impl LockClaim {
                 return Ok(header.filter(|_| kvs.iter().any(is_own)));
             };
             waiting.0.get_or_insert_with(arm);
-            next_change(context, keys::key(&before.key)?.into(), &header).await?;
+            let change = next_change(context, keys::key(&before.key)?.into(), &header);
+            context.until_deadline(change).await??;
         }
     }
 

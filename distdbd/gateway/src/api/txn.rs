@@ -2,25 +2,30 @@
 
 use common::ops::compare::{Relation, Target};
 use common::ops::request::Request;
-use common::ops::transaction::{Comparison, STEPS_MAX, Step, StepDone, Transacted, Transaction};
+use common::ops::transaction::{
+    Comparison, PLAIN_STEPS_MAX, STEPS_MAX, Step, StepDone, Transacted, Transaction,
+};
 use common::value::Value;
 
 use crate::api::paged_scan::PagedRangeReader;
 use crate::api::range;
-use crate::api::validation::{TxnOperation, check_size};
+use crate::api::validation::{TxnOperation, check_size, check_txn};
 use crate::api::{keys, kv};
-use crate::node::CallContext;
+use crate::node::{CallContext, NodeHandle};
 use crate::proto::{Compare, CompareResult, CompareTarget, DeleteRangeResponse, PutResponse};
 use crate::proto::{RangeResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse};
 use crate::status::{Code, Status};
 
+/// With its nested ones, a transaction has at most so many times `--max-txn-ops`, or 512.
+const FULL_BRANCHES_MAX: usize = 4;
+
+/// The cluster version from which the daemon takes more than [`STEPS_MAX`] steps.
+const LONG_VERSION: u32 = 4;
+
 pub(crate) async fn txn(context: CallContext, request: TxnRequest) -> Result<TxnResponse, Status> {
-    TxnOperation::Txn(&request).check()?;
+    check_txn(&request, context.node.settings.txn_ops_max)?;
     let transaction = transaction_of(&request)?;
-    // All else that `check` refuses was refused before.
-    if transaction.steps().count() > STEPS_MAX || transaction.check().is_err() {
-        return Err(Status::TOO_MANY_OPS);
-    }
+    check_total(&transaction, &context.node)?;
     if transaction.writes() {
         check_size(&request)?;
     }
@@ -36,6 +41,30 @@ pub(crate) async fn txn(context: CallContext, request: TxnRequest) -> Result<Txn
         Err(status) if has_written => Err(kv::after_write(status)),
         Err(status) => Err(status),
     }
+}
+
+/// Checks the limits for all branches together, which etcd does not have.
+fn check_total(transaction: &Transaction, node: &NodeHandle) -> Result<(), Status> {
+    let count = transaction.steps().count().max(transaction.comparisons().count());
+    if count <= STEPS_MAX {
+        return Ok(());
+    }
+    if count > FULL_BRANCHES_MAX * node.settings.txn_ops_max {
+        return Err(Status::TOO_MANY_OPS);
+    }
+    // All else that `check` refuses was refused before.
+    let limit = if transaction.check().is_err() {
+        format!(
+            "{STEPS_MAX} comparisons and as many operations, or {PLAIN_STEPS_MAX} operations \
+             without ranges, prev_kv and ignore_value"
+        )
+    } else if node.cluster_version() < LONG_VERSION {
+        format!("{STEPS_MAX} until 'distdbctl upgrade finalize' enables version {LONG_VERSION}")
+    } else {
+        return Ok(());
+    };
+    let message = format!("too many operations in txn request: all branches may have {limit}");
+    Err(Status::own(Code::InvalidArgument, message))
 }
 
 fn transaction_of(request: &TxnRequest) -> Result<Transaction, Status> {

@@ -9,9 +9,6 @@ use crate::proto::{DeleteRangeRequest, Message, PutRequest, RangeRequest, Reques
 use crate::proto::{SortOrder, SortTarget};
 use crate::status::{Code, Status};
 
-/// The most compares of a transaction, and operations of a branch. A nested one has what is left.
-const OPS_MAX: usize = 128;
-
 /// etcd's limit includes the envelope of a log entry, which has about so many bytes.
 const ENVELOPE_BYTES: usize = 17;
 
@@ -33,14 +30,8 @@ impl<'a> TxnOperation<'a> {
             .ok_or(Status::KEY_NOT_FOUND)
     }
 
-    /// Checks it as a whole request.
+    /// Checks its own fields. A transaction also needs [`check_txn`].
     pub(super) fn check(self) -> Result<(), Status> {
-        self.check_within(OPS_MAX, 1)?;
-        let Self::Txn(txn) = self else { return Ok(()) };
-        TxnBranchWriteSet::of(&txn.success).and(TxnBranchWriteSet::of(&txn.failure)).map(drop)
-    }
-
-    fn check_within(self, ops_max: usize, depth: usize) -> Result<(), Status> {
         match self {
             Self::Range(RangeRequest { key, .. })
             | Self::Put(PutRequest { key, .. })
@@ -58,13 +49,18 @@ impl<'a> TxnOperation<'a> {
                 Err(Status::VALUE_PROVIDED)
             }
             Self::Put(put) if put.ignore_lease && put.lease != 0 => Err(Status::LEASE_PROVIDED),
-            Self::Put(_) | Self::Delete(_) => Ok(()),
-            Self::Txn(txn) => check_txn(txn, ops_max, depth),
+            Self::Put(_) | Self::Delete(_) | Self::Txn(_) => Ok(()),
         }
     }
 }
 
-fn check_txn(txn: &TxnRequest, ops_max: usize, depth: usize) -> Result<(), Status> {
+/// `ops_max` limits its compares, and the operations of each branch. A nested one has what is left.
+pub(super) fn check_txn(txn: &TxnRequest, ops_max: usize) -> Result<(), Status> {
+    check_level(txn, ops_max, 1)?;
+    TxnBranchWriteSet::of(&txn.success).and(TxnBranchWriteSet::of(&txn.failure)).map(drop)
+}
+
+fn check_level(txn: &TxnRequest, ops_max: usize, depth: usize) -> Result<(), Status> {
     let count = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     let left = ops_max.checked_sub(count).ok_or(Status::TOO_MANY_OPS)?;
     if depth > DEPTH_MAX {
@@ -75,7 +71,12 @@ fn check_txn(txn: &TxnRequest, ops_max: usize, depth: usize) -> Result<(), Statu
         return Err(Status::EMPTY_KEY);
     }
     let mut ops = txn.success.iter().chain(&txn.failure);
-    ops.try_for_each(|op| TxnOperation::of(op)?.check_within(left, depth + 1))
+    ops.try_for_each(|op| match TxnOperation::of(op)? {
+        TxnOperation::Txn(inner) => check_level(inner, left, depth + 1),
+        op @ (TxnOperation::Range(_) | TxnOperation::Put(_) | TxnOperation::Delete(_)) => {
+            op.check()
+        }
+    })
 }
 
 /// Checks the size of a request that writes.
@@ -96,32 +97,38 @@ impl<'a> TxnBranchWriteSet<'a> {
     /// with the deletions of later nested transactions.
     fn of(branch: &'a [RequestOp]) -> Result<Self, Status> {
         let ops = branch.iter().map(TxnOperation::of).collect::<Result<Vec<_>, _>>()?;
-        let deletes = ops
-            .iter()
-            .filter_map(|op| if let TxnOperation::Delete(it) = op { Some(*it) } else { None });
-        let mut writes = Self { puts: BTreeSet::new(), deletes: deletes.collect() };
+        let mut writes = Self::default();
         for op in &ops {
-            let TxnOperation::Txn(inner) = op else { continue };
-            let (success, failure) = (Self::of(&inner.success)?, Self::of(&inner.failure)?);
-            success.puts.union(&failure.puts).try_for_each(|key| writes.put(key))?;
-            writes.deletes.extend(success.deletes.into_iter().chain(failure.deletes));
-        }
-        for op in ops {
             if let TxnOperation::Put(put) = op {
                 writes.put(&put.key)?;
+            }
+        }
+        // Each deletion looks up the puts, so that long transactions take no quadratic time.
+        for op in ops.iter().rev() {
+            let TxnOperation::Txn(inner) = op else { continue };
+            let (success, failure) = (Self::of(&inner.success)?, Self::of(&inner.failure)?);
+            success.deletes.iter().chain(&failure.deletes).try_for_each(|it| writes.delete(it))?;
+            success.puts.union(&failure.puts).try_for_each(|key| writes.put(key))?;
+        }
+        for op in ops {
+            if let TxnOperation::Delete(delete) = op {
+                writes.delete(delete)?;
             }
         }
         Ok(writes)
     }
 
     fn put(&mut self, key: &'a [u8]) -> Result<(), Status> {
+        self.puts.insert(key).then_some(()).ok_or(Status::DUPLICATE_KEY)
+    }
+
+    fn delete(&mut self, delete: &'a DeleteRangeRequest) -> Result<(), Status> {
+        let (start, end) = (&delete.key[..], &delete.range_end[..]);
         // etcd takes the end literally here, also the zero byte that means no end.
-        let covers = |it: &&DeleteRangeRequest| match &it.range_end[..] {
-            [] => it.key == key,
-            end => &it.key[..] <= key && key < end,
-        };
-        let is_only = !self.deletes.iter().any(covers) && self.puts.insert(key);
-        is_only.then_some(()).ok_or(Status::DUPLICATE_KEY)
+        let covers = |key: &&[u8]| if end.is_empty() { *key == start } else { *key < end };
+        let is_put = self.puts.range(start..).next().is_some_and(covers);
+        self.deletes.push(delete);
+        if is_put { Err(Status::DUPLICATE_KEY) } else { Ok(()) }
     }
 }
 
@@ -137,6 +144,9 @@ mod tests {
         assert_eq!(check(vec![put("a"), nested(vec![], vec![put("a")])]), duplicate);
         assert_eq!(check(vec![put("c"), delete("a", "c"), delete("a", "")]), Ok(()));
         assert_eq!(check(vec![nested(vec![put("a")], vec![put("a")])]), Ok(()));
+        let [putting, deleting] = [put("a"), delete("a", "")].map(|it| nested(vec![it], vec![]));
+        assert_eq!(check(vec![deleting.clone(), putting.clone()]), duplicate);
+        assert_eq!(check(vec![putting, deleting]), Ok(()));
     }
 
     #[test]
@@ -156,7 +166,7 @@ mod tests {
     }
 
     fn check(success: Vec<RequestOp>) -> Result<(), Status> {
-        TxnOperation::Txn(&TxnRequest { success, ..TxnRequest::default() }).check()
+        check_txn(&TxnRequest { success, ..TxnRequest::default() }, 128)
     }
 
     fn put(key: &'static str) -> RequestOp {

@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use common::client::{Error, ErrorKind};
 use common::ops::failure::{ErrorCode, Failure};
-use common::ops::range_watch::{Progressed, RangeEvent};
+use common::ops::range_watch::Progressed;
 use common::ops::request::Request;
 use tokio::time::{Instant, sleep_until};
 
@@ -36,7 +36,7 @@ use crate::metrics;
 use crate::node::caller::CallPrincipal;
 use crate::node::watch_inbox::{WatchFeedId, WatchFeedRequestId, WatchUpdate};
 use crate::node::{CallContext, NodeHandle};
-use crate::proto::{WatchCreateRequest, WatchRequest, WatchResponse};
+use crate::proto::{Event, WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::status::{Code, Status};
 use crate::wire::requests::RequestReader;
 use crate::wire::response::ResponseSink;
@@ -275,12 +275,14 @@ impl WatchStream {
     async fn on_events(
         &mut self,
         id: i64,
-        events: Vec<RangeEvent>,
+        events: Arc<Vec<Event>>,
         (revision, more): (u64, bool),
     ) -> Result<(), Status> {
         self.node.note_revision(revision);
         let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
-        watcher.on_events(events, (revision, more), &self.node, &mut self.sink).await
+        watcher
+            .on_events(Arc::unwrap_or_clone(events), (revision, more), &self.node, &mut self.sink)
+            .await
     }
 
     /// The daemon has refused a subscription, or ended it.

@@ -12,15 +12,12 @@ use std::time::Duration;
 use common::client::Error;
 use common::ops::admin::Cancel;
 use common::ops::failure::{ErrorCode, Failure};
-use common::ops::range_watch::{Progress, Progressed, RangeEvent};
+use common::ops::range_watch::{Progress, Progressed};
 use common::ops::request::{Call, Request};
 use common::ops::watching::WatchBegun;
-use common::ops::{Id, OUTSTANDING_MAX, frame};
+use common::ops::{Id, OUTSTANDING_MAX};
 use distdb_client::Config;
 use distdb_client::tokio::NodeLineReader;
-use serde::Deserialize;
-use serde::de::Error as _;
-use serde_json::value::RawValue;
 use tokio::io::AsyncWriteExt;
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::Notify;
@@ -28,6 +25,8 @@ use tokio::task::{AbortHandle, yield_now};
 use tokio::time::sleep;
 
 use crate::node::watch_inbox::{WatchFeedId, WatchFeedRequestId, WatchInbox, WatchUpdate};
+use crate::node::watch_message::{WatchFeedDecoder, WatchFeedMessage};
+use crate::proto::Event;
 
 /// With so many open requests, a feed takes no subscription: the daemon must still read others.
 const REQUESTS_MAX: usize = OUTSTANDING_MAX - 24;
@@ -149,23 +148,6 @@ enum WatchReplyDestination {
     Cancelled,
 }
 
-/// The fields of replies and of `WatchLine`. As untagged enums they would be parsed several times.
-#[derive(Deserialize)]
-struct WatchFeedMessage<'a> {
-    id: Option<u64>,
-    #[serde(borrow)]
-    result: Option<&'a RawValue>,
-    error: Option<Failure>,
-    events: Option<Vec<RangeEvent>>,
-    #[serde(default)]
-    revision: u64,
-    #[serde(default)]
-    more: bool,
-    #[serde(default)]
-    end: bool,
-    resume: Option<u64>,
-}
-
 impl WatchFeedRouter {
     async fn run(
         self: Arc<Self>,
@@ -189,8 +171,10 @@ impl WatchFeedRouter {
     async fn read(&self, mut lines: NodeLineReader) -> Failure {
         // If the daemon turns the connection away, another would fare no better.
         let (mut code, mut bytes) = (ErrorCode::ShuttingDown, 0);
+        let mut decoder = WatchFeedDecoder::default();
         while let Ok(line) = lines.next().await {
-            match self.on_line(&line) {
+            let length = line.len();
+            match decoder.decode(line).and_then(|message| self.on_message(message, length)) {
                 // It disconnects clients that read too slowly. If it is gone, resuming fails.
                 Ok(true) => code = ErrorCode::SlowConsumer,
                 Ok(false) => {}
@@ -200,7 +184,7 @@ impl WatchFeedRouter {
                     break;
                 }
             }
-            bytes += line.len();
+            bytes += length;
             if bytes >= SLICE_BYTES {
                 bytes = 0;
                 yield_now().await;
@@ -209,10 +193,9 @@ impl WatchFeedRouter {
         Failure::new(code, "the connection to the daemon has ended")
     }
 
-    /// Returns whether the line answers a request.
-    fn on_line(&self, bytes: &[u8]) -> serde_json::Result<bool> {
-        let WatchFeedMessage { id, result, error, events, revision, more, end, resume } =
-            frame::read(bytes, serde_json::from_slice).map_err(serde_json::Error::custom)??;
+    /// Returns whether the message, of so many bytes, answers a request.
+    fn on_message(&self, message: WatchFeedMessage, length: usize) -> serde_json::Result<bool> {
+        let WatchFeedMessage { id, result, error, events, revision, more, end, resume } = message;
         let (Some(id), mut state) = (id, self.state()) else { return Ok(false) };
         let Some(route) = state.routes.get(&id) else { return Ok(true) };
         let ticket = WatchFeedRequestId { feed: self.id, id };
@@ -231,7 +214,7 @@ impl WatchFeedRouter {
                 inbox.push(ticket, WatchUpdate::Begun(begun.revision.unwrap_or(0)), 0);
             }
             (WatchReplyDestination::Subscription(inbox), None, Some(events)) => {
-                let size = bytes.len() + events.capacity() * size_of::<RangeEvent>();
+                let size = length + events.capacity() * size_of::<Event>();
                 if !inbox.push(ticket, WatchUpdate::Events { events, revision, more }, size) {
                     self.cancel(&mut state, id);
                 }

@@ -1,13 +1,14 @@
 //! What the daemon has sent for one watch stream, until the stream handles it.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use common::ops::failure::Failure;
-use common::ops::range_watch::{Progressed, RangeEvent};
+use common::ops::range_watch::Progressed;
 use tokio::sync::Notify;
 
 use crate::metrics::{GaugeIncrementGuard, QUEUED_BYTES};
+use crate::proto::Event;
 
 /// A stream may fall this far behind without needing the history. The daemon allows a watch as much.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -34,7 +35,7 @@ pub(crate) enum WatchUpdate {
     /// The subscription has begun, and the node is at this revision.
     Begun(u64),
     Events {
-        events: Vec<RangeEvent>,
+        events: Arc<Vec<Event>>,
         revision: u64,
         more: bool,
     },
@@ -167,7 +168,7 @@ mod tests {
     #[test]
     fn streams_that_are_far_behind_miss_events_and_leave_space_for_the_others() {
         let push = |to: &WatchInbox| {
-            let update = WatchUpdate::Events { events: Vec::new(), revision: 7, more: false };
+            let update = WatchUpdate::Events { events: Arc::default(), revision: 7, more: false };
             to.push(TICKET, update, 1024 * 1024)
         };
         let inboxes: [WatchInbox; 10] = Default::default();

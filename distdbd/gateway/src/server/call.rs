@@ -1,16 +1,17 @@
 //! One call, from its headers to its response.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hyper::HeaderMap;
 use hyper::body::Incoming;
 use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::api::auth::{self, MethodAuthRequirement};
 use crate::metrics::{self, GaugeIncrementGuard};
 use crate::node::caller::CallPrincipal;
-use crate::node::{CallContext, LeaderPresence, NodeHandle, TIMEOUT};
+use crate::node::{CallContext, NodeHandle, TIMEOUT};
 use crate::proto::chunked::ChunkedProtobufEncode;
 use crate::proto::{Json, Message};
 use crate::server::identity::token_of;
@@ -59,16 +60,15 @@ impl AdmittedCall {
         let names = ["hasleader", "grpc-metadata-hasleader"];
         let needs_leader = head.headers.get(names[usize::from(format == WireFormat::Json)]);
         let needs_leader = needs_leader.is_some_and(|value| value == "true");
-        if needs_leader && *connection.node.leadership.borrow() == LeaderPresence::Lost {
-            return Err(Status::NO_LEADER);
-        }
         let counted = metrics::CALLS.hold(1, CALLS_MAX.into()).ok_or(Status::TOO_MANY_REQUESTS)?;
-        let timeout = timeout_of(&head.headers).map_or(TIMEOUT, |it| it.min(TIMEOUT_MAX));
+        let allowed = timeout_of(&head.headers);
+        let timeout = allowed.map_or(TIMEOUT, |it| it.min(TIMEOUT_MAX));
+        let deadline = allowed.and_then(|it| Instant::now().checked_add(it));
         let (caller, new_token) = identify(connection, rule, format, &head.headers);
         Ok(Self {
             new_token,
             connection: Arc::clone(connection),
-            context: CallContext { node: Arc::clone(&connection.node), timeout, caller },
+            context: CallContext { node: Arc::clone(&connection.node), timeout, deadline, caller },
             format,
             requests: RequestReader::new(body, format),
             needs_leader,
@@ -84,12 +84,16 @@ impl AdmittedCall {
     /// Whether its handler may run without [`Self::authorize`].
     pub(super) fn is_authorized(&self, rule: MethodAuthRequirement) -> bool {
         self.new_token.is_none()
+            && !self.needs_leader
             && matches!(rule, MethodAuthRequirement::Open | MethodAuthRequirement::Checked)
     }
 
-    /// Checks its token, and the rule of its method.
+    /// Checks that it has the leader that it requires, its token, and the rule of its method.
     pub(super) async fn authorize(&mut self, rule: MethodAuthRequirement) -> Result<(), Status> {
         let outcome = async {
+            if self.needs_leader {
+                self.context.node.leader.require().await?;
+            }
             if let Some(token) = self.new_token.take() {
                 let identity = self.connection.server.tokens.verify(&self.context, &token).await?;
                 self.context.caller = CallPrincipal::Known(identity);
@@ -128,7 +132,8 @@ impl AdmittedCall {
         format.answer(pieces.into_iter().map(|piece| account.charge(piece)).collect())
     }
 
-    /// Runs a stream's handler in a task, until it ends, the client leaves, or the port closes.
+    /// Runs a stream's handler in a task, until it ends, the client leaves or its deadline
+    /// passes, or the port closes.
     pub(super) async fn stream<F>(
         self,
         handler: fn(CallContext, RequestReader, ResponseSink) -> F,
@@ -139,17 +144,23 @@ impl AdmittedCall {
         let Self { connection, context, format, requests, needs_leader, mut record, .. } = self;
         let (sender, mut pieces) = mpsc::unbounded_channel();
         let account = connection.server.streams.open(Arc::clone(&connection.evicted));
+        let deadline = context.deadline;
         let handling =
             handler(context, requests, ResponseSink::new(format, sender.clone(), account));
         // In JSON, clients renew a lease with a single request, which may finish like any other.
         let is_short = format == WireFormat::Json && record.method == "LeaseKeepAlive";
         let grace = if is_short { RENEWAL_GRACE } else { Duration::ZERO };
         tokio::spawn(async move {
+            let expiry = async {
+                Box::pin(sleep_until(deadline?)).await;
+                Some(())
+            };
             let outcome = tokio::select! {
                 biased;
                 outcome = handling => outcome,
                 () = sender.closed() => return,
                 status = interruption(&connection.node, needs_leader, grace) => Err(status),
+                Some(()) = expiry => Err(Status::DEADLINE_EXCEEDED),
             };
             record.conclude(&outcome);
             if let Err(status) = outcome {
@@ -202,14 +213,13 @@ fn identify(
 
 /// Waits until a stream must end.
 async fn interruption(node: &NodeHandle, needs_leader: bool, grace: Duration) -> Status {
-    let mut leadership = node.leadership.subscribe();
     let stopped = async {
         node.stopping.cancelled().await;
-        tokio::time::sleep(grace).await;
+        sleep(grace).await;
     };
     tokio::select! {
         () = stopped => Status::STOPPED,
-        _ = leadership.wait_for(|it| *it == LeaderPresence::Lost), if needs_leader => Status::NO_LEADER,
+        () = node.leader.lost(), if needs_leader => Status::NO_LEADER,
     }
 }
 

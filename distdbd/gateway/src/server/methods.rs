@@ -64,7 +64,8 @@ methods! {
     "/etcdserverpb.Maintenance/HashKV" ["maintenance/hashkv"] unary hash::hash_kv,
     "/grpc.health.v1.Health/Check" [] unary health::check => Open,
     "/grpc.health.v1.Health/Watch" [] stream health::watch => Open,
-    "/etcdserverpb.Auth/Authenticate" ["auth/authenticate"] unary auth::authenticate => Open,
+    "/etcdserverpb.Auth/Authenticate" ["auth/authenticate"]
+        unary auth::login::authenticate => Open,
     "/etcdserverpb.Auth/AuthEnable" ["auth/enable"] unary auth::enable,
     "/etcdserverpb.Auth/AuthDisable" ["auth/disable"] unary auth::disable,
     "/etcdserverpb.Auth/AuthStatus" ["auth/status"] unary auth::status,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use common::ops::failure::ErrorCode;
 use common::ops::request::{Call, Request};
+use common::ops::status::Status as NodeStatus;
 use distdb_client::tokio::Client;
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
@@ -13,9 +14,11 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 
 use crate::api::version::EtcdVersion;
-use crate::api::{cluster, kv};
+use crate::api::{cluster, kv, permissions};
 use crate::daemon::{check_version, is_unfit};
-use crate::node::{CallContext, LeaderPresence, NodeHandle, version_of};
+use crate::metrics;
+use crate::node::leader_monitor::LeaderPresence;
+use crate::node::{CallContext, NodeHandle, version_of};
 use crate::server::scrape::{scrape, try_request};
 use crate::wire::response::{HttpResponse, plain};
 
@@ -55,13 +58,9 @@ pub(super) async fn answer(
                 majority: !has("serializable=true"),
                 space: !has("exclude=NOSPACE"),
                 vote: false,
+                permission: !has("serializable=true"),
             };
-            let (code, reason) = match check(context.as_ref(), needs).await {
-                Ok(()) => (StatusCode::OK, String::new()),
-                Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, reason),
-            };
-            let text = json!({ "health": code.is_success().to_string(), "reason": reason });
-            plain(code, JSON, text.to_string())
+            health(&daemon, context.as_ref(), needs).await
         }
         path => {
             let is_meant =
@@ -78,6 +77,35 @@ pub(super) async fn answer(
             run_checks(&checks, is_verbose, &daemon, context).await
         }
     })
+}
+
+/// Without the need for a majority, this is a liveness probe, as which kubeadm has used it.
+async fn health(
+    daemon: &Client,
+    context: Option<&CallContext>,
+    needs: ProbeRequirements,
+) -> HttpResponse {
+    let outcome = match context {
+        None if !needs.majority => check_unopened(daemon).await,
+        Some(_) | None => check(context, needs).await,
+    };
+    let (code, counter) = match outcome {
+        Ok(()) => (StatusCode::OK, &metrics::HEALTH_SUCCESSES),
+        Err(_) => (StatusCode::SERVICE_UNAVAILABLE, &metrics::HEALTH_FAILURES),
+    };
+    counter.add(1);
+    let reason = outcome.err().unwrap_or_default();
+    let text = json!({ "health": code.is_success().to_string(), "reason": reason });
+    plain(code, JSON, text.to_string())
+}
+
+/// While the port is closed: passes if the node is sound, and only waits for a majority.
+async fn check_unopened(daemon: &Client) -> Result<(), String> {
+    let daemon = daemon.with_timeout(TIMEOUT);
+    let answer = daemon.request::<NodeStatus>(Call::new(Request::Status)).await;
+    let status = answer.map_err(|it| it.to_string())?.0.result.expect("a success has a result");
+    let is_sound = status.cluster.is_some() && !status.disk_full && !is_unfit(&status);
+    is_sound.then_some(()).ok_or(status.reason)
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,6 +138,7 @@ async fn run_checks(
             majority: *kind == HealthCheck::Majority,
             space: false,
             vote: *kind == HealthCheck::Voter,
+            permission: *kind != HealthCheck::Voter,
         };
         let outcome = match kind {
             HealthCheck::Alive => check_alive(daemon).await,
@@ -142,6 +171,8 @@ struct ProbeRequirements {
     majority: bool,
     space: bool,
     vote: bool,
+    /// That the gateway's user may use some key. A restart does not help with that.
+    permission: bool,
 }
 
 async fn check(context: Option<&CallContext>, needs: ProbeRequirements) -> Result<(), String> {
@@ -153,13 +184,16 @@ async fn check(context: Option<&CallContext>, needs: ProbeRequirements) -> Resul
     if needs.majority {
         check_version(&status)?;
     }
+    if needs.permission {
+        permissions::check_any(context).await?;
+    }
     if needs.vote && !cluster::votes(&status.role) {
         return Err("the member has no vote".to_owned());
     }
     if needs.space && context.node.lacks_space(&status) {
         return Err("ALARM NOSPACE".to_owned());
     }
-    if needs.majority && *context.node.leadership.borrow() == LeaderPresence::Lost {
+    if needs.majority && context.node.leader.presence() == LeaderPresence::Lost {
         return Err("RAFT NO LEADER".to_owned());
     }
     if needs.majority {

@@ -14,7 +14,8 @@ use serde::de::DeserializeOwned;
 use crate::api::cluster::{db_bytes, votes};
 use crate::api::version::EtcdVersion;
 use crate::metrics;
-use crate::node::{LeaderPresence, NodeHandle};
+use crate::node::NodeHandle;
+use crate::node::leader_monitor::LeaderPresence;
 
 /// Without an answer in this time, a scrape lacks the daemon's metrics.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -26,7 +27,7 @@ pub(super) async fn scrape(daemon: &Client, node: Option<&NodeHandle>) -> String
         try_request::<Metrics>(daemon, Request::Metrics),
         try_request::<Members>(daemon, Request::Members),
     );
-    let is_led = node.is_some_and(|it| *it.leadership.borrow() == LeaderPresence::Known);
+    let is_led = node.is_some_and(|it| it.leader.presence() == LeaderPresence::Known);
     let mut page = metrics::render(node.is_some(), is_led);
     let has_leader = status.as_ref().map_or(is_led, |status| status.leader.is_some());
     let help = "Whether the daemon runs and knows a leader.";

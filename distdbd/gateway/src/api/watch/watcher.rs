@@ -1,15 +1,17 @@
 //! One watch of a client: its parameters and its position.
 
-use bytes::Bytes;
-use common::ops::range_watch::{KeyMeta, RangeEvent, WatchRange};
-use common::ops::watching::{EventKind, WatchEvent};
+use std::sync::Arc;
+
+use common::ops::range_watch::WatchRange;
+use common::ops::watching::EventKind;
 
 use crate::api::keys::{self, ZERO};
+use crate::api::kv;
 use crate::api::paged_scan::ANSWER_BYTES_MAX;
 use crate::metrics::{self, GaugeIncrementGuard};
-use crate::node::NodeHandle;
 use crate::node::watch_inbox::WatchFeedRequestId;
-use crate::proto::{Event, EventType, FilterType, KeyValue, Message};
+use crate::node::{CallContext, NodeHandle, TIMEOUT};
+use crate::proto::{Event, FilterType, Message};
 use crate::proto::{WatchCreateRequest, WatchResponse};
 use crate::status::{Code, Status};
 use crate::wire::response::ResponseSink;
@@ -30,6 +32,8 @@ pub(super) struct EtcdWatchState {
     is_running: bool,
     /// The first events of a revision that has several lines, and their size.
     pending: (Vec<Event>, usize),
+    /// Its first revision, if that was history when it began. It may be the compaction revision.
+    replay_start: Option<u64>,
     may_fragment: bool,
     wants_progress: bool,
     /// The revision after which its client would resume.
@@ -63,13 +67,15 @@ impl EtcdWatchState {
             !create.filters.contains(&filter)
         };
         let kinds = [EventKind::Put, EventKind::Delete, EventKind::Expire];
-        request.events = Some(kinds.into_iter().filter(is_wanted).collect());
+        request.events =
+            (!create.filters.is_empty()).then(|| kinds.into_iter().filter(is_wanted).collect());
         Ok(Self {
             id,
             request,
             subscription: None,
             is_running: false,
             pending: Default::default(),
+            replay_start: Some(start),
             may_fragment: create.fragment,
             wants_progress: create.progress_notify,
             sent_revision: start.saturating_sub(1),
@@ -112,6 +118,7 @@ impl EtcdWatchState {
     pub(super) fn on_begun(&mut self, revision: u64, node: &NodeHandle) {
         self.request.continues = node.settings.may_continue;
         self.is_running = true;
+        self.replay_start.take_if(|start| *start > revision);
         if self.request.from.is_none() {
             (self.request.from, self.sent_revision) = (Some(revision + 1), revision);
         }
@@ -142,9 +149,9 @@ impl EtcdWatchState {
     /// Takes a line of events. All of a revision are sent together, after its last line.
     pub(super) async fn on_events(
         &mut self,
-        events: Vec<RangeEvent>,
+        events: Vec<Event>,
         (revision, more): (u64, bool),
-        node: &NodeHandle,
+        node: &Arc<NodeHandle>,
         sink: &mut ResponseSink,
     ) -> Result<(), Status> {
         // A follower may apply a write after a later watch has begun.
@@ -153,13 +160,24 @@ impl EtcdWatchState {
         }
         let (pending, bytes) = &mut self.pending;
         let before = pending.len();
-        pending.extend(events.into_iter().map(event_of));
+        if before == 0 {
+            *pending = events;
+        } else {
+            pending.extend(events);
+        }
         if more {
             *bytes += pending[before..].iter().map(Message::encoded_len).sum::<usize>();
             let too_long = || Status::own(Code::ResourceExhausted, "a revision exceeds 1 GiB");
             return (*bytes <= ANSWER_BYTES_MAX).then_some(()).ok_or_else(too_long);
         }
-        let (events, _) = std::mem::take(&mut self.pending);
+        let (mut events, _) = std::mem::take(&mut self.pending);
+        // As in etcd, a compaction also removes the values that its own revision has replaced.
+        if self.replay_start == Some(revision)
+            && events.iter().any(|event| event.prev_kv.is_some())
+            && Box::pin(kv::is_compacted(&CallContext::new(node, TIMEOUT), revision - 1)).await?
+        {
+            events.iter_mut().for_each(|event| event.prev_kv = None);
+        }
         metrics::EVENTS.add(events.len());
         self.advance(revision);
         self.quiet_ticks = 0;
@@ -199,28 +217,4 @@ impl EtcdWatchState {
 /// An error as the reason for a cancellation, in the form that Go's client parses.
 pub(super) fn reason(status: &Status) -> String {
     format!("rpc error: code = {:?} desc = {status}", status.code)
-}
-
-fn event_of(RangeEvent { event, meta, previous_meta, .. }: RangeEvent) -> Event {
-    let WatchEvent { kind, key, value, value_b64, previous, previous_b64, revision, .. } = event;
-    let key = keys::key_bytes(&key);
-    let prev_kv =
-        previous_meta.map(|it| pair(key.clone(), keys::value(previous, previous_b64), it));
-    let kv = match meta {
-        Some(meta) => pair(key, keys::value(value, value_b64), meta),
-        None => KeyValue { key, mod_revision: revision.cast_signed(), ..KeyValue::default() },
-    };
-    let kind = if kind == EventKind::Put { EventType::PUT } else { EventType::DELETE };
-    Event { kind, kv: Some(kv), prev_kv }
-}
-
-fn pair(key: Bytes, value: Bytes, meta: KeyMeta) -> KeyValue {
-    KeyValue {
-        key,
-        create_revision: meta.create_revision.cast_signed(),
-        mod_revision: meta.mod_revision.cast_signed(),
-        version: meta.version.cast_signed(),
-        value,
-        lease: keys::lease_id(meta.lease),
-    }
 }

@@ -1,0 +1,61 @@
+//! Warns if the access rules give the gateway's Unix user nothing, or if nothing limits it.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use common::client::Error;
+use common::ops::etcd_auth::{AuthFacts, AuthQuery, AuthQuestion};
+use common::ops::failure::ErrorCode;
+use common::ops::keys::Read;
+use common::ops::request::Request;
+
+use crate::node::{CallContext, NodeHandle, TIMEOUT};
+use crate::status::advice_on_denial;
+
+/// How often the permissions are checked without a probe.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Fails, with the cause and the fix, while the user may neither read nor write any key.
+pub(crate) async fn check_any(context: &CallContext) -> Result<(), String> {
+    // Only such a user may not ask about a token.
+    let outcome = query_locally(context, AuthQuestion::Token(String::new())).await;
+    let advice = outcome.err().and_then(|error| advice_on_denial(&error));
+    advice.map_or(Ok(()), |it| Err(format!("the gateway's user may use no key: {it}")))
+}
+
+/// Logs when [`check_any`] begins to fail, and when that ends.
+pub(crate) async fn monitor(node: &Arc<NodeHandle>) -> Infallible {
+    let (context, mut was_denied) = (CallContext::new(node, TIMEOUT), false);
+    loop {
+        let outcome = check_any(&context).await;
+        match (&outcome, was_denied) {
+            (Err(reason), false) => tracing::error!("{reason}"),
+            (Ok(()), true) => tracing::info!("the gateway's user has permissions again"),
+            (Err(_), true) | (Ok(()), false) => {}
+        }
+        was_denied = outcome.is_err();
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// For a port on loopback that needs no certificate.
+pub(crate) async fn warn_if_unrestricted(node: &Arc<NodeHandle>) {
+    // Only an administrator may list the roles.
+    let is_restricted =
+        match query_locally(&CallContext::new(node, TIMEOUT), AuthQuestion::Roles).await {
+            Ok(facts) => facts.enabled,
+            Err(error) => error.code() == Some(ErrorCode::Denied),
+        };
+    if !is_restricted {
+        tracing::warn!(
+            "anyone on this machine can act as an administrator through the gateway's port; \
+             restrict its user with 'distdbctl access allow', enable etcd's authentication, or \
+             use --client-ca"
+        );
+    }
+}
+
+async fn query_locally(context: &CallContext, ask: AuthQuestion) -> Result<AuthFacts, Error> {
+    context.request(Request::EtcdAuth(AuthQuery { ask, read: Some(Read::Stale) })).await
+}

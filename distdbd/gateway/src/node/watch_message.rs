@@ -1,0 +1,142 @@
+//! Decodes the lines of a feed.
+//!
+//! The daemon sends a change to the watches of a connection in consecutive lines that differ only
+//! in their ids. Those are decoded once, and share their events.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use common::key::Key;
+use common::ops::bytes::{Base64Bytes, TextBytes, join};
+use common::ops::failure::Failure;
+use common::ops::frame;
+use common::ops::range_watch::KeyMeta;
+use common::ops::watching::EventKind;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+
+use crate::proto::{Event, EventType, KeyValue};
+
+/// A longer line is not kept for comparison, because an idle feed would hold its memory.
+const KEPT_BYTES_MAX: usize = 128 * 1024;
+
+/// The fields of replies and of `WatchLine`. As untagged enums they would be parsed several times.
+#[derive(Debug, Clone, Deserialize)]
+pub(super) struct WatchFeedMessage {
+    pub(super) id: Option<u64>,
+    pub(super) result: Option<Box<RawValue>>,
+    pub(super) error: Option<Failure>,
+    #[serde(default, deserialize_with = "read_events")]
+    pub(super) events: Option<Arc<Vec<Event>>>,
+    #[serde(default)]
+    pub(super) revision: u64,
+    #[serde(default)]
+    pub(super) more: bool,
+    #[serde(default)]
+    pub(super) end: bool,
+    pub(super) resume: Option<u64>,
+}
+
+/// Has the last line, if that had events.
+#[derive(Debug, Default)]
+pub(super) struct WatchFeedDecoder(Option<(Vec<u8>, WatchFeedMessage)>);
+
+impl WatchFeedDecoder {
+    pub(super) fn decode(&mut self, line: Vec<u8>) -> serde_json::Result<WatchFeedMessage> {
+        if let Some((last_line, last)) = &self.0
+            && let Some(((id, rest), (_, last_rest))) = split_id(&line).zip(split_id(last_line))
+            && rest == last_rest
+        {
+            return Ok(WatchFeedMessage { id: Some(id), ..last.clone() });
+        }
+        let message: WatchFeedMessage =
+            frame::read(&line, serde_json::from_slice).map_err(serde_json::Error::custom)??;
+        let is_kept = message.events.is_some() && line.len() <= KEPT_BYTES_MAX;
+        self.0 = is_kept.then(|| (line, message.clone()));
+        Ok(message)
+    }
+}
+
+/// The id with which a message begins, and all that follows it, with any attachments.
+fn split_id(message: &[u8]) -> Option<(u64, &[u8])> {
+    let json_at = if frame::is_frame(message) { frame::HEAD_BYTES + size_of::<u32>() } else { 0 };
+    let rest = message.get(json_at..)?.strip_prefix(br#"{"id":"#)?;
+    let (digits, rest) = rest.split_at(rest.iter().position(|it| *it == b',')?);
+    Some((str::from_utf8(digits).ok()?.parse().ok()?, rest))
+}
+
+/// What etcd has of a `RangeEvent`. That has flattened fields, which serde would copy twice.
+#[derive(Deserialize)]
+struct FlatRangeEvent {
+    #[serde(rename = "type")]
+    kind: EventKind,
+    key: Key,
+    value: Option<TextBytes>,
+    value_b64: Option<Base64Bytes>,
+    previous: Option<TextBytes>,
+    previous_b64: Option<Base64Bytes>,
+    revision: u64,
+    meta: Option<KeyMeta>,
+    previous_meta: Option<KeyMeta>,
+}
+
+fn read_events<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Arc<Vec<Event>>>, D::Error> {
+    let events = Vec::<FlatRangeEvent>::deserialize(from)?;
+    Ok(Some(Arc::new(events.into_iter().map(event_of).collect())))
+}
+
+fn event_of(it: FlatRangeEvent) -> Event {
+    let key = Bytes::copy_from_slice(it.key.as_bytes());
+    let pair = |key, meta: KeyMeta, text, base64| KeyValue {
+        key,
+        create_revision: meta.create_revision.cast_signed(),
+        mod_revision: meta.mod_revision.cast_signed(),
+        version: meta.version.cast_signed(),
+        value: join(text, base64).ok().flatten().map(Bytes::from).unwrap_or_default(),
+        lease: meta.lease.map_or(0, |lease| lease.0.cast_signed()),
+    };
+    let prev_kv =
+        it.previous_meta.map(|meta| pair(key.clone(), meta, it.previous, it.previous_b64));
+    let kv = match it.meta {
+        Some(meta) => pair(key, meta, it.value, it.value_b64),
+        None => KeyValue { key, mod_revision: it.revision.cast_signed(), ..KeyValue::default() },
+    };
+    let kind = if it.kind == EventKind::Put { EventType::PUT } else { EventType::DELETE };
+    Event { kind, kv: Some(kv), prev_kv }
+}
+
+#[cfg(test)]
+mod tests {
+    use common::ops::Id;
+    use common::ops::watching::{Events, WatchLine};
+
+    use super::*;
+
+    #[test]
+    fn lines_and_frames_share_their_events_if_only_their_ids_differ() {
+        for length in [1, 1_000] {
+            let mut decoder = WatchFeedDecoder::default();
+            let [first, same, other] = [(9, "a"), (10, "a"), (11, "b")].map(|(id, letter)| {
+                let message =
+                    decoder.decode(line(id, &letter.repeat(length))).expect("it is valid");
+                assert_eq!(message.id, Some(id));
+                message.events.expect("it has one")
+            });
+            assert!(Arc::ptr_eq(&first, &same));
+            assert_ne!(first, other);
+        }
+    }
+
+    fn line(id: u64, value: &str) -> Vec<u8> {
+        let event = serde_json::json!({
+            "type": "put", "key": "k", "value": value, "revision": 2,
+            "meta": { "create_revision": 2, "mod_revision": 2, "version": 1 },
+        });
+        let events: Events = serde_json::from_str(&format!("[{event}]")).expect("JSON");
+        let (id, mut bytes) = (Some(Id::Unsigned(id)), Vec::new());
+        let line = WatchLine::Events { id, events, revision: 2, more: false, mode: None };
+        frame::append(&mut bytes, |bytes| line.append_to(bytes));
+        bytes
+    }
+}

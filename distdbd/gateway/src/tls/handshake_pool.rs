@@ -1,0 +1,62 @@
+//! Runs handshakes on a few other threads, so that established connections never wait for them.
+//!
+//! A handshake has a thread only while it computes. One that has begun goes before the new ones,
+//! or in a crowd none would finish before all have begun.
+
+use std::io;
+use std::sync::{Arc, LazyLock};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::{Duration, Instant};
+
+use tokio::io::Interest;
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+use crate::cpu_queue::CpuQueue;
+
+/// How long a client may take for its first message, and for the others together. The time in the
+/// queues does not count: the limit of connections bounds them.
+const CLIENT_TIME_MAX: Duration = Duration::from_secs(10);
+
+static NEW_HANDSHAKES: LazyLock<CpuQueue> = LazyLock::new(CpuQueue::new);
+static THREADS: LazyLock<CpuQueue> = LazyLock::new(CpuQueue::new);
+
+/// Runs the future that `begin` makes of the stream.
+pub(super) async fn run<T, F>(
+    stream: TcpStream,
+    begin: impl FnOnce(TcpStream) -> F,
+) -> io::Result<T>
+where
+    T: Send + 'static,
+    F: Future<Output = io::Result<T>> + Send + 'static,
+{
+    timeout(CLIENT_TIME_MAX, stream.readable()).await??;
+    let mut first_step = Some(NEW_HANDSHAKES.enter().await);
+    // A client that has given up in the queue costs no signature.
+    if stream.ready(Interest::READABLE).await?.is_read_closed() {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    let (mut handshake, mut left) = (Box::pin(begin(stream)), CLIENT_TIME_MAX);
+    let wakeup = Arc::new(HandshakeWakeup(Notify::new()));
+    loop {
+        let waker = Waker::from(Arc::clone(&wakeup));
+        let step = move || (handshake.as_mut().poll(&mut Context::from_waker(&waker)), handshake);
+        handshake = match THREADS.run(step).await? {
+            (Poll::Ready(outcome), _) => return outcome,
+            (Poll::Pending, unfinished) => unfinished,
+        };
+        drop(first_step.take());
+        let began = Instant::now();
+        timeout(left, wakeup.0.notified()).await?;
+        left = left.saturating_sub(began.elapsed());
+    }
+}
+
+struct HandshakeWakeup(Notify);
+
+impl Wake for HandshakeWakeup {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
+    }
+}
