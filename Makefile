@@ -57,7 +57,7 @@ BUILD_DOCS := $(AS_CLIPPY) RUSTDOCFLAGS='-D warnings' cargo doc --locked --works
 SCRIPTS := .ci/run .ci/tools .ci/advisories .ci/release $(wildcard tests/*.sh tests/bench/*sh spec/*.sh tests/bats/*.bash) \
     tests/jinja/judge.sh \
     $(wildcard tests/compat/*.sh tests/compat/*.bash distdbd/*.sh distdbd/debian/*.sh) \
-    $(wildcard tests/etcd-clients/*.sh tests/etcd-clients/*.bash tests/etcd-clients/scenarios/*) \
+    $(wildcard tests/etcd-clients/*.sh tests/etcd-clients/*/*.sh tests/etcd-clients/*.bash tests/etcd-clients/scenarios/*) \
     $(wildcard tests/*.bash tests/rehearsal/*sh tests/rehearsal/*/*sh) \
     $(wildcard distdbd/dist/*) $(addprefix distdbd/debian/,config postinst prerm postrm)
 # Within a file, bats waits a second for each free slot. With one job, it refuses that flag.

@@ -57,6 +57,11 @@ launch_distdb() {
     eventually prints '*' ctl "$1" live
 }
 
+launch_gateway() {
+    serve "gateway$1" "$bin/distdb-etcd" --socket "$dir/run/$member_name$1/control.sock" \
+        --listen "127.0.0.1:${client_ports[$1]}"
+}
+
 has_three_voters() {
     [ "$(ctl "$1" call members | grep -oE '"role":"(leader|follower)"' | wc -l)" = 3 ]
 }
@@ -75,8 +80,7 @@ create_distdb() {
     done
     for n in 1 2 3; do
         eventually has_three_voters $n
-        serve "gateway$n" "$bin/distdb-etcd" --socket "$dir/run/$member_name$n/control.sock" \
-            --listen "127.0.0.1:${client_ports[n]}"
+        launch_gateway $n
     done
 }
 

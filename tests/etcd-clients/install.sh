@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Installs a set of programs into the user's cache, unless it is there, and prints their directory.
-#   tests/etcd-clients/install.sh etcd|kubernetes|traefik|patroni|libraries|consul|seaweedfs
+#   tests/etcd-clients/install.sh etcd|kubernetes|traefik|patroni|libraries|consul|seaweedfs|storage
 # It needs no root, and uses the registries that apt, pip and micromamba are configured for.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+glue=$root/tests/etcd-clients/storage
 # Several clones share it, and `cargo clean` leaves it alone.
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/distdb/etcd-clients
 
@@ -22,6 +23,7 @@ declare -A PACKAGES=(
     [seaweedfs]='seaweedfs=4'
     [patroni]='patroni[etcd3,psycopg2-binary]==4.*'
     [libraries]='aetcd==1.0.0 etcd3gw==2.8.0'
+    [storage]="golang-k8s-apiserver-dev go-nocgo=1.26 $(cat "$glue"/{build.sh,server.go} | sha256sum | cut -c 1-16)"
 )
 
 die() {
@@ -37,15 +39,15 @@ debian_mirror() {
         "Release: $codename" 'Component: main' | grep -E '/debian/?$|^mirror\+' | sed -n 1p
 }
 
-# With lists of its own, so that the machine's apt learns nothing of the other suite.
-install_etcd() {
-    local mirror package apt=$prefix/apt
+# open_suite SUITE: with lists of its own, so that the machine's apt learns nothing of it.
+open_suite() {
+    local mirror apt=$prefix/apt
     mirror=${DEBIAN_MIRROR:-$(debian_mirror || true)}
     [[ -n $mirror && -e $DEBIAN_KEYS ]] ||
         die "etcd comes from Debian. Elsewhere, install debian-archive-keyring and set DEBIAN_MIRROR,
 or set ETCD_BIN to a directory with etcd, etcdctl and etcdutl 3.5 or later"
     mkdir -p "$apt/lists/partial"
-    echo "deb [signed-by=$DEBIAN_KEYS target=Packages] $mirror $DEBIAN_SUITE main" >"$apt/sources.list"
+    echo "deb [signed-by=$DEBIAN_KEYS target=Packages] $mirror $1 main" >"$apt/sources.list"
     cat >"$apt/config" <<CONFIG
 Dir::Etc::SourceList "$apt/sources.list";
 Dir::Etc::SourceParts "-";
@@ -55,13 +57,36 @@ Dir::Cache "$apt";
 #clear APT::Update;
 CONFIG
     apt-get -qq -c "$apt/config" update --error-on=any
-    (cd "$apt" && apt-get -qq -c "$apt/config" download "$@")
+}
+
+# unpack_packages DIR PACKAGE...: from the open suite, which it closes.
+unpack_packages() {
+    local package apt=$prefix/apt
+    (cd "$apt" && apt-get -qq -c "$apt/config" download "${@:2}")
     for package in "$apt"/*.deb; do
-        dpkg-deb --extract "$package" "$prefix"
+        dpkg-deb --extract "$package" "$1"
     done
-    ln -s usr/bin "$prefix/bin"
     rm -r "$apt"
+}
+
+install_etcd() {
+    open_suite $DEBIAN_SUITE
+    unpack_packages "$prefix" "$@"
+    ln -s usr/bin "$prefix/bin"
     "$prefix/bin/etcd" --version
+}
+
+# Only sid has the sources of a recent Kubernetes, with all that they import.
+install_storage() {
+    local sources
+    from_conda_forge "$2"
+    open_suite sid
+    apt-get -c "$prefix/apt/config" --simulate --no-install-recommends install "$1" >"$prefix/plan"
+    sed -n "s/^Inst $1 (\([^ ]*\).*/\1/p" "$prefix/plan" >"$prefix/version"
+    mapfile -t sources < <(sed -n 's/^Inst \(golang-[^ ]*-dev\) .*/\1/p' "$prefix/plan")
+    unpack_packages "$prefix/debian" "${sources[@]}"
+    "$glue/build.sh" "$prefix/bin/go" "$prefix/debian/usr/share/gocode" "$prefix/bin/storage.test"
+    rm -r "$prefix/debian"
 }
 
 from_conda_forge() {

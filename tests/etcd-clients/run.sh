@@ -10,8 +10,10 @@ root=$(cd "$here/../.." && pwd)
 # The set of programs that each scenario needs besides etcd's.
 declare -A NEEDS=([etcdctl]=etcd [apiserver]=kubernetes [migrate]=kubernetes [rolled]=kubernetes
     [patroni]=patroni [traefik]=traefik [aetcd]=libraries [etcd3gw]=libraries
-    [auth]=etcd [backup]=etcd [prometheus]=etcd [seaweedfs]=seaweedfs [perf]=etcd)
-declare -A SELECTIONS=([all]='etcdctl auth backup prometheus etcd3gw traefik apiserver migrate rolled patroni aetcd seaweedfs perf'
+    [auth]=etcd [backup]=etcd [prometheus]=etcd [seaweedfs]=seaweedfs [perf]=etcd
+    [crowd]=etcd [storage]=storage)
+# `storage` runs only by its name, because it takes minutes to install.
+declare -A SELECTIONS=([all]='etcdctl auth crowd backup prometheus etcd3gw traefik apiserver migrate rolled patroni aetcd seaweedfs perf'
     [quick]='etcdctl etcd3gw' [kubernetes]='apiserver migrate rolled' [libraries]='etcd3gw aetcd')
 # A scenario that takes longer hangs; the slowest takes a minute and a half.
 SCENARIO_SECONDS_MAX=480
@@ -34,7 +36,7 @@ scenarios=()
 IFS=', ' read -ra words <<<"${1:-all}"
 for word in "${words[@]}"; do
     [ -n "${SELECTIONS[${word:-,}]:-}${NEEDS[${word:-,}]:-}" ] ||
-        usage "no scenario '$word'; there are: ${SELECTIONS[all]}, and the groups ${!SELECTIONS[*]}"
+        usage "no scenario '$word'; there are: ${SELECTIONS[all]} storage, and the groups ${!SELECTIONS[*]}"
     read -ra selected <<<"${SELECTIONS[$word]:-$word}"
     scenarios+=("${selected[@]}")
 done
