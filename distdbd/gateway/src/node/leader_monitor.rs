@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
 
 use crate::status::Status;
 
@@ -62,8 +63,14 @@ impl LeaderMonitor {
         self.polled_at.send_replace(Instant::now());
     }
 
-    /// Admits a new call.
-    pub(crate) async fn require(&self) -> Result<(), Status> {
+    /// Admits a new call. No further status comes once the port is `stopping`.
+    pub(crate) async fn require(&self, stopping: &CancellationToken) -> Result<(), Status> {
+        stopping.run_until_cancelled(self.settled()).await;
+        (self.presence() == LeaderPresence::Known).then_some(()).ok_or(Status::NO_LEADER)
+    }
+
+    /// Waits for a recent status, and for an election that has just begun.
+    async fn settled(&self) {
         let (mut polls, mut changes) = (self.polled_at.subscribe(), self.presence.subscribe());
         if polls.borrow().elapsed() > STATUS_AGE_MAX {
             self.poll_wanted.notify_one();
@@ -73,7 +80,6 @@ impl LeaderMonitor {
             let elected = changes.wait_for(|it| *it == LeaderPresence::Known);
             let _ = timeout_at(since + FAILOVER_GRACE, elected).await;
         }
-        (self.presence() == LeaderPresence::Known).then_some(()).ok_or(Status::NO_LEADER)
     }
 
     /// Waits until open streams must end.

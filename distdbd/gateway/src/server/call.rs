@@ -92,7 +92,7 @@ impl AdmittedCall {
     pub(super) async fn authorize(&mut self, rule: MethodAuthRequirement) -> Result<(), Status> {
         let outcome = async {
             if self.needs_leader {
-                self.context.node.leader.require().await?;
+                self.context.node.leader.require(&self.context.node.stopping).await?;
             }
             if let Some(token) = self.new_token.take() {
                 let identity = self.connection.server.tokens.verify(&self.context, &token).await?;
