@@ -33,9 +33,9 @@ Clients act as the user who runs the gateway. Restrict that user with 'distdbctl
 
 The port is open only while the daemon is serving, so that clients fail over to another member.
 
-Limits: keys are UTF-8 without control characters, up to 1,024 bytes. A message has up to 2 MiB \
-(as JSON 4 MiB), a write 1.5 MiB. A transaction has up to 7 levels, and --max-txn-ops operations in \
-a branch. There are up to 16,384 connections and 16,384 calls at a time.
+Limits: a key has up to 16 KiB, a message 2 MiB (as JSON 4 MiB), a write 1.5 MiB. A transaction \
+has up to 7 levels, and --max-txn-ops operations in a branch. There are up to 16,384 connections \
+and 16,384 calls at a time.
 
 Exit codes: 0 stopped on request; 71 the system is not ready yet, try again; 78 the configuration \
 is wrong.";
