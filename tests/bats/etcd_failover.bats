@@ -18,12 +18,14 @@ put_megabytes() {
     for ((n = 0; n < $1; n++)); do ctl put "long/$n" <value; done
 }
 
+# is_only_alive STATUS: with that HTTP status for the health check that needs no majority.
 is_only_alive() {
     is_closed
     url=$probes answers_with ok fetch livez
-    for probe in readyz health 'health?serializable=true'; do
+    for probe in readyz health; do
         url=$probes answers_with '*503' fetch "$probe" -w '%{http_code}'
     done
+    url=$probes answers_with "*$1" fetch 'health?serializable=true' -w '%{http_code}'
 }
 
 read_locally() {
@@ -39,7 +41,7 @@ read_locally() {
     ctl fault rate node3 400K
     start_node node3 "${CALM[@]}"
     wait_for node3 leader
-    is_only_alive
+    is_only_alive 200
     ctl fault rate node3 2M
     eventually read_locally
     grep "$(b64 new)" answer
@@ -61,7 +63,7 @@ read_locally() {
     put_megabytes 10
     eventually grep -q '"grpc_code":14.*server stopped' stream
     eventually grep -q '"code":14.*server stopped' waiter
-    is_only_alive
+    is_only_alive 503
     ctl get l/b
     pids[stalled]=${pids[gateway]}
     start_gateway --node node2
@@ -74,5 +76,5 @@ read_locally() {
     eventually read_locally
     rm -r data-node3
     eventually is_closed
-    is_only_alive
+    is_only_alive 503
 }

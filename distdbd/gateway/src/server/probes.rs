@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use common::ops::failure::ErrorCode;
 use common::ops::request::{Call, Request};
-use common::ops::status::Status as NodeStatus;
+use common::ops::status::{MemberProgress, Status as NodeStatus};
 use distdb_client::tokio::Client;
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
@@ -99,12 +99,14 @@ async fn health(
     plain(code, JSON, text.to_string())
 }
 
-/// While the port is closed: passes if the node is sound, and only waits for a majority.
+/// While the port is closed: passes if the node only waits for a majority, or catches up. A restart
+/// would make it begin again.
 async fn check_unopened(daemon: &Client) -> Result<(), String> {
     let daemon = daemon.with_timeout(TIMEOUT);
     let answer = daemon.request::<NodeStatus>(Call::new(Request::Status)).await;
     let status = answer.map_err(|it| it.to_string())?.0.result.expect("a success has a result");
-    let is_sound = status.cluster.is_some() && !status.disk_full && !is_unfit(&status);
+    let is_stuck = is_unfit(&status) && status.progress != Some(MemberProgress::CatchingUp);
+    let is_sound = status.cluster.is_some() && !status.disk_full && !is_stuck;
     is_sound.then_some(()).ok_or(status.reason)
 }
 
