@@ -23,6 +23,7 @@
 //!
 //! Long entries and reads run beside the loop, as `background_jobs`.
 
+mod agent_presence;
 mod background_jobs;
 mod clients;
 mod clock;
@@ -66,6 +67,7 @@ use crate::cluster::joining::Refusal;
 use crate::config::{Config, Policy};
 use crate::identity::NodeId;
 use crate::key::Key;
+use crate::kv::agents::AgentEnrolRequest;
 use crate::kv::command::{Command, Origin};
 use crate::kv::journal::Journal;
 use crate::kv::state::{Applied, State};
@@ -206,6 +208,7 @@ impl Protocol for RaftMode {
         self.clients.reading.go_on(&mut self.replica, effects);
         self.replica.take_snapshot(effects);
         self.plan_maintenance(now);
+        self.report_agents(now, effects);
         self.trace_state(before, effects);
     }
 
@@ -370,6 +373,44 @@ impl RaftMode {
         }
     }
 
+    pub(crate) fn on_agent_link(&mut self, now: Time, index: u64, is_up: bool) {
+        self.replica.presence_mut().on_own_link(now, index, is_up);
+    }
+
+    /// Proposes to enrol an agent, to renew its enrolment, or to let it replace its namesake.
+    pub(crate) fn enrol(
+        &mut self,
+        request: AgentEnrolRequest,
+        after_ms: u64,
+        effects: &mut Effects,
+    ) {
+        match self.state().agents.replaceable(&request, self.replica.read_stamp()) {
+            None => self.submit_own(&Command::Enrol(request), effects),
+            Some(_) => self.replace_agent(request, after_ms, effects),
+        }
+    }
+
+    fn replace_agent(&mut self, request: AgentEnrolRequest, after_ms: u64, effects: &mut Effects) {
+        let Some(replaced) = self.replica.presence().absent_namesake(&request, after_ms) else {
+            return;
+        };
+        if self.raft().leads() {
+            self.submit_own(&Command::ReplaceAgent(request, replaced), effects);
+        } else if let Some(leader) = self.raft().leader() {
+            let message = Message::ReplaceAgent(Box::new(request), after_ms);
+            RaftResponder::early(&self.replica, effects).send(leader, message);
+        }
+    }
+
+    fn report_agents(&mut self, now: Time, effects: &mut Effects) {
+        let (peers, agents) = self.replica.presence_mut().take_report(now).unwrap_or_default();
+        let out = &mut RaftResponder::early(&self.replica, effects);
+        peers.into_iter().for_each(|it| out.send(it, Message::ConnectedAgents(agents.clone())));
+        if let Some(due) = self.replica.presence_mut().deadline() {
+            self.timers.set_by(RaftModeTimer::Continue, due);
+        }
+    }
+
     /// Whether another node waits for the outcome of an entry that this one has proposed.
     pub(crate) fn owes_answers(&self) -> bool {
         self.leadership.owes_answers()
@@ -432,6 +473,14 @@ impl RaftMode {
             Message::LeasePoll(poll) => self.on_lease_poll(from, &poll, effects),
             Message::LeasePolled { term, number, ages_ms } => {
                 self.leading(effects).on_polled(from, term, number, &ages_ms);
+            }
+            Message::ConnectedAgents(agents) => {
+                self.replica.presence_mut().on_report(now, from, agents)
+            }
+            Message::ReplaceAgent(request, after_ms) => {
+                if self.raft().leads() && !self.raft().has_removed(from) {
+                    self.replace_agent(*request, after_ms, effects);
+                }
             }
             Message::Join(newcomer) => self.leading(effects).on_join(from, newcomer),
             Message::JoinRefused(newcomer, refusal) => {
@@ -575,6 +624,7 @@ impl RaftMode {
         } else {
             self.leading(effects).on_successor(leader);
         }
+        self.replica.presence_mut().on_new_leader(now);
         self.clients.on_new_leader(term);
         self.dispatch(now, effects);
     }

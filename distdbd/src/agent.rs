@@ -68,7 +68,8 @@ pub(crate) fn run(
             "an agent is forgotten after 30 days of absence, whatever --forget-after says"
         );
     }
-    let applicant = AgentCredentials { name, key, token: seeds.token, enrolled, absence_ms };
+    let applicant =
+        AgentCredentials { name, key, token: seeds.token, enrolled, absence_ms, clients: None };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.context("can't start the runtime").map_err(DaemonError::Broken)?;
     let outcome = runtime.block_on(async {

@@ -56,7 +56,7 @@ host name or disk space is not available yet; 78 invalid configuration or data d
 #[command(after_help = AFTER_HELP, after_long_help = AFTER_LONG_HELP)]
 pub(crate) struct DaemonArgs {
     /// The node's name: up to 63 letters, digits, '.', '_' or '-', starting with a letter or digit
-    /// [default with --secret-file: the host name]
+    /// [default with --secret-file or --agent: the host name]
     #[arg(long, env = "DISTDB_NODE", value_name = "NAME")]
     pub(crate) node: NodeName,
 
@@ -76,7 +76,7 @@ pub(crate) struct DaemonArgs {
     pub(crate) initial_members: Option<BTreeSet<NodeName>>,
 
     /// An empty node with the secret replaces a member of its name that has been absent for this
-    /// long. Use the same value on all members
+    /// long, and a new agent replaces one of its name and role. Use the same value on all members
     #[arg(long, env = "DISTDB_REPLACE_AFTER", value_name = "DURATION", default_value = "30s", value_parser = age)]
     pub(crate) replace_after: Duration,
 

@@ -311,12 +311,11 @@ impl Driver {
                 self.node.step(now, Input::Knocked(from), effects);
             }
             PeerInput::Excluded => self.on_twin(effects),
-            PeerInput::Down { from, serial } => {
-                if self.peers.is_current(from, serial) {
-                    self.peers.disconnect(from);
-                    self.node.step(now, Input::PeerDown(from), effects);
-                }
+            PeerInput::Down { from, serial } if self.peers.is_current(from, serial) => {
+                self.peers.disconnect(from);
+                self.node.step(now, Input::PeerDown(from), effects);
             }
+            PeerInput::Down { .. } => {}
             PeerInput::Newcomer { hello, ticket, answer } => {
                 self.newcomers.push_back(answer);
                 self.node.step(now, Input::Newcomer(hello, ticket), effects);
@@ -330,6 +329,7 @@ impl Driver {
             PeerInput::Forming(step) => self.node.step(now, Input::Forming(step), effects),
             PeerInput::Removed(address) => self.on_shut_out(&address, effects),
             PeerInput::Enrol(request) => self.node.on_enrol_request(*request, effects),
+            PeerInput::AgentLink { index, is_up } => self.node.on_agent_link(now, index, is_up),
             PeerInput::OwnAddress(address) => self.node.set_address(address, effects),
             PeerInput::KeyMade(key) => self.node.step(now, Input::KeyMade(key), effects),
             PeerInput::Verified { node, outcome } => {

@@ -110,6 +110,8 @@ pub(crate) enum PeerInput {
     Surveyed(Box<SurveyedExplainRequest>),
     /// An agent should be enrolled, or its enrolment renewed.
     Enrol(Box<AgentEnrolRequest>),
+    /// A link to the agent that the entry at `index` has enrolled has begun or ended.
+    AgentLink { index: u64, is_up: bool },
     /// The address that this node should advertise.
     OwnAddress(String),
     /// A new key of this node is on the disk.
@@ -154,6 +156,7 @@ impl PeerInput {
             | Self::OwnAddress(_)
             | Self::KeyMade(_)
             | Self::Enrol(_)
+            | Self::AgentLink { .. }
             | Self::Verified { .. }
             | Self::SnapshotSent { .. }
             | Self::SnapshotReceived { .. } => 0,

@@ -210,6 +210,8 @@ fn secrets_and_agents_keep_their_bytes() {
     let (name, key, secret) =
         ("n".parse().expect("a name"), PublicKey([1; 32]), AgentSharedSecret([2; 32]));
     let visit = AgentEnrolRequest { name, key, invitation: None, secret, absence_ms: 300 };
+    let replacement = Command::ReplaceAgent(visit.clone(), 9);
+    assert_command(replacement, &format!("0c 016e {ones} 00 {twos} ac02 09"));
     assert_command(Command::Enrol(visit), &format!("0a 016e {ones} 00 {twos} ac02"));
 }
 

@@ -7,6 +7,7 @@ use common::cluster::joining::Refusal;
 use common::config::{Profile, VotingSettings};
 use common::identity::{InvitationId, LeaseId, NodeId, NodeName};
 use common::invitation::Ticket;
+use common::kv::agents::{AgentEnrolRequest, AgentSharedSecret};
 use common::kv::outcome::{Outcome, Refused};
 use common::modes::Mode;
 use common::node::Message as NodeMessage;
@@ -200,6 +201,16 @@ fn the_cards_of_empty_nodes_keep_their_names() {
             serde_json::from_str(&sent.to_string()).expect("it is valid");
         assert_eq!(json!(read), sent);
     }
+}
+
+#[test]
+fn the_messages_about_agents_keep_their_bytes_of_version_4() {
+    assert_message(ModeMessage::ConnectedAgents([7, 300].into()), "0109 02 07 ac02");
+    let (name, key, secret) =
+        ("n".parse().expect("a name"), Default::default(), AgentSharedSecret([2; 32]));
+    let request = AgentEnrolRequest { name, key, invitation: None, secret, absence_ms: 3 };
+    let expected = format!("010a 016e KEY 00 {} 03 09", "02".repeat(32));
+    assert_message(ModeMessage::ReplaceAgent(Box::new(request), 9), &expected);
 }
 
 #[test]

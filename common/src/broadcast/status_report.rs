@@ -51,6 +51,7 @@ impl BroadcastReplica {
             stalled: Vec::new(),
             zone: None,
             zones: Vec::new(),
+            agents: None,
         }
     }
 

@@ -70,6 +70,11 @@ impl AgentEnrolment {
         now.log_ms >= self.renewed.log_ms.saturating_add(interval_ms)
     }
 
+    /// The time since it was made or renewed, by the log's clock.
+    pub(crate) fn age_ms(&self, now: Stamp) -> u64 {
+        now.log_ms.saturating_sub(self.renewed.log_ms)
+    }
+
     fn renewal_ms(&self) -> u64 {
         (self.absence_ms / 8).clamp(RENEWAL_MS_MIN, RENEWAL_MS_MAX)
     }
@@ -138,6 +143,15 @@ impl Agents {
         self.enrolled.get(name).filter(|it| it.remaining_ms(now) > 0)
     }
 
+    pub(crate) fn unexpired(&self, now: Stamp) -> impl Iterator<Item = &AgentEnrolment> {
+        self.enrolled.values().filter(move |it| it.remaining_ms(now) > 0)
+    }
+
+    /// The entries that have enrolled the agents, including expired ones that are not dropped yet.
+    pub(crate) fn indexes(&self) -> impl ExactSizeIterator<Item = u64> {
+        self.enrolled.values().map(|it| it.index)
+    }
+
     /// The invitations for agents.
     pub fn invitations(&self) -> &Invitations {
         &self.invitations
@@ -174,6 +188,27 @@ impl Agents {
             Some(_) if invitation.name.is_none() => Err(AgentEnrolRejection::Name(name.clone())),
             None if is_full() => Err(AgentEnrolRejection::Full),
             Some(_) | None => Ok(id),
+        }
+    }
+
+    /// The agent of the same name and role, if only that keeps the request from enrolling.
+    pub fn replaceable(&self, request: &AgentEnrolRequest, now: Stamp) -> Option<&AgentEnrolment> {
+        let is_taken = matches!(self.check(request, now), Err(AgentEnrolRejection::Name(_)));
+        let role = self.role_of(request.invitation?)?;
+        self.named(&request.name, now).filter(|it| is_taken && it.role == *role)
+    }
+
+    /// Applies the entry at `index`, unless the name has gone to another agent than `replaced`.
+    pub(super) fn replace(
+        &mut self,
+        request: &AgentEnrolRequest,
+        replaced: u64,
+        index: u64,
+        now: Stamp,
+    ) {
+        if self.replaceable(request, now).is_some_and(|it| it.index == replaced) {
+            self.revoke(&request.name, now);
+            self.on_enrol_request(request, index, now);
         }
     }
 
@@ -248,7 +283,8 @@ impl Agents {
         let page = rest.by_ref().take(PAGE_AGENTS_MAX).map(|(name, it)| {
             let (role, key) = (it.role.clone(), it.key.to_string());
             let expires_ms = now.unix_ms.saturating_add(it.remaining_ms(now));
-            ListedAgent::from_fields(name.clone(), role, key, it.renewed.unix_ms, expires_ms)
+            let seen_ms = it.renewed.unix_ms;
+            ListedAgent::from_fields(name.clone(), role, key, seen_ms, expires_ms, None, None, None)
         });
         AgentPage::from_fields(page.collect(), rest.next().map(|(name, _)| name.clone()))
     }

@@ -60,6 +60,9 @@ pub enum Command {
     /// The request of a gateway's client. From version 3 on.
     #[doc(hidden)]
     AskedBy(EtcdUser, Request),
+    /// Enrols an agent instead of the namesake that this entry has enrolled. From version 4 on.
+    #[doc(hidden)]
+    ReplaceAgent(AgentEnrolRequest, u64),
 }
 
 /// A client's number for one of its writes, by which a retry is recognised.

@@ -51,10 +51,26 @@ impl Lease {
         if self.logged_at().is_some() { self.ttl_ms } else { self.ends_ms.saturating_sub(log_ms) }
     }
 
+    /// Whether it has a key with this prefix. That takes one look-up, however many it has.
+    pub(crate) fn has_key_below(&self, prefix: &str) -> bool {
+        let first = self.keys.range::<_, Key>(keys_from(prefix)).next();
+        first.is_some_and(|key| key.as_str().starts_with(prefix))
+    }
+
+    /// Whether it claims a lock with this prefix.
+    pub(crate) fn has_claim_below(&self, prefix: &str) -> bool {
+        let first = self.locks.range::<_, Key>(keys_from(prefix)).next();
+        first.is_some_and(|(name, _)| name.as_str().starts_with(prefix))
+    }
+
     /// For an unlogged lease: the index of the last entry that has granted or renewed it.
     pub(crate) fn logged_at(&self) -> Option<u64> {
         self.ends_ms.checked_sub(NEVER_MS)
     }
+}
+
+fn keys_from(prefix: &str) -> (Bound<Key>, Bound<Key>) {
+    (Key::from_bytes(prefix.as_bytes()).map_or(Bound::Unbounded, Bound::Included), Bound::Unbounded)
 }
 
 /// All leases.

@@ -309,6 +309,11 @@ impl State {
                 Arc::make_mut(&mut self.agents).on_enrol_request(enrol_request, step.index, now);
                 Ok(Outcome::Ticked)
             }
+            Command::ReplaceAgent(request, replaced) => {
+                let now = self.stamp(step);
+                Arc::make_mut(&mut self.agents).replace(request, *replaced, step.index, now);
+                Ok(Outcome::Ticked)
+            }
             Command::Agreed { change } => {
                 self.revision += u64::from(self.modes.finish(*change));
                 Ok(Outcome::Ticked)

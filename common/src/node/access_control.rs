@@ -9,8 +9,10 @@ use std::sync::Arc;
 use crate::access::{Right, Rules, User, Visible};
 use crate::kv::outcome::{Distrust, Refused};
 use crate::modes::Mode;
-use crate::node::Node;
+use crate::node::{HostFacts, Node};
 use crate::ops::access::{Inquiry, Verdict};
+use crate::ops::admin::Purpose;
+use crate::ops::cluster::{Explain, Fact};
 use crate::ops::condition::Condition;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::needs::{Limited, Need};
@@ -19,6 +21,7 @@ use crate::ops::request::{Call, Request};
 use crate::ops::watching::{Events, WatchEvent, WatchLine};
 use crate::protocol::{Answer, Delegated, Effects, RequestId};
 use crate::raft_mode::{RaftMode, refused};
+use crate::time::Time;
 
 /// The open reads of users that rules may limit, now or later.
 #[derive(Debug, Default)]
@@ -91,14 +94,7 @@ impl Node {
             let limited = Limited { rules, user };
             let visible = limited.check(&call.request)?;
             call.request.show_only(visible);
-            // All keys count, not those of the page: its start would reveal the hidden ones.
-            if let (Request::LeaseShow(show), Some(raft_mode)) =
-                (call.request.unwrapped(), &self.raft_mode)
-                && let Some(lease) = raft_mode.state().leases.get(show.lease)
-                && lease.owner.as_ref().is_some_and(|it| it.user() == user.actor.user())
-            {
-                limited.knows(lease.keys.iter())?;
-            }
+            self.check_lease_contents(limited, call.request.unwrapped())?;
             // A reader must not fill the tables that make writes happen only once.
             if call.request.need() == Need::Parts && rules.giving(user, Right::Write).count() == 0 {
                 call.tag = None;
@@ -108,6 +104,49 @@ impl Node {
             }
         }
         self.check_rules_are_current(&call.request, user)
+    }
+
+    /// Checks the keys and claims of the user's own lease. The log refuses the leases of others.
+    fn check_lease_contents(&self, limited: Limited<'_>, request: &Request) -> Result<(), Failure> {
+        let Limited { rules, user } = limited;
+        let own = |id| {
+            let lease = self.raft_mode.as_ref()?.state().leases.get(id)?;
+            (lease.owner.as_ref()?.user() == user.actor.user()).then_some(lease)
+        };
+        // All keys count, not those of the page: its start would reveal the hidden ones.
+        if let Request::LeaseShow(show) = request
+            && let Some(lease) = own(show.lease)
+        {
+            return limited.knows(lease.keys.iter());
+        }
+        // Otherwise its registrations and locks would outlast the rule that has allowed them.
+        if let Request::LeaseKeepAlive(it) | Request::LeaseKeepAliveUnlogged(it) = request
+            && let Some(lease) = own(it.lease)
+            && !(lease.keys.is_empty() && lease.locks.is_empty())
+            && !rules.giving(user, Right::Write).any(|(_, prefix)| lease.has_key_below(prefix))
+            && !rules.giving(user, Right::Lock).any(|(_, prefix)| lease.has_claim_below(prefix))
+        {
+            return Err(limited.lacks("write or lock for anything that the lease holds"));
+        }
+        Ok(())
+    }
+
+    /// The answer to an `explain` of a key that the user may not use in the way that it asks about.
+    #[doc(hidden)]
+    pub fn explain_denial(&self, now: Time, call: &Call, host: HostFacts) -> Option<Explain> {
+        let Request::Explain(args) = &call.request else { return None };
+        let (key, user) = (args.key.as_ref()?, call.user.as_deref()?);
+        let rules = Some(&*self.raft_mode.as_ref()?.state().rules).filter(|it| it.limit(user))?;
+        let asked = [(Purpose::Read, Right::Read), (Purpose::Write, Right::Write)].into_iter();
+        let asked = asked.filter(|(purpose, _)| args.purpose.is_none_or(|it| it == *purpose));
+        let denied = asked.filter(|(_, right)| !rules.give(user, *right, key.as_str()));
+        let denied = denied.map(|(_, right)| right.to_string());
+        let denied = denied.reduce(|first, second| format!("{first} and {second}"))?;
+        let Failure { message, hint, .. } = Limited { rules, user }.lacks(&denied);
+        let verdict = format!("access to {key} is denied: {message}");
+        let mut facts = self.explain(now, args, host).facts;
+        facts.insert(0, Fact { what: "access".to_owned(), is: message, ok: false });
+        Some(Explain { ok: false, verdict, facts, next: hint.map(String::from) })
     }
 
     /// Whether this node's state would allow the request of an etcd user. It decides nothing.

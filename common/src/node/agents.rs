@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use crate::kv::agents::{AgentEnrolRequest, Agents};
-use crate::kv::command::Command;
 use crate::node::{HostFacts, Node};
 use crate::protocol::Effects;
 use crate::term::Stamp;
-use crate::time::Time;
+use crate::time::{Time, millis};
 
 impl Node {
     /// The agents, and the time by which they expire; `None` without a log.
@@ -23,6 +22,25 @@ impl Node {
             && self.ready(now, &HostFacts::default()).ok
     }
 
+    /// Whether this node, which was fresh until `fresh_at`, only waits for an ordinary election.
+    #[doc(hidden)]
+    pub fn awaits_election(&self, now: Time, fresh_at: Time) -> bool {
+        now.since(fresh_at) < self.config.election_timeout * 2
+            && self.raft_mode.as_ref().is_some_and(|it| {
+                let raft = it.raft();
+                let is_reached = |voter| voter == self.config.node || raft.is_connected(voter);
+                it.is_in_good_standing()
+                    && (raft.leader().is_none() || !raft.is_fresh(now))
+                    && raft.configuration().is_majority(is_reached)
+            })
+    }
+
+    /// A link to the agent that the entry at `index` has enrolled has begun or ended.
+    #[doc(hidden)]
+    pub fn on_agent_link(&mut self, now: Time, index: u64, is_up: bool) {
+        self.raft_mode.iter_mut().for_each(|it| it.on_agent_link(now, index, is_up));
+    }
+
     /// Proposes an enrolment, if there is a leader. Only the state shows the outcome.
     #[doc(hidden)]
     pub fn on_enrol_request(
@@ -30,8 +48,7 @@ impl Node {
         enrol_request: AgentEnrolRequest,
         effects: &mut Effects<Self>,
     ) {
-        self.with_raft_mode(effects, |it, inner| {
-            it.submit_own(&Command::Enrol(enrol_request), inner);
-        });
+        let replace_after_ms = millis(self.replace_after);
+        self.with_raft_mode(effects, |it, inner| it.enrol(enrol_request, replace_after_ms, inner));
     }
 }

@@ -1,5 +1,7 @@
 //! The messages of raft mode.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -8,6 +10,7 @@ use crate::cluster::joining::Refusal;
 use crate::identity::{LeaseId, NodeId, NodeName, PublicKey};
 use crate::invitation::Ticket;
 use crate::key::Key;
+use crate::kv::agents::AgentEnrolRequest;
 use crate::kv::outcome::Outcome;
 use crate::ops::cluster::{MemberChanged, Settings};
 use crate::ops::failure::{Applied, ErrorCode, Failure};
@@ -54,6 +57,14 @@ pub enum Message {
     LeasePoll(LeasePoll),
     /// The answer to a `LeasePoll`; to a recall, with the time since each lease was renewed.
     LeasePolled { term: Term, number: u64, ages_ms: Vec<u64> },
+    /// The entries that have enrolled the agents which are connected to the sender. It goes to any
+    /// peer whose hello announces version 4.
+    #[doc(hidden)]
+    ConnectedAgents(BTreeSet<u64>),
+    /// Asks the leader to enrol an agent, if its namesake has been away for so many milliseconds.
+    /// From version 4 on.
+    #[doc(hidden)]
+    ReplaceAgent(Box<AgentEnrolRequest>, u64),
 }
 
 /// A leader's question to the voters about unlogged leases.
@@ -178,6 +189,7 @@ impl Message {
             | Self::LeasePolled { term: theirs, .. } => theirs.is_believable(term),
             Self::Answer { .. } | Self::Join(_) | Self::JoinRefused(..) => true,
             Self::AskClaim { .. } | Self::ClaimDecided { .. } => true,
+            Self::ConnectedAgents(_) | Self::ReplaceAgent(..) => true,
         }
     }
 
@@ -191,6 +203,7 @@ impl Message {
                 ..
             } => index.0 < NUMBER_MAX,
             Self::Answer { .. } | Self::AskClaim { .. } => true,
+            Self::ConnectedAgents(_) | Self::ReplaceAgent(..) => true,
             Self::ClaimDecided { revision, .. } => *revision < NUMBER_MAX,
             Self::LeasePoll(poll) => poll.leases.len() <= POLLED_LEASES_MAX,
             Self::LeasePolled { ages_ms, .. } => ages_ms.len() <= POLLED_LEASES_MAX,

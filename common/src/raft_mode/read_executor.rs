@@ -180,12 +180,14 @@ impl ReadExecutor {
         &mut self,
         reader: ReadRecipient,
         operation: &Request,
-        (outcome, sorted): ReadResult,
+        (mut outcome, sorted): ReadResult,
         out: &mut RaftResponder<'_>,
     ) {
         let (ReadRecipient { request, form, header, when, revision }, now) =
             (reader, out.replica().now());
-        if let Ok(Reply::Transacted(done)) = &outcome {
+        if let Ok(Reply::Agents(page)) = &mut outcome {
+            out.replica().presence().describe(page);
+        } else if let Ok(Reply::Transacted(done)) = &outcome {
             self.pages.expect_rests(now, &done.results);
         } else if outcome.as_ref().is_ok_and(|reply| is_cut(operation, reply)) {
             self.pages.expect(now, (revision, false));

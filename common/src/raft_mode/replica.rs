@@ -26,6 +26,7 @@ use crate::protocol::{self, Task};
 use crate::raft::log::Payload;
 use crate::raft::{Machine, Raft, Standing};
 use crate::raft_mode::Effects;
+use crate::raft_mode::agent_presence::{AgentPresence, AgentPresenceView};
 use crate::raft_mode::background_jobs::{BackgroundJobQueue, BackgroundJobResultSlot};
 use crate::raft_mode::clock::LogClock;
 use crate::raft_mode::compacted_history::HistoryRetention;
@@ -48,6 +49,7 @@ pub(super) struct Replica {
     journal: Journal,
     clock: LogClock,
     renewals: LeaseRenewalTimes,
+    presence: AgentPresence,
     /// The newest version that each connected peer knows.
     versions: BTreeMap<NodeId, u32>,
     /// The access rules of `state`, and their digest.
@@ -90,6 +92,7 @@ impl Replica {
             journal,
             clock,
             renewals: LeaseRenewalTimes::default(),
+            presence: AgentPresence::default(),
             versions,
             rules,
             jobs,
@@ -247,10 +250,23 @@ impl Replica {
 
     pub(super) fn on_peer_up(&mut self, peer: NodeId, version: u32) {
         self.versions.insert(peer, version);
+        self.presence.on_peer_up(self.clock.now, peer, version);
     }
 
     pub(super) fn on_peer_down(&mut self, peer: NodeId) {
         self.versions.remove(&peer);
+        self.presence.on_peer_down(self.clock.now, peer);
+    }
+
+    pub(super) fn presence(&self) -> AgentPresenceView<'_> {
+        let (presence, agents, raft) = (&self.presence, &*self.state.agents, &self.raft);
+        let (node, now, stamp) = (self.config.node, self.clock.now, self.read_stamp());
+        AgentPresenceView { presence, agents, raft, node, now, stamp }
+    }
+
+    pub(super) fn presence_mut(&mut self) -> &mut AgentPresence {
+        self.presence.forget_former(&self.state.agents);
+        &mut self.presence
     }
 
     pub(super) fn with_raft<T>(

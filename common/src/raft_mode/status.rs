@@ -69,6 +69,7 @@ impl RaftMode {
         status.stored_bytes += state.store.bytes();
         status.log_bytes = raft.log().bytes();
         status.disk_full = raft.free_space() != FreeSpace::Free;
+        status.agents = self.replica.presence().count();
         let held_back_by = self.replica.upgrade().held_back_by;
         status.raft = Some(RaftStatus {
             floor: state.history.floor(),

@@ -25,6 +25,14 @@ use crate::tls::NodeTlsIdentity;
 /// How long a member may take to decide: it may have to wait for the log.
 pub(super) const DECISION_TIME_MAX: Duration = Duration::from_secs(3);
 
+/// The refusal of an agent whose enrolment and token are those of another cluster.
+pub(super) const OTHER_CLUSTER: &str =
+    "it belongs to another cluster; after a restore, agents need new tokens";
+
+/// The refusal of a new agent that may yet replace its namesake.
+pub(super) const NAME_TAKEN: &str =
+    "another agent has this name, and is replaced only after it has been away for --replace-after";
+
 /// The agent's first frame.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct AgentHello {
@@ -33,6 +41,9 @@ pub(crate) struct AgentHello {
     pub(super) enrolled: Option<(ClusterId, u64)>,
     pub(super) claim: Option<AgentTokenClaim>,
     pub(super) absence_ms: u64,
+    /// How many clients would come with it from its present member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) clients: Option<usize>,
 }
 
 /// What the agent shows of a token that it has not used yet.
@@ -55,6 +66,7 @@ pub(super) struct AgentAdmission {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct AgentWelcome {
     pub(crate) member: NodeName,
+    /// Whether the agent need not look for a better member.
     pub(crate) is_fresh: bool,
     pub(crate) role: NodeName,
     pub(crate) cluster: ClusterId,
@@ -83,6 +95,7 @@ pub(crate) struct AgentCredentials {
     pub(crate) token: Option<Token>,
     pub(crate) enrolled: Option<StoredAgentEnrolment>,
     pub(crate) absence_ms: u64,
+    pub(crate) clients: Option<usize>,
 }
 
 impl AgentCredentials {
@@ -113,6 +126,7 @@ impl AgentCredentials {
                 proof: proof::of_newcomer(&secret, &binding),
             }),
             absence_ms: self.absence_ms,
+            clients: self.clients,
         };
         channel.say(Kind::Agent, &application).await?;
         let AgentAdmission { outcome, proofs } =

@@ -16,12 +16,14 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::agent::handshake::{AgentCredentials, AgentWelcome};
+use crate::agent::handshake::{AgentCredentials, AgentWelcome, NAME_TAKEN, OTHER_CLUSTER};
 use crate::agent::member_search::UplinkErrorsByAddress;
 use crate::control::limits::memory_budget::ConnectionPermit;
 
 /// The most addresses that a one-line report names.
 const NAMED_MAX: usize = 5;
+
+const NO_MEMBER: &str = "is connected to no member";
 
 /// A connection on its way to the link.
 #[derive(Debug)]
@@ -176,11 +178,25 @@ impl UplinkState {
             is: refusal.reason.clone(),
             ok: false,
         });
-        let next = match self.denial() {
-            Some(_) => "see distdbctl member agents on a member, and distdbctl help agents",
-            None => "check the members and the network; if all have moved, add --join HOST:PORT",
+        let has_refusal = |reason| self.refusals.values().any(|it| it.reason == reason);
+        let (is, next) = match self.denial() {
+            Some(_) => {
+                (NO_MEMBER, "see distdbctl member agents on a member, and distdbctl help agents")
+            }
+            None if has_refusal(OTHER_CLUSTER) => (
+                "belongs to another cluster than the members, probably from before a restore",
+                "restart it with a new token from distdbctl member invite --agent ROLE",
+            ),
+            None if has_refusal(NAME_TAKEN) => (
+                "waits for its name, which another agent has",
+                "if distdbctl member agents shows that one as connected, choose another --node",
+            ),
+            None => (
+                NO_MEMBER,
+                "check the members and the network; if all have moved, add --join HOST:PORT",
+            ),
         };
-        let verdict = format!("nothing works: the agent {} is connected to no member", self.name);
+        let verdict = format!("nothing works: the agent {} {is}", self.name);
         Explain { ok: false, verdict, facts: facts.collect(), next: Some(next.to_owned()) }
     }
 }

@@ -29,7 +29,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::agent::handshake::{
-    AgentAdmission, AgentHello, AgentTokenClaim, AgentWelcome, DECISION_TIME_MAX,
+    AgentAdmission, AgentHello, AgentTokenClaim, AgentWelcome, DECISION_TIME_MAX, NAME_TAKEN,
+    OTHER_CLUSTER,
 };
 use crate::agent::stream::TunnelSide;
 use crate::agent::tunnel::{AgentTunnel, BEAT_INTERVAL, TunnelControl};
@@ -51,7 +52,13 @@ pub(crate) struct AgentRegistry {
     now: Stamp,
     applied_index: u64,
     members: Arc<[Member]>,
+    version: u32,
     is_fresh: bool,
+    /// The last update that has found the node fresh, or has found that ended.
+    fresh_at: Option<Time>,
+    /// Whether it is fresh, or only waits for an election. If all agents looked for a better member
+    /// then, their handshakes would delay the election, and the renewals of leases after it.
+    keeps_agents: bool,
     is_leaving: bool,
 }
 
@@ -71,11 +78,15 @@ impl AgentRegistry {
             self.members = members().cloned().collect();
         }
         let is_fresh = !is_leaving && node.is_fresh(now);
+        self.fresh_at = (is_fresh || self.is_fresh).then_some(now).or(self.fresh_at);
+        let keeps_agents = is_fresh
+            || !is_leaving && self.fresh_at.is_some_and(|at| node.awaits_election(now, at));
         let has_changed = has_other_members
-            || is_fresh != self.is_fresh
+            || keeps_agents != self.keeps_agents
             || agents.revocations() != self.agents.revocations();
         (self.agents, self.now) = (Arc::clone(agents), stamp);
-        (self.is_fresh, self.is_leaving) = (is_fresh, is_leaving);
+        (self.is_fresh, self.keeps_agents, self.is_leaving) = (is_fresh, keeps_agents, is_leaving);
+        self.version = node.cluster_version();
         self.applied_index = node.raft().map_or(0, Raft::applied_index);
         has_changed
     }
@@ -108,7 +119,7 @@ impl MemberSideAgentServer {
     pub(crate) async fn receive(
         self,
         mut channel: TlsChannel,
-        AgentHello { name, enrolled, claim, absence_ms }: AgentHello,
+        AgentHello { name, enrolled, claim, absence_ms, clients }: AgentHello,
     ) -> Result<(), HandshakeError> {
         let ours = self.shared.view.borrow().hello.cluster;
         let Some(cluster) = ours else { return channel.refuse(HelloError::NoCluster).await };
@@ -122,20 +133,25 @@ impl MemberSideAgentServer {
         let admitted = admitted.and_then(|it| {
             let (role, gone) = (it.role.clone(), CancellationToken::new());
             let agent = Arc::new(ConnectedAgent { name: name.clone(), role, key, gone });
-            let permit = self.clients.permit(&agent);
-            Ok((it, agent, permit.ok_or_else(|| Refusal::for_now("it has too many clients"))?))
+            let Some(permit) = self.clients.permit(&agent) else {
+                self.renew(&it, &request, it.secrets[1]);
+                return Err(Refusal::for_now("it has too many clients"));
+            };
+            Ok((it, agent, permit))
         });
         let secrets = admitted.iter().flat_map(|(it, ..)| it.secrets);
         let proofs = secrets.map(|secret| proof::of_holder(&secret.0, &binding));
         let proofs = proofs.chain(claim.and_then(|it| self.prove(&it, &binding))).collect();
-        let outcome = admitted.as_ref().map_err(Refusal::clone).map(|(it, ..)| AgentWelcome {
-            member: self.clients.node.clone(),
-            is_fresh: self.registry.borrow().is_fresh,
-            role: it.role.clone(),
-            cluster,
-            index: it.index,
-            secret: it.secrets[0],
-        });
+        let outcome =
+            admitted.as_ref().map_err(Refusal::clone).map(|(it, agent, _)| AgentWelcome {
+                member: self.clients.node.clone(),
+                is_fresh: self.registry.borrow().keeps_agents
+                    && self.clients.admits(agent, clients.unwrap_or(0).saturating_add(1)),
+                role: it.role.clone(),
+                cluster,
+                index: it.index,
+                secret: it.secrets[0],
+            });
         channel.say(Kind::Agent, &AgentAdmission { outcome, proofs }).await?;
         let (enrolment, agent, permit) =
             admitted.map_err(|it| HandshakeError::Denied(format!("{name}: {}", it.reason)))?;
@@ -145,7 +161,12 @@ impl MemberSideAgentServer {
         self.clients.writers.clone().spawn(async move {
             let _held = (permit, agent.gone.clone().drop_guard());
             let tunnel = AgentTunnel::new(channel, TunnelSide::Member);
-            let error = self.serve(tunnel, &agent, request, enrolment.index).await;
+            let (inputs, index) = (self.shared.inputs.clone(), enrolment.index);
+            // The receiver ends only when the process does.
+            let _ = inputs.send(PeerInput::AgentLink { index, is_up: true }).await;
+            let error = self.serve(tunnel, &agent, request, index).await;
+            agent.gone.cancel();
+            let _ = inputs.send(PeerInput::AgentLink { index, is_up: false }).await;
             tracing::debug!(%name, %error, "the link to an agent has ended");
         });
         Ok(())
@@ -182,6 +203,12 @@ impl MemberSideAgentServer {
                     return Ok(known.clone());
                 }
                 if registry.applied_index >= needed {
+                    if registry.agents.replaceable(&request, registry.now).is_some() {
+                        // The wait is long, so it takes no handshake: the agent asks again.
+                        self.propose(request);
+                        let reason = if registry.version < 4 { NOT_FINALIZED } else { NAME_TAKEN };
+                        return Err(Refusal::for_now(reason));
+                    }
                     let checked = self.check_new(&registry, &request, claim);
                     checked.map_err(|reason| Refusal { reason, is_final: registry.is_fresh })?;
                     is_proposed = is_proposed || registry.is_fresh && self.propose(request);
@@ -216,6 +243,18 @@ impl MemberSideAgentServer {
         self.shared.inputs.try_send(PeerInput::Enrol(Box::new(request))).is_ok()
     }
 
+    /// Renews an enrolment if that is due. With its older secret as the new one, it keeps both.
+    fn renew(
+        &self,
+        known: &AgentEnrolment,
+        request: &AgentEnrolRequest,
+        secret: AgentSharedSecret,
+    ) {
+        if known.is_due(self.registry.borrow().now, request.absence_ms) {
+            self.propose(AgentEnrolRequest { secret, ..request.clone() });
+        }
+    }
+
     /// Runs a link while the enrolment of the entry at `index` lasts. Returns why it has ended.
     async fn serve(
         mut self,
@@ -225,17 +264,18 @@ impl MemberSideAgentServer {
         index: u64,
     ) -> io::Error {
         let (mut beats, mut last_sent, mut received) = (interval(BEAT_INTERVAL), None, None);
+        let mut is_full = false;
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 biased;
                 changed = self.registry.changed() => if changed.is_err() {
-                    let last = serve_clients(&mut tunnel, &self.clients, agent);
+                    let last = serve_clients(&mut tunnel, &self.clients, agent, &mut is_full);
                     let _ = timeout(LAST_ANSWERS_TIME, last).await;
                     return io::Error::other("this node stops");
                 },
                 _ = beats.tick() => {}
-                secret = serve_clients(&mut tunnel, &self.clients, agent) => match secret {
+                secret = serve_clients(&mut tunnel, &self.clients, agent, &mut is_full) => match secret {
                     Ok(secret) => {
                         received = Some(secret);
                         continue;
@@ -243,45 +283,51 @@ impl MemberSideAgentServer {
                     Err(error) => return error,
                 },
             }
-            let AgentRegistry { ref agents, now, ref members, is_fresh, .. } =
+            let AgentRegistry { ref agents, now, ref members, is_fresh, keeps_agents, .. } =
                 *self.registry.borrow();
             let enrolment = agents.get(&agent.name, agent.key, now);
             let Some(enrolment) = enrolment.filter(|it| it.index == index) else {
                 return io::Error::other("it is no longer enrolled");
             };
-            tunnel.send_control(TunnelControl::Beat { is_fresh });
+            is_full &= !self.clients.admits(agent, 1);
+            tunnel.send_control(TunnelControl::Beat { is_fresh: keeps_agents && !is_full });
             let roster = (Arc::clone(members), enrolment.secrets[0]);
             if is_fresh && last_sent.replace(roster.clone()).as_ref() != Some(&roster) {
                 tunnel.send_control(TunnelControl::Roster(roster.0, roster.1));
             }
-            // An agent that has not got its new secret must not lose the previous one.
-            if received == Some(roster.1) && enrolment.is_due(now, request.absence_ms) {
-                self.propose(AgentEnrolRequest {
-                    secret: AgentSharedSecret(rand::random()),
-                    ..request.clone()
-                });
+            // An agent that has not got its new secret must not lose the previous one. Nor must it
+            // expire because this node could not send it.
+            if received == Some(roster.1) {
+                self.renew(enrolment, &request, AgentSharedSecret(rand::random()));
+            } else if !is_fresh {
+                self.renew(enrolment, &request, enrolment.secrets[1]);
             }
         }
     }
 }
 
-const OTHER_CLUSTER: &str =
-    "it belongs to another cluster; after a restore, agents need new tokens";
+const NOT_FINALIZED: &str = "another agent has this name; to replace it, run distdbctl upgrade \
+                             finalize, or get a token with --name";
 
 const FOR_MEMBER: &str =
     "the token is for a member; get one with distdbctl member invite --agent ROLE";
 
-/// Returns when the agent confirms a secret.
+/// Returns when the agent confirms a secret. Sets `is_full` if another member may take a client
+/// that this one refuses.
 async fn serve_clients(
     tunnel: &mut AgentTunnel,
     clients: &AgentClientAcceptor,
     agent: &Arc<ConnectedAgent>,
+    is_full: &mut bool,
 ) -> io::Result<AgentSharedSecret> {
     loop {
         match tunnel.next().await? {
             TunnelControl::Open { stream, uid } => match clients.open(agent, uid) {
                 Ok((socket, permit)) => tunnel.attach(stream, socket, BytesMut::new(), permit),
-                Err(line) => tunnel.refuse(stream, line),
+                Err(line) => {
+                    *is_full = !clients.admits(agent, 1);
+                    tunnel.refuse(stream, line);
+                }
             },
             TunnelControl::Received(secret) => return Ok(secret),
             TunnelControl::Beat { .. } | TunnelControl::Roster(..) => {

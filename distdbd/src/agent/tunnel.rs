@@ -48,7 +48,7 @@ pub(super) enum TunnelMessage {
 pub(crate) enum TunnelControl {
     /// From the agent: a client has connected.
     Open { stream: u64, uid: u32 },
-    /// From the member: whether it is ready, and hears from a leader.
+    /// From the member: whether the agent need not look for a better one.
     Beat { is_fresh: bool },
     /// From a fresh member: all members, and the agent's current secret.
     Roster(Arc<[Member]>, AgentSharedSecret),
@@ -83,6 +83,11 @@ impl AgentTunnel {
     /// When any bytes last arrived.
     pub(crate) fn heard_at(&self) -> Instant {
         self.heard_at
+    }
+
+    /// How many clients it carries.
+    pub(super) fn clients(&self) -> usize {
+        self.streams.len()
     }
 
     pub(crate) fn send_control(&mut self, control: TunnelControl) {

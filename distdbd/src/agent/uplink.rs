@@ -1,7 +1,7 @@
 //! Keeps the agent linked to one member.
 //!
-//! It leaves a silent member at once. It leaves one that is not fresh only for one that is, so an
-//! election or a lost majority breaks no connection.
+//! It leaves a silent member at once. It leaves one that is not fresh, or is full, only for a better
+//! one, so an election or a lost majority breaks no connection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +30,9 @@ const LINKED_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The pause after a failure of the disk.
 const SAVE_PAUSE: Duration = Duration::from_secs(30);
+
+/// A process that was paused, or had no CPU, may see its timer before the bytes that have arrived.
+const SECOND_LOOK_PAUSE: Duration = Duration::from_millis(50);
 
 /// The most new clients that wait for the link's task.
 const CLIENTS_MAX: usize = 64;
@@ -134,6 +137,10 @@ impl AgentUplink {
         let (mut stream, mut searches, mut pause) = (0, JoinSet::new(), self.election_timeout);
         loop {
             let heard_at = tunnel.heard_at();
+            let silence = async {
+                sleep_until(heard_at + silence_max).await;
+                sleep(SECOND_LOOK_PAUSE).await;
+            };
             tokio::select! {
                 biased;
                 Some(ClientAwaitingUplink { socket, uid, unsent, permit }) = clients.recv() => {
@@ -149,7 +156,9 @@ impl AgentUplink {
                         (searches, pause) = (JoinSet::new(), self.election_timeout);
                     }
                     TunnelControl::Beat { is_fresh: false } if searches.is_empty() => {
-                        let search = search(self.applicant.clone(), self.addresses(Some(&address)));
+                        let clients = Some(tunnel.clients());
+                        let applicant = AgentCredentials { clients, ..self.applicant.clone() };
+                        let search = search(applicant, self.addresses(Some(&address)));
                         let paused = sleep(jittered(pause));
                         searches.spawn(async {
                             paused.await;
@@ -165,7 +174,7 @@ impl AgentUplink {
                     | TunnelControl::Open { .. }
                     | TunnelControl::Received(_) => {}
                 },
-                () = sleep_until(heard_at + silence_max) => if tunnel.heard_at() == heard_at {
+                () = silence => if tunnel.heard_at() == heard_at {
                     return Err(std::io::Error::other("it is silent"));
                 },
             }

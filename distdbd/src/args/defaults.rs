@@ -1,18 +1,24 @@
-//! With `--secret-file`, `--node` and `--listen` are optional.
+//! With `--secret-file` or `--agent`, `--node` and `--listen` are optional.
 
 use std::ffi::OsString;
+use std::fs;
 use std::path::PathBuf;
 
-use clap::Command;
+use clap::{ArgMatches, Command};
 use common::node::files::{RECORD, name_in_record};
 
 use crate::args::address;
 
-/// Gives both flags their defaults, if the settings name a secret. That of `--listen` is empty:
-/// it depends on the seeds.
+/// The file in which an agent stores its enrolment, with its name.
+pub(crate) const AGENT_ENROLMENT: &str = "agent.json";
+
+/// Gives both flags their defaults, if the settings name a secret or an agent. That of `--listen`
+/// is empty: it depends on the seeds.
 pub(super) fn apply(command: Command, words: &[OsString]) -> Command {
     let given = command.clone().ignore_errors(true).try_get_matches_from(words);
-    let Some(given) = given.ok().filter(|it| it.contains_id("secret_file")) else { return command };
+    let is_agent = |it: &ArgMatches| matches!(it.try_get_one::<bool>("agent"), Ok(Some(true)));
+    let given = given.ok().filter(|it| it.contains_id("secret_file") || is_agent(it));
+    let Some(given) = given else { return command };
     let name = default_name(given.get_one("data_dir"));
     command.mut_args(|arg| match arg.get_id().as_str() {
         id if given.contains_id(id) => arg,
@@ -28,8 +34,13 @@ pub(super) fn apply(command: Command, words: &[OsString]) -> Command {
 
 /// A node keeps its name if the host gets another, as a container does when it is created again.
 fn default_name(data_dir: Option<&PathBuf>) -> String {
-    let record = data_dir.and_then(|path| std::fs::read(path.join(RECORD)).ok());
-    record.and_then(|bytes| name_in_record(&bytes)).map_or_else(host_name, |name| name.to_string())
+    let read = |file: &str| fs::read(data_dir?.join(file)).ok();
+    let of_agent = || {
+        let enrolment: serde_json::Value = serde_json::from_slice(&read(AGENT_ENROLMENT)?).ok()?;
+        enrolment["name"].as_str().map(str::to_owned)
+    };
+    let of_member = read(RECORD).and_then(|bytes| name_in_record(&bytes));
+    of_member.map(|name| name.to_string()).or_else(of_agent).unwrap_or_else(host_name)
 }
 
 pub(crate) fn host_name() -> String {

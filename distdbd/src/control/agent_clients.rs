@@ -106,7 +106,12 @@ pub(crate) struct AgentClientAcceptor {
 impl AgentClientAcceptor {
     /// Counts a descriptor as a connection of the agent.
     pub(crate) fn permit(&self, agent: &ConnectedAgent) -> Option<ConnectionPermit> {
-        self.budget.connection(agent.account())
+        self.budget.agent_connection(agent.account(), &agent.role)
+    }
+
+    /// Whether the agent's role may have so many more clients here. Each counts as two connections.
+    pub(crate) fn admits(&self, agent: &ConnectedAgent, clients: usize) -> bool {
+        self.budget.admits(&agent.role, clients.saturating_mul(2))
     }
 
     /// Serves a new client. Returns its end of the connection, or the line that refuses it.

@@ -129,9 +129,10 @@ impl RequestReader {
             if next != ReadLoopAction::Read {
                 return next;
             }
-            incoming.make_space(&self.flow.share).await;
+            incoming.make_space(&self.flow.share, self.flow.agent.is_some()).await;
             let RequestBuffer { bytes, permit, .. } = &mut incoming;
-            match unless_wanted(permit.as_ref(), pin!(self.stream.read_buf(bytes))).await {
+            let read = unless_wanted(permit.as_ref(), pin!(self.stream.read_buf(bytes))).await;
+            match read {
                 None => return ReadLoopAction::GiveWay,
                 Some(Ok(0)) if incoming.bytes.is_empty() => return ReadLoopAction::Finish,
                 Some(Ok(0)) if self.flow.is_input_closed.load(Ordering::Relaxed) => {
@@ -143,7 +144,7 @@ impl RequestReader {
                 }
                 // The last line may lack its newline.
                 Some(Ok(0)) => incoming.bytes.push(b'\n'),
-                Some(Ok(_)) => {}
+                Some(Ok(read)) => incoming.permit.iter_mut().for_each(|it| it.on_read(read)),
                 Some(Err(_)) => return ReadLoopAction::Leave,
             }
         }

@@ -33,7 +33,7 @@ impl RequestBuffer {
 
     /// Makes space for the next read. Waits for a permit if the line is long, and frees it after
     /// the line.
-    pub(super) async fn make_space(&mut self, share: &PerUserLimits) {
+    pub(super) async fn make_space(&mut self, share: &PerUserLimits, is_relayed: bool) {
         let Self { bytes, permit, is_sized, .. } = self;
         let frame = frame::length(bytes).filter(|length| *length >= SHORT_LINE_BYTES);
         let is_begun = *is_sized && frame.is_some();
@@ -43,7 +43,7 @@ impl RequestBuffer {
         }
         if let Some(length) = frame {
             if permit.is_none() {
-                *permit = Some(LargeRequestPermit::take(share).await);
+                *permit = Some(LargeRequestPermit::take(share, is_relayed).await);
             }
             // One read gets the rest, and so little of what follows that the permit is freed.
             *is_sized = true;
@@ -53,7 +53,7 @@ impl RequestBuffer {
             return;
         }
         if permit.is_none() && bytes.len() >= SHORT_LINE_BYTES {
-            *permit = Some(LargeRequestPermit::take(share).await);
+            *permit = Some(LargeRequestPermit::take(share, is_relayed).await);
         }
         let more = bytes.len().max(FIRST_BYTES).min(LINE_BYTES_MAX + 1 - bytes.len());
         bytes.reserve_exact(more);

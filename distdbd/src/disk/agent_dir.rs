@@ -9,12 +9,12 @@ use common::node::files::RECORD;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::args::defaults::AGENT_ENROLMENT as ENROLMENT;
 use crate::directories;
 use crate::disk::temp_file::TempFile;
 use crate::tls::NodeTlsIdentity;
 
 const KEY: &str = "agent.key";
-const ENROLMENT: &str = "agent.json";
 
 /// This process holds the directory's lock as long as this exists.
 pub(crate) struct AgentDir {

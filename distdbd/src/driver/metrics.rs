@@ -41,6 +41,7 @@ impl Driver {
         page.sample(format_args!("{{version=\"{}\"}}", env!("CARGO_PKG_VERSION")), 1);
         self.of_cluster(&status, &mut page);
         of_progress(&status, &mut page);
+        of_agents(&status, &mut page);
         self.of_delays(&mut page);
         self.of_data(&status, &mut page);
         self.of_requests(&mut page);
@@ -241,4 +242,12 @@ fn of_progress(status: &Status, page: &mut MetricsPage) {
         let state = progress.in_words().replace(' ', "_");
         page.sample(format_args!("{{member=\"{name}\",state=\"{state}\"}}"), 1);
     }
+}
+
+fn of_agents(status: &Status, page: &mut MetricsPage) {
+    let Some(agents) = status.agents else { return };
+    let help = "The cluster's agents. If any are away, run distdbctl member agents.";
+    page.family("distdb_agents", "gauge", help);
+    page.sample("{state=\"connected\"}", agents.connected);
+    page.sample("{state=\"away\"}", agents.away);
 }

@@ -75,12 +75,14 @@ impl Driver {
             }
             DaemonOp::Ready => Reply::Check(self.ready()),
             DaemonOp::Health => Reply::Health(self.health()),
-            DaemonOp::Explain(params) if self.explains_later() => {
-                self.explain_later(id, params.clone(), call.timeout);
-                return Ok(None);
-            }
             DaemonOp::Explain(params) => {
-                Reply::Explain(Box::new(self.node.explain(now, params, self.host_facts())))
+                let denial = self.node.explain_denial(now, call, self.host_facts());
+                if denial.is_none() && self.explains_later() {
+                    self.explain_later(id, params.clone(), call.timeout);
+                    return Ok(None);
+                }
+                let explain = || self.node.explain(now, params, self.host_facts());
+                Reply::Explain(Box::new(denial.unwrap_or_else(explain)))
             }
             DaemonOp::Init(params) => return self.init(id, params, call.timeout),
             DaemonOp::Metrics => Reply::Metrics(Metrics { text: self.metrics() }),

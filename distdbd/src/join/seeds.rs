@@ -91,8 +91,7 @@ pub(crate) fn for_member(args: &DaemonArgs, data_dir: &Path) -> anyhow::Result<J
 
 fn read_secret(args: &DaemonArgs) -> anyhow::Result<Option<ClusterSecret>> {
     let Some(path) = &args.secret_file else { return Ok(None) };
-    let name = format!("--secret-file {}", path.display());
-    ensure!(!name.contains(secret::PREFIX), "--secret-file takes a path, not the secret itself");
+    let name = shown_path("--secret-file", path)?;
     let text = File::open(path).and_then(|file| text::read_to_string(file, secret::FILE_BYTES_MAX));
     let text = text.map_err(|error| match error.kind() == ErrorKind::PermissionDenied {
         true => anyhow!("{error}; the daemon's user needs access to the file and its directory"),
@@ -100,11 +99,28 @@ fn read_secret(args: &DaemonArgs) -> anyhow::Result<Option<ClusterSecret>> {
     });
     let secret = text.with_context(|| format!("can't read {name}"))?.parse::<ClusterSecret>();
     let secret = secret.with_context(|| name.clone())?;
+    warn_if_public(&name, path);
+    Ok(Some(secret))
+}
+
+/// How messages name a flag's file. A secret or a token in its place must not get into a log.
+fn shown_path(flag: &str, path: &Path) -> anyhow::Result<String> {
+    let name = format!("{flag} {}", path.display());
+    ensure!(!name.contains(secret::PREFIX), "{flag} takes a path, not the secret itself");
+    ensure!(
+        !name.contains(TOKEN_PREFIX) || path.exists(),
+        "{flag} takes a path, not a token; put the token into a file for --join-file, or use --join"
+    );
+    Ok(name)
+}
+
+fn warn_if_public(name: &str, path: &Path) {
     if path.metadata().is_ok_and(|it| it.is_file() && it.mode() & 0o004 != 0) {
         tracing::warn!("all users can read {name}, and so join the cluster; run chmod o-r on it");
     }
-    Ok(Some(secret))
 }
+
+const TOKEN_PREFIX: &str = "distdb1_";
 
 /// Far more than a token and the addresses of all members.
 const JOIN_FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -122,10 +138,15 @@ fn join_words(text: &str) -> impl Iterator<Item = &str> {
 pub(crate) fn read_seeds(args: &DaemonArgs) -> anyhow::Result<JoinSeeds> {
     let mut text = args.join.join(",");
     if let Some(path) = &args.join_file {
+        let name = shown_path("--join-file", path)?;
         let file = File::open(path).and_then(|file| text::read(file, JOIN_FILE_BYTES_MAX));
-        let file = file.with_context(|| format!("can't read --join-file {}", path.display()))?;
+        let file = file.with_context(|| format!("can't read {name}"))?;
+        let file = String::from_utf8_lossy(&file);
+        if join_words(&file).any(|word| word.starts_with(TOKEN_PREFIX)) {
+            warn_if_public(&name, path);
+        }
         text += "\n";
-        text += &String::from_utf8_lossy(&file);
+        text += &file;
     }
     let mut seeds = JoinSeeds::default();
     for word in join_words(&text) {
@@ -138,7 +159,7 @@ pub(crate) fn read_seeds(args: &DaemonArgs) -> anyhow::Result<JoinSeeds> {
             seeds.addresses.push(address.to_owned());
         } else if word.starts_with(secret::PREFIX) {
             bail!("--join: that is a cluster secret; put it into a file, and use --secret-file");
-        } else if args.secret_file.is_some() && !word.contains("distdb1_") {
+        } else if args.secret_file.is_some() && !word.contains(TOKEN_PREFIX) {
             let seed = address::seed(word).map_err(|why| anyhow!("--join: {word}: {why}"))?;
             seeds.addresses.push(seed);
         } else if is_address(word) || word.contains("://") {

@@ -22,6 +22,8 @@ pub(super) fn message(message: &raft_mode::Message) -> String {
         raft_mode::Message::Join(who) => format!("Join {}", who.name),
         raft_mode::Message::AskClaim { .. }
         | raft_mode::Message::ClaimDecided { .. }
+        | raft_mode::Message::ConnectedAgents(_)
+        | raft_mode::Message::ReplaceAgent(..)
         | raft_mode::Message::LeasePoll(_)
         | raft_mode::Message::LeasePolled { .. } => {
             format!("{message:?}")

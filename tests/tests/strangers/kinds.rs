@@ -19,6 +19,7 @@ use common::cluster::probing::{Probe, Rumor};
 use common::identity::{Incarnation, InvitationId, LeaseId, NodeId};
 use common::invitation::{Denial, Ticket};
 use common::key::Key;
+use common::kv::agents::{AgentEnrolRequest, AgentSharedSecret};
 use common::kv::command::{Command, Origin};
 use common::node::Message;
 use common::ops::request::Request;
@@ -115,7 +116,18 @@ fn after_raft_mode(kind: &RaftMode) -> Option<RaftMode> {
         RaftMode::LeasePoll(_) => {
             RaftMode::LeasePolled { term: Term(HIGH), number: 1, ages_ms: vec![HIGH] }
         }
-        RaftMode::LeasePolled { .. } => return None,
+        RaftMode::LeasePolled { .. } => RaftMode::ConnectedAgents([0, u64::MAX].into()),
+        RaftMode::ConnectedAgents(_) => {
+            let request = AgentEnrolRequest {
+                name: "intruder".parse().expect("a name"),
+                key: Default::default(),
+                invitation: Some(InvitationId(1)),
+                secret: AgentSharedSecret([0; 32]),
+                absence_ms: u64::MAX,
+            };
+            RaftMode::ReplaceAgent(Box::new(request), 0)
+        }
+        RaftMode::ReplaceAgent(..) => return None,
     })
 }
 

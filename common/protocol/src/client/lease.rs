@@ -35,6 +35,7 @@ pub struct KeepAlive {
     next_at: Time,
     count: u64,
     reconnects: u64,
+    denial: Option<Error>,
     outputs: VecDeque<Output<Renewed>>,
 }
 
@@ -46,9 +47,9 @@ impl KeepAlive {
     /// For a lease that was `granted` in answer to a request whose first attempt was `sent` then.
     pub fn new(sent: Time, granted: &Lease, policy: Policy) -> Self {
         let (lease, ttl) = (granted.lease, Duration::from_millis(granted.ttl_ms));
-        let (pending, count, reconnects, outputs) = Default::default();
+        let (pending, count, reconnects, denial, outputs) = Default::default();
         let (confirmed, next_at) = (sent, sent + ttl / 3);
-        Self { lease, ttl, policy, confirmed, pending, next_at, count, reconnects, outputs }
+        Self { lease, ttl, policy, confirmed, pending, next_at, count, reconnects, denial, outputs }
     }
 
     /// The lease's id.
@@ -81,6 +82,13 @@ impl KeepAlive {
         self.reconnects
     }
 
+    /// Why a keep-alive was denied since the last confirmed one. They go on until the deadline,
+    /// because the permission may be granted again.
+    #[doc(hidden)]
+    pub fn denial(&self) -> Option<&Error> {
+        self.denial.as_ref()
+    }
+
     /// How long a keep-alive may take. If none was confirmed for a whole TTL, haste saves nothing,
     /// and the cluster may only be slow.
     fn timeout_of(&self, sent: Time) -> Duration {
@@ -104,7 +112,7 @@ impl Machine for KeepAlive {
         };
         if let Some((_, sent)) = self.pending.take_if(|it| reply.id == Some(Id::Unsigned(it.0))) {
             self.confirmed = self.confirmed.max(sent);
-            self.next_at = sent + self.ttl / 3;
+            (self.next_at, self.denial) = (sent + self.ttl / 3, None);
             self.outputs.push_back(Output::Event(Renewed));
         }
         Ok(())
@@ -115,6 +123,13 @@ impl Machine for KeepAlive {
             return Err(error);
         }
         let pause = self.policy.pause_after(now, &error).min(self.ttl / 6);
+        if error.code() == Some(ErrorCode::Denied) {
+            if now >= self.warn_at() && now + pause * 2 >= self.deadline() {
+                let message = format!("the lease could not be renewed: {}", error.message());
+                return Err(Failure::new(ErrorCode::LeaseLost, message).into());
+            }
+            self.denial = Some(error);
+        }
         self.leave(now + pause);
         Ok(())
     }

@@ -105,4 +105,21 @@ pub struct ListedAgent {
     pub seen_ms: u64,
     /// When it expires if it stays away, in Unix milliseconds.
     pub expires_ms: u64,
+    /// Whether it is connected; omitted if a member before version 0.5.0 may have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub connected: Option<bool>,
+    /// The member that it is connected to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub member: Option<NodeName>,
+    /// When it left, in Unix milliseconds; `seen_ms` if that was before this node started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub away_since_ms: Option<u64>,
+}
+
+/// How many of the enrolled agents the reachable members report as connected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AgentCounts {
+    pub connected: u64,
+    pub away: u64,
 }

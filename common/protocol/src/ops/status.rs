@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::modes::ModeRow;
+use crate::ops::agents::AgentCounts;
 use crate::ops::placement::ZoneStatus;
 
 /// The node's identity, features and limits.
@@ -127,6 +128,9 @@ pub struct Status {
     /// All zones, if any member has one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub zones: Vec<ZoneStatus>,
+    /// The agents, if there are any, and all connected members run version 0.5.0 or later.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub agents: Option<AgentCounts>,
 }
 
 impl Status {

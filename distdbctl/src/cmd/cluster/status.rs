@@ -30,7 +30,7 @@ pub(crate) struct StatusArgs {
 }
 
 /// A new column goes at the end: scripts may rely on the positions of these.
-const STATUS_COLUMNS: [&str; 26] = [
+const STATUS_COLUMNS: [&str; 28] = [
     "node",
     "state",
     "role",
@@ -57,6 +57,8 @@ const STATUS_COLUMNS: [&str; 26] = [
     "held_back_by",
     "zone",
     "zone_voters",
+    "agents_connected",
+    "agents_away",
 ];
 
 /// The columns that `--all` shows on a terminal without `-v`.
@@ -220,11 +222,13 @@ fn to_output(found: Vec<Status>) -> CommandOutput<Status> {
     CommandOutput::each(text, found).fail_unless(is_ok)
 }
 
-/// Clusters without zones keep the released columns.
+/// Clusters without zones and agents keep the released columns.
 fn table(columns: &'static [&'static str], found: &[Status]) -> TextOutput {
     let has_zones = found.iter().any(|status| !status.zones.is_empty());
-    let shown = columns.iter().take_while(|column| has_zones || **column != "zone").count();
-    let columns = &columns[..shown];
+    let has_agents = found.iter().any(|status| status.agents.is_some());
+    let end = if has_zones { "agents_connected" } else { "zone" };
+    let shows_all = has_agents && columns.contains(&"agents_connected");
+    let columns = &columns[..columns.iter().take_while(|it| shows_all || **it != end).count()];
     let row = |status: &Status| {
         let cells = STATUS_COLUMNS.iter().zip(status_row(status));
         cells.filter(|(column, _)| columns.contains(column)).map(|(_, cell)| cell).collect()
@@ -262,6 +266,8 @@ fn status_row(status: &Status) -> Vec<String> {
         each(status.raft.iter().flat_map(|raft| &raft.held_back_by).map(NodeName::to_string)),
         or_dash(status.zone.as_ref()),
         each(status.zones.iter().map(|zone| format!("{}={}", zone.name, zone.voters.len()))),
+        or_dash(status.agents.map(|agents| agents.connected)),
+        or_dash(status.agents.map(|agents| agents.away)),
     ]
 }
 

@@ -21,6 +21,7 @@ use crate::process::signals::UnixSignalReader;
 use crate::process::waiting;
 use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
+use crate::term::output::CliOutputStreams;
 
 /// A live node accepts a connection at once.
 const CONNECT_MAX: Duration = Duration::from_millis(100);
@@ -137,9 +138,13 @@ impl HeldLease {
 
     /// Sends and receives keep-alives. Returns whether one was confirmed; fails if the lease ended.
     pub(crate) fn turn(&mut self) -> Result<bool, CliError> {
-        let mut is_renewed = false;
+        let (mut is_renewed, was_denied) = (false, self.keep_alive.denial().is_some());
         while self.client.turn(&mut self.keep_alive, Clock::Boot)?.is_some() {
             is_renewed = true;
+        }
+        if let Some(denial) = self.keep_alive.denial().filter(|_| !was_denied) {
+            CliOutputStreams::new(&self.client.globals)
+                .note(&format!("can't renew the lease, so it will expire: {denial}"));
         }
         Ok(is_renewed)
     }
@@ -154,7 +159,13 @@ impl HeldLease {
         if let Some((name, token)) = claim {
             let by = Claimant::Token(token);
             let unlock = Request::Unlock(Unlock { name: name.clone(), by });
-            client.call_until::<Unlocked>(&unlock, deadline)?;
+            match client.call_until::<Unlocked>(&unlock, deadline) {
+                // A user who has lost the permission for the lock may still revoke the lease.
+                Err(error) if error.code != CliErrorCode::Node(ErrorCode::Denied) => {
+                    return Err(error);
+                }
+                Ok(_) | Err(_) => {}
+            }
         }
         client.call_until::<Revoked>(&self.revoke(), deadline).map(drop)
     }

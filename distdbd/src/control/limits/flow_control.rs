@@ -63,7 +63,7 @@ pub(crate) struct ClientFlowControl {
 impl ClientFlowControl {
     /// `None` if the user may not have another connection.
     pub(crate) fn new(budget: &Arc<ClientMemoryBudget>, uid: u32) -> Option<Arc<Self>> {
-        Self::of(budget, uid.into()).map(Arc::new)
+        Some(Arc::new(Self::of(budget, budget.connection(uid.into())?)))
     }
 
     /// The counters for a client of an agent; `None` if the agent may not have another connection.
@@ -71,15 +71,15 @@ impl ClientFlowControl {
         budget: &ClientMemoryBudget,
         agent: &Arc<ConnectedAgent>,
     ) -> Option<Arc<Self>> {
-        let (flow, broken) = (Self::of(budget, agent.account())?, agent.gone.child_token());
+        let slot = budget.agent_connection(agent.account(), &agent.role)?;
+        let (flow, broken) = (Self::of(budget, slot), agent.gone.child_token());
         Some(Arc::new(Self { agent: Some(Arc::clone(agent)), broken, ..flow }))
     }
 
-    fn of(budget: &ClientMemoryBudget, uid: u64) -> Option<Self> {
-        let slot = budget.connection(uid)?;
+    fn of(budget: &ClientMemoryBudget, slot: ConnectionPermit) -> Self {
         let share = Arc::clone(&slot.share);
         let (request_bytes, unread) = budget.parts(&share);
-        Some(Self {
+        Self {
             share,
             agent: None,
             request_bytes,
@@ -96,7 +96,7 @@ impl ClientFlowControl {
             is_input_closed: AtomicBool::default(),
             reads_frames: AtomicBool::default(),
             _slot: slot,
-        })
+        }
     }
 
     /// Counts a request that may have a long answer.

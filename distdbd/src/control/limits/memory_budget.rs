@@ -13,7 +13,8 @@
 //!
 //! A line counts when it is complete. Until then, a short one only takes the buffer that every
 //! connection has. For long ones there are a few permits, which soon become free: a client must
-//! finish its line within [`LONG_LINE_TIME_MAX`] while others wait, or it is disconnected.
+//! finish its line within [`LONG_LINE_TIME_MAX`] while others wait, or it is disconnected. The
+//! client of an agent must instead keep up [`RELAYED_BYTES_PER_SECOND_MIN`].
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -21,7 +22,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use common::sizes::{ASKED_BYTES_MAX, LISTS_MAX, LONG_LINES_MAX, UNREAD_BYTES_MAX};
+use common::identity::NodeName;
+use common::sizes::{ASKED_BYTES_MAX, LINE_BYTES_MAX, LISTS_MAX, LONG_LINES_MAX, UNREAD_BYTES_MAX};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -33,6 +35,15 @@ use crate::directories::is_privileged;
 /// How long a client may take to send a long line while others wait for its permit. Normal clients
 /// need milliseconds.
 const LONG_LINE_TIME_MAX: Duration = Duration::from_millis(500);
+
+/// The rate of a long line through an agent while others wait. Many such lines fit into 2 Mbit/s.
+const RELAYED_BYTES_PER_SECOND_MIN: u32 = 16 * 1024;
+
+/// How far such a line may fall behind that rate: a lost packet stops a link for a while.
+const RELAYED_PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// A role may hold so many connections for each one that is free, so it always leaves some.
+const ROLE_FACTOR: usize = 3;
 
 /// The size of requests that every connection may always have: a short line or two.
 const ALWAYS_BYTES: usize = 8 * 1024;
@@ -69,6 +80,8 @@ pub(crate) struct ClientMemoryBudget {
     lists: PermitPool,
     watches: PermitPool,
     shares: Mutex<HashMap<u64, Arc<PerUserLimits>>>,
+    /// Each connection of a role has a clone.
+    roles: Mutex<HashMap<NodeName, Arc<()>>>,
     scheduler: Arc<FairScheduler>,
 }
 
@@ -76,6 +89,7 @@ pub(crate) struct ClientMemoryBudget {
 #[derive(Debug)]
 pub(crate) struct ConnectionPermit {
     _permit: UserQuotaPermit,
+    _role: Option<Arc<()>>,
     pub(crate) share: Arc<PerUserLimits>,
 }
 
@@ -136,6 +150,7 @@ impl ClientMemoryBudget {
                 divided * (WATCHES_BYTES_PER_REQUEST / WATCH_PERMIT_BYTES),
             ),
             shares: Mutex::default(),
+            roles: Mutex::default(),
             scheduler: Arc::default(),
         }
     }
@@ -143,7 +158,30 @@ impl ClientMemoryBudget {
     /// A permit for one more connection of a user.
     pub(crate) fn connection(&self, uid: u64) -> Option<ConnectionPermit> {
         let share = self.share(uid);
-        Some(ConnectionPermit { _permit: share.connections.try_take()?, share })
+        Some(ConnectionPermit { _permit: share.connections.try_take()?, _role: None, share })
+    }
+
+    /// A permit for one more connection of an agent.
+    pub(crate) fn agent_connection(
+        &self,
+        account: u64,
+        role: &NodeName,
+    ) -> Option<ConnectionPermit> {
+        let permit = self.admits(role, 1).then(|| self.connection(account))??;
+        let mut roles = self.roles.lock().expect("no holder panics");
+        if !roles.contains_key(role) {
+            roles.retain(|_, held| Arc::strong_count(held) > 1);
+        }
+        let held = Arc::clone(roles.entry(role.clone()).or_default());
+        Some(ConnectionPermit { _role: Some(held), ..permit })
+    }
+
+    /// Whether a role may have so many more connections.
+    pub(crate) fn admits(&self, role: &NodeName, more: usize) -> bool {
+        let roles = self.roles.lock().expect("no holder panics");
+        let held = roles.get(role).map_or(0, |held| Arc::strong_count(held) - 1);
+        let left = self.connections.free().checked_sub(more);
+        left.is_some_and(|left| held + more <= ROLE_FACTOR * left)
     }
 
     /// Numbers beyond those of uids stand for agents.
@@ -272,12 +310,29 @@ impl Drop for ConnectionMemoryShare {
 #[derive(Debug)]
 pub(crate) struct LargeRequestPermit {
     permit: UserQuotaPermit,
-    since: Instant,
+    /// From then on, it is given up if others want it.
+    deadline: Instant,
+    /// How many more bytes move the deadline. One line after another must not keep it forever.
+    credit_bytes: usize,
 }
 
 impl LargeRequestPermit {
-    pub(crate) async fn take(share: &PerUserLimits) -> Self {
-        Self { permit: share.long_lines.take().await, since: Instant::now() }
+    pub(crate) async fn take(share: &PerUserLimits, is_relayed: bool) -> Self {
+        let permit = share.long_lines.take().await;
+        let (time, credit_bytes) = if is_relayed {
+            (RELAYED_PAUSE_MAX, 2 * LINE_BYTES_MAX)
+        } else {
+            (LONG_LINE_TIME_MAX, 0)
+        };
+        Self { permit, deadline: Instant::now() + time, credit_bytes }
+    }
+
+    /// So many bytes of the line have arrived.
+    pub(crate) fn on_read(&mut self, bytes: usize) {
+        let credited = bytes.min(self.credit_bytes);
+        self.credit_bytes -= credited;
+        let earned = Duration::from_secs(credited as u64) / RELAYED_BYTES_PER_SECOND_MIN;
+        self.deadline = (self.deadline + earned).min(Instant::now() + RELAYED_PAUSE_MAX);
     }
 }
 
@@ -289,7 +344,7 @@ pub(crate) async fn unless_wanted<T>(
 ) -> Option<T> {
     let mut future = pin!(future);
     let Some(permit) = permit else { return Some(future.await) };
-    let mut until = permit.since + LONG_LINE_TIME_MAX;
+    let mut until = permit.deadline;
     loop {
         match tokio::time::timeout_at(until, &mut future).await {
             Ok(output) => return Some(output),
@@ -368,13 +423,13 @@ mod tests {
     #[tokio::test]
     async fn a_stalled_line_goes_when_others_want_its_memory() {
         let budget = ClientMemoryBudget::new(1);
-        let stalled = LargeRequestPermit::take(&budget.share(0)).await;
+        let stalled = LargeRequestPermit::take(&budget.share(0), false).await;
         let line = || unless_wanted(Some(&stalled), std::future::pending::<()>());
         let kept = tokio::time::timeout(LONG_LINE_TIME_MAX * 2, line()).await;
         assert!(kept.is_err(), "nobody wanted it");
         let mut others = Vec::new();
         for _ in 1..LONG_LINES_MAX {
-            others.push(LargeRequestPermit::take(&budget.share(0)).await);
+            others.push(LargeRequestPermit::take(&budget.share(0), false).await);
         }
         assert!(line().await.is_none());
     }

@@ -3,7 +3,7 @@
 //! One uid gets at most a quarter of the connections, open requests, long lines, lists and memory
 //! for watches, and all unprivileged uids together get three quarters. The rest is kept for root
 //! and the daemon's own user. [`super::fair_scheduler`] shares the time. An agent counts as one
-//! uid.
+//! uid, and the agents of a role share a further limit on their connections.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -28,6 +28,12 @@ impl PermitPool {
         let quarter = all.unwrap_or(divided).min(divided) / 4;
         let permits = |count| Arc::new(Semaphore::new(count));
         Self { all: all.map(permits), unprivileged: permits(3 * quarter), quarter }
+    }
+
+    /// The permits that unprivileged users can still take.
+    pub(super) fn free(&self) -> usize {
+        let limits = self.all.iter().map(|it| it.available_permits());
+        limits.fold(self.unprivileged.available_permits(), usize::min)
     }
 
     pub(super) fn for_user(&self, is_privileged: bool) -> UserSemaphores {

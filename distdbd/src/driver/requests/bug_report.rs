@@ -51,9 +51,10 @@ impl io::Write for RecentLogLines {
     }
 }
 
-/// The flags, without the token, and without `--secret-file`: it may hold the secret by mistake.
+/// The flags, without the token. A flag for a file may hold a token or the secret by mistake.
 pub(crate) fn settings(args: &DaemonArgs) -> Vec<String> {
-    let shown = format!("{:?}", DaemonArgs { join: Vec::new(), secret_file: None, ..args.clone() });
+    let (join, join_file) = (Vec::new(), args.join_file.clone().filter(|it| it.exists()));
+    let shown = format!("{:?}", DaemonArgs { join, join_file, secret_file: None, ..args.clone() });
     let fields = shown.trim_start_matches("DaemonArgs { ").trim_end_matches(" }");
     fields.split(", ").filter(|it| !it.starts_with("secret_file:")).map(str::to_owned).collect()
 }

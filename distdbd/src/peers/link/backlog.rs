@@ -70,6 +70,8 @@ impl MessageLane {
                 | RaftMode::Join(_)
                 | RaftMode::JoinRefused(..)
                 | RaftMode::LeasePolled { .. }
+                | RaftMode::ConnectedAgents(_)
+                | RaftMode::ReplaceAgent(..)
                 | RaftMode::AskClaim { .. }
                 | RaftMode::ClaimDecided { .. },
             ) => Self::Answers,

@@ -1,7 +1,9 @@
 //! Lets the server build the answers that may gain fields, which no other crate can do by itself.
 
 use crate::identity::{InvitationId, LeaseId, NodeName};
-use crate::ops::agents::{AgentPage, AgentRevoked, InvitationList, ListedAgent, ListedInvitation};
+use crate::ops::agents::{
+    AgentCounts, AgentPage, AgentRevoked, InvitationList, ListedAgent, ListedInvitation,
+};
 use crate::ops::item::Item;
 use crate::ops::placement::{PreferredZone, Pruned, ZoneStatus};
 use crate::ops::range_watch::{KeyMeta, Progressed};
@@ -17,6 +19,7 @@ macro_rules! from_fields {
         impl $name {
             /// Builds the answer. The arguments change with the fields.
             #[doc(hidden)]
+            #[allow(clippy::too_many_arguments, reason = "some answers have many fields")]
             pub fn from_fields($($field: $type),*) -> Self {
                 Self { $($field),* }
             }
@@ -25,9 +28,11 @@ macro_rules! from_fields {
 }
 
 from_fields! {
+    AgentCounts(connected: u64, away: u64);
     AgentPage(agents: Vec<ListedAgent>, next: Option<NodeName>);
     AgentRevoked(changed: bool, open_invitation: Option<InvitationId>);
-    ListedAgent(name: NodeName, role: NodeName, key: String, seen_ms: u64, expires_ms: u64);
+    ListedAgent(name: NodeName, role: NodeName, key: String, seen_ms: u64, expires_ms: u64,
+        connected: Option<bool>, member: Option<NodeName>, away_since_ms: Option<u64>);
     InvitationList(invitations: Vec<ListedInvitation>);
     ListedInvitation(open: OpenInvitation, role: Option<NodeName>);
     KeyMeta(create_revision: u64, mod_revision: u64, version: u64, lease: Option<LeaseId>);

@@ -8,11 +8,13 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::request::Request;
 
 use crate::support::prepared_request::PreparedRequest;
-use crate::term::answer::{CommandOutput, TextOutput};
+use crate::term::answer::{CommandOutput, TextOutput, or_dash};
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
+
+const COLUMNS: &[&str] = &["name", "role", "seen", "expires", "state", "member", "away_since"];
 
 pub(crate) fn list(
     client: &mut CliNodeClient,
@@ -30,9 +32,17 @@ pub(crate) fn list(
     let time =
         |ms| humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms)).to_string();
     let rows = agents.iter().map(|it| {
-        vec![it.name.to_string(), it.role.to_string(), time(it.seen_ms), time(it.expires_ms)]
+        vec![
+            it.name.to_string(),
+            it.role.to_string(),
+            time(it.seen_ms),
+            time(it.expires_ms),
+            it.connected.map_or("unknown", |is| if is { "connected" } else { "away" }).to_owned(),
+            or_dash(it.member.as_ref()),
+            or_dash(it.away_since_ms.map(time)),
+        ]
     });
-    let table = TextOutput::Table(&["name", "role", "seen", "expires"], rows.collect());
+    let table = TextOutput::Table(COLUMNS, rows.collect());
     output.answer(&CommandOutput::each(table, agents))
 }
 

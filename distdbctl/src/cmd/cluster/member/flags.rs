@@ -35,7 +35,7 @@ pub(crate) enum MemberCommand {
         #[arg(long, value_name = "ROLE", conflicts_with = "observer", value_parser = role)]
         agent: Option<NodeName>,
     },
-    /// List the agents
+    /// List the agents, with their members, or since when they are away
     Agents,
     /// Revoke an agent, and end its connections; exit 1 if there is none of this name
     Revoke {

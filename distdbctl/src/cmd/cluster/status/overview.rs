@@ -18,7 +18,10 @@ pub(super) fn text(status: &Status, members: &[MemberStatus]) -> String {
     let Status { node, keys, revision, .. } = status;
     let noun = if *keys == 1 { "key" } else { "keys" };
     let lines = table::aligned(&rows);
-    format!("As seen by {node}: {keys} {noun}, revision {revision}\n\n{lines}")
+    let agents =
+        status.agents.map(|it| format!("; agents: {} connected, {} away", it.connected, it.away));
+    let agents = agents.unwrap_or_default();
+    format!("As seen by {node}: {keys} {noun}, revision {revision}{agents}\n\n{lines}")
 }
 
 fn row(status: &Status, member: &MemberStatus) -> [String; 5] {

@@ -1,0 +1,177 @@
+//! Which agents are connected, and to which members. The log has none of this.
+//!
+//! 1. A member reports all its agents to each peer: when their link begins, and when the agents
+//!    change. A report replaces the previous one. An agent is named by the entry that enrolled it.
+//! 2. The agents of a member count as away from the moment at which its link ends.
+//! 3. A new agent may replace a namesake that has been away for long enough. The member that it has
+//!    asked checks that, and then the leader. Both count only the time under the current leader:
+//!    before that, the namesake may have had no cluster to reach.
+//!
+//! # Not done
+//!
+//! - Departures are not saved. After a restart, a node knows only the last renewal of an agent that
+//!   was already away.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::identity::NodeId;
+use crate::kv::agents::{AgentEnrolRequest, Agents};
+use crate::ops::agents::{AgentCounts, AgentPage};
+use crate::raft::Raft;
+use crate::term::Stamp;
+use crate::time::{Time, millis};
+
+/// The version that has reports and replacements.
+const SINCE_VERSION: u32 = 4;
+
+/// The changes of this time share a report: a fleet connects all at once.
+const REPORT_PAUSE: Duration = Duration::from_millis(100);
+
+/// So often, one peer gets the report again, in case a message was lost.
+const REPEAT_PAUSE: Duration = Duration::from_secs(1);
+
+/// An agent that has just replaced another needs up to this long to connect.
+const FIRST_LINK_MS_MAX: u64 = 5_000;
+
+/// Invariant: no count in `own` is 0.
+#[derive(Debug, Default)]
+pub(super) struct AgentPresence {
+    /// The number of links of each of this node's agents. An old one may not have ended yet.
+    own: BTreeMap<u64, usize>,
+    /// The agents of each connected peer; `None` if its version does not report them.
+    of_peers: BTreeMap<NodeId, Option<BTreeSet<u64>>>,
+    /// When each agent last left any member.
+    left_at: BTreeMap<u64, Time>,
+    /// The peers that lack the current report.
+    outdated: BTreeSet<NodeId>,
+    reported_at: Time,
+    repeated_to: Option<NodeId>,
+    leader_since: Time,
+}
+
+impl AgentPresence {
+    pub(super) fn on_own_link(&mut self, now: Time, agent: u64, is_up: bool) {
+        let links = self.own.remove(&agent).unwrap_or(0);
+        match if is_up { links + 1 } else { links.saturating_sub(1) } {
+            0 => drop(self.left_at.insert(agent, now)),
+            links => drop(self.own.insert(agent, links)),
+        }
+        self.outdated = self.reporting_peers().collect();
+    }
+
+    pub(super) fn on_peer_up(&mut self, now: Time, peer: NodeId, version: u32) {
+        self.on_peer_down(now, peer);
+        let reports = version >= SINCE_VERSION;
+        self.of_peers.insert(peer, reports.then(BTreeSet::new));
+        self.outdated.extend((reports && !self.own.is_empty()).then_some(peer));
+    }
+
+    pub(super) fn on_peer_down(&mut self, now: Time, peer: NodeId) {
+        self.on_report(now, peer, BTreeSet::new());
+        self.of_peers.remove(&peer);
+        self.outdated.remove(&peer);
+    }
+
+    pub(super) fn on_report(&mut self, now: Time, peer: NodeId, agents: BTreeSet<u64>) {
+        if let Some(Some(known)) = self.of_peers.get_mut(&peer) {
+            self.left_at.extend(known.difference(&agents).map(|agent| (*agent, now)));
+            *known = agents;
+        }
+    }
+
+    pub(super) fn on_new_leader(&mut self, now: Time) {
+        self.leader_since = now;
+    }
+
+    /// When the next report is due.
+    pub(super) fn deadline(&self) -> Option<Time> {
+        (!self.outdated.is_empty()).then(|| self.reported_at + REPORT_PAUSE)
+    }
+
+    /// The peers that get a report now, and its content.
+    pub(super) fn take_report(&mut self, now: Time) -> Option<(BTreeSet<NodeId>, BTreeSet<u64>)> {
+        if !self.own.is_empty() && now.since(self.reported_at) >= REPEAT_PAUSE {
+            let next = self.reporting_peers().find(|peer| Some(*peer) > self.repeated_to);
+            self.repeated_to = next.or_else(|| self.reporting_peers().next());
+            self.outdated.extend(self.repeated_to);
+        }
+        self.deadline().filter(|due| *due <= now)?;
+        self.reported_at = now;
+        Some((std::mem::take(&mut self.outdated), self.own.keys().copied().collect()))
+    }
+
+    /// Forgets the departures of former agents, once they are many.
+    pub(super) fn forget_former(&mut self, agents: &Agents) {
+        if self.left_at.len() > 2 * agents.indexes().len() {
+            let enrolled: BTreeSet<_> = agents.indexes().collect();
+            self.left_at.retain(|agent, _| enrolled.contains(agent));
+        }
+    }
+
+    fn is_complete(&self) -> bool {
+        self.of_peers.values().all(Option::is_some)
+    }
+
+    fn reporting_peers(&self) -> impl Iterator<Item = NodeId> {
+        self.of_peers.iter().filter(|(_, its)| its.is_some()).map(|(peer, _)| *peer)
+    }
+}
+
+/// The reports together with a node's state, at one moment.
+pub(super) struct AgentPresenceView<'a> {
+    pub(super) presence: &'a AgentPresence,
+    pub(super) agents: &'a Agents,
+    pub(super) raft: &'a Raft,
+    pub(super) node: NodeId,
+    pub(super) now: Time,
+    pub(super) stamp: Stamp,
+}
+
+impl AgentPresenceView<'_> {
+    /// The agent that a request may replace, if it has been away for `after_ms`.
+    pub(super) fn absent_namesake(
+        &self,
+        request: &AgentEnrolRequest,
+        after_ms: u64,
+    ) -> Option<u64> {
+        let namesake = self.agents.replaceable(request, self.stamp)?;
+        let left_at = self.presence.left_at.get(&namesake.index).copied().unwrap_or_default();
+        let is_absent = self.member_of(namesake.index).is_none()
+            && millis(self.now.since(left_at.max(self.presence.leader_since))) >= after_ms
+            && namesake.age_ms(self.stamp) >= after_ms.max(FIRST_LINK_MS_MAX);
+        (is_absent && self.raft.version() >= SINCE_VERSION).then_some(namesake.index)
+    }
+
+    /// `None` if there are no agents, or a member does not report its own.
+    pub(super) fn count(&self) -> Option<AgentCounts> {
+        let reported = self.presence.of_peers.values().flatten().flatten();
+        let linked: BTreeSet<_> = self.presence.own.keys().chain(reported).collect();
+        let (connected, away): (Vec<_>, Vec<_>) =
+            self.agents.unexpired(self.stamp).partition(|it| linked.contains(&it.index));
+        (self.presence.is_complete() && connected.len() + away.len() > 0)
+            .then(|| AgentCounts::from_fields(connected.len() as u64, away.len() as u64))
+    }
+
+    /// Adds to a page where its agents are.
+    pub(super) fn describe(&self, page: &mut AgentPage) {
+        for listed in &mut page.agents {
+            let Some(agent) = self.agents.named(&listed.name, self.stamp) else { continue };
+            if let Some(member) = self.member_of(agent.index) {
+                listed.connected = Some(true);
+                listed.member = self.raft.configuration().get(member).map(|it| it.name.clone());
+            } else if self.presence.is_complete() {
+                let away = self.presence.left_at.get(&agent.index).map(|at| self.now.since(*at));
+                let left_ms = away.map(|away| self.stamp.unix_ms.saturating_sub(millis(away)));
+                listed.connected = Some(false);
+                listed.away_since_ms = left_ms.max(Some(listed.seen_ms));
+            }
+        }
+    }
+
+    fn member_of(&self, agent: u64) -> Option<NodeId> {
+        let mut peers = self.presence.of_peers.iter();
+        let peer = peers.find(|(_, its)| its.as_ref().is_some_and(|it| it.contains(&agent)));
+        self.presence.own.contains_key(&agent).then_some(self.node).or(peer.map(|(peer, _)| *peer))
+    }
+}
