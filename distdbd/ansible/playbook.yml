@@ -55,3 +55,22 @@
 
         - name: Wait for the cluster
           ansible.builtin.import_tasks: tasks/health.yml
+
+# In batches, because a cluster keeps only 256 open tokens.
+- name: Set up the agents
+  hosts: distdb_agents
+  gather_facts: false
+  serial: 100
+  vars:
+    distdb_member: "{{ groups.distdb[0] }}"
+  tasks:
+    - name: List the enrolled agents # noqa: run-once[task]
+      ansible.builtin.command: distdbctl --node {{ distdb_member }} member agents --output json
+      delegate_to: "{{ distdb_member }}"
+      run_once: true
+      register: distdb_listed
+      check_mode: false
+      changed_when: false
+
+    - name: Set up the agent
+      ansible.builtin.import_tasks: tasks/agent.yml

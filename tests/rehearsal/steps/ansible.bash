@@ -45,8 +45,11 @@ judge the_playbook_builds_a_cluster
 judge its_second_run_changes_nothing
 judge it_applies_a_setting_and_replaces_a_lost_disk
 
+# shellcheck source=tests/rehearsal/steps/ansible-agents.bash
+source "$here/steps/ansible-agents.bash"
+
 save_journals
-for n in 21 22 23; do
+for n in 21 22 23 24 25; do
     stop TERM console$n
     unset 'inits[n]'
 done
