@@ -41,6 +41,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} can't reach {{ $labels.peer }}. Start it, or check the network."
 
+      # A member that is cut off does not hear of the others' agents.
+      - alert: DistdbAgentAway
+        expr: >
+          min by (job) (distdb_agents{state="away"} and on (job, instance) distdb_has_leader == 1) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} agents are away. See distdbctl member agents, and start or revoke them."
+
       - alert: DistdbPeerBehind
         expr: distdb_peer_lag_writes > 10000
         for: 10m

@@ -275,3 +275,16 @@ END
     ctl put k after
     eventually grep -q after seen
 }
+
+@test "a user can't renew a lease that holds only what a removed rule has allowed" {
+    start_single
+    allow $deploy write services/
+    allow $deploy write other/
+    lease=$(as $deploy lease grant 1h)
+    as $deploy put services/a v --lease "$lease"
+    as $deploy lease renew "$lease"
+    ctl access remove $deploy write services/
+    lacks_right 'write or lock' $deploy lease renew "$lease"
+    expect 7 as $deploy explain services/a
+    [ "$(as $deploy lease revoke "$lease")" = 1 ]
+}

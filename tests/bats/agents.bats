@@ -174,7 +174,7 @@ not_denied() {
     agent=(--agent --data-dir agent --runtime-dir other)
     says 'is for a member' "${agent[@]}" --node new --join "$(invite node1)"
     says 'a member is named' "${agent[@]}" --node node1 --join "$token"
-    says '--name web1' "${agent[@]}" --node web1 --join "$token"
+    says '--name web1' "${agent[@]}" --node web1 --join "$(invite node1 --agent db)"
     says 'needs --join' "${agent[@]}" --node new
     says 'keep it off agents' "${agent[@]}" --node new --secret-file secret
     says --bootstrap "${agent[@]}" --node new --bootstrap
@@ -218,6 +218,8 @@ not_denied() {
     kill_node node1
     listen=$port data_dir=restored start_node node1 --restore saved
     eventually grep -q 'another cluster' web1.log
+    advises() { [[ $(web explain) == *'before a restore'*'restart it with a new token'* ]]; }
+    eventually advises
     kill_node web1
     start_agent web1 --join "$(invite node1 --agent web)"
     holds web1 k v

@@ -3,6 +3,7 @@
 # runs the rules as if the fault lasted for half an hour, or for $minutes.
 
 load common
+load agents
 
 mode=raft
 
@@ -177,6 +178,18 @@ only() {
     eventually shows 'distdb_second_cluster 1'
     scrape >before
     only DistdbSecondCluster
+}
+
+@test "an agent is away" {
+    begin 1
+    start_agent web1 --join "$(invite node1 --agent web)"
+    eventually shows 'distdb_agents\{state="connected"\} 1'
+    scrape >before
+    only ''
+    rm after
+    kill_node web1
+    eventually shows 'distdb_agents\{state="away"\} 1'
+    only DistdbAgentAway
 }
 
 @test "the node is marked as a twin" {

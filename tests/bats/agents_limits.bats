@@ -1,0 +1,127 @@
+#!/usr/bin/env bats
+# What an agent's clients share with others: a thin link, a member's connections, and the rules.
+
+load common
+load locks
+load jobs
+load agents
+
+start_nodes() {
+    export DISTDB_NODE=node1
+}
+
+begin() {
+    start_single --fsync never "$@"
+    ctl access allow role:web read,write,lock
+    token=$(invite node1 --agent web --uses 10)
+    start_agent web1 --join "$token"
+}
+
+# Forwards a port to node1, with 20 Mbit/s towards it. The address is in $thin.
+start_thin_link() {
+    cat >forward <<'EOF'
+#!/bin/sh
+perl -e '$| = 1; while (sysread STDIN, $_, 25000) { print; select undef, undef, undef, length() / 2.5e6 }' |
+    socat - "TCP:$(cat "$DISTDB_RUNTIME_DIR/node1/peer.addr")"
+EOF
+    chmod +x forward
+    background socat -d -d TCP-LISTEN:0,bind=127.0.0.1,fork EXEC:./forward 2>link.log
+    eventually grep -q 'listening on' link.log
+    thin=$(grep -m 1 -oP 'listening on .*\K127\.0\.0\.1:\d+' link.log)
+}
+
+@test "large puts at once get through a thin link" {
+    start_thin_link
+    begin --advertise "$thin"
+    head -c 1000000 /dev/urandom >value
+    put() { ctl --node web1 put "$1" - <value; }
+    for i in {1..8}; do background put "k$i"; done
+    for pid in "${helpers[@]:1}"; do wait "$pid"; done
+    [ "$(ctl list k --count)" = 8 ]
+}
+
+@test "clients that trickle can't keep the permits for large requests" {
+    begin
+    trickle() {
+        {
+            printf '{"op":"put","key":"slow","value":"%0500000d' 0
+            while printf x; do read -rt 0.05 <>never || true; done
+        } | say web1 >>answers
+    }
+    for _ in {1..4}; do background trickle; done
+    eventually grep -qs 'arrived too slowly' answers
+    head -c 1000000 /dev/zero | ctl --node web1 put k -
+}
+
+@test "one role leaves connections for others, and its agents move to a member that has some" {
+    begin --user-limit 16
+    ctl access allow role:db read
+    ctl put k v
+    for i in {2..5}; do start_agent "web$i" --join "$token"; done
+    fills() {
+        for i in {1..4}; do background socat -u "UNIX-CONNECT:$(socket "web$i")" /dev/null; done
+        say web5 </dev/null | grep -q overloaded
+    }
+    eventually fills
+    start_agent db1 --join "$(invite node1 --agent db)"
+    holds db1 k v
+    start_node node2 --join "$(invite node1)" --user-limit 16
+    eventually holds web5 k v
+    has_moved() { ctl member agents -o json | jq -es 'any(.role == "web" and .member == "node2")'; }
+    eventually has_moved
+}
+
+@test "registrations and locks expire once their rule is removed, and their holders say why" {
+    begin
+    ctl access remove role:web
+    ctl access allow role:web read,write services/
+    ctl access allow role:web lock jobs/
+    ctl access allow role:web write,lock other/
+    ttl=$((4 * slowness))s
+    job --node web1 register web a --ttl $ttl -- tail -f /dev/null
+    background "$bin/distdbctl" --node web1 lock jobs/a --ttl $ttl -- ./work holder 2>holder.log
+    holder=$helper
+    eventually holds_lock holder
+    eventually holds node1 services/web/web1 a
+    ctl access remove role:web read,write services/
+    ctl access remove role:web lock jobs/
+    end_of "$holder"
+    [ "$code" != 0 ]
+    grep 'anything that the lease holds' holder.log
+    eventually lacks node1 services/web/web1
+    grep 'anything that the lease holds' said
+    ctl lock jobs/a -- true
+}
+
+@test "a lease is renewed while it is empty or holds anything permitted, and can still be revoked" {
+    begin
+    ctl access remove role:web
+    for prefix in a/ b/ c/; do ctl access allow role:web write $prefix; done
+    web() { ctl --node web1 "$@"; }
+    for kind in lease_grant lease_grant_unlogged; do
+        lease=$(say web1 <<<"{\"op\":\"$kind\",\"ttl_ms\":3600000}" | jq -r .result.lease)
+        web lease renew "$lease"
+        ctl put a/1 v --lease "$lease"
+        ctl put b/1 v --lease "$lease"
+        ctl access remove role:web write a/
+        web lease renew "$lease"
+        ctl access remove role:web write b/
+        expect 77 web lease renew "$lease"
+        say web1 <<<"{\"op\":\"lease_keep_alive_unlogged\",\"lease\":\"$lease\"}" | grep '"denied"'
+        holds node1 b/1 v
+        [ "$(web lease revoke "$lease")" = 2 ]
+        for prefix in a/ b/; do ctl access allow role:web write $prefix; done
+    done
+}
+
+@test "explain names the permissions that the client lacks for a key" {
+    begin
+    ctl access remove role:web
+    ctl access allow role:web read config/
+    expect 7 ctl --node web1 explain secret
+    [[ $output == *'lacks the right read and write'* && $output != *'writes of secret work'* ]]
+    expect 7 ctl --node web1 explain config/a
+    [[ $output == *'lacks the right write'* ]]
+    ctl --node web1 explain config/a --for read
+    ctl explain secret
+}
