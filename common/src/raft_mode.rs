@@ -377,6 +377,10 @@ impl RaftMode {
         self.replica.presence_mut().on_own_link(now, index, is_up);
     }
 
+    pub(crate) fn on_port_closed(&mut self, now: Time, peer: NodeId) {
+        self.replica.presence_mut().on_peer_ended(now, peer);
+    }
+
     /// Proposes to enrol an agent, to renew its enrolment, or to let it replace its namesake.
     pub(crate) fn enrol(
         &mut self,
@@ -475,7 +479,7 @@ impl RaftMode {
                 self.leading(effects).on_polled(from, term, number, &ages_ms);
             }
             Message::ConnectedAgents(agents) => {
-                self.replica.presence_mut().on_report(now, from, agents)
+                self.replica.presence_mut().on_report(now, from, agents);
             }
             Message::ReplaceAgent(request, after_ms) => {
                 if self.raft().leads() && !self.raft().has_removed(from) {

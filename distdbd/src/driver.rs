@@ -301,10 +301,8 @@ impl Driver {
                     }
                 }
             }
-            PeerInput::Receiving { from, serial } => {
-                if self.peers.is_current(from, serial) {
-                    self.node.step(now, Input::Receiving(from), effects);
-                }
+            PeerInput::Receiving { from, serial } if self.peers.is_current(from, serial) => {
+                self.node.step(now, Input::Receiving(from), effects);
             }
             PeerInput::Knocked { from, process, answer } => {
                 drop(answer.send(self.peers.judge(from, process)));
@@ -315,7 +313,7 @@ impl Driver {
                 self.peers.disconnect(from);
                 self.node.step(now, Input::PeerDown(from), effects);
             }
-            PeerInput::Down { .. } => {}
+            PeerInput::Receiving { .. } | PeerInput::Down { .. } => {}
             PeerInput::Newcomer { hello, ticket, answer } => {
                 self.newcomers.push_back(answer);
                 self.node.step(now, Input::Newcomer(hello, ticket), effects);
@@ -330,6 +328,7 @@ impl Driver {
             PeerInput::Removed(address) => self.on_shut_out(&address, effects),
             PeerInput::Enrol(request) => self.node.on_enrol_request(*request, effects),
             PeerInput::AgentLink { index, is_up } => self.node.on_agent_link(now, index, is_up),
+            PeerInput::PortClosed(member) => self.node.on_port_closed(now, member),
             PeerInput::OwnAddress(address) => self.node.set_address(address, effects),
             PeerInput::KeyMade(key) => self.node.step(now, Input::KeyMade(key), effects),
             PeerInput::Verified { node, outcome } => {

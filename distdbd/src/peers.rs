@@ -112,6 +112,8 @@ pub(crate) enum PeerInput {
     Enrol(Box<AgentEnrolRequest>),
     /// A link to the agent that the entry at `index` has enrolled has begun or ended.
     AgentLink { index: u64, is_up: bool },
+    /// Nothing listens at the address of this member.
+    PortClosed(NodeId),
     /// The address that this node should advertise.
     OwnAddress(String),
     /// A new key of this node is on the disk.
@@ -157,6 +159,7 @@ impl PeerInput {
             | Self::KeyMade(_)
             | Self::Enrol(_)
             | Self::AgentLink { .. }
+            | Self::PortClosed(_)
             | Self::Verified { .. }
             | Self::SnapshotSent { .. }
             | Self::SnapshotReceived { .. } => 0,

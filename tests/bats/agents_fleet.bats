@@ -12,7 +12,7 @@ prepare() {
 }
 
 begin() {
-    start_cluster "$1" --fsync never --replace-after "${after}s"
+    start_cluster "$1" --fsync never --enable-faults --replace-after "${after}s"
     ctl access allow role:web read
     ctl put k v
     token=$(invite node1 --agent web --uses 1000)
@@ -62,16 +62,20 @@ namesake() {
     [ "$(ctl member invitations -o json | jq 'select(.role) | .uses_left')" = $((1000 - 2 * count)) ]
 }
 
+# An agent that is wiped now is replaced, so any earlier namesake has waited long enough.
+outwait_replacement() {
+    start_agent web2 --join "$token"
+    wipe web2
+    start_agent web2 --join "$token"
+}
+
 @test "a namesake waits while the agent is connected to any member, and then bars its key" {
     begin 3
     start_agent web1 --join "$token"
     key=$(listed node1 web1 .key)
     spawn_namesake
     eventually grep -q 'another agent has this name' namesake.log
-    # An agent that was wiped later is replaced meanwhile, so the namesake has waited long enough.
-    start_agent web2 --join "$token"
-    wipe web2
-    start_agent web2 --join "$token"
+    outwait_replacement
     expect 7 namesake explain
     [[ $output == *'waits for its name'* ]]
     [ "$(listed node1 web1 .key)" = "$key" ]
@@ -81,6 +85,43 @@ namesake() {
     [ "$(listed node1 web1 .key)" != "$key" ]
     spawn_agent web1 --join "$token"
     eventually grep -q 'was replaced' web1.log
+}
+
+@test "an agent keeps its name while its member is cut off, but not once that has died" {
+    begin 3
+    start_agent web1 --join "$token"
+    # It stays connected, like one that reaches no other member.
+    kill -STOP "${pids[web1]}"
+    eventually counts node1 1 0
+    used=$(listed node1 web1 .member | jq -r .)
+    other=$(other_than "$used")
+    for node in node1 node2 node3; do eventually listed $node web1 ".member == \"$used\""; done
+    key=$(listed node1 web1 .key)
+    ctl --node "$used" fault isolate
+    eventually counts "$other" 0 1
+    eventually ctl --node "$other" put k v
+    token=$(invite "$other" --agent web --uses 3)
+    spawn_namesake
+    eventually grep -q 'another agent has this name' namesake.log
+    outwait_replacement
+    [ "$(listed "$other" web1 .key)" = "$key" ]
+    kill_node "$used"
+    kill_node web1
+    namesake wait synced --timeout $((after + WAIT_SECONDS_MAX))s
+}
+
+@test "the time before a member's restart does not count towards a replacement" {
+    begin 1
+    start_agent web1 --join "$token"
+    outwait_replacement
+    port=$(address node1)
+    kill_node node1
+    kill_node web1
+    spawn_namesake
+    began_ms=$(now_ms)
+    listen=$port start_node node1 --replace-after "${after}s"
+    namesake wait synced --timeout $((after + WAIT_SECONDS_MAX))s
+    has_passed "$began_ms" $((after * 1000))
 }
 
 @test "a replacement needs the same role, and a token with a use left" {

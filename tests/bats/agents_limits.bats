@@ -53,16 +53,34 @@ EOF
     head -c 1000000 /dev/zero | ctl --node web1 put k -
 }
 
-@test "one role leaves connections for others, and its agents move to a member that has some" {
+# The idle clients of four agents take all connections that node1 has for their role.
+begin_full() {
     begin --user-limit 16
-    ctl access allow role:db read
-    ctl put k v
     for i in {2..5}; do start_agent "web$i" --join "$token"; done
     fills() {
         for i in {1..4}; do background socat -u "UNIX-CONNECT:$(socket "web$i")" /dev/null; done
         say web5 </dev/null | grep -q overloaded
     }
     eventually fills
+}
+
+@test "agents don't expire while their member turns them away" {
+    begin_full
+    absence=$((3 * slowness))s
+    for i in {1..4}; do spawn_agent "new$i" --join "$token" --forget-after $absence; done
+    lists() { [ "$(ctl member agents | grep -c "^$1")" = "$2" ]; }
+    eventually lists new 4
+    eventually grep -q 'too many clients' new?.log
+    start_agent db1 --join "$(invite node1 --agent db)" --forget-after $absence
+    kill_node db1
+    eventually lists db 0
+    lists new 4
+}
+
+@test "one role leaves connections for others, and its agents move to a member that has some" {
+    begin_full
+    ctl access allow role:db read
+    ctl put k v
     start_agent db1 --join "$(invite node1 --agent db)"
     holds db1 k v
     start_node node2 --join "$(invite node1)" --user-limit 16

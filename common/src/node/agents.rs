@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::identity::NodeId;
 use crate::kv::agents::{AgentEnrolRequest, Agents};
 use crate::node::{HostFacts, Node};
 use crate::protocol::Effects;
@@ -39,6 +40,12 @@ impl Node {
     #[doc(hidden)]
     pub fn on_agent_link(&mut self, now: Time, index: u64, is_up: bool) {
         self.raft_mode.iter_mut().for_each(|it| it.on_agent_link(now, index, is_up));
+    }
+
+    /// Nothing listens at the address of a member, so it has no agents.
+    #[doc(hidden)]
+    pub fn on_port_closed(&mut self, now: Time, member: NodeId) {
+        self.raft_mode.iter_mut().for_each(|it| it.on_port_closed(now, member));
     }
 
     /// Proposes an enrolment, if there is a leader. Only the state shows the outcome.

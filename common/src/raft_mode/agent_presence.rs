@@ -6,11 +6,15 @@
 //! 3. A new agent may replace a namesake that has been away for long enough. The member that it has
 //!    asked checks that, and then the leader. Both count only the time under the current leader:
 //!    before that, the namesake may have had no cluster to reach.
+//! 4. A member that is cut off may still serve its agents. So these are not replaced until it has
+//!    returned, has been removed, or is known not to run.
 //!
 //! # Not done
 //!
 //! - Departures are not saved. After a restart, a node knows only the last renewal of an agent that
 //!   was already away.
+//! - Rule 4 misses the agents that move to a member after it was cut off, and a node forgets it when
+//!   it restarts. To close that gap, one silent member would have to block all replacements.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -43,6 +47,8 @@ pub(super) struct AgentPresence {
     of_peers: BTreeMap<NodeId, Option<BTreeSet<u64>>>,
     /// When each agent last left any member.
     left_at: BTreeMap<u64, Time>,
+    /// The agents that were last seen at a member whose link has ended, and that member.
+    cut_off: BTreeMap<u64, NodeId>,
     /// The peers that lack the current report.
     outdated: BTreeSet<NodeId>,
     reported_at: Time,
@@ -54,7 +60,7 @@ impl AgentPresence {
     pub(super) fn on_own_link(&mut self, now: Time, agent: u64, is_up: bool) {
         let links = self.own.remove(&agent).unwrap_or(0);
         match if is_up { links + 1 } else { links.saturating_sub(1) } {
-            0 => drop(self.left_at.insert(agent, now)),
+            0 => self.on_left(now, agent),
             links => drop(self.own.insert(agent, links)),
         }
         self.outdated = self.reporting_peers().collect();
@@ -62,21 +68,33 @@ impl AgentPresence {
 
     pub(super) fn on_peer_up(&mut self, now: Time, peer: NodeId, version: u32) {
         self.on_peer_down(now, peer);
+        self.on_peer_ended(now, peer);
         let reports = version >= SINCE_VERSION;
         self.of_peers.insert(peer, reports.then(BTreeSet::new));
         self.outdated.extend((reports && !self.own.is_empty()).then_some(peer));
     }
 
     pub(super) fn on_peer_down(&mut self, now: Time, peer: NodeId) {
-        self.on_report(now, peer, BTreeSet::new());
-        self.of_peers.remove(&peer);
+        for agent in self.of_peers.remove(&peer).flatten().unwrap_or_default() {
+            self.left_at.insert(agent, now);
+            self.cut_off.insert(agent, peer);
+        }
         self.outdated.remove(&peer);
+    }
+
+    /// The last report of a lost peer is void: it does not run, or is about to send another.
+    pub(super) fn on_peer_ended(&mut self, now: Time, peer: NodeId) {
+        let its = self.cut_off.iter().filter(|(_, member)| **member == peer);
+        for agent in its.map(|(agent, _)| *agent).collect::<Vec<_>>() {
+            self.on_left(now, agent);
+        }
     }
 
     pub(super) fn on_report(&mut self, now: Time, peer: NodeId, agents: BTreeSet<u64>) {
         if let Some(Some(known)) = self.of_peers.get_mut(&peer) {
-            self.left_at.extend(known.difference(&agents).map(|agent| (*agent, now)));
+            let left: Vec<_> = known.difference(&agents).copied().collect();
             *known = agents;
+            left.into_iter().for_each(|agent| self.on_left(now, agent));
         }
     }
 
@@ -106,7 +124,13 @@ impl AgentPresence {
         if self.left_at.len() > 2 * agents.indexes().len() {
             let enrolled: BTreeSet<_> = agents.indexes().collect();
             self.left_at.retain(|agent, _| enrolled.contains(agent));
+            self.cut_off.retain(|agent, _| enrolled.contains(agent));
         }
+    }
+
+    fn on_left(&mut self, now: Time, agent: u64) {
+        self.left_at.insert(agent, now);
+        self.cut_off.remove(&agent);
     }
 
     fn is_complete(&self) -> bool {
@@ -137,7 +161,9 @@ impl AgentPresenceView<'_> {
     ) -> Option<u64> {
         let namesake = self.agents.replaceable(request, self.stamp)?;
         let left_at = self.presence.left_at.get(&namesake.index).copied().unwrap_or_default();
+        let lost_member = self.presence.cut_off.get(&namesake.index);
         let is_absent = self.member_of(namesake.index).is_none()
+            && lost_member.is_none_or(|it| self.raft.configuration().get(*it).is_none())
             && millis(self.now.since(left_at.max(self.presence.leader_since))) >= after_ms
             && namesake.age_ms(self.stamp) >= after_ms.max(FIRST_LINK_MS_MAX);
         (is_absent && self.raft.version() >= SINCE_VERSION).then_some(namesake.index)

@@ -189,7 +189,8 @@ impl UplinkState {
             ),
             None if has_refusal(NAME_TAKEN) => (
                 "waits for its name, which another agent has",
-                "if distdbctl member agents shows that one as connected, choose another --node",
+                "if distdbctl member agents shows that one as connected, choose another --node; \
+                 if it is gone for good, distdbctl member revoke ends the wait",
             ),
             None => (
                 NO_MEMBER,

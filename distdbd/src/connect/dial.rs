@@ -251,6 +251,12 @@ impl PeerDialler {
         } else {
             outcome
         };
+        if let (Some(peer), Err(HandshakeError::Io(error))) = (awaited, &outcome)
+            && error.kind() == std::io::ErrorKind::ConnectionRefused
+        {
+            // If the driver is busy, the next attempt reports it.
+            let _ = self.shared.inputs.try_send(PeerInput::PortClosed(peer));
+        }
         let has_failed = outcome.is_err();
         state.on_tried(&target, outcome, has_joined);
         if awaited.is_some() {

@@ -103,6 +103,21 @@ fn a_lease_that_has_ended_is_an_error() {
     }
 }
 
+/// The permission may return, so only the last denial before the deadline ends the lease.
+#[test]
+fn a_lease_whose_renewals_are_denied_ends_with_that_reason() {
+    let mut lease = keep_alive();
+    sent(&mut lease, 300);
+    feed(&mut lease, 301, [refusal("denied")]).unwrap();
+    assert_eq!(lease.denial().and_then(Error::code), Some(ErrorCode::Denied));
+    sent(&mut lease, 500);
+    assert_eq!(feed(&mut lease, 501, [renewed(2)]), Ok(vec![Renewed]));
+    assert_eq!((lease.denial(), lease.deadline()), (None, at(1_310)));
+    let error = feed(&mut lease, 1_300, [refusal("denied")]).unwrap_err();
+    assert_eq!(error.code(), Some(ErrorCode::LeaseLost));
+    assert_eq!(error.message(), "the lease could not be renewed: denied");
+}
+
 /// A node that is cut off may say nothing at all, and one in an election says so.
 #[test]
 fn a_keep_alive_that_fails_is_repeated_on_a_new_connection() {
