@@ -90,6 +90,28 @@ has_chains() {
     refute has_chains 2
 }
 
+@test "a node that lags is waited for, and the revision before a large delete is kept" {
+    start_cluster 3 --enable-faults --election-timeout 10s --history-size 2M
+    export DISTDB_NODE=node3
+    follow --timeout $((1 * slowness))s
+    ctl --node node1 fault rate node3 30K
+    # These values don't compress, so the changes take many pieces.
+    head -c 900000 /dev/urandom >value
+    for i in {1..6}; do ctl --node node1 put "k/$i" <value; done
+    before=$(ctl --node node1 call status | scalar revision)
+    ctl --node node1 delete --prefix k/
+    eventually grep -q 'has not caught up.*trying again' follow.log
+    ctl --node node1 fault heal
+    ctl put last v
+    eventually holds node3 last v
+    eventually is_followed
+    refute grep 'full backup' follow.log
+    restore old --at "$before"
+    ctl --node old get k/6 -o raw | cmp - value
+    ctl --node old backup whole
+    ctl backup verify whole
+}
+
 @test "a node that is put back to an older copy gets a new full backup" {
     start_single
     ctl put k first
@@ -110,6 +132,19 @@ has_chains() {
     [ "$(ctl --node new list)" = $'k\tthird' ]
     expect 0 ctl backup show follow
     [[ $stderr == *gap:* ]]
+}
+
+@test "a node that stays below the backup's revision was rolled back" {
+    start_single
+    kill_node node1
+    cp -a data-node1 copy
+    start_node node1
+    ctl put lost v
+    follow
+    kill_node node1
+    data_dir=copy start_node node1 --moved
+    eventually grep -q 'older copy' follow.log
+    eventually is_followed
 }
 
 @test "zeros at the end are no damage; a cut in older changes is, and hides no other chain" {

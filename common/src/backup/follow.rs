@@ -50,7 +50,7 @@ pub enum Answer {
     Piece(BackupPiece),
     /// The failure `compacted`.
     Compacted,
-    /// The failure `behind`, if the request was linearizable.
+    /// The failure `behind`, if the node has completed a linearizable read. A timeout is not.
     Behind,
 }
 

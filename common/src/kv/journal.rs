@@ -23,7 +23,8 @@ use crate::modes::ModeTable;
 /// The most memory for changes of tables: some 50,000 grants or renewals of leases.
 const STEPS_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The most memory for changes of keys: several seconds of writes at the speed of a network.
+/// The most memory for changes of keys: several seconds of writes at the speed of a network. The
+/// largest entry does not count, or a large delete would push out the changes just before it.
 const BACKLOG_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// The approximate size of a step or a change beyond its rows, or its key and value.
@@ -81,6 +82,8 @@ struct JournalKeyChanges {
     after: u64,
     changes: Vector<Event>,
     bytes: usize,
+    /// The revision after the largest entry, and the size of its changes.
+    largest: (u64, usize),
 }
 
 impl Journal {
@@ -106,7 +109,7 @@ impl Journal {
     /// Records the effect of an entry. It must be called after each that is applied.
     pub fn record(&mut self, index: u64, unix_ms: u64, state: &State) {
         if let Some(backlog) = &mut self.backlog {
-            state.history.unswept_after(self.revision).for_each(|it| backlog.add(it.clone()));
+            backlog.add_entry(state.revision, state.history.unswept_after(self.revision));
         }
         self.revision = state.revision;
         let (mut removed, mut added) = (Vec::new(), Vec::new());
@@ -134,6 +137,10 @@ impl Journal {
     pub fn keep_after(&mut self, revision: Option<u64>) {
         let Some(revision) = revision else { return self.backlog = None };
         let backlog = self.backlog.get_or_insert_with(|| JournalKeyChanges::after(self.revision));
+        // This takes no time, since the backup's clone has the changes too.
+        if let Some(last) = backlog.changes.back().filter(|last| last.revision <= revision) {
+            *backlog = JournalKeyChanges::after(last.revision);
+        }
         while backlog.changes.front().is_some_and(|first| first.revision <= revision) {
             backlog.forget_first();
         }
@@ -230,14 +237,20 @@ fn compare<R: PartialEq>(
 
 impl JournalKeyChanges {
     fn after(revision: u64) -> Self {
-        Self { after: revision, changes: Vector::new(), bytes: 0 }
+        Self { after: revision, changes: Vector::new(), bytes: 0, largest: (0, 0) }
     }
 
-    fn add(&mut self, mut change: Event) {
-        change.before = None;
-        self.bytes += weight(&change);
-        self.changes.push_back(change);
-        while self.bytes > BACKLOG_BYTES_MAX {
+    fn add_entry<'a>(&mut self, revision: u64, changes: impl Iterator<Item = &'a Event>) {
+        let before = self.bytes;
+        for mut change in changes.cloned() {
+            change.before = None;
+            self.bytes += weight(&change);
+            self.changes.push_back(change);
+        }
+        if self.bytes - before > self.largest.1 || self.largest.0 <= self.after {
+            self.largest = (revision, self.bytes - before);
+        }
+        while self.bytes > BACKLOG_BYTES_MAX + self.largest.1 {
             self.forget_first();
         }
     }
@@ -258,4 +271,32 @@ fn weight(change: &Event) -> usize {
 /// The bytes of a row.
 pub(crate) fn encode(row: &Part) -> Box<[u8]> {
     postcard::to_stdvec(row).expect("a row has no unsized part").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::key::Key;
+    use crate::kv::command::{Command, Origin};
+    use crate::modes::Mode;
+    use crate::ops::request::Request;
+    use crate::term::Stamp;
+    use crate::value::Value;
+
+    #[test]
+    fn one_large_entry_pushes_out_no_changes_but_two_do() {
+        let mut state = State::new(Mode::Raft);
+        let value = Value::try_from(vec![0; BACKLOG_BYTES_MAX / 128]).expect("it is short enough");
+        let put = Command::Asked(Request::put(Key::try_from("k").expect("a key"), value));
+        state.apply(1, Stamp::default(), &put.encode(&Origin::default()));
+        let template = state.history.unswept_after(1).next().expect("the put");
+        let mut backlog = JournalKeyChanges::after(1);
+        let mut add = |revision, count| {
+            let mut change = template.clone();
+            change.revision = revision;
+            backlog.add_entry(revision, std::iter::repeat_n(&change, count));
+            backlog.after
+        };
+        assert_eq!([add(2, 1), add(3, 200), add(4, 1), add(5, 200)], [1, 1, 1, 3]);
+    }
 }

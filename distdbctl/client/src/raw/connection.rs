@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use distdb_protocol::client::{Error, ErrorKind};
 use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::frame;
 use distdb_protocol::ops::request::Call;
 use distdb_protocol::sizes::ANSWER_BYTES_MAX;
 use nix::errno::Errno;
@@ -144,6 +145,21 @@ impl Connection {
         self.interrupt = Some(fd);
     }
 
+    /// Reads up to the newline after a line or a frame. Returns whether that has come.
+    fn read_message(&mut self) -> io::Result<bool> {
+        loop {
+            let limit = (self.line_bytes_max - self.line.len()) as u64;
+            let read = self.stream.by_ref().take(limit).read_until(b'\n', &mut self.line)?;
+            if read == 0 || self.line.last() != Some(&b'\n') {
+                return Ok(false);
+            }
+            let is_past_frame = frame::length(&self.line).is_some_and(|it| it < self.line.len());
+            if is_past_frame || !frame::is_frame(&self.line) {
+                return Ok(true);
+            }
+        }
+    }
+
     /// Waits until the socket can be read or written.
     pub(super) fn wait(
         &self,
@@ -194,9 +210,8 @@ impl Channel for Connection {
     }
 
     fn receive_ready(&mut self) -> Result<Option<Vec<u8>>, ReceiveError> {
-        let limit = (self.line_bytes_max - self.line.len()) as u64;
-        match self.stream.by_ref().take(limit).read_until(b'\n', &mut self.line) {
-            Ok(_) if self.line.last() == Some(&b'\n') => {
+        match self.read_message() {
+            Ok(true) => {
                 self.line.pop();
                 Ok(Some(std::mem::take(&mut self.line)))
             }

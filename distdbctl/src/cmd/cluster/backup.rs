@@ -6,27 +6,30 @@ pub(crate) mod flags;
 mod follow;
 mod format2;
 mod inspect;
+mod pieces;
 mod spans;
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, IsTerminal, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::time::Duration;
 
 use common::backup::format::MAGIC;
 use common::client::retry::Awaits;
 use common::key::Key;
 use common::ops::backup::{self, BackedUp, BackupMore, BackupPiece};
 use common::ops::failure::ErrorCode;
-use common::ops::request::{Call, Request};
+use common::ops::request::Request;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::cmd::cluster::backup::flags::{BackupArgs, BackupCommand};
 use crate::cmd::cluster::backup::format2::MigratedBackup;
+use crate::cmd::cluster::backup::pieces::PieceRequester;
 use crate::support::operands;
 use crate::term::atomic_file::destination::WriteDestinationKind;
 use crate::term::atomic_file::{AtomicFile, unwritable};
-use crate::term::client::{CliNodeClient, decode};
+use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
@@ -158,22 +161,16 @@ fn fetch(
     spec: &backup::Backup,
     mut take: impl FnMut(&[u8]) -> Result<(), CliError>,
 ) -> Result<u64, CliError> {
-    let mut last = piece(client, Request::Backup(spec.clone()))?;
+    let mut last: BackupPiece = client.call(&Request::Backup(spec.clone()))?;
+    let (mut pieces, limits) = (PieceRequester::default(), (client.timeout(), Duration::ZERO));
     loop {
         take(last.data_b64.as_bytes())?;
         if !last.more {
             return Ok(last.revision);
         }
-        last = piece(client, Request::BackupMore(BackupMore::new()))?;
+        let (_, piece) = pieces.request(client, Request::BackupMore(BackupMore::new()), limits)?;
+        last = piece?;
     }
-}
-
-/// Only the beginning of a backup can be requested again: the rest belongs to a connection.
-fn piece(client: &mut CliNodeClient, request: Request) -> Result<BackupPiece, CliError> {
-    if matches!(request, Request::Backup(_)) {
-        return client.call(&request);
-    }
-    decode::result(&client.call_once(&Call::new(request), client.deadline())?)
 }
 
 /// Notifies the cluster that a backup is stored, and returns the leader's time. The backup is good

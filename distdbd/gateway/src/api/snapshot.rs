@@ -6,8 +6,10 @@ use bytes::Bytes;
 use common::backup::format::etcd_padding;
 use common::client::decode;
 use common::ops::backup::{BackedUp, Backup, BackupMore, BackupPiece};
+use common::ops::frame;
 use common::ops::keys::Read;
 use common::ops::request::{Call, Request};
+use distdb_client::Config;
 use distdb_client::tokio::NodeLineReader;
 use ring::digest::{self, SHA256, SHA256_OUTPUT_LEN};
 use tokio::io::AsyncWriteExt;
@@ -38,8 +40,9 @@ pub(crate) async fn snapshot(
 ) -> Result<(), Status> {
     let SnapshotRequest {} = requests.only().await?;
     let _running = RUNNING.acquire().await.expect("it is never closed");
-    let (lines, writer) = NodeLineReader::open(&context.node.settings.config, &mut 0)?;
-    let mut source = BackupChunkReader { lines, writer };
+    let config = &context.node.settings.config;
+    let (lines, writer) = NodeLineReader::open(config, &mut 0)?;
+    let mut source = BackupChunkReader { config, lines, writer };
     let (mut piece, is_current) = source.begin().await?;
     let header = context.node.header(piece.revision);
     let version = EtcdVersion::of(context.node.cluster_version()).storage.unwrap_or_default();
@@ -74,12 +77,13 @@ pub(crate) async fn snapshot(
 }
 
 /// A backup belongs to one connection. Nothing is retried, because that could skip a piece.
-struct BackupChunkReader {
+struct BackupChunkReader<'a> {
+    config: &'a Config,
     lines: NodeLineReader,
     writer: OwnedWriteHalf,
 }
 
-impl BackupChunkReader {
+impl BackupChunkReader<'_> {
     /// The first piece, and whether the backup has all that is committed. As in etcd, the last
     /// member of a cluster still gives what it has.
     async fn begin(&mut self) -> Result<(BackupPiece, bool), Status> {
@@ -96,9 +100,10 @@ impl BackupChunkReader {
 
     async fn fetch(&mut self, call: Call) -> Result<BackupPiece, Status> {
         // If this fails, there may still be a line that says why.
-        let _ = self.writer.write_all(&call.to_line()).await;
+        let _ = self.writer.write_all(&self.config.encode(&call)).await;
         let hangs = |_| Status::own(Code::DeadlineExceeded, "the daemon is not responding");
         let line = timeout(PIECE_TIME_MAX, self.lines.next()).await.map_err(hangs)?;
-        Ok(decode::result(&line.map_err(|_| Status::STOPPED)?)?)
+        let piece = frame::take(&mut line.map_err(|_| Status::STOPPED)?, decode::result);
+        Ok(piece.map_err(|_| decode::contradictory())??)
     }
 }

@@ -1,5 +1,5 @@
-//! Streams backups to clients. Each connection has a thread that encodes the next piece on request,
-//! so the event loop neither waits for it nor keeps more than one piece in memory.
+//! Streams backups to clients. Each connection has a thread that encodes the next piece while the
+//! client handles the last one. So the event loop never waits for it, and two pieces are in memory.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -58,7 +58,7 @@ impl BackupStreams {
             let (sender, requests) = mpsc::channel();
             let pieces = self.pieces.clone();
             let encoder =
-                BackupEncoder { requests, pieces, request, bytes: Vec::new(), revision: 0 };
+                BackupEncoder { requests, pieces, request: None, bytes: Vec::new(), revision: 0 };
             let thread = std::thread::Builder::new().name("backup".to_owned());
             thread.spawn(|| encoder.run()).map_err(|_| busy())?;
             self.threads.insert(request.connection, sender);
@@ -96,8 +96,8 @@ fn none_open() -> Failure {
 struct BackupEncoder {
     requests: Receiver<(RequestId, BackupEncoderCommand)>,
     pieces: tokio::sync::mpsc::Sender<ClientInput>,
-    /// The request that the next piece answers.
-    request: RequestId,
+    /// The request that the next piece answers, once it has come.
+    request: Option<RequestId>,
     bytes: Vec<u8>,
     revision: u64,
 }
@@ -124,26 +124,34 @@ impl BackupEncoder {
             };
             (self.revision, self.bytes) = (source.contents.state.revision, Vec::new());
             let written = source.write(&params, last.as_ref().map(|(then, _)| &**then), &mut self);
-            last = written.ok().map(|()| (source, params));
-            if last.is_some() {
-                self.send_piece(false);
-            }
+            last = written.and_then(|()| self.send_piece(false)).ok().map(|()| (source, params));
         }
     }
 
     fn next_request(&mut self) -> Result<BackupEncoderCommand, RecvTimeoutError> {
         let (request, command) = self.requests.recv_timeout(IDLE_TIME_MAX)?;
-        self.request = request;
+        self.request = Some(request);
         Ok(command)
     }
 
-    fn send_piece(&mut self, more: bool) {
+    /// Waits until the client has asked for the piece.
+    fn send_piece(&mut self, more: bool) -> io::Result<()> {
+        while self.request.is_none() {
+            let command = self.next_request().map_err(io::Error::other)?;
+            if !matches!(command, BackupEncoderCommand::More(BackupMore { full: false })) {
+                self.answer(Err(Failure::bad_request(
+                    "this connection already has an open backup",
+                )));
+            }
+        }
         let data_b64 = std::mem::take(&mut self.bytes).into();
         self.answer(Ok(BackupPiece { data_b64, more, revision: self.revision }));
+        Ok(())
     }
 
-    fn answer(&self, outcome: Result<BackupPiece, Failure>) {
-        let (id, outcome) = (self.request, outcome.map(Reply::Backup));
+    fn answer(&mut self, outcome: Result<BackupPiece, Failure>) {
+        let id = self.request.take().expect("only a request is answered");
+        let outcome = outcome.map(Reply::Backup);
         // The receiver ends only when the process does.
         let _ = self.pieces.blocking_send(ClientInput::Answered { id, outcome });
     }
@@ -153,15 +161,7 @@ impl Write for BackupEncoder {
     /// Waits for the client whenever a piece is full.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.bytes.len() == PIECE_BYTES {
-            self.send_piece(true);
-            while !matches!(
-                self.next_request().map_err(io::Error::other)?,
-                BackupEncoderCommand::More(BackupMore { full: false })
-            ) {
-                self.answer(Err(Failure::bad_request(
-                    "this connection already has an open backup",
-                )));
-            }
+            self.send_piece(true)?;
         }
         let taken = bytes.len().min(PIECE_BYTES - self.bytes.len());
         self.bytes.extend_from_slice(&bytes[..taken]);

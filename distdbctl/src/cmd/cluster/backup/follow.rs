@@ -1,4 +1,7 @@
 //! `backup --follow`: drives a [`Follower`] with a connection, a directory and a clock.
+//!
+//! A node keeps the changes that a backup lacks only while that is connected. So a node that is
+//! merely slow is waited for, on the same connection.
 
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -6,16 +9,20 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use common::backup::directory::Keep;
 use common::backup::follow::{Answer, FollowError, Follower};
 use common::client::Patience;
+use common::client::retry::Awaits;
 use common::ops::backup::Backup;
 use common::ops::failure::ErrorCode;
-use common::ops::request::Request;
+use common::ops::reply::Served;
+use common::ops::request::{Call, Request};
+use common::ops::status::{MemberProgress, Status};
 use common::time::{Time, millis};
 
 use crate::cmd::cluster::backup::directory::BackupDirectory;
 use crate::cmd::cluster::backup::inspect::unreadable;
-use crate::cmd::cluster::backup::{piece, report};
+use crate::cmd::cluster::backup::pieces::PieceRequester;
+use crate::cmd::cluster::backup::report;
 use crate::term::atomic_file::unwritable;
-use crate::term::client::CliNodeClient;
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
@@ -27,6 +34,19 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// How often the cluster is notified that the directory is up to date.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
+/// The timeout doubles while the node lags by more, up to this factor.
+const TIMEOUT_FACTOR_MAX: u32 = 64;
+
+/// How much longer than its timeout the only node has to answer, as when it encodes a large delete.
+const GRACE: Duration = Duration::from_secs(60);
+
+/// The node that the backup is fetched from.
+struct FollowedNode {
+    client: CliNodeClient,
+    pieces: PieceRequester,
+    timeout_factor: u32,
+}
+
 pub(super) fn follow(
     globals: &GlobalFlags,
     directory: &Path,
@@ -35,31 +55,37 @@ pub(super) fn follow(
     output: &CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
     let folder = BackupDirectory::take(directory)?;
-    let mut client = CliNodeClient::lasting(globals)?;
+    let client = CliNodeClient::lasting(globals)?;
+    let mut node = FollowedNode { client, pieces: PieceRequester::default(), timeout_factor: 1 };
     let failed = |error| unwritable(directory, &error);
     let unix_ms = millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
     let mut follower =
         Follower::open(folder, spec.clone(), keep.clone(), unix_ms).map_err(failed)?;
     let (origin, mut reported, mut last_error_code) = (Instant::now(), None::<Instant>, None);
+    let mut failing_since = None;
     loop {
         let begun = Instant::now();
-        let stepped = follower.step(Time(begun - origin), &mut |it| call(&mut client, spec, it));
+        let stepped = follower.step(Time(begun - origin), &mut |it| node.call(spec, it));
         follower.notices().for_each(|notice| output.note(&notice.to_string()));
         match stepped.map_err(|error| explain(error, directory)) {
             Ok(()) => {
+                (failing_since, node.timeout_factor) = (None, 1);
                 last_error_code.take().inspect(|_| output.note("the backup is up to date again"));
                 if reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
-                    let until_ms = report(&mut client, spec);
+                    let until_ms = report(&mut node.client, spec);
                     let until_ms = until_ms.map(|it| it.saturating_sub(millis(begun.elapsed())));
                     until_ms.map_or(Ok(()), |it| follower.confirm(it)).map_err(failed)?;
                     reported = Some(Instant::now());
                 }
             }
-            Err(error) if is_temporary(&error, &client) => {
-                if last_error_code.replace(error.code) != Some(error.code) {
+            Err(error) if is_temporary(&error, &node.client) => {
+                // A failover or a restart is not worth a note.
+                let has_lasted =
+                    failing_since.get_or_insert(begun).elapsed() + PAUSE >= globals.timeout;
+                if has_lasted && last_error_code.replace(error.code) != Some(error.code) {
                     output.note(&format!("{error}; trying again"));
                 }
-                client.leave();
+                node.on_error(&error);
                 // A node in broadcast mode forgets the last backup when it restarts.
                 reported = None;
             }
@@ -73,17 +99,45 @@ pub(super) fn follow(
     }
 }
 
-fn call(client: &mut CliNodeClient, spec: &Backup, request: Request) -> Result<Answer, CliError> {
-    match piece(client, request) {
-        Err(it) if it.code == CliErrorCode::Node(ErrorCode::Compacted) => Ok(Answer::Compacted),
-        Err(it) if it.code == CliErrorCode::Node(ErrorCode::Behind) && spec.is_linearizable() => {
-            Ok(Answer::Behind)
+impl FollowedNode {
+    fn call(&mut self, spec: &Backup, request: Request) -> Result<Answer, CliError> {
+        let Self { client, pieces, timeout_factor } = self;
+        client.connect(Awaits::Known, client.deadline())?;
+        let timeout = client.timeout().saturating_mul(*timeout_factor);
+        let grace = if client.policy().has_others { client.timeout() } else { GRACE };
+        let (header, outcome) = pieces.request(client, request, (timeout, grace))?;
+        // A read that has timed out is `behind`, too, but says nothing about the cluster.
+        let is_certain = header.served == Some(Served::Linearizable);
+        match outcome {
+            Err(it) if it.code == ErrorCode::Compacted => Ok(Answer::Compacted),
+            Err(it) if it.code == ErrorCode::Behind && is_certain => Ok(Answer::Behind),
+            Err(it) if it.code == ErrorCode::Behind && !spec.is_linearizable() => {
+                let hint = "if the node was rolled back to an older copy, run this without --read";
+                Err(it.with_hint(hint).into())
+            }
+            outcome => Ok(Answer::Piece(outcome?)),
         }
-        Err(it) if it.code == CliErrorCode::Node(ErrorCode::Behind) => {
-            Err(it
-                .with_hint("if the node was rolled back to an older copy, run this without --read"))
+    }
+
+    /// Stays with a node that catches up, and with the only one while it runs.
+    fn on_error(&mut self, error: &CliError) {
+        use ErrorCode::{Behind, NoLeader, NoQuorum, NotReady};
+        let is_slow =
+            matches!(error.code, CliErrorCode::Node(Behind | NoLeader | NoQuorum | NotReady));
+        if is_slow && (!self.client.policy().has_others || self.is_catching_up()) {
+            self.timeout_factor = TIMEOUT_FACTOR_MAX.min(self.timeout_factor * 2);
+        } else {
+            self.client.leave();
+            self.timeout_factor = 1;
         }
-        outcome => outcome.map(Answer::Piece),
+    }
+
+    fn is_catching_up(&mut self) -> bool {
+        let line = self.client.call_once(&Call::new(Request::Status), self.client.deadline());
+        line.and_then(|line| decode::result::<Status>(&line)).is_ok_and(|status| {
+            status.leader.is_some()
+                && status.progress.is_some_and(|it| it < MemberProgress::Stalled)
+        })
     }
 }
 

@@ -1,0 +1,47 @@
+//! Requests the pieces of a backup. They belong to one connection, so nothing is retried.
+
+use std::time::Duration;
+
+use common::client::decode;
+use common::ops::backup::BackupPiece;
+use common::ops::failure::Failure;
+use common::ops::frame;
+use common::ops::reply::Header;
+use common::ops::request::{Call, Request};
+use common::ops::status::Hello;
+
+use crate::term::client::{CliNodeClient, Deadline};
+use crate::term::error::CliError;
+
+/// Gets the pieces of a long section as frames, which saves both ends the work of base64.
+#[derive(Debug, Default)]
+pub(super) struct PieceRequester {
+    /// Whether the node accepts frames. Each section asks anew, since the connection may be new.
+    has_frames: Option<bool>,
+}
+
+impl PieceRequester {
+    /// The node's answer to `backup` or `backup_more`. The node gives up after `timeout`, and
+    /// this client after a further `grace`.
+    pub(super) fn request(
+        &mut self,
+        client: &mut CliNodeClient,
+        request: Request,
+        (timeout, grace): (Duration, Duration),
+    ) -> Result<(Header, Result<BackupPiece, Failure>), CliError> {
+        let deadline = Deadline::after(timeout.saturating_add(grace));
+        if matches!(request, Request::Backup(_)) {
+            self.has_frames = None;
+        } else if self.has_frames.is_none() {
+            let hello: Hello =
+                decode::result(&client.call_once(&Call::new(Request::Hello), deadline)?)?;
+            self.has_frames = Some(hello.features.iter().any(|it| it == frame::FEATURE));
+        }
+        let to_line = || Call { timeout: Some(timeout), ..Call::new(request) }.to_line();
+        let message =
+            if self.has_frames == Some(true) { frame::of_line(to_line) } else { to_line() };
+        client.send_line(&message, false, deadline)?;
+        let outcome = frame::take(&mut client.receive(deadline)?, decode::outcome);
+        Ok(outcome.map_err(|_| decode::contradictory())??)
+    }
+}
