@@ -4,6 +4,7 @@
 //! the next time. The process exits, and its next start reads what is really there.
 
 pub(crate) mod agent_dir;
+mod file_release;
 pub(crate) mod integrity;
 pub(crate) mod keyring;
 pub(crate) mod log_writer;
@@ -24,7 +25,6 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::thread;
 
 use anyhow::{Context, anyhow};
 use common::identity::NodeName;
@@ -34,6 +34,7 @@ use nix::errno::Errno;
 use nix::sys::statvfs::statvfs;
 
 use crate::directories;
+use crate::disk::file_release::FileReleaser;
 use crate::disk::integrity::read_back::DiskReadBackCheck;
 use crate::disk::integrity::truncation::{FileLength, KnownFileLengths};
 use crate::disk::integrity::{copy_detection, old_format};
@@ -52,6 +53,7 @@ pub(crate) struct DataDir {
     open: Option<InPlaceWriteFile>,
     lengths: KnownFileLengths,
     read_back: DiskReadBackCheck,
+    releaser: FileReleaser,
     /// Holds the lock. The kernel releases it when the process ends, for whatever reason.
     lock: File,
 }
@@ -70,7 +72,8 @@ impl DataDir {
             synced.map_err(DaemonError::Broken)?;
         }
         let (lengths, read_back) = Default::default();
-        Ok(Self { path, sync, open: None, lengths, read_back, lock })
+        let releaser = FileReleaser::start(&path, sync);
+        Ok(Self { path, sync, open: None, lengths, read_back, releaser, lock })
     }
 
     /// The path of the directory.
@@ -193,17 +196,7 @@ impl Disk for DataDir {
 
     fn remove(&mut self, file: &str) -> io::Result<()> {
         self.forget(file);
-        let path = self.path.join(file);
-        let held = match File::open(&path) {
-            // The file was being written, and has its final name now.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            opened => opened?,
-        };
-        fs::remove_file(&path)?;
-        // Freeing the page cache of a removed snapshot can take longer than the log should wait,
-        // so a thread drops the last handle. If there is no thread, the log has to wait.
-        let _ = thread::Builder::new().name("release".to_owned()).spawn(move || drop(held));
-        Ok(())
+        self.releaser.remove(&self.path.join(file))
     }
 }
 

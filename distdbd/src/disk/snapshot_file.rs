@@ -1,6 +1,6 @@
 //! Snapshot files, which are written and received while the node keeps running.
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::io::{self, BufReader, Read, Seek};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,6 +38,10 @@ pub(crate) fn write<C: Content>(
 /// end even if the file is removed meanwhile.
 pub(crate) fn frames(directory: &Path, owner: Owner, index: u64) -> Result<File, SnapshotError> {
     let mut file = File::open(directory.join(Kind::Raft.name(index)))?;
+    // This keeps it from being shortened. Where there are no locks, no file is shortened.
+    if let Err(TryLockError::WouldBlock) = file.try_lock_shared() {
+        return Err(io::Error::from(io::ErrorKind::NotFound).into());
+    }
     Kind::Raft.check_header(&mut file, owner)?;
     Ok(file)
 }

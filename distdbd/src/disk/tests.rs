@@ -1,4 +1,5 @@
 use std::os::unix::fs::PermissionsExt;
+use std::thread;
 
 use common::broadcast;
 use common::identity::{ClusterId, NodeId};
@@ -315,6 +316,7 @@ fn d4_full_is_full() {
 fn a_disk_without_a_size_has_no_limit() {
     let (path, lock) = (PathBuf::from("/proc"), File::open("/dev/null").expect("there"));
     let (lengths, read_back) = Default::default();
-    let disk = DataDir { path, sync: false, open: None, lengths, read_back, lock };
+    let releaser = FileReleaser::start(&path, false);
+    let disk = DataDir { path, sync: false, open: None, lengths, read_back, releaser, lock };
     assert_eq!(disk.total_bytes(), u64::MAX);
 }
