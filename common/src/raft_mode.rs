@@ -37,6 +37,7 @@ mod partial_reply;
 mod query;
 mod read_executor;
 mod refused_commands;
+mod renewal_priority;
 mod replica;
 mod request_action;
 mod responder;
@@ -199,7 +200,7 @@ impl Protocol for RaftMode {
         self.replica.with_raft(effects, |raft, inner| raft.flush(now, inner));
         self.follow_raft(now, SendTiming::after_save(effects.saving), effects);
         self.replica.note_contact(now);
-        if self.leadership.has_work(now, self.raft()) {
+        if self.leadership.has_work(now, &self.replica) {
             self.timers.set_by(RaftModeTimer::Continue, now);
         }
         if self.raft().lacking() > 0 && self.raft().may_lag(now) {
@@ -533,6 +534,7 @@ impl RaftMode {
         while let Some(timer) = self.timers.take_due(now) {
             match timer {
                 RaftModeTimer::Maintenance => {
+                    self.leading(effects).repeat_renewals();
                     self.leading(effects).maintain();
                     self.dispatch(now, effects);
                 }
@@ -642,9 +644,8 @@ impl RaftMode {
         let first = last.split_off(&RequestId { connection: self.copier, sequence: u64::MAX });
         for id in first.into_iter().chain(last) {
             let raft = self.raft();
-            let is_proposed =
-                raft.leads() && !raft.free_space().is_full() && !holds_all_writes(raft);
-            if is_proposed && !effects.may_add(self.clients.log_bytes(id)) {
+            let bytes = || self.clients.log_bytes(id, holds_all_writes(raft), &self.replica);
+            if raft.leads() && !raft.free_space().is_full() && !effects.may_add(bytes()) {
                 self.clients.defer(id);
                 self.timers.set_by(RaftModeTimer::Continue, now);
             } else {

@@ -76,9 +76,14 @@ impl Raft {
         self.log.bytes_behind(self.last_applied)
     }
 
+    /// The size of the entries that are not on this node's disk yet.
+    pub(crate) fn unsynced_bytes(&self) -> u64 {
+        self.log.bytes_behind(self.durable)
+    }
+
     /// Whether so much waits for the disk that a leader must not add more.
     pub(crate) fn is_backlog_full(&self) -> bool {
-        self.has_writer && self.log.bytes_behind(self.durable) >= UNSYNCED_BYTES_MAX as u64
+        self.has_writer && self.unsynced_bytes() >= UNSYNCED_BYTES_MAX as u64
     }
 
     /// The next batch saves the commit index, even if nothing else has changed.

@@ -41,7 +41,6 @@ use crate::ops::reply::{Claimed, Reply, Served, Unlocked};
 use crate::ops::request::{Call, Request};
 use crate::protocol::{ReplyFacts, RequestId};
 use crate::raft::ApplyStatus;
-use crate::raft::log::Entry;
 use crate::raft_mode::clients::forwarding::ForwardedRequests;
 use crate::raft_mode::clients::lock_waiters::LockWaiters;
 use crate::raft_mode::clients::outdated_rules::{
@@ -159,7 +158,7 @@ impl ClientRequests {
     }
 
     /// Forwards a request to the leader, or lets it wait. If this node leads, returns its task;
-    /// with `holds_writes`, it takes no writes at the moment.
+    /// with `holds_writes`, it takes only renewals at the moment.
     pub(super) fn route(
         &mut self,
         id: RequestId,
@@ -170,8 +169,11 @@ impl ClientRequests {
         let (term, own) = (replica.raft().term(), replica.config().node);
         let is_write = matches!(pending.action, RequestDispatch::Write { .. });
         let is_held = || holds_writes || replica.copies_much() && pending.copies();
+        let overtakes = (holds_writes || replica.copies_much()) && pending.may_overtake(replica);
         let may_go = |leader: &NodeId| {
-            !is_write || self.requests.follows(id, term) && !(*leader == own && is_held())
+            !is_write
+                || overtakes
+                || self.requests.follows(id, term) && !(*leader == own && is_held())
         };
         let Some(leader) = replica.raft().leader().filter(may_go) else {
             self.requests.wait(id);
@@ -190,6 +192,7 @@ impl ClientRequests {
             RequestDispatch::Await(_) => return None,
         };
         if leader == own {
+            self.requests.note_order(id, overtakes);
             return Some(task);
         }
         if matches!(task, LeaderRequestWork::Lead(_))
@@ -245,15 +248,10 @@ impl ClientRequests {
         self.requests.wake();
     }
 
-    /// The bytes that a request takes in the log.
-    pub(super) fn log_bytes(&self, request: RequestId) -> usize {
-        match self.requests.get(request).map(|pending| &pending.action) {
-            Some(RequestDispatch::Write { command, .. }) => Entry::OVERHEAD + command.len(),
-            Some(
-                RequestDispatch::Read(_) | RequestDispatch::Lead(_) | RequestDispatch::Await(_),
-            )
-            | None => 0,
-        }
+    /// The bytes that routing a request adds to the log of this leader.
+    pub(super) fn log_bytes(&self, id: RequestId, holds_writes: bool, replica: &Replica) -> usize {
+        let pending = self.requests.get(id).filter(|it| !holds_writes || it.may_overtake(replica));
+        pending.map_or(0, PendingRequest::log_bytes)
     }
 
     /// Forwards all reads that were collected, in one message.

@@ -7,6 +7,7 @@ mod admission;
 mod handover;
 mod join_requests;
 mod leases;
+mod logged_renewals;
 mod maintenance;
 mod members;
 mod pending_voter_changes;
@@ -26,6 +27,7 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::request::Request;
 use crate::protocol::RequestId;
 use crate::raft::configuration::Configuration;
+use crate::raft::log::Entry;
 use crate::raft::{Raft, SendTiming};
 use crate::raft_mode::Effects;
 use crate::raft_mode::clients::{ClientRequests, LeaderRequestWork};
@@ -34,6 +36,7 @@ use crate::raft_mode::leadership::admission::WriteAdmission;
 use crate::raft_mode::leadership::handover::LeaderHandoverQueue;
 use crate::raft_mode::leadership::join_requests::JoinRequests;
 use crate::raft_mode::leadership::leases::UnloggedLeaseTracker;
+use crate::raft_mode::leadership::logged_renewals::UnappliedRenewals;
 use crate::raft_mode::leadership::maintenance::LeaderMaintenanceTimes;
 use crate::raft_mode::leadership::members::MembershipChangePlan;
 use crate::raft_mode::leadership::pending_voter_changes::{
@@ -42,6 +45,7 @@ use crate::raft_mode::leadership::pending_voter_changes::{
 use crate::raft_mode::leadership::proposals::{PendingProposal, PendingProposals};
 use crate::raft_mode::leadership::read_rounds::{QueuedRead, ReadIndexRounds};
 use crate::raft_mode::message::{Answered, Ask, Message, Newcomer};
+use crate::raft_mode::renewal_priority::{may_overtake, renewed_lease};
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::{LeaderRequestOrigin, RaftResponder};
 use crate::storage::MAINTENANCE_BYTES;
@@ -60,6 +64,7 @@ pub(super) struct Leadership {
     trials: PendingVoterChanges,
     maintenance: LeaderMaintenanceTimes,
     leases: UnloggedLeaseTracker,
+    renewals: UnappliedRenewals,
     /// Each peer's last request: duplicates are ignored (R26), since connections keep the order.
     last_forwarded: BTreeMap<NodeId, u64>,
 }
@@ -77,6 +82,7 @@ impl Leadership {
 
     pub(super) fn on_elected(&mut self, now: Time, replica: &Replica) {
         self.leases = UnloggedLeaseTracker::new(replica);
+        self.renewals = UnappliedRenewals::default();
         self.maintenance = LeaderMaintenanceTimes::new(now);
         self.admission.on_elected();
     }
@@ -96,8 +102,8 @@ impl Leadership {
     }
 
     /// Whether [`LeaderStepContext::end_trials`] or [`LeaderStepContext::maintain_leases`] has work.
-    pub(super) fn has_work(&self, now: Time, raft: &Raft) -> bool {
-        self.trials.first_ended(now, raft).is_some() || self.leases.has_work(now, raft)
+    pub(super) fn has_work(&self, now: Time, replica: &Replica) -> bool {
+        self.trials.first_ended(now, replica.raft()).is_some() || self.leases.has_work(replica)
     }
 
     /// Whether writes fail for this node's quota while it leads.
@@ -198,11 +204,11 @@ impl LeaderStepContext<'_> {
         let holds_all = holds_all_writes(self.replica.raft());
         let copies =
             || admission::may_copy(&command).is_some_and(|it| it.view().any(|it| it.copies()));
-        let is_held = holds_all
+        let is_behind = holds_all
             || self.parts.handover.holds_user_of(&command)
             || self.replica.copies_much() && copies();
-        // A renewal passes even its own user's copies, which may take longer than its lease.
-        if !holds_all && self.parts.leases.renew(self.replica, &command, requester) {
+        let is_held = is_behind && !may_overtake(self.replica, &command);
+        if !is_held && self.parts.leases.renew(self.replica, &command, requester) {
             return;
         }
         if let Err(failure) = self.admit(&command) {
@@ -235,6 +241,19 @@ impl LeaderStepContext<'_> {
         }
     }
 
+    /// Proposes the renewals again that have waited long in the log.
+    pub(super) fn repeat_renewals(&mut self) {
+        let Self { parts, replica, effects, .. } = self;
+        let has_space = |command: &Bytes| {
+            may_overtake(replica, command)
+                && admission::check_free_space(replica, command, MAINTENANCE_BYTES).is_ok()
+                && effects.may_add(Entry::OVERHEAD + command.len())
+        };
+        for command in parts.renewals.due(replica, has_space) {
+            self.append(command, LeaderRequestOrigin::Itself);
+        }
+    }
+
     /// Proposes maintenance if it can't wait for the next heartbeat.
     pub(super) fn maintain_if_urgent(&mut self) {
         if maintenance::is_urgent(self.replica) {
@@ -252,7 +271,7 @@ impl LeaderStepContext<'_> {
             proposed = self.propose_own(&Command::LogLeases, 0);
         }
         if let Some(index) = proposed {
-            self.parts.leases.on_proposed(self.replica.now(), index);
+            self.parts.leases.on_proposed(self.replica.running_time(), index);
         }
     }
 
@@ -515,14 +534,21 @@ impl LeaderStepContext<'_> {
 
     /// The caller has checked that this node leads.
     fn propose(&mut self, command: Bytes, requester: LeaderRequestOrigin) {
-        let stamp = self.replica.stamp();
-        let entry = self.replica.raft_mut().propose(stamp, command.clone());
-        self.parts.admission.on_proposed(entry.index, &command);
-        if let Some(request) = admission::may_copy(&command) {
-            self.replica.on_proposed(entry.index, &request);
+        let index = self.append(command.clone(), requester);
+        self.parts.admission.on_proposed(index, &command);
+        let Some(request) = admission::may_copy(&command) else { return };
+        self.replica.on_proposed(index, &request);
+        if let Some(lease) = renewed_lease(&request) {
+            self.parts.renewals.on_proposed(lease, index, command, self.replica.stamp().log_ms);
         }
+    }
+
+    fn append(&mut self, command: Bytes, requester: LeaderRequestOrigin) -> Index {
+        let stamp = self.replica.stamp();
+        let entry = self.replica.raft_mut().propose(stamp, command);
         self.effects.observe(Event::Propose { entry });
         self.parts.proposals.add(entry, requester, None);
+        entry.index
     }
 
     /// Proposes maintenance, if the disks have space for it with `spare` bytes left.

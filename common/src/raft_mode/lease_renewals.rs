@@ -10,7 +10,7 @@ use crate::raft::Raft;
 use crate::raft_mode::message::{LeasePoll, LeaseQuestion};
 use crate::time::{Time, millis};
 
-/// When the unlogged leases were last renewed, as far as this node knows.
+/// When the unlogged leases were last renewed, as far as this node knows, in its running time.
 ///
 /// Invariants: no age is greater than the time since a renewal that this node has acknowledged or
 /// applied, in this process or an earlier one; `renewed` has only leases of the state.

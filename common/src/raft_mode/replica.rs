@@ -186,56 +186,63 @@ impl Replica {
         self.clock.now
     }
 
+    /// The time by which unlogged leases age: that of the current step, without this node's stalls.
+    pub(super) fn running_time(&self) -> Time {
+        self.clock.running_time()
+    }
+
     /// The time to write into a new entry.
     pub(super) fn stamp(&self) -> Stamp {
         self.clock.stamp()
     }
 
     pub(super) fn begin_step(&mut self, now: Time) {
-        self.clock.now = now;
-        self.renewals.begin_step(now);
+        self.clock.begin_step(now, self.config.heartbeat_interval);
+        self.renewals.begin_step(self.running_time());
     }
 
-    /// Lets the log's clock run between entries, for as long as there is a leader.
+    /// Lets the log's clock run between entries, for as long as there is a leader and no stall.
     pub(super) fn note_contact(&mut self, now: Time) {
+        self.clock.end_batch(now, self.raft.unapplied_bytes() > 0, self.raft.leads());
         let own = self.raft.leads().then_some(Duration::ZERO);
         if let Some(silence) = own.or_else(|| self.raft.leader_silence(now)) {
-            let (at, timeout) = (Time(now.0.saturating_sub(silence)), self.config.election_timeout);
+            let at = Time(now.0.saturating_sub(silence));
             // A node that has missed the election was cut off while the others had a leader.
             let was_present =
                 self.clock.had_contact_in(self.raft.term()) || self.raft.voted_for().is_some();
-            let outage = self.clock.on_contact(at, self.raft.term(), timeout);
-            if was_present && outage > self.config.heartbeat_interval * 2 {
-                self.renewals.on_outage(now, outage);
+            let outage = self.clock.on_contact(at, self.raft.term(), &self.config);
+            if let Some(outage) = outage.filter(|_| was_present) {
+                self.renewals.on_outage(self.running_time(), outage);
             }
         }
     }
 
-    /// The time for a read at any node: the log's clock has at least reached it.
+    /// The time for a read at any node: an estimate of the log's clock.
     pub(super) fn read_stamp(&self) -> Stamp {
         Stamp { log_ms: self.state.log_ms.saturating_add(self.clock.led_ms()), ..self.stamp() }
     }
 
     pub(super) fn remember_renewal(&mut self, lease: LeaseId) {
-        self.renewals.renew(self.clock.now, lease);
+        self.renewals.renew(self.running_time(), lease);
     }
 
     /// The time since the last renewal of an unlogged lease that this node knows.
     pub(super) fn age_of(&self, lease: LeaseId) -> Duration {
-        self.renewals.age(self.clock.now, lease)
+        self.renewals.age(self.running_time(), lease)
     }
 
     pub(super) fn on_lease_poll(&mut self, poll: &LeasePoll) -> Option<Vec<u64>> {
-        self.renewals.on_poll(self.clock.now, poll, &self.raft, &self.state.leases)
+        self.renewals.on_poll(self.running_time(), poll, &self.raft, &self.state.leases)
     }
 
     /// Notes the time at which a running node has applied an entry.
     fn note_applied(&mut self, index: Index, payload: &Payload) {
+        self.clock.on_progress();
         if payload.command().is_some() {
             self.clock.on_stamped();
-            self.renewals.on_applied(self.clock.now, &self.state.leases);
+            self.renewals.on_applied(self.running_time(), &self.state.leases);
         } else if self.raft.changes_voters(index) {
-            self.renewals.renew_all(self.clock.now);
+            self.renewals.renew_all(self.running_time());
         }
     }
 
@@ -460,7 +467,8 @@ impl Replica {
         self.journal.skip_to(last.index.0, &state);
         self.replace_state(state);
         self.clock.on_stamped();
-        self.renewals.renew_all(now);
+        self.clock.on_progress();
+        self.renewals.renew_all(self.running_time());
         self.describe_state();
         true
     }

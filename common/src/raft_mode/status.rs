@@ -96,7 +96,7 @@ impl RaftMode {
         }
     }
 
-    /// A time that the log's clock has reached.
+    /// An estimate of the log's clock.
     pub(crate) fn read_stamp(&self) -> Stamp {
         self.replica.read_stamp()
     }

@@ -50,6 +50,9 @@ const LAST_ANSWERS_TIME: Duration = Duration::from_millis(100);
 pub(crate) struct AgentRegistry {
     agents: Arc<Agents>,
     now: Stamp,
+    /// The time of the last applied entry. `now` runs ahead if the leader stalls on entries that
+    /// this node lacks, so only this time ends an enrolment.
+    logged: Stamp,
     applied_index: u64,
     members: Arc<[Member]>,
     version: u32,
@@ -85,6 +88,7 @@ impl AgentRegistry {
             || keeps_agents != self.keeps_agents
             || agents.revocations() != self.agents.revocations();
         (self.agents, self.now) = (Arc::clone(agents), stamp);
+        self.logged = Stamp { log_ms: node.raft_mode().map_or(0, |it| it.state().log_ms), ..stamp };
         (self.is_fresh, self.keeps_agents, self.is_leaving) = (is_fresh, keeps_agents, is_leaving);
         self.version = node.cluster_version();
         self.applied_index = node.raft().map_or(0, Raft::applied_index);
@@ -209,8 +213,12 @@ impl MemberSideAgentServer {
                         let reason = if registry.version < 4 { NOT_FINALIZED } else { NAME_TAKEN };
                         return Err(Refusal::for_now(reason));
                     }
-                    let checked = self.check_new(&registry, &request, claim);
-                    checked.map_err(|reason| Refusal { reason, is_final: registry.is_fresh })?;
+                    // If it only seems to have expired, the entry of its renewal decides.
+                    if registry.agents.get(&request.name, request.key, registry.logged).is_none() {
+                        let checked = self.check_new(&registry, &request, claim);
+                        checked
+                            .map_err(|reason| Refusal { reason, is_final: registry.is_fresh })?;
+                    }
                     is_proposed = is_proposed || registry.is_fresh && self.propose(request);
                 }
             }
@@ -283,9 +291,9 @@ impl MemberSideAgentServer {
                     Err(error) => return error,
                 },
             }
-            let AgentRegistry { ref agents, now, ref members, is_fresh, keeps_agents, .. } =
+            let AgentRegistry { ref agents, logged, ref members, is_fresh, keeps_agents, .. } =
                 *self.registry.borrow();
-            let enrolment = agents.get(&agent.name, agent.key, now);
+            let enrolment = agents.get(&agent.name, agent.key, logged);
             let Some(enrolment) = enrolment.filter(|it| it.index == index) else {
                 return io::Error::other("it is no longer enrolled");
             };

@@ -11,6 +11,8 @@
 //! So a returned write is again ahead of the later ones: these wait here, or have yet to come back.
 //! A write that was lost with its leader may be in the next leader's log, and is then ahead of
 //! everything that the next leader is given.
+//!
+//! The one exception is a renewal, which overtakes the writes that a busy leader holds back.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,8 +26,10 @@ use crate::ops::reply::Header;
 use crate::ops::version::VersionGatedFeature;
 use crate::protocol::RequestId;
 use crate::protocol::waiting_requests::WaitingRequests;
+use crate::raft::log::Entry;
 use crate::raft_mode::partial_reply::FullOrPartialReply;
 use crate::raft_mode::query::StateQuery;
+use crate::raft_mode::renewal_priority::may_overtake;
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::request_action::RequestDispatch;
 use crate::term::Index;
@@ -71,6 +75,8 @@ pub(super) struct PendingRequest {
     pub(super) is_withdrawn: bool,
     /// The term of the leader that has the request.
     given: Option<u64>,
+    /// Whether it may have gone ahead of earlier writes of its connection.
+    has_overtaken: bool,
     /// The revision of the state to which the leader applied it.
     pub(super) judged_at: u64,
     /// Whether an earlier leader may have applied it. It is only tried again if that is harmless.
@@ -100,9 +106,20 @@ impl PendingRequest {
             lock,
             is_withdrawn: false,
             given: None,
+            has_overtaken: false,
             judged_at: 0,
             is_uncertain: false,
         }
+    }
+
+    /// The bytes that it takes in the log.
+    pub(super) fn log_bytes(&self) -> usize {
+        let RequestDispatch::Write { command, .. } = &self.action else { return 0 };
+        Entry::OVERHEAD + command.len()
+    }
+
+    pub(super) fn may_overtake(&self, replica: &Replica) -> bool {
+        matches!(&self.action, RequestDispatch::Write { command, .. } if may_overtake(replica, command))
     }
 
     /// Whether it is a write that stores copies of values.
@@ -183,10 +200,18 @@ impl PendingRequests {
 
     /// Whether the leader of `term` got the previous write, if that is not answered.
     pub(super) fn follows(&self, request: RequestId, term: u64) -> bool {
-        let mut before = self.all.before(request).rev();
+        let is_in_order = |it: &PendingRequest| !it.has_overtaken || it.given != Some(term);
+        let mut before = self.all.before(request).rev().filter(|(_, it)| is_in_order(it));
         let write =
             before.find(|(_, pending)| matches!(pending.action, RequestDispatch::Write { .. }));
         write.is_none_or(|(_, pending)| pending.given == Some(term))
+    }
+
+    /// If a request `overtakes`, later writes don't follow it, but the write before it.
+    pub(super) fn note_order(&mut self, id: RequestId, overtakes: bool) {
+        if overtakes {
+            self.change(id, |pending| pending.has_overtaken = true);
+        }
     }
 
     /// The leader of `term` gets a request.

@@ -15,6 +15,7 @@ use crate::ops::failure::{DiskFullPeriod, ErrorCode, Failure, disk_full};
 use crate::ops::request::{ONCE_BYTES_MAX, Request};
 use crate::raft::log::Entry;
 use crate::raft_mode::failures::RETRY_AFTER_MS;
+use crate::raft_mode::renewal_priority::may_overtake;
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::request_action::check_size;
 use crate::sizes::UNCOMMITTED_BYTES_MAX;
@@ -54,7 +55,8 @@ impl WriteAdmission {
     ) -> Result<(), Failure> {
         check_size(command)?;
         replica.check_command(command)?;
-        if replica.raft().unapplied_bytes() + held_bytes >= UNCOMMITTED_BYTES_MAX as u64 {
+        let is_full = replica.raft().unapplied_bytes() + held_bytes >= UNCOMMITTED_BYTES_MAX as u64;
+        if is_full && !may_overtake(replica, command) {
             let message = "too many writes are waiting to be committed";
             let failure = Failure::new(ErrorCode::Overloaded, message);
             return Err(failure.retry_after_ms(RETRY_AFTER_MS));

@@ -14,6 +14,7 @@
 //!    an expiry that was decided before it was applied.
 //! 6. If a full disk has no space to name the leases that end, and all are due, one short entry
 //!    makes them logged.
+//! 7. Ages and deadlines are in running time (`raft_mode/clock.rs`), so a stall does not count.
 //!
 //! ```text
 //!  client        leader                     voter                 next leader
@@ -92,7 +93,7 @@ impl UnloggedLeaseTracker {
         by: LeaderRequestOrigin,
     ) -> bool {
         let Some((lease, ttl)) = self.renewing.accept(replica, command, by) else { return false };
-        self.deadlines.set(lease, replica.now() + ttl);
+        self.deadlines.set(lease, replica.running_time() + ttl);
         replica.remember_renewal(lease);
         true
     }
@@ -110,7 +111,8 @@ impl UnloggedLeaseTracker {
         for id in leases.changed().take_while(|_| has_command) {
             match leases.unlogged(id) {
                 Some(it) => {
-                    self.deadlines.set(id, replica.now() + Duration::from_millis(it.ttl_ms));
+                    self.deadlines
+                        .set(id, replica.running_time() + Duration::from_millis(it.ttl_ms));
                 }
                 None => self.deadlines.remove(id),
             }
@@ -123,7 +125,8 @@ impl UnloggedLeaseTracker {
     fn prolong_waiting(&mut self, replica: &Replica, last: Index) {
         for id in self.renewing.waiting_for(last) {
             if let Some(lease) = replica.state().leases.unlogged(id) {
-                self.deadlines.set(id, replica.now() + Duration::from_millis(lease.ttl_ms));
+                self.deadlines
+                    .set(id, replica.running_time() + Duration::from_millis(lease.ttl_ms));
             }
         }
     }
@@ -144,7 +147,8 @@ impl UnloggedLeaseTracker {
     }
 
     /// Whether [`Self::poll`] or [`Self::due`] has more work at once.
-    pub(super) fn has_work(&self, now: Time, raft: &Raft) -> bool {
+    pub(super) fn has_work(&self, replica: &Replica) -> bool {
+        let (now, raft) = (replica.running_time(), replica.raft());
         self.is_current(raft) && self.recall.may_advance(raft) || self.may_expire(now, raft)
     }
 
@@ -171,7 +175,7 @@ impl UnloggedLeaseTracker {
 
     /// The command that ends the leases whose time is over. Spec: ProposeExpiry.
     pub(super) fn due(&mut self, replica: &Replica) -> Option<Command> {
-        let now = replica.now();
+        let now = replica.running_time();
         if !self.may_expire(now, replica.raft()) {
             return None;
         }
@@ -192,7 +196,7 @@ impl UnloggedLeaseTracker {
 
     pub(super) fn are_all_due(&self, replica: &Replica) -> bool {
         let mut all = replica.state().leases.unlogged_after(None);
-        all.all(|(_, id)| self.deadlines.get(id).is_some_and(|at| at <= replica.now()))
+        all.all(|(_, id)| self.deadlines.get(id).is_some_and(|at| at <= replica.running_time()))
     }
 
     /// Ends the term. Returns all who wait for an answer.
@@ -212,7 +216,7 @@ impl UnloggedLeaseTracker {
     }
 
     fn times(&self, replica: &Replica, LeaseRange { start, count }: LeaseRange) -> Answered {
-        let (now, log_ms) = (replica.now(), replica.stamp().log_ms);
+        let (now, log_ms) = (replica.running_time(), replica.stamp().log_ms);
         let remaining = |(id, lease): (LeaseId, &Lease)| match self.deadlines.get(id) {
             Some(deadline) => (id, millis(deadline.since(now))),
             None => (id, lease.remaining_ms(log_ms)),

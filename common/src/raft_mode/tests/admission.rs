@@ -181,7 +181,7 @@ fn what_ends_by_itself_has_space_whatever_clients_send() {
     cluster.step(1, Input::Disk(FreeSpace::Reserve(MAINTENANCE_BYTES)));
     let refused = delete(&mut cluster, 2);
     assert_eq!(refusal(&cluster, refused).1, Some(Applied::No));
-    cluster.now = cluster.now + REMEMBERED;
+    cluster.pass(REMEMBERED);
     (0..5).for_each(|_| cluster.beat(1));
     assert!(cluster.node(1).state().sessions.is_empty());
 }

@@ -82,6 +82,35 @@ fn a_lease_ends_in_time_through_five_leaders() {
     assert!((1..=3).all(|node| !has_lease(&cluster, node)));
 }
 
+#[test]
+fn the_clock_stops_during_a_long_entry() {
+    let mut cluster = Cluster::led(3);
+    let jobs = |cluster: &mut Cluster, cost_max| {
+        cluster.nodes.get_mut(&1).expect("it is up").take_jobs(cost_max)
+    };
+    grant(&mut cluster, Duration::from_secs(3));
+    jobs(&mut cluster, 0);
+    cluster.put(1, "long", None);
+    cluster.pass(Duration::from_secs(10));
+    jobs(&mut cluster, u64::MAX).into_iter().for_each(crate::raft_mode::BackgroundJob::run);
+    cluster.pass(Duration::from_millis(800));
+    assert!(has_lease(&cluster, 1));
+    cluster.pass(Duration::from_millis(800));
+    assert!((1..=3).all(|node| !has_lease(&cluster, node)));
+}
+
+#[test]
+fn the_clock_stops_while_the_only_member_is_frozen() {
+    let mut cluster = Cluster::of(1);
+    cluster.pass(HEARTBEAT);
+    grant(&mut cluster, Duration::from_secs(3));
+    cluster.now = cluster.now + Duration::from_secs(60);
+    cluster.pass(Duration::from_millis(800));
+    assert!(has_lease(&cluster, 1));
+    cluster.pass(Duration::from_millis(800));
+    assert!(!has_lease(&cluster, 1));
+}
+
 /// T4: a former leader that is cut off can't renew a lease that the next leader ends.
 #[test]
 fn a_keep_alive_at_a_deposed_leader_does_not_count() {

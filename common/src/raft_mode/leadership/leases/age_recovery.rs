@@ -103,7 +103,7 @@ impl LeaseAgeRecovery {
         if let (Some(lease), None) = (replica.state().leases.unlogged(id), deadlines.get(id)) {
             let age = age.min(replica.age_of(id));
             let remaining = Duration::from_millis(lease.ttl_ms).saturating_sub(age);
-            deadlines.set(id, replica.now() + remaining);
+            deadlines.set(id, replica.running_time() + remaining);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! When the unlogged leases end, by the leader's clock.
+//! When the unlogged leases end, in the leader's running time.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -14,15 +14,13 @@ use crate::raft::Raft;
 use crate::raft_mode::failures::RETRY_AFTER_MS;
 use crate::raft_mode::leadership::leases::poll::OpenLeasePoll;
 use crate::raft_mode::message::{Answered, LeaseQuestion, POLLED_LEASES_MAX};
+use crate::raft_mode::renewal_priority::{RENEWAL_BYTES_MAX, renewed_lease};
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::{LeaderRequestOrigin, RaftResponder};
 use crate::term::Index;
 
 /// More than three nodes let wait. Further renewals go to the log, which has limits of its own.
 const WAITING_MAX: usize = 65_536;
-
-/// Longer commands are not decoded. A renewal has little more than the names of a user and a node.
-const RENEWAL_BYTES_MAX: usize = 1_024;
 
 /// The renewals in the order of their arrival.
 ///
@@ -66,23 +64,15 @@ impl PendingLeaseRenewals {
         }
         let Proposal { origin, command, .. } = Proposal::read(command)?;
         let (request, etcd_user) = (command.request()?, command.etcd_user().cloned());
-        let (Request::LeaseKeepAlive(it) | Request::LeaseKeepAliveUnlogged(it)) = request else {
-            return None;
-        };
+        let lease = renewed_lease(request)?;
         state.authorize(etcd_user.as_ref(), request).ok()?;
         // A request id needs no entry, since a repeated renewal is harmless. A `once` id does.
-        let ttl_ms = state.renewable(&origin, it.lease).filter(|_| origin.once.is_none())?.ttl_ms;
+        let ttl_ms = state.renewable(&origin, lease).filter(|_| origin.once.is_none())?.ttl_ms;
         let after = replica.raft().log().last().index;
-        self.unjudged.push_back(PendingLeaseRenewal {
-            requester,
-            origin,
-            etcd_user,
-            lease: it.lease,
-            after,
-        });
-        self.unpolled.push(it.lease);
+        self.unjudged.push_back(PendingLeaseRenewal { requester, origin, etcd_user, lease, after });
+        self.unpolled.push(lease);
         self.judge(replica);
-        Some((it.lease, Duration::from_millis(ttl_ms)))
+        Some((lease, Duration::from_millis(ttl_ms)))
     }
 
     /// The leases whose renewals wait for no entry after this one.
