@@ -56,8 +56,8 @@ impl Seating {
     pub const ALL: Self = Self { seats: 64, seat_after: Duration::MAX };
 }
 
-/// The settings for zones and for members that leave. Programs build [`Config`] themselves, so it
-/// can't gain fields.
+/// The settings for zones, for members that leave, and for memory. Programs build [`Config`]
+/// themselves, so it can't gain fields.
 #[derive(Debug, Clone, Default)]
 #[doc(hidden)]
 pub struct Policy {
@@ -65,6 +65,9 @@ pub struct Policy {
     /// While this node leads, a voter that has stopped cleanly, or flaps, loses its seat after this
     /// time.
     pub seat_after_stop: Option<Duration>,
+    /// The memory that the process may use. Half of what the state leaves may hold the log for
+    /// members that are catching up.
+    pub memory_bytes: u64,
 }
 
 /// The settings of a member that the cluster records, from version 3 on.

@@ -385,6 +385,12 @@ impl Node {
         self.policy = Some(policy);
     }
 
+    /// Reports how many bytes of a snapshot were sent to a member so far, for `explain`.
+    #[doc(hidden)]
+    pub fn on_snapshot_progress(&mut self, now: Time, to: NodeId, bytes: u64) {
+        self.raft_mode.iter_mut().for_each(|it| it.on_snapshot_progress(now, to, bytes));
+    }
+
     /// Replaces the address that this node advertises. Its links stay.
     #[doc(hidden)]
     pub fn set_address(&mut self, address: String, effects: &mut Effects<Self>) {

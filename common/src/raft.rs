@@ -39,7 +39,8 @@
 //!    only after the leader has committed an entry of its term (erratum of 2015). New nodes are
 //!    learners first (§4.2.1). A configuration is in use as soon as it is in the log.
 //! 7. **Snapshots** (`compaction`). A snapshot of the state replaces the beginning of the log (§7).
-//!    A member that needs dropped entries gets a snapshot, on a separate connection.
+//!    A member that needs dropped entries gets a snapshot, on a separate connection. The entries
+//!    after it are kept while the member makes progress (`log_retention`).
 //! 8. **Transfer** (`leader_transfer`). A leader brings another member up to date, and asks it to
 //!    begin an election at once (thesis §3.10).
 //! 9. **Observers** (`voter_replacement`, `observer_feeding`). The number of voters is limited. The
@@ -91,6 +92,7 @@ mod health;
 mod heartbeat_relay;
 mod leader_transfer;
 pub mod log;
+mod log_retention;
 mod membership;
 pub mod message;
 mod observer_feeding;
@@ -99,6 +101,7 @@ mod persistence;
 mod probation;
 mod progress;
 mod read_index;
+mod receive_rate;
 pub mod record;
 mod recovery;
 mod replication;

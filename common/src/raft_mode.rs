@@ -435,6 +435,10 @@ impl RaftMode {
         self.replica.raft_mut().set_policy(policy);
     }
 
+    pub(crate) fn on_snapshot_progress(&mut self, now: Time, to: NodeId, bytes: u64) {
+        self.replica.raft_mut().on_snapshot_progress(now, to, bytes);
+    }
+
     pub(crate) fn announce_stop(&mut self, effects: &mut Effects) {
         self.replica.with_raft(effects, Raft::announce_stop);
     }

@@ -389,7 +389,8 @@ impl DaemonArgs {
                 seat_after_ms: self.seat_after.map(millis),
             },
         };
-        Policy { profile, seat_after_stop: self.seat_after.is_none().then_some(SEAT_AFTER_STOP) }
+        let seat_after_stop = self.seat_after.is_none().then_some(SEAT_AFTER_STOP);
+        Policy { profile, seat_after_stop, memory_bytes: history_size::memory_bytes() }
     }
 
     /// Raft mode's limits for history, quota and log.

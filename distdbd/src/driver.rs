@@ -313,7 +313,7 @@ impl Driver {
                 self.peers.disconnect(from);
                 self.node.step(now, Input::PeerDown(from), effects);
             }
-            PeerInput::Receiving { .. } | PeerInput::Down { .. } => {}
+            PeerInput::Receiving { .. } | PeerInput::Down { .. } => {} // Of an earlier link.
             PeerInput::Newcomer { hello, ticket, answer } => {
                 self.newcomers.push_back(answer);
                 self.node.step(now, Input::Newcomer(hello, ticket), effects);
@@ -334,6 +334,7 @@ impl Driver {
             PeerInput::Verified { node, outcome } => {
                 self.node.step(now, Input::Verified { node, outcome }, effects);
             }
+            PeerInput::SnapshotBytes(to, bytes) => self.node.on_snapshot_progress(now, to, bytes),
             PeerInput::SnapshotSent { to, index } => {
                 self.node.step(now, Input::SnapshotSent { to, index }, effects);
             }

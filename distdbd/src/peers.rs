@@ -120,6 +120,8 @@ pub(crate) enum PeerInput {
     KeyMade(PublicKey),
     /// Whether a node can be reached at its address; if not, why.
     Verified { node: NodeId, outcome: Result<(), String> },
+    /// So many bytes of a snapshot were sent to a member.
+    SnapshotBytes(NodeId, u64),
     /// The transfer of a snapshot has ended. It covers the log up to `index`; `None` if it failed.
     SnapshotSent { to: NodeId, index: Option<u64> },
     /// A peer's snapshot has arrived, and is on the disk, with the peer's Lamport clock at the time
@@ -161,6 +163,7 @@ impl PeerInput {
             | Self::AgentLink { .. }
             | Self::PortClosed(_)
             | Self::Verified { .. }
+            | Self::SnapshotBytes(..)
             | Self::SnapshotSent { .. }
             | Self::SnapshotReceived { .. } => 0,
         }

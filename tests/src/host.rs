@@ -262,6 +262,9 @@ impl Host {
             .map_err(|error| StartError::Broken(error.to_string()))?
             .replacing_after(pace.election_timeout * 3);
         node.hear(self.clock);
+        // Without memory, a node keeps no log for members that catch up, and sends many snapshots.
+        let memory_bytes = if log_kept_bytes > 0 { u64::MAX } else { 0 };
+        node.set_policy(Policy { memory_bytes, ..Policy::default() });
         self.state =
             State::Up(Box::new(NodeProcess { node, storage, jobs: BackgroundJobs::new(seed) }));
         Ok(())

@@ -111,7 +111,9 @@ impl OperatedFleet {
                 ..Profile::default()
             };
             let seat_after_stop = Some(Duration::from_millis(100 * AFTER_STOP));
-            fleet.policies.insert(machine, Policy { profile, seat_after_stop });
+            fleet
+                .policies
+                .insert(machine, Policy { profile, seat_after_stop, ..Policy::default() });
         }
         fleet.hosts[0].set_policy(fleet.policies[&0].clone());
         for _ in 1..count {

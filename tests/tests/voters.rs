@@ -250,7 +250,8 @@ impl FleetRun {
     fn place(&mut self, machine: usize, zone: &str) {
         let (zone, forget_after_ms) = (Some(zone.into()), self.forget_after_ms);
         let profile = Profile { zone, forget_after_ms, ..Profile::default() };
-        let policy = Policy { profile, seat_after_stop: Some(beats(AFTER_STOP)) };
+        let policy =
+            Policy { profile, seat_after_stop: Some(beats(AFTER_STOP)), ..Policy::default() };
         self.fleet.policies.insert(machine, policy);
     }
 

@@ -58,6 +58,11 @@ pub struct Knowledge {
     /// Whether it knows that no prefix is in causal mode.
     #[serde(default)]
     pub lacks_causal_mode: bool,
+    /// If it leads: the members that keep falling behind, with the bytes that each receives and
+    /// that the cluster writes in a second.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub outpaced: BTreeMap<NodeName, (u64, u64)>,
 }
 
 impl Knowledge {
@@ -91,6 +96,7 @@ impl Knowledge {
             connected: members.iter().filter(is_connected).map(|member| member.id).collect(),
             causal: causal.unwrap_or_default().iter().collect(),
             lacks_causal_mode: false,
+            outpaced: BTreeMap::new(),
         })
     }
 

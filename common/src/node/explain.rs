@@ -206,7 +206,7 @@ fn explain_raft(
             facts.iter().find(|fact| !fact.ok).map(|fact| format!(": {}: {}", fact.what, fact.is));
         format!("{subject} don't work{}", why.unwrap_or_default())
     };
-    facts.extend(zones::fact(status));
+    facts.extend(advice.outpaced_members().chain(zones::fact(status)));
     facts.extend(voter_warnings::facts(now, raft_mode.raft()));
     Explain { ok, verdict, facts, next }
 }

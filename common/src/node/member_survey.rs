@@ -1,9 +1,11 @@
 //! A node's part in a survey ([`crate::cluster::survey`]).
 
 use crate::cluster::generation::Generation;
+use crate::cluster::members::Member;
 use crate::cluster::recovery::History;
 use crate::cluster::survey::{Knowledge, Survey};
 use crate::node::Node;
+use crate::ops::status::MemberProgress;
 use crate::raft::Raft;
 use crate::raft_mode::snapshot::Snapshot;
 
@@ -17,6 +19,7 @@ impl Node {
         };
         let leader = self.raft().and_then(Raft::leader).and_then(|id| self.membership.member(id));
         let members = self.other_members().chain(self.membership.own_record());
+        let rates = |it: &Member| Some((it.name.clone(), self.raft()?.outpaced_rates(it.id)?));
         Knowledge {
             node: self.config.node,
             name: self.config.name.clone(),
@@ -29,6 +32,7 @@ impl Node {
             connected: self.membership.peers().iter().copied().collect(),
             causal: self.causal().map(|causal| causal.clock().clone()).unwrap_or_default(),
             lacks_causal_mode: !self.has_causal_keys(),
+            outpaced: self.other_members().filter_map(rates).collect(),
         }
     }
 
@@ -66,6 +70,13 @@ impl Node {
     /// Whether `explain` should ask the other members first.
     pub fn wants_survey(&self) -> bool {
         let lacks_leader = self.raft().is_some_and(|raft| raft.leader().is_none());
-        lacks_leader || self.other_members().any(|member| !self.is_connected(member.id))
+        // Only the leader knows whether such a member gains on the writes.
+        let has_lagging_member = self.raft().filter(|raft| !raft.leads()).is_some_and(|raft| {
+            let mut members = raft.configuration().members();
+            members.any(|(id, _)| raft.progress_of(id) == MemberProgress::CatchingUp)
+        });
+        lacks_leader
+            || has_lagging_member
+            || self.other_members().any(|member| !self.is_connected(member.id))
     }
 }

@@ -52,6 +52,19 @@ impl<'a> RecoveryAdvice<'a> {
         &self.findings.host
     }
 
+    /// A fact for each member that the writes outpace, by the leader's measurement.
+    pub(super) fn outpaced_members(&self) -> impl Iterator<Item = Fact> {
+        let all = self.findings.survey.knowledge().chain([&self.own]);
+        all.flat_map(|it| &it.outpaced).map(|(name, (received, written))| {
+            let [received, written] = [received, written].map(|bytes| *bytes as f64 / 1e6);
+            let is = format!(
+                "{name} receives {received:.2} MB/s, but the cluster writes {written:.2} MB/s, so it \
+                 can't catch up; write less, or give it a faster link or disk"
+            );
+            Fact { what: "outpaced".to_owned(), is, ok: false }
+        })
+    }
+
     fn newest(&self) -> &Knowledge {
         self.findings.survey.newest(&self.own)
     }

@@ -34,6 +34,9 @@ const ANEW_BYTES_MAX: usize = 1024 * 1024;
 /// The most entries that one batch drops from memory: it takes about a millisecond.
 const TRIMMED_MAX: u64 = 8_192;
 
+/// So many voters reach the limit in bytes at different entries, each a tenth before the next.
+const STAGGERED: u64 = 4;
+
 /// The snapshots on the disk, and those being sent.
 #[derive(Debug)]
 pub(super) struct SnapshotTracker {
@@ -41,8 +44,12 @@ pub(super) struct SnapshotTracker {
     pub(super) index: Index,
     /// The last entry in the snapshot that is being written.
     writing: Option<Index>,
+    /// The last applied entry when the last snapshot was written, or had failed.
+    pub(super) finished_at: Index,
+    /// The log in memory is cut here, as soon as no member that is catching up needs more.
+    cut: Index,
     /// The approximate size of the last snapshot taken, in bytes.
-    bytes: u64,
+    pub(super) bytes: u64,
     /// Whether to take one before it is due.
     is_wanted: bool,
     /// The commands and configurations applied since the last snapshot, in bytes.
@@ -64,7 +71,8 @@ enum SnapshotTransfer {
 impl SnapshotTracker {
     pub(super) fn of(index: Index) -> Self {
         let (writing, bytes, is_wanted, applied_bytes, passed, sending) = Default::default();
-        Self { index, writing, bytes, is_wanted, applied_bytes, passed, sending }
+        let (finished_at, cut) = (index, Index(0));
+        Self { index, finished_at, cut, writing, bytes, is_wanted, applied_bytes, passed, sending }
     }
 
     /// A member has connected again: an earlier transfer to it is most likely lost.
@@ -84,13 +92,23 @@ impl SnapshotTracker {
     }
 
     /// Returns the task that sends the newest snapshot, unless one is under way or has just failed.
-    pub(super) fn begin_sending(&mut self, now: Time, to: NodeId) -> Option<Task<Infallible>> {
+    /// If that snapshot `is_old`, a new one is taken first.
+    pub(super) fn begin_sending(
+        &mut self,
+        now: Time,
+        to: NodeId,
+        is_old: bool,
+    ) -> Option<Task<Infallible>> {
         let pause = match self.sending.get(&to) {
             Some(SnapshotTransfer::Since(..)) => return None,
             Some(SnapshotTransfer::NotBefore(time, _)) if now < *time => return None,
             Some(SnapshotTransfer::NotBefore(_, pause)) => *pause,
             None => Duration::ZERO,
         };
+        if is_old {
+            self.is_wanted |= self.writing.is_none();
+            return None;
+        }
         self.sending.insert(to, SnapshotTransfer::Since(now, pause));
         Some(Task::SendSnapshot(to))
     }
@@ -118,7 +136,9 @@ impl Raft {
         // not be slow at the same time.
         let after = every - self.config.node.0 % (every / 4).max(1);
         let behind = index.0 - self.snapshots.index.0;
-        let applied = (self.snapshots.applied_bytes, self.config.keeping.log_bytes);
+        let rank = self.configuration().voters().position(|it| it == self.config.node);
+        let head_start = self.snapshots.applied_bytes / 10 * (rank.unwrap_or(0) as u64 % STAGGERED);
+        let applied = (self.snapshots.applied_bytes + head_start, self.config.keeping.log_bytes);
         let is_state_shorter = self.is_state_shorter();
         if is_state_shorter && behind == 0 {
             self.release_log(0);
@@ -152,10 +172,12 @@ impl Raft {
     /// smaller.
     pub(super) fn on_snapshot_lacking(&mut self) {
         (self.snapshots.writing, self.snapshots.is_wanted) = (None, true);
+        self.snapshots.finished_at = self.last_applied;
     }
 
     pub(super) fn on_snapshot_written(&mut self, index: Index, effects: &mut Effects) {
         (self.snapshots.writing, self.snapshots.passed) = (None, 0);
+        self.snapshots.finished_at = self.last_applied;
         // A received snapshot may have replaced it meanwhile.
         if index > self.snapshots.index {
             self.snapshots.index = index;
@@ -167,8 +189,16 @@ impl Raft {
 
     /// Drops entries that the snapshot on the disk covers, and keeps the last `bytes_kept` of them.
     fn release_log(&mut self, bytes_kept: usize) {
-        self.log.release(self.snapshots.index, bytes_kept);
-        self.configurations.compact(self.log.base().index);
+        self.snapshots.cut = self.log.base_after_release(self.snapshots.index, bytes_kept);
+        self.cut_log(self.snapshots.cut);
+    }
+
+    /// Drops the entries up to `index` that no member needs to catch up.
+    fn cut_log(&mut self, index: Index) {
+        if index > self.log.base().index {
+            self.log.release(self.retained_after().map_or(index, |it| it.min(index)), 0);
+            self.configurations.compact(self.log.base().index);
+        }
     }
 
     /// Drops old entries from memory without a snapshot, which may wait until the log is as large
@@ -177,8 +207,9 @@ impl Raft {
     pub(super) fn trim_log(&mut self) {
         let saved = self.unsaved.from.map_or(self.durable, Index::previous).min(self.durable);
         let index = self.everywhere.min(saved).min(self.saved_commit()).min(self.last_applied);
-        let index = index.min(Index(self.log.base().index.0 + TRIMMED_MAX));
-        self.log.release(index, self.config.keeping.log_memory_bytes);
+        let limit = Index(self.log.base().index.0 + TRIMMED_MAX);
+        self.cut_log(self.snapshots.cut.min(limit));
+        self.log.release(index.min(limit), self.config.keeping.log_memory_bytes);
         self.configurations.compact(self.log.base().index);
     }
 
@@ -284,6 +315,7 @@ impl Raft {
         if progress.pace == ReplicationPace::Snapshot {
             let next = index.map_or(progress.next_index(), Index::next);
             progress.probe(next);
+            progress.rate.restart_window();
             progress.last_snapshot_round = index.map(|_| leader.rounds.last);
         }
     }
@@ -302,10 +334,10 @@ mod tests {
     fn a_snapshot_that_did_not_arrive_is_sent_again_ever_later() {
         let at = |seconds| Time(Duration::from_secs(seconds));
         let (mut snapshots, to) = (SnapshotTracker::of(Index(1)), NodeId(2));
-        assert!(snapshots.begin_sending(at(0), to).is_some());
+        assert!(snapshots.begin_sending(at(0), to, false).is_some());
         snapshots.retry_later(at(10), to, Duration::from_secs(1));
-        assert!(snapshots.begin_sending(at(89), to).is_none());
-        assert!(snapshots.begin_sending(at(90), to).is_some());
+        assert!(snapshots.begin_sending(at(89), to, false).is_none());
+        assert!(snapshots.begin_sending(at(90), to, false).is_some());
     }
 
     /// R18: a snapshot may arrive in the same batch as entries that it covers. Found by the

@@ -98,9 +98,12 @@ impl Log {
 
     /// The size of the entries after `index`, in bytes.
     pub fn bytes_behind(&self, index: Index) -> u64 {
-        let end = |stored: Option<&StoredRaftEntry>| stored.map_or(self.start, |stored| stored.end);
-        let at = self.position(index.min(self.last().index)).map(|at| &self.entries[at]);
-        end(self.entries.back()) - end(at)
+        self.entries.back().map_or(self.start, |last| last.end) - self.bytes_up_to(index)
+    }
+
+    /// The size of the entries up to `index`, including all that were dropped.
+    pub(super) fn bytes_up_to(&self, index: Index) -> u64 {
+        self.position(index.min(self.last().index)).map_or(self.start, |at| self.entries[at].end)
     }
 
     fn position(&self, index: Index) -> Option<usize> {
@@ -173,11 +176,16 @@ impl Log {
     /// Drops entries up to `index`, which are applied, the oldest first, until the rest takes
     /// at most `bytes_kept`.
     pub fn release(&mut self, index: Index, bytes_kept: usize) {
+        self.compact(self.base_after_release(index, bytes_kept));
+    }
+
+    /// The last entry that [`Self::release`] would drop.
+    pub(super) fn base_after_release(&self, index: Index, bytes_kept: usize) -> Index {
         let mut base = self.base.index;
         while base < index && self.bytes_behind(base) > bytes_kept as u64 {
             base = base.next();
         }
-        self.compact(base);
+        base
     }
 
     /// Continues after a snapshot. If its last entry is in the log, the snapshot covers a prefix of

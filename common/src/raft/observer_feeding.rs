@@ -82,6 +82,11 @@ impl ObserverReplicationState {
         self.hungry.keys().copied()
     }
 
+    /// The entry after which each observer continues.
+    pub(super) fn positions(&self) -> impl Iterator<Item = (NodeId, Index)> {
+        self.hungry.iter().map(|(observer, it)| (*observer, it.after.unwrap_or(it.sent)))
+    }
+
     pub(super) fn on_new_link(&mut self) {
         self.links_reported = self.links_reported.map(|(at, _)| (at, true));
     }

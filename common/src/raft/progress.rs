@@ -3,8 +3,11 @@
 use std::collections::VecDeque;
 
 use crate::identity::NodeId;
+use crate::ops::status::MemberProgress;
 use crate::raft::disk_latency::AckLatency;
 use crate::raft::feed_status::ObserverFeedStatus;
+use crate::raft::log::Log;
+use crate::raft::receive_rate::ReceiveRateMeter;
 use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::Time;
@@ -34,6 +37,9 @@ pub(super) struct FollowerProgress {
     pub(super) last_match_round: u64,
     /// The leader's round when it last confirmed a snapshot.
     pub(super) last_snapshot_round: Option<u64>,
+    /// The last entry of the last snapshot that it was sent.
+    snapshot_index: Index,
+    pub(super) rate: ReceiveRateMeter,
     /// When the member last answered, or bytes of a long message arrived from it.
     pub(super) last_heard_at: Option<Time>,
     /// When the member last answered without being stalled, or else when this leader first knew of
@@ -92,6 +98,8 @@ impl FollowerProgress {
             delay: AckLatency::default(),
             last_match_round: 0,
             last_snapshot_round: None,
+            snapshot_index: Index(0),
+            rate: ReceiveRateMeter::default(),
             last_heard_at: None,
             last_working_at: now,
             last_match_at: now,
@@ -120,10 +128,36 @@ impl FollowerProgress {
         self.in_flight.back().map_or(self.next_index.previous(), |(last, _)| *last)
     }
 
+    /// The member needs the entries after this one, as far as the leader knows.
+    pub(super) fn needs_after(&self) -> Index {
+        match self.pace {
+            ReplicationPace::Snapshot => self.snapshot_index,
+            ReplicationPace::Probe { .. } => self.next_index.previous(),
+            ReplicationPace::Stream | ReplicationPace::Fed => self.match_index,
+        }
+    }
+
+    pub(super) fn begin_snapshot(&mut self, index: Index) {
+        (self.pace, self.snapshot_index) = (ReplicationPace::Snapshot, index);
+        self.rate.restart_window();
+    }
+
+    pub(super) fn on_snapshot_progress(&mut self, now: Time, bytes_sent: u64, log: &Log) {
+        if self.pace == ReplicationPace::Snapshot {
+            self.rate.sample(now, bytes_sent, log.bytes_up_to(log.last().index));
+        }
+    }
+
+    /// Whether a snapshot is under way, or has arrived and the member has not answered since.
+    pub(super) fn is_taking_snapshot(&self) -> bool {
+        self.pace == ReplicationPace::Snapshot
+            || self.last_snapshot_round.is_some() && self.match_index < self.snapshot_index
+    }
+
     /// The member has connected again: earlier messages don't count.
     pub(super) fn reconnect(&mut self) {
         self.probe(self.next_index);
-        self.delay = AckLatency::default();
+        (self.delay, self.rate) = Default::default();
         self.feed.reachable = None;
         self.round_sent = self.round;
         self.commit_sent = Index(0);
@@ -210,6 +244,26 @@ impl FollowerProgress {
             | ReplicationPace::Fed => {}
         }
         is_new
+    }
+
+    /// The member has stored more of `log`, in the leader's `round`.
+    pub(super) fn on_advanced(
+        &mut self,
+        now: Time,
+        round: u64,
+        reported: MemberProgress,
+        log: &Log,
+    ) {
+        (self.last_match_round, self.last_match_at) = (round, now);
+        if reported == MemberProgress::CaughtUp {
+            self.rate = ReceiveRateMeter::default();
+        } else if self.pace != ReplicationPace::Snapshot && self.match_index >= log.base().index {
+            self.rate.sample(
+                now,
+                log.bytes_up_to(self.match_index),
+                log.bytes_up_to(log.last().index),
+            );
+        }
     }
 
     /// Whether a refusal at `prev` shows that the member lacks entries that it has acknowledged.

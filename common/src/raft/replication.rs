@@ -104,7 +104,7 @@ impl Raft {
         has_space: bool,
         effects: &mut Effects,
     ) -> bool {
-        let when = self.when_term_is_durable();
+        let (when, is_old) = (self.when_term_is_durable(), self.is_snapshot_old());
         let RaftRole::Leader(leader) = &mut self.role else { return false };
         let (round, is_notice_due) = (leader.rounds.last, leader.is_notice_due);
         let Some(progress) = leader.progress.get_mut(&to) else { return false };
@@ -121,9 +121,11 @@ impl Raft {
         if progress.next_index().previous() < base
             && progress.pace != ReplicationPace::Snapshot
             && self.snapshots.reach(base)
-            && let Some(task) = self.snapshots.begin_sending(now, to)
+            && let Some(task) = self.snapshots.begin_sending(now, to, is_old)
         {
-            progress.pace = ReplicationPace::Snapshot;
+            progress.begin_snapshot(self.snapshots.index);
+            // It was computed before this member came.
+            self.everywhere = self.everywhere.min(self.snapshots.index);
             effects.observe(Event::SendSnapshot { to });
             effects.task(task);
         }
@@ -166,7 +168,7 @@ impl Raft {
             return;
         }
         let last = self.log.last().index;
-        let is_stalled = self.progress_of(from) == MemberProgress::Stalled;
+        let reported = self.progress_of(from);
         let RaftRole::Leader(leader) = &mut self.role else {
             return self.on_stray_answer(from, &appended, effects);
         };
@@ -175,6 +177,7 @@ impl Raft {
             return; // It answers an earlier leader, maybe this node (R8).
         }
         (progress.last_heard_at, progress.free_space) = (Some(now), appended.room);
+        let is_stalled = reported == MemberProgress::Stalled;
         progress.last_working_at = if is_stalled { progress.last_working_at } else { now };
         if appended.round <= leader.rounds.last {
             progress.round = progress.round.max(appended.round);
@@ -184,7 +187,7 @@ impl Raft {
                 let is_new = progress.on_match(index);
                 progress.delay.on_stored(now, index);
                 if is_new {
-                    (progress.last_match_round, progress.last_match_at) = (leader.rounds.last, now);
+                    progress.on_advanced(now, leader.rounds.last, reported, &self.log);
                 }
                 if appended.room.is_full() {
                     // Other messages that are under way will be refused as well.
@@ -209,10 +212,8 @@ impl Raft {
                 }
                 if progress.concerns(prev) && !progress.may_precede_snapshot(appended.round) {
                     // The hint skips a whole conflicting term at once (§5.3).
-                    let index =
-                        hint.index.min(prev.previous()).min(progress.next_index().previous());
-                    let common = self.log.last_up_to_term(index, hint.term);
-                    progress.probe(common.next());
+                    let index = hint.index.min(prev.min(progress.next_index()).previous());
+                    progress.probe(self.log.last_up_to_term(index, hint.term).next());
                 }
                 if self.config.is_traced {
                     effects.observe(handled(from, &appended, false, prev));

@@ -1,4 +1,4 @@
-//! The default size of history, which depends on the memory that the daemon may use.
+//! The memory that the daemon may use, and the default size of history, which depends on it.
 
 use crate::process::memory;
 
@@ -8,6 +8,10 @@ const HISTORY_BYTES_MIN: u64 = 256 << 20;
 const HISTORY_BYTES_MAX: u64 = 1 << 30;
 
 pub(crate) fn history_bytes() -> u64 {
-    let share = memory::limit_bytes().map_or(HISTORY_BYTES_MIN, |bytes| bytes / 8);
-    share.clamp(HISTORY_BYTES_MIN, HISTORY_BYTES_MAX)
+    (memory_bytes() / 8).clamp(HISTORY_BYTES_MIN, HISTORY_BYTES_MAX)
+}
+
+/// If the memory is unknown, it is what the smallest history assumes.
+pub(crate) fn memory_bytes() -> u64 {
+    memory::limit_bytes().unwrap_or(HISTORY_BYTES_MIN * 8)
 }

@@ -44,6 +44,9 @@ const PIECE_BYTES: usize = 64 * 1024;
 /// the sender checks meanwhile whether it is still connected.
 const ANSWER_POLL: Duration = Duration::from_secs(1);
 
+/// How often the sender reports its progress to the node.
+const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+
 /// Why a snapshot did not arrive.
 #[derive(Debug, thiserror::Error)]
 enum SnapshotTransferError {
@@ -92,9 +95,11 @@ async fn dial_and_send(
         Owner { cluster: cluster.ok_or(SnapshotTransferError::None)?, node: ours.hello.node };
     let view = shared.views();
     let is_there = move || view.borrow().members.get(&to).is_some_and(|it| it.linked_at.is_some());
+    let inputs = shared.inputs.clone();
+    let report = move |bytes| drop(inputs.try_send(PeerInput::SnapshotBytes(to, bytes)));
     let sending = tokio::task::spawn_blocking(move || {
         let index = files.newest_snapshot()?.ok_or(SnapshotTransferError::None)?;
-        link.send(index, snapshot_file::frames(&files.path, owner, index)?, is_there)?;
+        link.send(index, snapshot_file::frames(&files.path, owner, index)?, is_there, report)?;
         Ok(index)
     });
     sending.await.unwrap_or(Err(SnapshotTransferError::Ended))
@@ -199,14 +204,15 @@ impl SnapshotConnection {
     }
 
     /// Sends the frames of `file`, which may be removed meanwhile. Then waits for the answer as
-    /// long as the receiver `is_there`.
+    /// long as the receiver `is_there`. Calls `report` now and then with the bytes sent so far.
     fn send(
         mut self,
         index: u64,
         mut file: File,
         is_there: impl Fn() -> bool,
+        report: impl Fn(u64),
     ) -> Result<(), SnapshotTransferError> {
-        let mut piece = vec![0; PIECE_BYTES];
+        let (mut piece, mut sent, mut reported_at) = (vec![0; PIECE_BYTES], 0, Instant::now());
         loop {
             let rate = (self.rate)();
             let length = rate.map_or(PIECE_BYTES, BandwidthLimit::slice_bytes).min(PIECE_BYTES);
@@ -216,6 +222,11 @@ impl SnapshotConnection {
             }
             self.check_peer()?;
             self.stream.write_all(&self.tls.seal(&piece[..length]))?;
+            sent += length as u64;
+            if reported_at.elapsed() >= REPORT_INTERVAL {
+                reported_at = Instant::now();
+                report(sent);
+            }
             if let Some(rate) = rate {
                 std::thread::sleep(rate.time_for(length));
             }
@@ -353,7 +364,7 @@ mod tests {
         let sent = written(&from);
         let (sender, mut receiver) = connected();
         let file = snapshot_file::frames(&from, OWNER, 7).expect("its own");
-        let sending = thread::spawn(move || sender.send(7, file, || true));
+        let sending = thread::spawn(move || sender.send(7, file, || true, drop));
         let mut incoming = IncomingSnapshot::begin(&to, RECEIVER, false).expect("free space");
         receiver.receive(&mut incoming, || ()).expect("it comes");
         let received = incoming.finish().expect("whole");

@@ -211,6 +211,7 @@ fn knowledge(node: u64, (term, index): (u64, u64), voters: &[u64], members: &[u6
         connected: BTreeSet::new(),
         causal: Default::default(),
         lacks_causal_mode: false,
+        outpaced: Default::default(),
     }
 }
 

@@ -101,6 +101,23 @@ fn a_snapshot_that_was_confirmed_but_not_installed_is_sent_again() {
     assert_eq!(snapshots_sent(&cluster), 2);
 }
 
+#[test]
+fn voters_reach_the_limit_in_bytes_at_different_entries() {
+    let mut cluster = Cluster::of(3);
+    cluster.keeping.log_bytes = 30_000;
+    (1..=3).for_each(|node| cluster.restart(node));
+    cluster.elect(1);
+    for _ in 0..30 {
+        cluster.put(1, &"v".repeat(1_000), None);
+        cluster.pass(HEARTBEAT);
+    }
+    let taken = cluster.tasks.iter().filter_map(|(_, task)| {
+        let Task::WriteSnapshot(snapshot) = task else { return None };
+        Some(snapshot.last.index)
+    });
+    assert_eq!(taken.collect::<BTreeSet<_>>().len(), 3);
+}
+
 /// A cluster whose leader is sending this snapshot to node 2.
 fn sending() -> (Cluster, Box<Snapshot>) {
     let mut cluster = Cluster::led(3);
