@@ -5,14 +5,14 @@
 #   tests/bench/load.sh [GROUP,...]   only these groups of rows
 # DISTDB_BIN is where the binaries are. SIZE (1) is a factor for all counts, such as 0.01. TIMES
 # ("1 10") selects the tables. CHART=FILE also draws the times of the first table as an SVG. It
-# fails if a row of distdb can't be measured.
+# fails if a row of distdb can't be measured. WRITES (30) is the MB/s while a large member catches up.
 set -euo pipefail
 shopt -s inherit_errexit
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 export LC_ALL=C
 PATH=$PATH:$root/target/release
-ALL=packaged,update,past,resume,list,purge,history,leases,read,watches
+ALL=packaged,update,past,resume,list,purge,history,leases,read,watches,compact,snapshot,catchup
 IFS=', ' read -ra wanted <<<"${*:-$ALL}"
 for group in "${wanted[@]}"; do
     [[ ,$ALL, == *",$group,"* ]] || { echo "unknown group '$group'; expected some of $ALL" >&2 && exit 64; }
@@ -39,6 +39,7 @@ sync_ms=0
 gateway=user
 backup=no
 history_events=0
+extra_flags=()
 
 launch() {
     "$@" >>"$scene/log" 2>&1 </dev/null &
@@ -77,14 +78,19 @@ has_voters() {
     [ "$(ctl members -o json | jq -s '[.. | select(.role? | IN("leader", "follower"))] | length')" = "$1" ]
 }
 
+# start_member NUMBER [FLAG...]
+start_member() {
+    launch_store "${as_daemon[@]}" "$dir/distdbd" --node "node$1" --runtime-dir "$scene" \
+        --data-dir "$scene/data$1" --listen "$loopback:2480$1" --socket-mode 0660 "${extra_flags[@]}" "${@:2}"
+}
+
 start_distdb() {
     local n join=(--bootstrap) flags=() as=()
     [ "$history_events" -le 250000 ] || flags=(--history-events "$history_events")
     [ "$gateway" = root ] || as=("${as_gateway[@]}")
     for ((n = 1; n <= members; n++)); do
         [ $n = 1 ] || join=(--join "$(ctl member invite 2>/dev/null)")
-        launch_store "${as_daemon[@]}" "$dir/distdbd" --node node$n --runtime-dir "$scene" \
-            --data-dir "$scene/data$n" --listen "$loopback:2480$n" --socket-mode 0660 "${join[@]}" "${flags[@]}"
+        start_member $n "${join[@]}" "${flags[@]}"
         patiently ctl wait "members=$n"
         launch "${as[@]}" "$dir/distdb-etcd" --socket "$scene/node$n/control.sock" \
             --daemon-user "$daemon_user" --listen "$loopback:2479$n"
@@ -123,6 +129,41 @@ play() {
             [ $store = etcd ] || status=1
         end_scene
     done
+}
+
+# catch_up KEYS MB/S [LINK]: a voter returns to so many keys of 10 KB and as much history, while the
+# writes go on. LINK limits its rate. The figures are the snapshots that it installs, its seconds, the
+# MB/s that were written, and the leader's peak memory in MB before and meanwhile.
+catch_up() {
+    local members=3 extra_flags=(--enable-faults --quota 8G) leader begun revision before seconds=failed
+    count=$(jq -n "[$1 * $SIZE | round, 50] | max")
+    install -d -o "$daemon_user" "$scene"
+    start_distdb
+    leader=/proc/${pids[0]}
+    { kill -KILL "${pids[4]}" && wait "${pids[4]}"; } 2>/dev/null || true
+    patiently "$reference/etcdctl" --endpoints "$loopback:24791" get ready
+    etcd_load --scene fill "$count" 10000 "${pids[0]}" "$loopback:24791"
+    [ -z "${3:-}" ] || ctl fault rate node3 "$3" >/dev/null
+    launch etcd_load --scene steady "$(jq -n "$2 * 100 | round")" 10000 "${pids[0]}" "$loopback:24791"
+    before=$(awk '/^VmHWM/ { print int($2 / 1000) }' "$leader/status")
+    echo 5 >"$leader/clear_refs"
+    begun=$EPOCHREALTIME revision=$(ctl call status | jq .result.revision)
+    start_member 3
+    if "${as_daemon[@]}" "$dir/distdbctl" --socket "$scene/node3/control.sock" wait synced --timeout 600s >/dev/null; then
+        seconds=$(jq -n "$EPOCHREALTIME - $begun | round")
+    else
+        status=1
+    fi
+    figures[etcd]=$'-\n-\n-\n-\n-'
+    figures[distdb]=$(
+        grep -c 'installed a snapshot' "$scene/log" || true
+        echo "$seconds"
+        # Each revision has 50 puts.
+        ctl call status | jq "(.result.revision - $revision) / 2 / ($EPOCHREALTIME - $begun) * 10 | round / 10"
+        echo "$before"
+        awk '/^VmHWM/ { print int($2 / 1000) }' "$leader/status"
+    )
+    end_scene
 }
 
 scaled() {
@@ -170,6 +211,18 @@ packaged_rows() {
     row 1 "refused of $count watches" '<=' 0
 }
 
+catchup_rows() {
+    [ "$times" = 1 ] || return 0
+    catch_up 7000 7.5 10M
+    row 1 "snapshots for a voter, $((count / 100)) MB, writes at 75 % of its link" '<=' 2
+    catch_up 100000 "${WRITES:-30}"
+    row 1 "snapshots for a voter, $((count / 100)) MB and full history" '<=' 2
+    row 2 'time until it has caught up, s'
+    row 3 'written meanwhile, MB/s'
+    row 4 "the leader's peak memory before, MB"
+    row 5 "the leader's peak memory meanwhile, MB"
+}
+
 list_rows() {
     play list 100000 2000
     row 1 "$(((count + 9) / 10)) keys of $bytes B descending, CPU us/key"
@@ -186,6 +239,16 @@ rows() {
     case $group in
     packaged) packaged_rows ;;
     list) list_rows ;;
+    catchup) catchup_rows ;;
+    compact)
+        play compact 90000 8000
+        row 1 "slowest put after compacting $((count * bytes / 1000000)) MB of history, ms" '<=' etcd
+        ;;
+    snapshot)
+        play snapshot 100000 10000
+        row 1 "put p99 during a snapshot of $((count * bytes / 1000000)) MB, ms" '<=' etcd
+        row 2 'that snapshot, s' '<=' etcd 0.5
+        ;;
     update)
         for each in 2000 10000; do
             members=3 play update 12000 $each

@@ -43,6 +43,8 @@ pub(crate) struct Grpc {
 struct GrpcCall {
     sent: usize,
     granted: usize,
+    /// What has come since this end last widened the call's window.
+    taken: usize,
     /// The beginning of a message.
     received: Vec<u8>,
 }
@@ -235,7 +237,7 @@ impl Grpc {
             let more = std::mem::take(&mut self.received);
             self.frame(WINDOW_UPDATE, 0, 0, &more.to_be_bytes());
         }
-        let Some(GrpcCall { received, .. }) = self.calls.get_mut(&id) else { return };
+        let Some(GrpcCall { received, taken, .. }) = self.calls.get_mut(&id) else { return };
         received.extend_from_slice(data);
         let mut rest = received.as_slice();
         // A flag and a length stand before each message.
@@ -244,6 +246,11 @@ impl Grpc {
             self.arrivals.push_back((id, Some(message[5..].to_vec())));
         }
         received.drain(..received.len() - rest.len());
+        *taken += data.len();
+        if *taken > WINDOW as usize / 2 {
+            *taken -= WINDOW as usize / 2;
+            self.frame(WINDOW_UPDATE, 0, id, &(WINDOW / 2).to_be_bytes());
+        }
     }
 }
 

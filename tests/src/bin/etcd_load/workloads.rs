@@ -65,6 +65,10 @@ pub(crate) fn run(words: &[String]) -> Result<Vec<f64>> {
         "leases" => scene.leases(grpc),
         "read" => scene.read(grpc),
         "idle" => scene.idle(),
+        "compact" => scene.compact(grpc),
+        "snapshot" => scene.snapshot(grpc),
+        "fill" => scene.fill(grpc, "pods", count, 2 * count).map(|_| Vec::new()),
+        "steady" => scene.steady(grpc),
         _ => Err(usage()),
     }
 }
@@ -156,7 +160,7 @@ impl EtcdWorkload<'_> {
             }
         }
         let mut whole = || list(grpc, &below("many"), self.count);
-        figures.push(median(|| Ok(self.beside("KV/Range", &mut whole)?.1.as_secs_f64() * 1e3))?);
+        figures.push(median(|| Ok(percentile(&self.beside("KV/Range", &mut whole)?.1, 100)))?);
         Ok(figures)
     }
 
@@ -234,6 +238,52 @@ impl EtcdWorkload<'_> {
         Ok(vec![usage.cpu_seconds / usage.seconds * 100.0])
     }
 
+    /// The milliseconds of the slowest put after `count` changes were compacted.
+    fn compact(&self, grpc: &mut Grpc) -> Result<Vec<f64>> {
+        let revision = self.fill(grpc, "pods", BATCH.max(self.count / 100), self.count)?;
+        self.servers.measure(|| Ok(()))?;
+        let ((), puts) = self.beside("KV/Put", || {
+            grpc.ask("KV/Compact", &number(1, revision))?;
+            pause_until(Instant::now() + IDLE);
+            Ok(())
+        })?;
+        Ok(vec![percentile(&puts, 100)])
+    }
+
+    /// The 99th percentile of puts beside a snapshot of `count` keys in milliseconds, and the
+    /// snapshot's seconds.
+    fn snapshot(&self, grpc: &mut Grpc) -> Result<Vec<f64>> {
+        const BLOB: usize = 3;
+        self.fill(grpc, "pods", self.count, self.count)?;
+        self.servers.measure(|| Ok(()))?;
+        let (seconds, puts) = self.beside("KV/Put", || {
+            let (begun, mut bytes) = (Instant::now(), 0);
+            grpc.call("Maintenance/Snapshot", &[])?;
+            while let Some(response) = grpc.receive()?.1 {
+                bytes += number_in(&response, BLOB);
+            }
+            let values = self.count * self.value_bytes;
+            expect(values, "bytes of values", bytes.min(values))?;
+            Ok(begun.elapsed().as_secs_f64())
+        })?;
+        Ok(vec![percentile(&puts, 99), seconds])
+    }
+
+    /// Overwrites one batch of keys with `count` puts a second, until it is killed.
+    fn steady(&self, grpc: &mut Grpc) -> Result<Vec<f64>> {
+        let (begun, mut puts) = (Instant::now(), 0);
+        grpc.ask_all("KV/Txn", 4, |_, _| {
+            pause_until(begun + Duration::from_secs_f64(puts as f64 / self.count as f64));
+            puts += BATCH;
+            Some(
+                (0..BATCH)
+                    .flat_map(|at| then_put(&key("pods", at), self.value(puts + at)))
+                    .collect(),
+            )
+        })?;
+        Ok(Vec::new())
+    }
+
     /// Writes as Kubernetes does, each client to a key of its own. Returns the number of writes.
     fn compare_and_put(
         &self,
@@ -267,23 +317,23 @@ impl EtcdWorkload<'_> {
         Ok(position(grpc)?[0])
     }
 
-    /// Does `work` while another client calls `method` for one key. Returns the slowest call, too.
+    /// Does `work` while another client calls `method` for one key. Returns their times, too.
     fn beside<T: Send>(
         &self,
         method: &str,
         work: impl FnOnce() -> Result<T> + Send,
-    ) -> Result<(T, Duration)> {
-        let (mut grpc, mut slowest) = (Grpc::open(&self.members[0])?, Duration::ZERO);
+    ) -> Result<(T, Vec<Duration>)> {
+        let (mut grpc, mut times) = (Grpc::open(&self.members[0])?, Vec::new());
         position(&mut grpc)?;
         thread::scope(|scope| {
             let working = scope.spawn(work);
             while !working.is_finished() {
                 let begun = Instant::now();
                 grpc.ask(method, &field(1, b"other"))?;
-                slowest = slowest.max(begun.elapsed());
+                times.push(begun.elapsed());
                 pause_until(begun + Duration::from_millis(10));
             }
-            Ok((working.join().expect("no panic")?, slowest))
+            Ok((working.join().expect("no panic")?, times))
         })
     }
 
@@ -297,6 +347,14 @@ fn median(run: impl FnMut() -> Result<f64>) -> Result<f64> {
     let mut figures = std::iter::repeat_with(run).take(5).collect::<Result<Vec<_>>>()?;
     figures.sort_by(f64::total_cmp);
     Ok(figures[2])
+}
+
+/// In milliseconds.
+fn percentile(times: &[Duration], percent: usize) -> f64 {
+    let mut times = times.to_vec();
+    times.sort_unstable();
+    let at = (times.len() * percent).div_ceil(100).saturating_sub(1);
+    times.get(at).map_or(0.0, |time| time.as_secs_f64() * 1e3)
 }
 
 /// Keys don't sort in the order in which they are written.
