@@ -32,6 +32,7 @@ mod scripts;
 mod sim;
 mod soak;
 mod strangers;
+mod under_load;
 mod voters;
 mod wire;
 mod wire_causal;

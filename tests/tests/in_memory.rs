@@ -1,5 +1,9 @@
-//! Real nodes in memory, on a network without delays, and the daemon's part around them: dialling,
-//! joining, snapshots and surveys.
+//! Real nodes in memory, and the daemon's part around them: dialling, joining, snapshots and
+//! surveys. Links and disks take no time, unless a test makes them slow.
+
+mod thin_link;
+
+pub(super) use thin_link::ThinLink;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -11,16 +15,17 @@ use common::config::{Policy, Seating};
 use common::identity::{ClusterId, NodeId};
 use common::invitation::{Ticket, Verifier};
 use common::modes::Mode;
-use common::node::{Input, Node, Snapshot, Task};
+use common::node::{Input, Node, Snapshot, Submitted, Task};
 use common::ops::reply::Reply;
 use common::ops::request::{Call, Request};
 use common::ops::trust::Invite;
-use common::protocol::{Answer, Outbox, Protocol, RequestId};
+use common::protocol::{Answer, Group, Outbox, Protocol, RequestId};
 use common::raft::Raft;
 use common::storage::snapshot::Content;
 use common::time::Time;
 use tests::host::{HeartbeatTiming, Host, Setup, key_of};
 use tests::sim::dice::Dice;
+use thin_link::Transfer;
 
 const BEAT: Duration = Duration::from_millis(100);
 
@@ -42,6 +47,12 @@ pub(super) struct Fleet {
     pub(super) introduced: BTreeMap<usize, usize>,
     /// What the nodes on these machines start with.
     pub(super) policies: BTreeMap<usize, Policy>,
+    pub(super) thin_link: Option<ThinLink>,
+    /// How long the syncs take that begin from now on.
+    pub(super) sync_time: Duration,
+    /// The running syncs, and when they end.
+    syncing: BTreeMap<usize, (Group, Time)>,
+    pub(super) snapshots_sent: usize,
     setup: Setup,
     tickets: BTreeMap<usize, Ticket>,
     /// Both directions of each link.
@@ -56,12 +67,22 @@ pub(super) struct Fleet {
 impl Fleet {
     /// A cluster of one node.
     pub(super) fn new(seed: u64, seating: Seating, snapshot_every: u64) -> Self {
+        Self::keeping_log(seed, seating, snapshot_every, 0)
+    }
+
+    /// The same, with nodes that keep so much of the log after a snapshot.
+    pub(super) fn keeping_log(
+        seed: u64,
+        seating: Seating,
+        snapshot_every: u64,
+        log_kept_bytes: usize,
+    ) -> Self {
         let setup = Setup {
             pace: HeartbeatTiming { heartbeat_interval: BEAT, election_timeout: BEAT * 4 },
             mode: Mode::Raft,
             seating,
             snapshot_every,
-            log_kept_bytes: 0,
+            log_kept_bytes,
             causal_log_bytes: 100_000,
             segment_bytes: 16 * 1_024,
             is_traced: false,
@@ -75,6 +96,10 @@ impl Fleet {
             island: BTreeSet::new(),
             retired: BTreeSet::new(),
             introduced: BTreeMap::new(),
+            thin_link: None,
+            sync_time: Duration::ZERO,
+            syncing: BTreeMap::new(),
+            snapshots_sent: 0,
             setup,
             policies: BTreeMap::new(),
             tickets: BTreeMap::new(),
@@ -125,7 +150,9 @@ impl Fleet {
 
     pub(super) fn start(&mut self, machine: usize) {
         self.open(machine);
-        self.hosts[machine].set_policy(self.policies.get(&machine).cloned().unwrap_or_default());
+        if let Some(policy) = self.policies.get(&machine) {
+            self.hosts[machine].set_policy(policy.clone());
+        }
         self.step(machine, Input::Start);
     }
 
@@ -207,13 +234,41 @@ impl Fleet {
     pub(super) fn run(&mut self, beats: usize) {
         for _ in 0..beats {
             self.now = self.now + BEAT;
+            self.pass_thin_link();
             for machine in 0..self.hosts.len() {
+                self.end_sync(machine);
                 self.look_around(machine);
                 let deadline = self.hosts[machine].node().and_then(Node::deadline);
                 if deadline.is_some_and(|deadline| deadline <= self.now) {
                     self.step(machine, Input::Tick);
                 }
                 self.settle();
+            }
+        }
+    }
+
+    fn end_sync(&mut self, machine: usize) {
+        if let Some((group, _)) = self.syncing.get(&machine).copied().filter(|it| it.1 <= self.now)
+        {
+            self.syncing.remove(&machine);
+            self.hosts[machine].disk_mut().work(usize::MAX).expect("its disk works");
+            self.step(machine, Input::Durable(group));
+        }
+    }
+
+    fn pass_thin_link(&mut self) {
+        let Some(link) = &mut self.thin_link else { return };
+        let to = link.machine;
+        for (from, transfer) in link.flow() {
+            match transfer {
+                _ if !self.links.contains(&(from, to)) => {}
+                None => self.step(to, Input::Receiving(self.hosts[from].id())),
+                Some(Transfer::Input(input)) => self.step(to, *input),
+                Some(Transfer::Snapshot(index, frames)) => {
+                    self.install_snapshot(to, &frames);
+                    let sent = Input::SnapshotSent { to: self.hosts[to].id(), index: Some(index) };
+                    self.queue.push_back((None, from, sent));
+                }
             }
         }
     }
@@ -337,7 +392,14 @@ impl Fleet {
         if host.node().is_none() {
             return;
         }
-        let outbox = host.submit_and_sync(self.now, [input]).expect("its disk works");
+        let outbox = if self.sync_time.is_zero() && !self.syncing.contains_key(&machine) {
+            host.submit_and_sync(self.now, [input]).expect("its disk works")
+        } else {
+            let (Submitted { outbox, group, .. }, _) =
+                host.submit(self.now, [input]).expect("it works");
+            self.syncing.extend(group.map(|group| (machine, (group, self.now + self.sync_time))));
+            outbox
+        };
         for task in self.send(machine, outbox) {
             if self.hosts[machine].node().is_some() {
                 self.work(machine, task);
@@ -352,7 +414,13 @@ impl Fleet {
                 let to = self.reach(machine, *peer);
                 if let Some(to) = to.filter(|to| self.links.contains(&(machine, *to))) {
                     let input = Input::Message { from, message: envelope.message.clone() };
-                    self.queue.push_back((Some(machine), to, input));
+                    let link = self.thin_link.as_mut().filter(|link| link.machine == to);
+                    match link.and_then(|it| Some((it.delays(machine, &envelope.message)?, it))) {
+                        Some((bytes, link)) => {
+                            link.send(machine, bytes, Transfer::Input(input.into()))
+                        }
+                        None => self.queue.push_back((Some(machine), to, input)),
+                    }
                 }
             }
         }
@@ -373,7 +441,17 @@ impl Fleet {
         let done = match task {
             Task::WriteSnapshot(Snapshot::Raft(snapshot)) => self.write(machine, &*snapshot),
             Task::WriteSnapshot(Snapshot::Causal(snapshot)) => self.write(machine, &*snapshot),
-            Task::SendSnapshot(to) => Input::SnapshotSent { to, index: self.transfer(machine, to) },
+            Task::SendSnapshot(to) => {
+                self.snapshots_sent += 1;
+                let target = self.reach(machine, to);
+                if let Some(link) = self.thin_link.as_mut().filter(|it| Some(it.machine) == target)
+                {
+                    let (index, frames) =
+                        self.hosts[machine].newest_snapshot().expect("it has one");
+                    return link.send(machine, frames.len(), Transfer::Snapshot(index, frames));
+                }
+                Input::SnapshotSent { to, index: self.transfer(machine, to) }
+            }
             Task::Verify(node, ..) => {
                 let outcome = self.reach(machine, node).map(drop).ok_or("no answer".to_owned());
                 Input::Verified { node, outcome }
@@ -401,8 +479,12 @@ impl Fleet {
 
     fn transfer(&mut self, from: usize, to: NodeId) -> Option<u64> {
         let (to, (index, frames)) = (self.reach(from, to)?, self.hosts[from].newest_snapshot()?);
-        let snapshot = self.hosts[to].receive_snapshot(&frames).expect("its disk works");
-        self.step(to, Input::SnapshotReceived(Snapshot::Raft(Box::new(snapshot))));
+        self.install_snapshot(to, &frames);
         Some(index)
+    }
+
+    fn install_snapshot(&mut self, machine: usize, frames: &[u8]) {
+        let snapshot = self.hosts[machine].receive_snapshot(frames).expect("its disk works");
+        self.step(machine, Input::SnapshotReceived(Snapshot::Raft(Box::new(snapshot))));
     }
 }
