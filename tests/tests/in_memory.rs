@@ -417,7 +417,7 @@ impl Fleet {
                     let link = self.thin_link.as_mut().filter(|link| link.machine == to);
                     match link.and_then(|it| Some((it.delays(machine, &envelope.message)?, it))) {
                         Some((bytes, link)) => {
-                            link.send(machine, bytes, Transfer::Input(input.into()))
+                            link.send(machine, bytes, Transfer::Input(input.into()));
                         }
                         None => self.queue.push_back((Some(machine), to, input)),
                     }
