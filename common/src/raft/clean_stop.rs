@@ -129,12 +129,11 @@ impl Raft {
         fit.filter(move |node| takes_any || !self.is_unreliable(now, *node))
     }
 
-    /// Whether no other observer that could take a stopping voter's vote has run longer without a failure.
+    /// Whether no other observer that could take a stopping voter's vote is more reliable.
     pub(super) fn is_best_stand_in(&self, now: Time, node: NodeId) -> bool {
-        let recovered_at = |it| self.recovered_at(now, it);
+        let uptime = |it| self.uptime_per_failure(now, it);
         let stand_ins = || self.stand_ins(now, self.configuration());
-        stand_ins().any(|it| it == node)
-            && stand_ins().all(|it| recovered_at(it) >= recovered_at(node))
+        stand_ins().any(|it| it == node) && stand_ins().all(|it| uptime(it) <= uptime(node))
     }
 
     fn stays(&self, voter: NodeId) -> bool {

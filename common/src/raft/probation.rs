@@ -99,10 +99,12 @@ impl Raft {
         self.probation.failures_of(now, member) > 0
     }
 
-    /// When a member that is fit, but unreliable, came back from its last failure.
-    pub(super) fn recovered_at(&self, now: Time, member: NodeId) -> Option<Time> {
-        let probation = self.probation.members.get(&member)?;
-        self.is_unreliable(now, member).then_some(probation.started_at)
+    /// How long a fit member has run since its last failure, divided by its failures. An election
+    /// timeout is added, so that the failures decide among members that have just returned.
+    pub(super) fn uptime_per_failure(&self, now: Time, member: NodeId) -> Duration {
+        let started_at = self.probation.members.get(&member).map_or(now, |it| it.started_at);
+        let uptime = now.since(started_at) + self.config.election_timeout;
+        uptime.checked_div(self.probation.failures_of(now, member)).unwrap_or(Duration::MAX)
     }
 
     pub(super) fn is_flapping(&self, now: Time, member: NodeId) -> bool {

@@ -72,16 +72,17 @@ impl Raft {
         let members = self.configuration();
         let (voters, seats) = (members.voters().count(), members.seats());
         let Some(member) = members.get(node) else { return false };
+        let is_for_stop = self.must_replace_stopping(now);
+        // A leader that is stopping records no zone, and the majority matters more.
         if members.is_permanent_observer(node)
             || self.is_stopping(node)
-            || self.zones.is_unrecorded(node)
+            || self.zones.is_unrecorded(node) && !is_for_stop
         {
             return false;
         }
         if voters < seats && self.reservations(now).any(|name| *name == member.name) {
             return true;
         }
-        let is_for_stop = self.must_replace_stopping(now);
         let reserved = if is_for_stop { 0 } else { self.reservations(now).count() };
         if voters + reserved >= seats && !(voters == seats && self.is_seat_open(now)) {
             return false;
