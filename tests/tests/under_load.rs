@@ -71,11 +71,32 @@ fn an_observer_that_a_follower_feeds_too_slowly_for_a_while_needs_no_snapshot() 
     for mut run in tests::seeds(SEEDS).map(LoadedFleet::new) {
         let machine = run.join(true);
         run.fill();
-        assert!(run.raft(machine).feeder().is_some());
+        let feeds = |it: &usize| Some(run.fleet.hosts[*it].id()) == run.raft(machine).feeder();
+        let feeder = (1..3).find(feeds).expect("a follower feeds it");
         run.fleet.thin_link = Some(ThinLink::new(machine, LINK_BYTES_PER_BEAT / 10));
         run.write_for(4);
+        let kept = run.kept_entries(feeder);
+        assert!(kept > 10, "the feeder keeps only {kept} entries for its observer");
         run.fleet.thin_link.iter_mut().for_each(|it| it.bytes_per_beat = LINK_BYTES_PER_BEAT);
         run.catch_up(machine, 0);
+    }
+}
+
+#[test]
+fn an_old_snapshot_is_replaced_before_it_is_sent() {
+    for mut run in tests::seeds(SEEDS).map(LoadedFleet::new) {
+        run.fleet.stop(2);
+        run.fill();
+        // That is a fifth of the state, and too little for the next snapshot.
+        while run.last_index() < run.raft(0).snapshot_index() + SNAPSHOT_EVERY * 3 / 5 {
+            run.beat();
+        }
+        let last = run.last_index();
+        run.fleet.snapshots_sent = 0;
+        run.fleet.start(2);
+        run.fleet.run(3 * BEATS_PER_SECOND);
+        assert_eq!(run.fleet.snapshots_sent, 1);
+        assert!(run.raft(2).snapshot_index() >= last, "it got the old snapshot");
     }
 }
 
@@ -88,12 +109,12 @@ fn the_log_is_kept_for_no_absent_member_and_not_without_a_limit() {
         run.fleet.thin_link = Some(ThinLink::new(2, 1));
         run.fleet.start(2);
         run.write_for(4);
-        assert!(run.kept_entries() > SNAPSHOT_EVERY / 2, "it is kept while a snapshot is sent");
+        assert!(run.kept_entries(0) > SNAPSHOT_EVERY / 2, "it is kept while a snapshot is sent");
         if is_absent {
             run.fleet.stop(2);
         }
         run.write_for(if is_absent { 1 } else { 10 });
-        assert!(run.kept_entries() < 10, "{} entries are kept", run.kept_entries());
+        assert!(run.kept_entries(0) < 10, "{} entries are kept", run.kept_entries(0));
     }
 }
 
@@ -184,9 +205,10 @@ impl LoadedFleet {
         self.raft(0).log().last().index.0
     }
 
-    /// The entries in the leader's memory that its snapshot covers.
-    fn kept_entries(&self) -> u64 {
-        self.raft(0).snapshot_index().saturating_sub(self.raft(0).log().base().index.0)
+    /// The entries in a member's memory that its snapshot covers.
+    fn kept_entries(&self, machine: usize) -> u64 {
+        let raft = self.raft(machine);
+        raft.snapshot_index().saturating_sub(raft.log().base().index.0)
     }
 
     fn put(&mut self) {
