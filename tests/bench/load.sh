@@ -230,8 +230,8 @@ list_rows() {
     row 3 "$count keys descending, CPU us/key" '<=' "$(figure distdb 1)" 1.5
     row 4 'the same sorted by revision' '<=' "$(figure distdb 2)" 1.5
     row 5 "slowest get beside a list of $((count * bytes / 1000000)) MB, ms" '<=' 50
-    plot 4 "CPU per key in a sorted list of $count" µs
-    plot 5 "Slowest get beside a list of $((count * bytes / 1000000)) MB" ms
+    plot 4 "CPU per key to list $count keys, sorted" µs
+    plot 5 "Slowest read while a client lists $((count * bytes / 1000000)) MB" ms
 }
 
 rows() {
@@ -253,19 +253,19 @@ rows() {
         for each in 2000 10000; do
             members=3 play update 12000 $each
             row 1 "$count watched writes of $bytes B, three members, CPU us/write" '<=' etcd 0.5
-            plot 1 "CPU for a watched write of $((bytes / 1000)) KB" µs
+            plot 1 "CPU to write $((bytes / 1000)) KB and notify a watcher" µs
         done
         ;;
     past)
         members=3 history_events=$(scaled 250000) play past 200000 100
         row 1 "list 50 busy keys $count changes ago, ms" '<=' etcd 2
         row 2 'elections meanwhile' '<=' 0
-        plot 1 "List 50 keys as they were $count changes ago" ms
+        plot 1 "Time to read 50 keys as of $count writes ago" ms
         ;;
     resume)
         history_events=$(scaled 250000) play resume 10000 256
         row 1 "$count quiet watches, $((10 * count)) changes back, s" '<=' etcd
-        plot 1 "Resume $count watches" s
+        plot 1 "Time to resume $count watches" s
         ;;
     purge)
         play purge 100000 3000
@@ -290,7 +290,7 @@ rows() {
     watches)
         play idle 5000 0
         row 1 "$count idle ones on $((count < 10000 ? count : 10000)) streams, % of a core" '<=' etcd 2
-        plot 1 "Share of a core for $count idle watches" %
+        plot 1 "CPU load with $count idle watches" %
         ;;
     esac
 }
