@@ -14,7 +14,8 @@ macro_rules! files {
 }
 
 /// Each file is a page, with the title `# NAME(SECTION): SUMMARY`.
-const TOPICS: [&str; 27] = files![
+const TOPICS: [&str; 28] = files![
+    "tutorial",
     "distdb",
     "distdbctl",
     "distdbd",
@@ -259,7 +260,7 @@ mod tests {
             assert_eq!(page(word).expect(word).name, "distdbctl-delete");
         }
         assert_eq!(page("trouble").expect("a topic").name, "distdb-trouble");
-        for topic in ["recover", "restore", "upgrading", "limits", "glossary"] {
+        for topic in ["tutorial", "recover", "restore", "upgrading", "limits", "glossary"] {
             assert_eq!(page(topic).expect(topic).name, format!("distdb-{topic}"));
         }
         assert!(page("rain").is_none());
