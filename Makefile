@@ -64,7 +64,7 @@ SCRIPTS := .ci/run .ci/tools .ci/advisories .ci/release $(wildcard tests/*.sh te
 BATS := bats --jobs $(JOBS) $(if $(filter-out 1,$(JOBS)),--no-parallelize-within-files)
 # The longest start first, so that none runs alone at the end. These are small, but slow.
 SLOW_TESTS := $(patsubst %,tests/bats/%.bats, \
-    manual package check probes copies survive register_render)
+    manual tutorial package check probes copies survive register_render)
 SHELL_TESTS = $(SLOW_TESTS) $(filter-out $(SLOW_TESTS),$(shell ls -S tests/bats/*.bats))
 DRAWN := $(if $(SEED),--seed $(SEED),--seed $(FIRST) --seeds $(SEEDS))
 # Not known to shellcheck: what bats and common.bash define, and that each test is a process.

@@ -18,7 +18,8 @@ pages() {
 # of the loopback, and the system's directories lie below the section's own.
 extract_examples() {
     local files
-    mapfile -t files < <(pages)
+    # tutorial.bats runs the tutorial, which needs twelve machines.
+    mapfile -t files < <(pages | grep -v '/tutorial\.md$')
     mkdir "$1"
     awk -v folder="$1" -v net="127.$((RANDOM % 250 + 1)).$((RANDOM % 250))." '
         function emit(line) {
