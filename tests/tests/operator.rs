@@ -95,21 +95,56 @@ fn writes_survive_each_step_that_health_allows() {
     assert!(promised >= steps / 8, "the property hardly ever applied");
 }
 
+/// The zones favour the dead voter, which is alone in its zone.
+#[test]
+fn a_stopping_leader_demotes_a_dead_voter_before_a_flapping_stand_in() {
+    let (leader, dead, spare) = (0, 2, 3);
+    let profiles = ["a", "b", "c", "b"].map(|zone| profile(Some(zone), false));
+    let mut run = OperatedFleet::install(first_member(1, 3), 3, profiles.into());
+    run.await_health();
+    assert_eq!(run.fleet.leader(), Some(leader));
+    for _ in 0..3 {
+        run.fleet.stop(spare);
+        run.fleet.run(2);
+        run.fleet.start(spare);
+        run.fleet.run(4);
+    }
+    run.fleet.run(12);
+    run.fleet.stop(dead);
+    run.fleet.run(2);
+    run.stop_cleanly(&BTreeSet::from([leader]));
+    assert!(run.takes_write(), "writes have stopped");
+}
+
+fn first_member(seed: u64, seats: usize) -> Fleet {
+    Fleet::new(seed, Seating { seats, seat_after: Duration::from_secs(600) }, 1_000)
+}
+
+fn profile(zone: Option<&str>, is_observer: bool) -> Profile {
+    let voting = VotingSettings { is_observer, ..VotingSettings::default() };
+    Profile { zone: zone.map(str::to_owned), voting, ..Profile::default() }
+}
+
 impl OperatedFleet {
     fn new(seed: u64) -> Self {
         let seats = if seed.is_multiple_of(4) { 5 } else { 3 };
-        let seating = Seating { seats, seat_after: Duration::from_secs(600) };
-        let mut fleet = Fleet::new(seed, seating, 1_000);
+        let mut fleet = first_member(seed, seats);
         let (count, zones): (usize, _) =
             (fleet.dice.pick(&[3, 4, 5, 6, 6, 7]), fleet.dice.pick(&[0, 2, 3, 3]));
+        let profiles = (0..count).map(|machine| {
+            let zone = machine.checked_rem(zones).map(|zone| ZONES[zone]);
+            profile(zone, machine >= 3 && fleet.dice.chance(0.1))
+        });
+        let profiles = profiles.collect();
+        println!("{count} machines in {zones} zones, {seats} voters");
+        Self::install(fleet, seats, profiles)
+    }
+
+    /// The first profile is that of the fleet's only member so far.
+    fn install(mut fleet: Fleet, seats: usize, profiles: Vec<Profile>) -> Self {
+        let count = profiles.len();
         fleet.step(0, Input::Forming(Step::Offer(SECRET)));
-        for machine in 0..count {
-            let is_observer = machine >= 3 && fleet.dice.chance(0.1);
-            let profile = Profile {
-                zone: machine.checked_rem(zones).map(|zone| ZONES[zone].to_owned()),
-                voting: VotingSettings { is_observer, ..VotingSettings::default() },
-                ..Profile::default()
-            };
+        for (machine, profile) in profiles.into_iter().enumerate() {
             let seat_after_stop = Some(Duration::from_millis(100 * AFTER_STOP));
             fleet
                 .policies
@@ -120,7 +155,6 @@ impl OperatedFleet {
             let machine = fleet.add_machine();
             fleet.install(machine, SECRET);
         }
-        println!("{count} machines in {zones} zones, {seats} voters");
         Self { fleet, seats, unreliable: BTreeMap::new(), writes: 0 }
     }
 

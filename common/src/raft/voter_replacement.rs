@@ -241,6 +241,10 @@ impl Raft {
             let fitness = match it.rank == VoterTieBreakRank::Leader {
                 // Its demotion needs an election first, for which a stop may leave no time.
                 true if self.is_stopping(node) => it.fitness.min(VoterFitness::Failing),
+                // Otherwise the zones, or its rank, could keep it instead of a stand-in that flaps.
+                false if is_for_stop && (!works || it.rank == VoterTieBreakRank::LaggingVoter) => {
+                    it.fitness.max(VoterFitness::Outgoing)
+                }
                 false if !works => it.fitness.max(VoterFitness::Failing),
                 // It may flap, and yet be the best stand-in for a voter that is stopping.
                 false if is_for_stop => it.fitness.min(VoterFitness::Failing),
