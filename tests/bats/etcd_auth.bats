@@ -196,9 +196,11 @@ switch_to() {
 @test "guessing is slowed down, locks nobody out, and no secret is logged" {
     start_with_users
     mapfile -t guesses < <(printf '{"name":"root","password":"guess%d"}\n' {1..60})
+    began=$SECONDS
     together auth/authenticate "${guesses[@]}" | jq -r .message >errors
     grep -q 'authentication failed' errors
-    [ "$(grep -c 'too many requests' errors)" -ge 10 ]
+    # On a busy machine, bcrypt alone is slower than the limit, and no guess is turned away.
+    [ "$(grep -c 'too many requests' errors)" -ge $((60 - 12 - 2 * (SECONDS - began + 1))) ]
     log_in root
     grep -q 'a login has failed.*root' gateway.log
     grep -q 'add_user.*ann' node1.log
