@@ -77,7 +77,7 @@ pub(crate) enum Command {
     Incr(IncrArgs),
     /// Change a value in your editor
     Edit(EditArgs),
-    /// Make the keys with a prefix equal to a file or directory
+    /// Store a file or directory as keys with a prefix
     Apply(ApplyArgs),
     /// Print the changes of a key, or of all keys with a prefix
     History(HistoryArgs),

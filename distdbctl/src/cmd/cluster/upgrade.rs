@@ -17,7 +17,7 @@ pub(crate) enum UpgradeCommand {
 pub(crate) fn finalize() -> PreparedRequest {
     PreparedRequest::new(Request::UpgradeFinalize, |reply: Settings| {
         let when = if reply.changed { "now" } else { "already" };
-        let history = "history, with any deleted secrets, is now kept for up to 30 days, unless \
+        let history = "history, with any deleted secrets, is kept for up to 30 days, unless \
                        distdbd has --history-age; see distdbctl help security";
         let warning = (reply.changed && reply.version >= 3).then(|| history.to_owned());
         CommandOutput::new(

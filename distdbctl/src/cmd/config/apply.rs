@@ -1,4 +1,4 @@
-//! `apply`: makes the keys with a prefix equal to a [`file`](mod@file) or a [`directory`].
+//! `apply`: stores a [`file`](mod@file) or a [`directory`] as keys with a prefix.
 
 mod directory;
 mod file;
