@@ -112,7 +112,10 @@ fn a_stopping_leader_demotes_a_dead_voter_before_a_flapping_stand_in() {
     run.fleet.run(12);
     run.fleet.stop(dead);
     run.fleet.run(2);
+    let began = run.fleet.now;
     run.stop_cleanly(&BTreeSet::from([leader]));
+    let waited = run.fleet.now.since(began);
+    assert!(waited < Duration::from_secs(1), "the vote has moved back and forth for {waited:?}");
     assert!(run.takes_write(), "writes have stopped");
 }
 
