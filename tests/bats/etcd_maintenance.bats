@@ -72,6 +72,18 @@ hash_at() {
     fails maintenance/hashkv '{"revision":7}' 400 11 '*a future revision'
 }
 
+@test "the hash is the one that 0.4.0 reports, so members agree during an upgrade" {
+    start_single
+    start_gateway
+    post lease/grant '{"ID":7000000000000000001,"TTL":600}'
+    post kv/put '{"key":"AP8=","value":"/wA=","lease":7000000000000000001}'
+    post kv/put '{"key":"ZW1wdHk="}'
+    for key in a b c d a; do
+        head -c 900000 /dev/zero | tr '\0' v | ctl put $key
+    done
+    [ "$(hash_at 0)" = 666663568 ]
+}
+
 # health METHOD MESSAGE: prints the headers, and writes the messages to a file of the method's name.
 health() {
     printf %b "$2" | fetch "grpc.health.v1.Health/$1" --http2-prior-knowledge --data-binary @- \

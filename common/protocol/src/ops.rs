@@ -60,6 +60,7 @@ pub mod reply;
 pub mod request;
 mod rules;
 pub mod scan;
+mod scan_checksum;
 #[doc(hidden)] // Only for the server: each new operation changes it.
 pub mod served;
 pub mod span;

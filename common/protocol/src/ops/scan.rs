@@ -38,6 +38,10 @@ request_struct! {
         at_ms: Option<u64> = None,
         /// Continues after this key, the last one of the previous page.
         after: Option<Key> = None,
+        /// Returns a CRC-32 of the items instead of them, which continues this one; not in a
+        /// transaction.
+        #[serde(skip)]
+        checksum: Option<u32> = None,
         /// Not in a transaction.
         #[serde(skip)]
         read: Option<Read> = None,
@@ -74,6 +78,7 @@ impl Scan {
             limit: self.limit.saturating_sub(page.items.len() as u64),
             revision: page.revision,
             at_ms: None,
+            checksum: page.checksum,
             after: page.items.last().map(|item| &item.key).or(self.after.as_ref()).cloned(),
             ..self.clone()
         })
@@ -102,13 +107,16 @@ pub struct Page {
     /// leaves out, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub omitted: Option<u64>,
+    /// With `checksum`: the CRC-32 up to the last item, which alone is returned, without its value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checksum: Option<u32>,
 }
 
 impl Page {
     /// Adds the answer to [`Scan::rest`].
     pub fn append(&mut self, rest: Self) {
         self.items.extend(rest.items);
-        (self.more, self.cut) = (rest.more, rest.cut);
+        (self.more, self.cut, self.checksum) = (rest.more, rest.cut, rest.checksum);
     }
 }
 

@@ -264,6 +264,9 @@ impl Step {
             Self::Scan(scan) if scan.at_ms.is_some() => {
                 Err(Failure::bad_request("in a transaction, scan accepts no `at_ms`"))
             }
+            Self::Scan(scan) if scan.checksum.is_some() => {
+                Err(Failure::bad_request("in a transaction, scan accepts no `checksum`"))
+            }
             Self::Incr(it) if *it != (Incr { delta: it.delta, ..Incr::new(it.key.clone()) }) => {
                 Err(Failure::bad_request("in a transaction, incr accepts only `key` and `delta`"))
             }

@@ -67,7 +67,7 @@ impl Rows {
     pub(crate) fn into_page(self) -> Page {
         let Self { items, keys_only, count, more, cut, revision } = self;
         let items = items.iter().map(|(key, item)| item.row(key).into_item(!keys_only)).collect();
-        Page::from_fields(items, count, more, cut, revision, None)
+        Page::from_fields(items, count, more, cut, revision, None, None)
     }
 }
 

@@ -42,6 +42,7 @@ impl CachedSortedScan {
 fn whole(scan: &Scan) -> Scan {
     let mut whole = scan.clone();
     (whole.after, whole.limit, whole.read, whole.min_revision) = (None, 0, None, None);
+    whole.checksum = None;
     whole
 }
 
@@ -89,7 +90,7 @@ impl State {
             all.span = scan.span.with_binary();
             page.omitted = Some(self.count_visible(&all) - texts).filter(|count| *count > 0);
         }
-        Ok(page)
+        Ok(with_checksum(page, scan))
     }
 
     /// Sorts the rows of all pages of a scan.
@@ -114,7 +115,7 @@ impl State {
         let rest = &rows[rows.partition_point(|(key, item)| !passes(scan, last, (key, item)))..];
         let rest = rest.iter().map(|(key, item)| (key, item));
         let rows = fill(scan, rest, &mut RequestWorkBudget::of(PAGE_LINE_BYTES));
-        Ok(Rows { revision: scan.revision, ..rows }.into_page())
+        Ok(with_checksum(Rows { revision: scan.revision, ..rows }.into_page(), scan))
     }
 
     /// Checks that the state after a revision is known.
@@ -199,6 +200,13 @@ impl State {
         let is_its = scan.span.has(key) && scan.visible.shows(key.as_str());
         let item = self.held_at(key, scan.revision).filter(|_| is_its);
         item.map(|item| Some((key, item))).ok_or(Refused::NoKey)
+    }
+}
+
+fn with_checksum(page: Page, scan: &Scan) -> Page {
+    match scan.checksum {
+        Some(initial) => page.into_checksum(initial),
+        None => page,
     }
 }
 

@@ -1,15 +1,22 @@
 //! etcd's Hash and HashKV calls: a checksum of this member's own copy of the keys.
 
+use common::client::Error;
+use common::ops::failure::ErrorCode;
+use common::ops::keys::Read;
+use common::ops::scan::{Page, Scan};
+
 use crate::api::keys::{self, ZERO};
 use crate::api::version::EtcdVersion;
 use crate::api::{cluster, kv};
 use crate::node::CallContext;
 use crate::proto::{HashKvRequest, HashKvResponse, HashRequest, HashResponse};
-use crate::proto::{Message, RangeRequest};
 use crate::status::Status;
 
 /// The compaction revision of a store that was never compacted.
 const NEVER: i64 = -1;
+
+/// As in etcd, the hash of an empty store is not 0, which JSON would omit.
+const INITIAL_HASH: u32 = 1;
 
 pub(crate) async fn hash(context: CallContext, _: HashRequest) -> Result<HashResponse, Status> {
     let HashKvResponse { header, hash, .. } = hash_kv(context, HashKvRequest::default()).await?;
@@ -21,32 +28,32 @@ pub(crate) async fn hash_kv(
     context: CallContext,
     HashKvRequest { revision }: HashKvRequest,
 ) -> Result<HashKvResponse, Status> {
-    let all = RangeRequest { key: ZERO.into(), range_end: ZERO.into(), ..RangeRequest::default() };
-    let mut rest = RangeRequest { revision, serializable: true, ..all };
-    let (mut page, latest) = kv::first_page(&context, &rest).await?;
-    if revision <= 0 {
-        rest.revision = latest.cast_signed();
-    }
-    // As in etcd, the hash of an empty store is not 0, which JSON would omit.
-    let mut hasher = crc32fast::Hasher::new_with_initial(1);
-    let mut encoded = Vec::new();
-    loop {
-        let pairs: Vec<_> = page.items.into_iter().map(keys::pair).collect();
-        for pair in &pairs {
-            encoded.clear();
-            pair.encode_length_delimited(&mut encoded).expect("a vector grows");
-            hasher.update(&encoded);
-        }
-        let Some(last) = pairs.last().filter(|_| page.cut) else { break };
-        rest.key = [&last.key, ZERO].concat().into();
-        (page, _) = kv::first_page(&context, &rest).await?;
+    let mut scan = Scan::new(keys::span(ZERO, ZERO)?);
+    scan.revision = u64::try_from(revision).ok().filter(|revision| *revision > 0);
+    (scan.read, scan.checksum) = (Some(Read::Stale), Some(INITIAL_HASH));
+    let (mut page, latest) = checksum_page(&context, scan.clone()).await?;
+    let hashed = page.revision.unwrap_or(latest);
+    while let Some(rest) = scan.rest(&page) {
+        (page, _) = checksum_page(&context, rest).await?;
     }
     let floor = cluster::node_status(&context).await?.raft.map(|raft| raft.floor);
     let is_3_6 = EtcdVersion::of(context.node.cluster_version()) == EtcdVersion::V3_6;
     Ok(HashKvResponse {
         header: context.node.header(latest),
-        hash: hasher.finalize(),
+        hash: page.checksum.unwrap_or(INITIAL_HASH),
         compact_revision: floor.filter(|floor| *floor > 1).map_or(NEVER, u64::cast_signed),
-        hash_revision: if is_3_6 { rest.revision } else { 0 },
+        hash_revision: if is_3_6 { hashed.cast_signed() } else { 0 },
     })
+}
+
+/// A daemon before 0.5.0 refuses `checksum`, and has to send the pairs.
+async fn checksum_page(context: &CallContext, mut scan: Scan) -> Result<(Page, u64), Error> {
+    match kv::read_locally(context, scan.clone()).await {
+        Err(error) if error.code() == Some(ErrorCode::BadRequest) => {
+            let initial = scan.checksum.take().unwrap_or(INITIAL_HASH);
+            let (page, latest) = kv::read_locally(context, scan).await?;
+            Ok((page.into_checksum(initial), latest))
+        }
+        outcome => outcome,
+    }
 }

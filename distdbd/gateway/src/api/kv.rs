@@ -61,7 +61,7 @@ fn scan_of(request: &RangeRequest) -> Result<Scan, Status> {
 
 /// With the revision of the state that has answered. The rare ways are boxed, because each call's
 /// future is copied several times.
-pub(super) async fn first_page(
+async fn first_page(
     context: &CallContext,
     request: &RangeRequest,
 ) -> Result<(Page, u64), Status> {
@@ -82,7 +82,10 @@ pub(super) async fn first_page(
 }
 
 /// Reads without a majority. As in etcd, it sees the writes that this member has answered.
-async fn read_locally(context: &CallContext, mut scan: Scan) -> Result<(Page, u64), Error> {
+pub(super) async fn read_locally(
+    context: &CallContext,
+    mut scan: Scan,
+) -> Result<(Page, u64), Error> {
     let known = context.node.revision();
     let stale = context.request_at(Request::Scan(scan.clone())).await;
     let is_behind = match &stale {

@@ -45,7 +45,7 @@ from_fields! {
     );
     MemberList(members: Vec<ListedMember>);
     Page(items: Vec<Item>, count: Option<u64>, more: bool, cut: bool, revision: Option<u64>,
-        omitted: Option<u64>);
+        omitted: Option<u64>, checksum: Option<u32>);
     PreferredZone(zone: Option<String>, changed: bool);
     Progressed(revision: u64, latest: u64, fresh: bool);
     Pruned(members: Vec<NodeName>, changed: bool);

@@ -48,13 +48,14 @@ impl List {
 
 impl Page {
     fn write(&self, to: &mut JsonObjectWriter) {
-        let Self { items, count, more, cut, revision, omitted } = self;
+        let Self { items, count, more, cut, revision, omitted, checksum } = self;
         to.objects("items", items, Item::write);
         to.some("count", count.as_ref());
         to.some("more", more.then_some(more));
         to.some("cut", cut.then_some(cut));
         to.some("revision", revision.as_ref());
         to.some("omitted", omitted.as_ref());
+        to.some("checksum", checksum.as_ref());
     }
 }
 
@@ -98,7 +99,7 @@ mod tests {
             let item = Item { lease: number.map(LeaseId), ..Item::new(key.clone(), value, 1, 2, 3) };
             let items = vec![item; usize::from(flag) * 2];
             let get = Get { conflict: flag, context: context.clone(), ..Get::of(items.first().cloned()) };
-            let page = Page { items: items.clone(), count: number, more: flag, cut: !flag, revision: number, omitted: number };
+            let page = Page { items: items.clone(), count: number, more: flag, cut: !flag, revision: number, omitted: number, checksum: flag.then_some(7) };
             let list = List { items, count: 2, more: flag, next: flag.then_some(key), context };
             for outcome in [Ok(Reply::Get(get.into())), Ok(Reply::List(list)), Ok(Reply::Page(page)), Err(Failure::bad_request("no"))] {
                 let header = Header::of("n1".parse().expect("a name"));

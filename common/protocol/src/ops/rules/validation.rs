@@ -28,6 +28,7 @@ impl Request {
             R::Put(put) => put.check(),
             R::Delete(delete) => delete.check(),
             R::Scan(it) if it.revision.and(it.at_ms).is_some() => Err(one_of("revision", "at_ms")),
+            R::Scan(it) if it.checksum.is_some() && it.limit > 0 => Err(one_of("checksum", "limit")),
             R::Txn(txn) => txn.check(),
             R::Transact(it) => it.check(),
             R::TransactFenced(it) => it.check(),

@@ -1,0 +1,64 @@
+//! The checksum of a scan's items, which the gateway reports as etcd's hash.
+//!
+//! It is the CRC-32 of the items as length-delimited `KeyValue` messages of etcd's API. Operators
+//! compare it between members of different versions, so it never changes.
+
+use crate::ops::bytes::{Base64Bytes, TextBytes};
+use crate::ops::item::Item;
+use crate::ops::scan::Page;
+
+impl Page {
+    /// Replaces the items with their checksum, which continues `initial`. The last item stays,
+    /// without its value, as the position of the next page.
+    #[doc(hidden)]
+    pub fn into_checksum(mut self, initial: u32) -> Self {
+        let (mut hasher, mut bytes) = (crc32fast::Hasher::new_with_initial(initial), Vec::new());
+        for item in &self.items {
+            bytes.clear();
+            let start = encode(item, &mut bytes);
+            hasher.update(&bytes[start..]);
+            hasher.update(&bytes[..start]);
+        }
+        let last = self.items.pop().map(|it| Item { value: None, value_b64: None, ..it });
+        Self { items: last.into_iter().collect(), checksum: Some(hasher.finalize()), ..self }
+    }
+}
+
+/// Appends the item's message, and then its length. Returns where that begins.
+fn encode(item: &Item, to: &mut Vec<u8>) -> usize {
+    let text = item.value.as_ref().map(TextBytes::as_bytes);
+    let value = text.or(item.value_b64.as_ref().map(Base64Bytes::as_bytes));
+    bytes_field(1, item.key.as_bytes(), to);
+    number_field(2, item.create_revision, to);
+    number_field(3, item.mod_revision, to);
+    number_field(4, item.version, to);
+    bytes_field(5, value.unwrap_or_default(), to);
+    number_field(6, item.lease.map_or(0, |lease| lease.0), to);
+    let length = to.len();
+    varint(length as u64, to);
+    length
+}
+
+fn bytes_field(number: u8, bytes: &[u8], to: &mut Vec<u8>) {
+    const LENGTH_DELIMITED: u8 = 2;
+    if !bytes.is_empty() {
+        to.push((number << 3) | LENGTH_DELIMITED);
+        varint(bytes.len() as u64, to);
+        to.extend_from_slice(bytes);
+    }
+}
+
+fn number_field(number: u8, value: u64, to: &mut Vec<u8>) {
+    if value != 0 {
+        to.push(number << 3);
+        varint(value, to);
+    }
+}
+
+fn varint(mut value: u64, to: &mut Vec<u8>) {
+    while value >= 0x80 {
+        to.push(value.to_le_bytes()[0] | 0x80);
+        value >>= 7;
+    }
+    to.push(value.to_le_bytes()[0]);
+}
