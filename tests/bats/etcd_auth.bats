@@ -156,6 +156,25 @@ switch_to() {
     answers_with '*etcd:bob*' ctl history b/3 -o json
 }
 
+@test "creates that arrive together are answered in order, and a refused one takes no id" {
+    start_with_users
+    create() { printf '{"create_request":{%s}}\n' "$(keys "$1")${2:+,\"watch_id\":$2}"; }
+    {
+        create a/0 && create b/denied && create a/1
+        create b/denied 500 && create a/500 500 && create a/twice 500
+        for n in {2..99}; do create "a/$n"; done
+        echo '{"cancel_request":{"watch_id":99}}'
+        create a/100
+    } >creates
+    as ann follow events watch @creates
+    eventually grep -q '"watch_id":"100"' events
+    [ "$(jq -r '.result.watch_id // 0' events | xargs)" = "0 -1 1 -1 500 -1 $(echo {2..99}) 99 100" ]
+    printf 'put a/%s v\n' 0 1 500 twice 64 99 100 | ctl batch
+    eventually grep -q "$(b64 a/100)" events
+    changes=$(jq -r '.result | select(.events) | "\(.watch_id // 0):\(.events[].kv.key | @base64d)"' events)
+    [ "$(xargs <<<"$changes")" = '0:a/0 1:a/1 500:a/500 64:a/64 100:a/100' ]
+}
+
 @test "a token works on every member, and ends with its password, its user, or authentication" {
     start_cluster 3
     start_gateway

@@ -22,6 +22,7 @@ pub mod newest;
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::kv::history::{Event, History};
@@ -58,7 +59,7 @@ pub struct Watch {
 #[derive(Debug)]
 struct OpenWatch {
     watch: Watch,
-    filter: WatchFilter,
+    filter: Arc<WatchFilter>,
     /// In raft mode, while it is catching up: where it continues.
     next: Option<HistoryPosition>,
     plan: Option<Box<WatchCatchUpPlan>>,
@@ -69,7 +70,8 @@ struct OpenWatch {
 /// All watches of a node.
 #[derive(Debug, Default)]
 pub struct Watches {
-    all: BTreeMap<RequestId, OpenWatch>,
+    /// Boxed, because ascending ids leave the nodes of the tree half empty.
+    all: BTreeMap<RequestId, Box<OpenWatch>>,
     names: BTreeMap<(u64, Id), RequestId>,
     live: BTreeMap<Mode, WatchGroups>,
     catching_up: BTreeSet<RequestId>,
@@ -110,7 +112,7 @@ impl Watches {
             self.names.insert((request.connection, id.clone()), request);
         }
         self.ranges += usize::from(span.is_some());
-        let filter = WatchFilter { previous: watch.previous, kinds, span };
+        let filter = Arc::new(WatchFilter { previous: watch.previous, kinds, span });
         let open = OpenWatch {
             watch,
             filter,
@@ -121,7 +123,7 @@ impl Watches {
         for mode in &open.watch.modes {
             self.live.entry(*mode).or_default().add(request, &open);
         }
-        self.all.insert(request, open);
+        self.all.insert(request, Box::new(open));
     }
 
     /// Begins a watch in raft mode at a revision, past or future.
@@ -154,7 +156,7 @@ impl Watches {
     pub fn forget(&mut self, request: RequestId) {
         let Some(open) = self.all.remove(&request) else { return };
         self.ranges -= usize::from(open.filter.span.is_some());
-        let OpenWatch { watch, next, .. } = &open;
+        let OpenWatch { watch, next, .. } = &*open;
         for mode in &watch.modes {
             self.live.entry(*mode).or_default().remove(request, &open);
         }
@@ -213,7 +215,7 @@ impl Watches {
     /// without `ids`, all its watches.
     pub(crate) fn sent_up_to(&self, connection: u64, ids: Option<&[Id]>) -> u64 {
         let id = |sequence| RequestId { connection, sequence };
-        let behind = self.catching_up.range(id(0)..=id(u64::MAX)).map(|it| &self.all[it]);
+        let behind = self.catching_up.range(id(0)..=id(u64::MAX)).map(|it| &*self.all[it]);
         let is_meant = |it: &&OpenWatch| {
             ids.is_none_or(|ids| it.watch.id.as_ref().is_some_and(|id| ids.contains(id)))
         };
@@ -244,7 +246,7 @@ impl Watches {
         }
         let (begun, mut full) = (notes.end(), BTreeMap::new());
         let mut fan_out = WatchFanOut::new(groups, |to, events: Events, revision| {
-            let OpenWatch { watch, unread, .. } = all.get_mut(&to).expect("it is live");
+            let OpenWatch { watch, unread, .. } = &mut **all.get_mut(&to).expect("it is live");
             unread.add(&events);
             if unread.is_much() {
                 awaiting_read.insert(to);

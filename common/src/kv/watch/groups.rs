@@ -1,6 +1,7 @@
 //! Groups of live watches that get the same lines.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::key::Key;
 use crate::kv::watch::OpenWatch;
@@ -25,8 +26,9 @@ pub(super) struct WatchFilter {
     pub(super) span: Option<Span>,
 }
 
-/// The watches of the same keys, by their options.
-type WatchGroup = BTreeMap<WatchFilter, BTreeSet<RequestId>>;
+/// The watches of the same keys, by their options. Even a map of one entry has room for eleven, so
+/// the options are not inline.
+type WatchGroup = BTreeMap<Arc<WatchFilter>, BTreeSet<RequestId>>;
 
 /// All groups of a mode.
 #[derive(Debug, Default)]
@@ -103,7 +105,7 @@ impl WatchGroups {
                 self.of_prefixes.entry(prefix.clone()).or_default()
             }
         };
-        group.entry(open.filter.clone()).or_default().insert(request);
+        group.entry(Arc::clone(&open.filter)).or_default().insert(request);
     }
 
     pub(super) fn remove(&mut self, request: RequestId, open: &OpenWatch) {
@@ -179,7 +181,7 @@ impl<'a, T: FnMut(RequestId, Events, u64)> WatchFanOut<'a, T> {
             for (filter, requests) in
                 group.iter().filter(|(it, _)| it.wants(change.kind, &change.key))
             {
-                self.add((text, is_prefix, filter), requests, change, metas);
+                self.add((text, is_prefix, &**filter), requests, change, metas);
             }
         }
     }

@@ -3,6 +3,11 @@
 //! Each watch of the client is a [`watcher`]. It is served by a *subscription*: a `watch_range` on
 //! one of the [`feeds`], which are connections to the daemon that many streams share.
 //!
+//! # Creates
+//!
+//! Consecutive creates are sent to the daemon together, on the assumption that it accepts them in
+//! order. If it does not, the later ones are taken back, and then sent one at a time.
+//!
 //! # Slow clients
 //!
 //! While the client has not read the last messages, events wait in the stream's inbox. If that
@@ -20,7 +25,7 @@
 mod feeds;
 mod watcher;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,7 +41,7 @@ use crate::metrics;
 use crate::node::caller::CallPrincipal;
 use crate::node::watch_inbox::{WatchFeedId, WatchFeedRequestId, WatchUpdate};
 use crate::node::{CallContext, NodeHandle};
-use crate::proto::{Event, WatchCreateRequest, WatchRequest, WatchResponse};
+use crate::proto::{Event, Message, WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::status::{Code, Status};
 use crate::wire::requests::RequestReader;
 use crate::wire::response::ResponseSink;
@@ -52,6 +57,10 @@ const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The most progress requests that wait. Further ones get no answer of their own.
 const PROGRESS_REQUESTS_MAX: usize = 64;
+
+/// The most creates that are under way together, and the size of each after the first.
+const CREATES_MAX: usize = 64;
+const CREATE_BYTES_MAX: usize = 1024;
 
 pub(crate) async fn watch(
     context: CallContext,
@@ -81,12 +90,13 @@ pub(crate) async fn watch(
         };
         tokio::select! {
             has_capacity = has_capacity => stream.on_update(has_capacity).await?,
-            request = request, if is_open && stream.creating.is_none() => match request? {
+            request = request, if is_open && stream.takes_requests() => match request? {
                 Some(request) => stream.on_request(request)?,
                 None => is_open = false,
             },
             Some(()) = retry => stream.on_retry()?,
         }
+        stream.serve_held()?;
         if inbox.is_empty() {
             stream.sink.flush();
         }
@@ -100,17 +110,20 @@ struct WatchStream {
     feeds: WatchFeedSubscriptions,
     watchers: BTreeMap<i64, Box<EtcdWatchState>>,
     paused: BTreeSet<i64>,
-    /// The watch whose create was not answered yet.
-    creating: Option<PendingWatch>,
+    /// The watches whose creates were not answered yet, in their order.
+    creating: VecDeque<PendingWatch>,
+    /// The requests that wait for these answers.
+    held: VecDeque<WatchRequest>,
     /// Where the search for a free id begins.
     next_id: i64,
     owed: Option<PendingProgressRequests>,
     retry_at: Option<Instant>,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct PendingWatch {
     id: i64,
+    request: WatchCreateRequest,
     /// The stream's `next_id` if the watch is created.
     next_id: i64,
     /// The latest revision that the client could know when it sent the request.
@@ -137,14 +150,56 @@ impl WatchStream {
             sink,
             watchers: BTreeMap::new(),
             paused: BTreeSet::new(),
-            creating: None,
+            creating: VecDeque::new(),
+            held: VecDeque::new(),
             next_id: 0,
             owed: None,
             retry_at: None,
         }
     }
 
+    fn takes_requests(&self) -> bool {
+        self.held.is_empty() && self.creating.len() < CREATES_MAX
+    }
+
     fn on_request(&mut self, request: WatchRequest) -> Result<(), Status> {
+        let short =
+            request.create_request.as_ref().filter(|it| it.encoded_len() <= CREATE_BYTES_MAX);
+        if let Some(id) = short.and_then(|create| self.admit(create.clone()).ok()) {
+            return self.subscribe(id);
+        }
+        self.held.push_back(request);
+        Ok(())
+    }
+
+    fn serve_held(&mut self) -> Result<(), Status> {
+        while self.creating.is_empty() {
+            let Some(request) = self.held.pop_front() else {
+                // An idle stream keeps no memory for them.
+                (self.creating, self.held) = Default::default();
+                break;
+            };
+            self.serve(request)?;
+        }
+        Ok(())
+    }
+
+    /// Takes back the creates after the first.
+    fn take_back_creates(&mut self) {
+        for PendingWatch { id, request, .. } in self.creating.split_off(1).into_iter().rev() {
+            self.remove(id);
+            let create_request = Some(request);
+            self.held.push_front(WatchRequest { create_request, ..WatchRequest::default() });
+        }
+    }
+
+    /// The number of unanswered creates before that of this watch, if that is unanswered.
+    fn creates_before(&self, id: i64) -> Option<usize> {
+        self.creating.iter().position(|it| it.id == id)
+    }
+
+    /// Serves a request after all earlier ones were answered.
+    fn serve(&mut self, request: WatchRequest) -> Result<(), Status> {
         if let Some(create) = request.create_request {
             match self.admit(create) {
                 Ok(id) => self.subscribe(id)?,
@@ -175,22 +230,23 @@ impl WatchStream {
             self.feeds.inbox.want_ticks();
         }
         let is_free = |id: &i64| !self.watchers.contains_key(id);
-        let chosen = (request.watch_id == 0).then(|| (self.next_id..).find(is_free)).flatten();
+        let next_id = self.creating.back().map_or(self.next_id, |it| it.next_id);
+        let chosen = (request.watch_id == 0).then(|| (next_id..).find(is_free)).flatten();
         let id = chosen.unwrap_or(request.watch_id);
-        let watcher = EtcdWatchState::new(&self.node, id, request)?;
+        let watcher = EtcdWatchState::new(&self.node, id, &request)?;
         if !is_free(&id) {
             return Err("mvcc: duplicate watch ID provided on the WatchStream".to_owned());
         }
         self.watchers.insert(id, Box::new(watcher));
-        let next_id = chosen.map_or(self.next_id, |id| id + 1);
-        self.creating = Some(PendingWatch { id, next_id, known: self.node.revision() });
+        let next_id = chosen.map_or(next_id, |id| id + 1);
+        self.creating.push_back(PendingWatch { id, request, next_id, known: self.node.revision() });
         Ok(id)
     }
 
     fn subscribe(&mut self, id: i64) -> Result<(), Status> {
-        let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
         // As in etcd, the user's permissions count only when the watch is created.
-        let is_new = self.creating.is_some_and(|it| it.id == id);
+        let is_new = self.creates_before(id).is_some();
+        let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
         let request = Request::WatchRange(watcher.request());
         let request = if is_new { self.caller.wrap(request) } else { request };
         watcher.subscription = Some(self.feeds.subscribe(&self.node.hub, id, request)?);
@@ -231,6 +287,7 @@ impl WatchStream {
     async fn on_update(&mut self, has_capacity: bool) -> Result<(), Status> {
         let Some((ticket, update)) = self.feeds.inbox.pop() else { return Ok(()) };
         match (update, self.feeds.watch_of(ticket)) {
+            (_, Some(id)) if self.creates_before(id) > Some(0) => self.take_back_creates(),
             (WatchUpdate::Begun(revision), Some(id)) => self.on_begun(id, revision),
             (WatchUpdate::Events { events, revision, more }, Some(id)) if has_capacity => {
                 self.on_events(id, events, (revision, more)).await?;
@@ -259,7 +316,8 @@ impl WatchStream {
 
     /// Answers the create of a watch, if that is due. Returns the revision of the answer.
     fn confirm(&mut self, id: i64, revision: u64) -> Option<u64> {
-        let creating = self.creating.take_if(|it| it.id == id)?;
+        self.creating.front().filter(|it| it.id == id)?;
+        let creating = self.creating.pop_front()?;
         self.next_id = creating.next_id;
         let revision = revision.max(creating.known);
         self.sink.push(&WatchResponse { created: true, ..self.response(id, revision) });
@@ -289,7 +347,7 @@ impl WatchStream {
     fn on_ended(&mut self, id: i64, failure: Failure) -> Result<(), Status> {
         let (code, floor) = (failure.code, failure.floor);
         let status = Status::from(Error::new(ErrorKind::Node(code), failure.message));
-        let is_new = self.creating.is_some_and(|it| it.id == id);
+        let is_new = self.creates_before(id).is_some();
         if code == ErrorCode::SlowConsumer || code == ErrorCode::Overloaded && !is_new {
             self.pause(id);
             return Ok(());
@@ -304,7 +362,8 @@ impl WatchStream {
             let (compact_revision, response) = (floor.get().cast_signed(), self.response(id, 0));
             self.sink.push(&WatchResponse { canceled: true, compact_revision, ..response });
         } else if is_new {
-            self.creating = None;
+            self.take_back_creates();
+            self.creating.clear();
             self.refuse(watcher::reason(&status));
         } else {
             let (cancel_reason, response) =

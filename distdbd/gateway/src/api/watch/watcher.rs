@@ -49,7 +49,7 @@ impl EtcdWatchState {
     pub(super) fn new(
         node: &NodeHandle,
         id: i64,
-        create: WatchCreateRequest,
+        create: &WatchCreateRequest,
     ) -> Result<Self, String> {
         let (key, end) =
             (if create.key.is_empty() { ZERO } else { &create.key }, &create.range_end[..]);
