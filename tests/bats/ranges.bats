@@ -10,6 +10,19 @@ result() {
     ctl call "$1" "$2" | jq -cr ".result | $3"
 }
 
+@test "a checksum continues from one scan to the next, and is refused where it would be partial" {
+    start_single
+    export DISTDB_NODE=node1
+    printf 'put %s v\n' a b c | ctl batch
+    first=$(result scan '{"end":"b","checksum":0}' .checksum)
+    whole=$(result scan '{"prefix":"","checksum":0}' '[.checksum, .items[].key, .items[].value]')
+    [ "$whole" = "[$(result scan "{\"start\":\"b\",\"checksum\":$first}" .checksum),\"c\",null]" ]
+    expect 65 ctl call scan '{"prefix":"","checksum":0,"limit":1}'
+    [[ $output == *'`checksum` and `limit`'* ]]
+    expect 65 ctl call transact '{"then":[{"op":"scan","key":"a","checksum":0}]}'
+    [[ $output == *'accepts no `checksum`'* ]]
+}
+
 @test "a general transaction through a follower is done once, and sees only keys in raft mode" {
     start_cluster 3
     DISTDB_NODE=$(other_than "$(leader)")

@@ -190,9 +190,9 @@ serves_version() {
     eventually have_one_state node1 node2 node3
 }
 
-# Each gateway at these URLs becomes ready, and stores a key with the lease 7.
+# Each gateway at these URLs becomes ready, and stores a key with the lease 7. Their hashes agree.
 gateways_write() {
-    local url value
+    local url value body hashes=()
     for url; do
         value=$url/$(of node1 status revision)
         eventually fetch /readyz --fail
@@ -200,6 +200,12 @@ gateways_write() {
             --data "$(jq -n --arg it "$value" '{key: "aw==", value: ($it | @base64), lease: 7}')"
         holds node1 k "$value"
     done
+    body="{\"revision\":$(ctl --node node1 put k last -v)}"
+    for url; do
+        eventually fetch /v3/maintenance/hashkv --fail --data "$body"
+        hashes+=("$(fetch /v3/maintenance/hashkv --data "$body" | jq -e .hash)")
+    done
+    [ "${hashes[0]}" = "${hashes[-1]}" ]
 }
 
 @test "the gateways of both versions serve beside the daemons of both, before and after finalizing" {

@@ -2,7 +2,7 @@
 //!
 //! An empty node asks all its seeds for their [`DiscoveryNodeInfo`]s, round after round. It joins if they have
 //! one cluster. To create one, for `init` or as the first of the initial members, it follows these
-//! rules. Spec: `ClusterFormation.tla`.
+//! rules. Spec: `Forming.tla`.
 //!
 //! 1. It becomes a *candidate*, and says so in its `DiscoveryNodeInfo` from then on.
 //! 2. It begins a new round. Each node that it asks remembers it, and names the earlier candidates,

@@ -107,7 +107,7 @@ pub struct Page {
     /// leaves out, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub omitted: Option<u64>,
-    /// With `checksum`: the CRC-32 up to the last item, which alone is returned, without its value.
+    /// With `checksum`: the CRC-32 so far. A page then has only its last item, without the value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checksum: Option<u32>,
 }

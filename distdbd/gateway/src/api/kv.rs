@@ -61,10 +61,7 @@ fn scan_of(request: &RangeRequest) -> Result<Scan, Status> {
 
 /// With the revision of the state that has answered. The rare ways are boxed, because each call's
 /// future is copied several times.
-async fn first_page(
-    context: &CallContext,
-    request: &RangeRequest,
-) -> Result<(Page, u64), Status> {
+async fn first_page(context: &CallContext, request: &RangeRequest) -> Result<(Page, u64), Status> {
     let scan = scan_of(request)?;
     if request.serializable {
         return Ok(Box::pin(read_locally(context, scan)).await?);
