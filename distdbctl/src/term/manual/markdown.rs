@@ -71,7 +71,12 @@ pub(crate) fn spans(mut text: &str) -> Vec<(&str, bool)> {
         let between = |mark| marked.strip_prefix(mark)?.split_once(mark);
         let found = between("`").or(between("**")).or(link(marked).map(|(it, _, rest)| (it, rest)));
         let (inner, rest) = found.unwrap_or(marked.split_at(1));
-        spans.extend([(plain, false), (inner, found.is_some())]);
+        spans.push((plain, false));
+        if marked.starts_with("**") && found.is_some() {
+            spans.extend(self::spans(inner).into_iter().map(|(text, _)| (text, true)));
+        } else {
+            spans.push((inner, found.is_some()));
+        }
         text = rest;
     }
     spans.push((text, false));
@@ -96,6 +101,12 @@ mod tests {
             |(text, is_bold)| if is_bold { format!("<{text}>") } else { String::from(text) };
         let line = spans("`a*` **b** [c(7)](c.md) [KEY] '*'").into_iter().map(shown);
         assert_eq!(line.collect::<String>(), "<a*> <b> <c(7)> [KEY] '*'");
+    }
+
+    #[test]
+    fn links_and_code_lose_their_marks_in_bold_text_too() {
+        let bold = [("a ", true), ("b", true), (" ", true), ("c", true)];
+        assert_eq!(spans("**a [b](b.md) `c`**"), bold);
     }
 
     #[test]
