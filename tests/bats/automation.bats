@@ -44,6 +44,8 @@ probes() {
     start_cluster 2
     export DISTDB_NODE=node2
     changes_once member transfer "$(other_than "$(leader node2)")"
+    expect 0 ctl member seats 2
+    [[ $stderr == *'two voters tolerate no failure'* ]]
     changes_once member seats 5
     changed false upgrade finalize
     changed true member rotate-key

@@ -36,6 +36,7 @@ prepare() {
     eventually grep -q 'no variables are left' said
     ctl put app/A_B 3
     eventually has_lines runs 2
+    grep -q 'did not end within --kill-after' said
     kill "$helper"
     wait "$helper" || code=$?
     [[ $code == 143 && $(xargs <runs) == '1 3' ]]

@@ -102,7 +102,7 @@ pub struct AgentEnrolRequest {
 pub enum AgentEnrolRejection {
     #[error(
         "this agent was revoked, was replaced, or has expired; restart it with a new token from \
-         distdbctl member invite --agent ROLE"
+         distdbctl member invite --agent ROLE, one that it has never been started with"
     )]
     Revoked,
     #[error("{}", .0.to_string().replace("member invite", "member invite --agent ROLE"))]

@@ -17,13 +17,19 @@ pub(crate) const LOOK_PAUSE: Duration = Duration::from_millis(20);
 pub(crate) struct ProcessTreeShutdown {
     left: BTreeSet<Pid>,
     kill_at: Instant,
+    has_killed: bool,
 }
 
 impl ProcessTreeShutdown {
     pub(crate) fn begin(command: Pid, grace_period: Duration) -> Self {
         let left = descendants::of(command).into_iter().chain([command]).collect();
         ForwardedSignal::to_group(Signal::SIGTERM).send(command);
-        Self { left, kill_at: Instant::now() + grace_period }
+        Self { left, kill_at: Instant::now() + grace_period, has_killed: false }
+    }
+
+    /// Whether a process has outlived the grace period.
+    pub(crate) fn has_killed(&self) -> bool {
+        self.has_killed
     }
 
     pub(crate) fn is_complete(&mut self) -> bool {
@@ -36,6 +42,7 @@ impl ProcessTreeShutdown {
         if self.kill_at <= Instant::now() {
             self.left.extend(self.left.clone().into_iter().flat_map(descendants::of));
             self.left.retain(|pid| kill(*pid, Signal::SIGKILL).is_ok());
+            self.has_killed |= !self.left.is_empty();
         }
         self.left.is_empty()
     }

@@ -204,7 +204,10 @@ impl AgentUplink {
         let token = self.applicant.token.as_ref().filter(|it| it.cluster == known.cluster);
         let invitation = token.map(|it| it.invitation).or(known.invitation);
         if invitation != known.invitation {
-            tracing::warn!("this agent is enrolled already, and will never use this token");
+            tracing::warn!(
+                "this agent is enrolled already, and will never use this token; to change its \
+                 role, run distdbctl member revoke, and only then give it another token"
+            );
         }
         self.remember(Some(StoredAgentEnrolment { invitation, members, secret, ..known }));
     }

@@ -48,6 +48,10 @@ pub(crate) fn open(
     }
     let (time, hash) = (show_unix_ms(contents.unix_ms), format!("{hash:016x}"));
     tracing::info!(revision, %time, %hash, "restored a backup, and created a new cluster");
+    tracing::info!(
+        "agents need new tokens, and member seats and leader-zone must be set again; see \
+         distdbctl help restore"
+    );
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     if args.restore_only && contents.broadcast.keys() > 0 {
         tracing::warn!(
@@ -100,7 +104,8 @@ fn wanted(args: &DaemonArgs, path: &Path) -> Result<Option<(Restored, Vec<Doubt>
             return Err(DaemonError::Configuration(anyhow!(why)));
         }
         tracing::warn!(
-            "--restore is ignored: {why}. Remove the flag, or a reinstall creates a second cluster"
+            "--restore is ignored: {why}. Remove the flag, or a reinstall creates a second cluster. \
+             To restore, stop all members and move their data aside; see distdbctl help restore"
         );
         return Ok(None);
     }

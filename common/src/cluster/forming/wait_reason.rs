@@ -7,7 +7,7 @@ use crate::identity::{ClusterId, NodeName};
 pub enum BootstrapWaitReason {
     #[error(
         "waiting for a cluster at the addresses of --join{}; to create a new one, run distdbctl \
-         init on one machine",
+         init on one machine; to bring back a lost one, see distdbctl help restore",
         aside(.0)
     )]
     Init(Option<String>),

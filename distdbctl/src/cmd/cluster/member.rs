@@ -31,6 +31,9 @@ const SECRET_WARNING: &str = "if the removed machine had the cluster's secret, i
     and can join again; to rotate it, run distdbctl secret add NEW and distdbctl secret remove \
     OLD (see distdbctl help cluster)";
 
+const TWO_SEATS_WARNING: &str =
+    "two voters tolerate no failure: the cluster stops if either does; use 3 or 5";
+
 pub(crate) fn member(member: MemberCommand) -> Result<PreparedRequest, CliError> {
     Ok(match member {
         MemberCommand::Invite { name, uses, ttl, observer, agent: None } => {
@@ -45,8 +48,10 @@ pub(crate) fn member(member: MemberCommand) -> Result<PreparedRequest, CliError>
         MemberCommand::Agents => return Err(CliError::usage("agents is not allowed in a batch")),
         MemberCommand::Revoke { name, if_exists } => agents::revoke(name).if_exists(if_exists),
         MemberCommand::Seats { seats } => {
-            let to_output =
-                |reply: Settings| CommandOutput::new(TextOutput::plain(reply.seats), reply);
+            let to_output = move |reply: Settings| {
+                let warning = (seats == Some(2)).then(|| TWO_SEATS_WARNING.to_owned());
+                CommandOutput::new(TextOutput::plain(reply.seats), reply).with_warning(warning)
+            };
             PreparedRequest::new(
                 Request::MemberSeats(Seats { seats: seats.map(Into::into) }),
                 to_output,

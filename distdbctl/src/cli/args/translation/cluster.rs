@@ -215,7 +215,7 @@ pub(super) fn restore(line: &mut RewritableCommandLine) -> CliTranslationResult 
     let directory = line.value(&["--data-dir"]).map(|it| format!(" --data-dir {}", quoted(&it)));
     let (directory, file) = (directory.unwrap_or_default(), quoted(&file));
     lacking(
-        "distdbd restores a backup, and becomes the first node of a new cluster",
+        "distdbd restores a backup into a new cluster; distdbctl help restore has all steps",
         format!("use: distdbd --node {node} --listen {address}{directory} --restore {file}"),
     )
 }

@@ -95,6 +95,12 @@ impl<'a> RestartableCommand<'a> {
             while !shutdown.is_complete() || self.exit.is_none() {
                 self.wait(None, Some(Instant::now() + LOOK_PAUSE));
             }
+            if shutdown.has_killed() {
+                self.output.note(
+                    "warning: the command did not end within --kill-after, and was killed; allow \
+                     for its shutdown, and for any --drain",
+                );
+            }
         } else {
             // Its orphans are known only by their process group.
             while killpg(pid, Signal::SIGKILL).is_ok() && began.elapsed() < KILL_MAX {

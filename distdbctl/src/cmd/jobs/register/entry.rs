@@ -41,8 +41,8 @@ const TRIAL: Duration = Duration::from_secs(2);
 
 const TAKEN: CliErrorCode = CliErrorCode::Node(ErrorCode::ConditionFailed);
 
-const COLLISION: &str = "another process has registered it (machines that share a node, as with \
-    --host, each need their own --instance NAME, or an agent; see distdbctl help agents)";
+const COLLISION: &str = "another process has registered it (machines that share a node or a \
+    host name, as with --host, each need their own --instance NAME; see distdbctl help agents)";
 
 /// The refusals of an unlogged lease by a cluster that is not finalized, and by an older daemon.
 const TOO_NEW: [CliErrorCode; 2] =
