@@ -26,9 +26,9 @@ pub(super) struct WatchFilter {
     pub(super) span: Option<Span>,
 }
 
-/// The watches of the same keys, by their options. Even a map of one entry has room for eleven, so
-/// the options are not inline.
-type WatchGroup = BTreeMap<Arc<WatchFilter>, BTreeSet<RequestId>>;
+/// The watches of the same keys, sorted by their options. Most have one entry, and a map would
+/// have room for eleven.
+type WatchGroup = Vec<(Arc<WatchFilter>, BTreeSet<RequestId>)>;
 
 /// All groups of a mode.
 #[derive(Debug, Default)]
@@ -105,7 +105,13 @@ impl WatchGroups {
                 self.of_prefixes.entry(prefix.clone()).or_default()
             }
         };
-        group.entry(Arc::clone(&open.filter)).or_default().insert(request);
+        match group.binary_search_by(|(filter, _)| filter.cmp(&open.filter)) {
+            Ok(at) => group[at].1.extend([request]),
+            Err(at) => {
+                group.reserve_exact(usize::from(group.is_empty()));
+                group.insert(at, (Arc::clone(&open.filter), [request].into()));
+            }
+        }
     }
 
     pub(super) fn remove(&mut self, request: RequestId, open: &OpenWatch) {
@@ -137,7 +143,7 @@ impl WatchGroups {
 
     pub(super) fn requests(&self) -> impl Iterator<Item = RequestId> {
         let groups = self.of_keys.values().chain(self.of_prefixes.values());
-        groups.flat_map(BTreeMap::values).flatten().copied()
+        groups.flatten().flat_map(|(_, requests)| requests).copied()
     }
 
     /// The groups that follow a key, each with its key or prefix.
@@ -154,10 +160,11 @@ impl WatchGroups {
 
 /// Returns whether the group is empty now.
 fn leave(group: &mut WatchGroup, filter: &WatchFilter, request: RequestId) -> bool {
-    if let Some(requests) = group.get_mut(filter) {
+    if let Ok(at) = group.binary_search_by(|(other, _)| (**other).cmp(filter)) {
+        let (_, requests) = &mut group[at];
         requests.remove(&request);
         if requests.is_empty() {
-            group.remove(filter);
+            group.remove(at);
         }
     }
     group.is_empty()
