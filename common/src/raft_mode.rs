@@ -207,7 +207,7 @@ impl Protocol for RaftMode {
             self.clients.on_lag(now, &mut RaftResponder::early(&self.replica, effects));
         }
         self.clients.reading.go_on(&mut self.replica, effects);
-        self.replica.take_snapshot(effects);
+        self.replica.take_snapshot(now, effects);
         self.plan_maintenance(now);
         self.report_agents(now, effects);
         self.trace_state(before, effects);

@@ -12,6 +12,7 @@ use crate::raft::log::{Entry, Payload};
 use crate::raft::message::Message;
 use crate::raft::progress::{FollowerProgress, ReplicationPace};
 use crate::raft::{Effects, Raft, RaftRole, SendTiming};
+use crate::storage::FreeSpace;
 use crate::storage::snapshot::{Kind, is_due, is_passed};
 use crate::term::{EntryId, Index};
 use crate::time::Time;
@@ -37,6 +38,11 @@ const TRIMMED_MAX: u64 = 8_192;
 /// So many voters reach the limit in bytes at different entries, each a tenth before the next.
 const STAGGERED: u64 = 4;
 
+/// About what a disk takes in a second. Each of those voters waits until the one before it has
+/// probably written its snapshot, but no longer than [`TURN_MAX`].
+const WRITTEN_BYTES_PER_SECOND: u64 = 128 * 1024 * 1024;
+const TURN_MAX: Duration = Duration::from_secs(15);
+
 /// The snapshots on the disk, and those being sent.
 #[derive(Debug)]
 pub(super) struct SnapshotTracker {
@@ -52,6 +58,8 @@ pub(super) struct SnapshotTracker {
     pub(super) bytes: u64,
     /// Whether to take one before it is due.
     is_wanted: bool,
+    /// Since when one is due, but waits for its turn.
+    due_since: Option<Time>,
     /// The commands and configurations applied since the last snapshot, in bytes.
     pub(super) applied_bytes: u64,
     /// The number of snapshots of causal mode written since the last one.
@@ -71,8 +79,19 @@ enum SnapshotTransfer {
 impl SnapshotTracker {
     pub(super) fn of(index: Index) -> Self {
         let (writing, bytes, is_wanted, applied_bytes, passed, sending) = Default::default();
-        let (finished_at, cut) = (index, Index(0));
-        Self { index, finished_at, cut, writing, bytes, is_wanted, applied_bytes, passed, sending }
+        let (finished_at, cut, due_since) = (index, Index(0), None);
+        Self {
+            index,
+            finished_at,
+            cut,
+            writing,
+            bytes,
+            is_wanted,
+            due_since,
+            applied_bytes,
+            passed,
+            sending,
+        }
     }
 
     /// A member has connected again: an earlier transfer to it is most likely lost.
@@ -129,29 +148,47 @@ impl SnapshotTracker {
 impl Raft {
     /// Whether enough was applied since the last snapshot to take one now. Returns the last applied
     /// entry, and the members there.
-    pub(crate) fn begin_snapshot(&mut self) -> Option<(EntryId, Configuration)> {
+    pub(crate) fn begin_snapshot(&mut self, now: Time) -> Option<(EntryId, Configuration)> {
         let index = self.last_applied;
         let every = self.config.snapshot_every;
         // Members take snapshots at different entries: they may share a disk, and a majority should
         // not be slow at the same time.
         let after = every - self.config.node.0 % (every / 4).max(1);
         let behind = index.0 - self.snapshots.index.0;
-        let rank = self.configuration().voters().position(|it| it == self.config.node);
-        let head_start = self.snapshots.applied_bytes / 10 * (rank.unwrap_or(0) as u64 % STAGGERED);
+        let head_start = self.snapshots.applied_bytes / 10 * self.snapshot_rank();
         let applied = (self.snapshots.applied_bytes + head_start, self.config.keeping.log_bytes);
         let is_state_shorter = self.is_state_shorter();
         if is_state_shorter && behind == 0 {
             self.release_log(0);
         }
-        let is_due = is_due(self.machine.bytes, (behind, after), applied, self.free_space)
-            || behind > 0 && (self.snapshots.is_wanted || is_state_shorter);
-        if !is_due || self.snapshots.writing.is_some() {
+        let is_due = is_due(self.machine.bytes, (behind, after), applied, self.free_space);
+        let due_since = self.snapshots.due_since.take().unwrap_or(now);
+        let is_needed = behind > 0 && (self.snapshots.is_wanted || is_state_shorter);
+        if !(is_due || is_needed) || self.snapshots.writing.is_some() {
+            return None;
+        }
+        if !is_needed && now.since(due_since) < self.snapshot_delay() {
+            self.snapshots.due_since = Some(due_since);
             return None;
         }
         (self.snapshots.writing, self.snapshots.is_wanted) = (Some(index), false);
         (self.snapshots.applied_bytes, self.snapshots.bytes) = (0, self.machine.saved_bytes);
         let last = self.log.id_at(index).expect("what is applied is in the log, or its base");
         Some((last, self.configurations.at(index).clone()))
+    }
+
+    /// The higher it is, the earlier this node takes its snapshots.
+    fn snapshot_rank(&self) -> u64 {
+        let position = self.configuration().voters().position(|it| it == self.config.node);
+        position.unwrap_or(0) as u64 % STAGGERED
+    }
+
+    /// A compaction shrinks the state, and so makes a snapshot due on all members at once.
+    fn snapshot_delay(&self) -> Duration {
+        let ranks = STAGGERED.min(self.configuration().voters().count() as u64);
+        let earlier = ranks.saturating_sub(1 + self.snapshot_rank());
+        let turn = (self.machine.saved_bytes / WRITTEN_BYTES_PER_SECOND).min(TURN_MAX.as_secs());
+        Duration::from_secs(if self.free_space == FreeSpace::Free { earlier * turn } else { 0 })
     }
 
     /// Whether a snapshot would be shorter than the log that a member with a full disk lacks. Such

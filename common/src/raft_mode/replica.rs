@@ -443,8 +443,8 @@ impl Replica {
 
     /// Takes a snapshot if one is due. It is a clone that shares its data with the state, and is
     /// written while the node goes on.
-    pub(super) fn take_snapshot(&mut self, effects: &mut Effects) {
-        if let Some((last, configuration)) = self.raft.begin_snapshot() {
+    pub(super) fn take_snapshot(&mut self, now: Time, effects: &mut Effects) {
+        if let Some((last, configuration)) = self.raft.begin_snapshot(now) {
             effects.observe(Event::TakeSnapshot { index: last.index.0 });
             let snapshot = Snapshot { last, configuration, state: self.state.clone() };
             effects.task(Task::WriteSnapshot(Box::new(snapshot)));

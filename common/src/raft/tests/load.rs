@@ -145,6 +145,19 @@ fn all_keep_old_entries_in_memory_while_a_member_lacks_them() {
 }
 
 #[test]
+fn voters_take_turns_if_a_large_snapshot_is_due_on_all_at_once() {
+    let mut cluster = lagging();
+    (0..2).for_each(|_| cluster.beat(1));
+    apply(&mut cluster, 3);
+    let waits = cluster.nodes.values_mut().map(|raft| {
+        raft.take_snapshots_often();
+        raft.machine.saved_bytes = 512 * 1024 * 1024;
+        (0..60).find(|it| raft.begin_snapshot(Time(Duration::from_secs(*it))).is_some())
+    });
+    assert_eq!(waits.collect::<Vec<_>>(), [Some(8), Some(4), Some(0)]);
+}
+
+#[test]
 fn a_leader_that_has_dropped_entries_first_takes_a_snapshot_that_covers_them() {
     let mut cluster = lagging();
     // As if node 3 had joined later.
@@ -153,7 +166,7 @@ fn a_leader_that_has_dropped_entries_first_takes_a_snapshot_that_covers_them() {
     let is_sent = |it: &Cluster| it.tasks.iter().any(|(_, it)| matches!(it, Task::SendSnapshot(_)));
     assert!(!is_sent(&cluster));
     let leader = cluster.nodes.get_mut(&2).expect("it is up");
-    let (last, _) = leader.begin_snapshot().expect("it is wanted");
+    let (last, _) = leader.begin_snapshot(Time::default()).expect("it is wanted");
     cluster.step(2, Input::SnapshotWritten(last.index.0));
     assert!(is_sent(&cluster));
 }
