@@ -26,6 +26,9 @@ use crate::tls::TlsSession;
 /// for the deletion of a prefix in broadcast mode.
 const BACKLOG_BYTES_MAX: usize = 256 * 1024 * 1024;
 
+/// If the rate is limited, the next slice makes up for a timer that was up to this late.
+const TIMER_LATENESS_MAX: Duration = Duration::from_millis(20);
+
 /// Shared by the driver and the link's writer. The socket is shut down when both have dropped it.
 #[derive(Debug)]
 pub(super) struct LinkSender {
@@ -178,7 +181,7 @@ impl LinkSender {
             state.backlog.take_turn(&mut frames);
             state.sealed = self.tls.seal(&frames).into();
         }
-        state.not_before.take_if(|time| *time <= Instant::now());
+        let was_due = state.not_before.take_if(|time| *time <= Instant::now());
         if state.sealed.is_empty() || state.not_before.is_some() {
             return Ok(());
         }
@@ -188,7 +191,9 @@ impl LinkSender {
             Ok(sent) if sent == state.sealed.len() && rate.is_none() => state.sealed = Bytes::new(),
             Ok(sent) => {
                 state.sealed.advance(sent);
-                state.not_before = rate.map(|rate| Instant::now() + rate.time_for(sent));
+                let was_due = was_due.filter(|time| time.elapsed() < TIMER_LATENESS_MAX);
+                state.not_before =
+                    rate.map(|rate| was_due.unwrap_or_else(Instant::now) + rate.time_for(sent));
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             Err(error) => return Err(error),
