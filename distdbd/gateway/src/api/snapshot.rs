@@ -6,6 +6,7 @@ use bytes::Bytes;
 use common::backup::format::etcd_padding;
 use common::client::decode;
 use common::ops::backup::{BackedUp, Backup, BackupMore, BackupPiece};
+use common::ops::bytes::Base64Bytes;
 use common::ops::frame;
 use common::ops::keys::Read;
 use common::ops::request::{Call, Request};
@@ -14,7 +15,8 @@ use distdb_client::tokio::NodeLineReader;
 use ring::digest::{self, SHA256, SHA256_OUTPUT_LEN};
 use tokio::io::AsyncWriteExt;
 use tokio::net::unix::OwnedWriteHalf;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
 use crate::api::version::EtcdVersion;
@@ -32,6 +34,8 @@ const PIECE_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// How long to wait for a majority. An election takes less.
 const MAJORITY_TIME_MAX: Duration = Duration::from_secs(2);
+
+const UNHASHED_PIECES_MAX: usize = 8;
 
 pub(crate) async fn snapshot(
     context: CallContext,
@@ -53,11 +57,11 @@ pub(crate) async fn snapshot(
         blob: Bytes::copy_from_slice(blob),
         version: version.to_owned(),
     };
-    let (mut hash, mut length) = (digest::Context::new(&SHA256), 0);
+    let (hasher, mut length) = (BackgroundHasher::new(), 0);
     loop {
         let bytes = piece.data_b64.as_bytes();
-        hash.update(bytes);
         length += bytes.len() as u64;
+        hasher.update(piece.data_b64.clone()).await?;
         let sent = timeout(PIECE_TIME_MAX, sink.send(&response(bytes, SHA256_OUTPUT_LEN))).await;
         sent.map_err(|_| Status::own(Code::DeadlineExceeded, "the snapshot is not being read"))?;
         if !piece.more {
@@ -66,6 +70,7 @@ pub(crate) async fn snapshot(
         piece = source.fetch(Call::new(Request::BackupMore(BackupMore::new()))).await?;
     }
     let padding = etcd_padding(length);
+    let mut hash = hasher.finish().await?;
     hash.update(padding);
     if is_current {
         // This only resets the age of the last backup.
@@ -74,6 +79,35 @@ pub(crate) async fn snapshot(
     }
     sink.push(&response(&[padding, hash.finish().as_ref()].concat(), 0));
     Ok(())
+}
+
+/// Computes SHA-256 on another thread: it takes longer than all other work on a piece.
+struct BackgroundHasher {
+    pieces: mpsc::Sender<Base64Bytes>,
+    thread: JoinHandle<digest::Context>,
+}
+
+impl BackgroundHasher {
+    fn new() -> Self {
+        let (pieces, mut queue) = mpsc::channel::<Base64Bytes>(UNHASHED_PIECES_MAX);
+        let thread = spawn_blocking(move || {
+            let mut hash = digest::Context::new(&SHA256);
+            while let Some(piece) = queue.blocking_recv() {
+                hash.update(piece.as_bytes());
+            }
+            hash
+        });
+        Self { pieces, thread }
+    }
+
+    async fn update(&self, piece: Base64Bytes) -> Result<(), Status> {
+        self.pieces.send(piece).await.map_err(|_| Status::STOPPED)
+    }
+
+    async fn finish(self) -> Result<digest::Context, Status> {
+        drop(self.pieces);
+        self.thread.await.map_err(|_| Status::STOPPED)
+    }
 }
 
 /// A backup belongs to one connection. Nothing is retried, because that could skip a piece.
