@@ -40,6 +40,7 @@ gateway=user
 backup=no
 history_events=0
 extra_flags=()
+patience=30
 
 launch() {
     "$@" >>"$scene/log" 2>&1 </dev/null &
@@ -63,9 +64,9 @@ end_scene() {
 }
 
 patiently() {
-    local deadline=$((SECONDS + 30))
+    local deadline=$((SECONDS + patience))
     until "$@" >/dev/null 2>&1; do
-        [ $SECONDS -lt $deadline ] || { echo "not within 30 s: $*" && tail "$scene/log" && return 1; } >&2
+        [ $SECONDS -lt $deadline ] || { echo "not within $patience s: $*" && tail "$scene/log" && return 1; } >&2
         sleep 0.05
     done
 }
@@ -131,11 +132,17 @@ play() {
     done
 }
 
-# catch_up KEYS MB/S [LINK]: a voter returns to so many keys of 10 KB and as much history, while the
-# writes go on. LINK limits its rate. The figures are the snapshots that it installs, its seconds, the
-# MB/s that were written, and the leader's peak memory in MB before and meanwhile.
+# Whether the leader has dropped its first entries. It keeps 32 MiB, and each has 500 KB.
+has_cut_log() {
+    [ "$(ctl call status | jq .result.snapshot_index)" -gt 150 ]
+}
+
+# catch_up KEYS MB/S HISTORY [LINK]: a voter returns to so many keys of 10 KB, while the writes go
+# on. LINK limits its rate. The figures are the snapshots that it installs, its seconds, the MB/s
+# that were written, and the leader's peak memory in MB before and meanwhile.
 catch_up() {
-    local members=3 extra_flags=(--enable-faults --quota 8G) leader begun revision before seconds=failed
+    local members=3 extra_flags=(--enable-faults --quota 8G --history-size "$3")
+    local leader begun revision before seconds=failed
     count=$(jq -n "[$1 * $SIZE | round, 50] | max")
     install -d -o "$daemon_user" "$scene"
     start_distdb
@@ -143,8 +150,9 @@ catch_up() {
     { kill -KILL "${pids[4]}" && wait "${pids[4]}"; } 2>/dev/null || true
     patiently "$reference/etcdctl" --endpoints "$loopback:24791" get ready
     etcd_load --scene fill "$count" 10000 "${pids[0]}" "$loopback:24791"
-    [ -z "${3:-}" ] || ctl fault rate node3 "$3" >/dev/null
+    [ -z "${4:-}" ] || ctl fault rate node3 "$4" >/dev/null
     launch etcd_load --scene steady "$(jq -n "$2 * 100 | round")" 10000 "${pids[0]}" "$loopback:24791"
+    patience=300 patiently has_cut_log
     before=$(awk '/^VmHWM/ { print int($2 / 1000) }' "$leader/status")
     echo 5 >"$leader/clear_refs"
     begun=$EPOCHREALTIME revision=$(ctl call status | jq .result.revision)
@@ -213,9 +221,9 @@ packaged_rows() {
 
 catchup_rows() {
     [ "$times" = 1 ] || return 0
-    catch_up 7000 7.5 10M
+    catch_up 7000 7.5 8M 10M
     row 1 "snapshots for a voter, $((count / 100)) MB, writes at 75 % of its link" '<=' 2
-    catch_up 100000 "${WRITES:-30}"
+    catch_up 100000 "${WRITES:-30}" 1G
     row 1 "snapshots for a voter, $((count / 100)) MB and full history" '<=' 2
     row 2 'time until it has caught up, s'
     row 3 'written meanwhile, MB/s'
