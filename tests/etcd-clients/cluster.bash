@@ -98,7 +98,7 @@ roll_cluster() {
     eventually prints ok http "${urls[1]}/livez"
     eventually prints ok http "${urls[1]}/readyz"
     expect OK on 1 put early write
-    expect '*"etcdcluster":"3.5.0"*' http "${urls[1]}/version"
+    expect '*"etcdcluster":"3.6.0"*' http "${urls[1]}/version"
     eventually prints '*' ctl 1 upgrade finalize
     eventually prints '*"etcdcluster":"3.6.0"*' http "${urls[1]}/version"
     eventually prints ok http "${urls[1]}/readyz"
