@@ -26,6 +26,9 @@ use crate::check::raft::RaftChecks;
 /// replace members, to catch up with a snapshot.
 const HEALING_TIMEOUTS_MAX: u32 = 60;
 
+/// A member whose links kept breaking gets its vote only after so many more.
+const PROBATION_TIMEOUTS_MAX: u32 = 60;
+
 /// In so many election timeouts a leader that dies is replaced: the first passes in silence, and votes
 /// may be split several times.
 const ELECTION_MAX: u32 = 12;
@@ -261,7 +264,8 @@ impl World {
 
     /// Liveness: a leader is elected, and all that is up belongs to one cluster.
     pub(super) fn become_one(&mut self) -> Result<(), Violation> {
-        let until = self.now + self.profile.pace.election_timeout * HEALING_TIMEOUTS_MAX;
+        let timeouts = HEALING_TIMEOUTS_MAX + PROBATION_TIMEOUTS_MAX;
+        let until = self.now + self.profile.pace.election_timeout * timeouts;
         while self.trouble().is_some() {
             let step = self.now + self.profile.pace.heartbeat_interval;
             if step > until {
