@@ -147,6 +147,17 @@ has_chains() {
     eventually is_followed
 }
 
+@test "a node that comes back without a log ends the backup, and is not waited for" {
+    start_single
+    ctl put lost v
+    follow
+    kill_node node1
+    mode=broadcast data_dir=other start_single
+    eventually grep -q "not part of this cluster's history" follow.log
+    wait "$helper" || code=$?
+    [ "$code" = 78 ]
+}
+
 @test "zeros at the end are no damage; a cut in older changes is, and hides no other chain" {
     start_single
     follow --keep 1h:1s
