@@ -191,6 +191,7 @@ fn run(args: &DaemonArgs) -> Result<(), DaemonError> {
         return agent::run(args, &data_dir, (&socket_dir, access), descriptors);
     }
     let seeds = seeds::for_member(args, &data_dir).map_err(DaemonError::Configuration)?;
+    startup::warn_of_needless_moved(args, &data_dir);
     if args.check_config {
         return check_config::check(args, &data_dir, (&socket_path, &access), &seeds);
     }

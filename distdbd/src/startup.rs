@@ -7,6 +7,7 @@ pub(crate) mod check_config;
 pub(crate) mod recover;
 pub(crate) mod restore;
 
+use std::fs::File;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -21,7 +22,8 @@ use common::storage::Disk;
 use common::time::micros;
 
 use crate::args::{DaemonArgs, FsyncMode};
-use crate::disk::integrity::twin_mark;
+use crate::directories::LOCK;
+use crate::disk::integrity::{copy_detection, twin_mark};
 use crate::disk::keyring::Keyring;
 use crate::disk::{self, DataDir, nocow_conversion, other_data};
 use crate::join::seeds::JoinSeeds;
@@ -63,6 +65,19 @@ pub(crate) fn check_way_in(args: &DaemonArgs, seeds: &JoinSeeds) -> Result<(), D
          distdbd --node {node} --listen {listen} --join TOKEN\n\
          With --secret-file, all machines have the same flags; see distdbctl help cluster"
     )))
+}
+
+/// Warns of a `--moved` that was left in the settings. Call it before the directory is opened,
+/// which marks a copy as the original.
+pub(crate) fn warn_of_needless_moved(args: &DaemonArgs, path: &Path) {
+    let is_original = |mut lock: File| copy_detection::needed_mark(path, &mut lock, false).is_ok();
+    if args.moved && !twin_mark::exists(path) && File::open(path.join(LOCK)).is_ok_and(is_original)
+    {
+        tracing::warn!(
+            "--moved is not needed, and would let this node start from an old copy of its data; \
+             remove the flag or DISTDB_MOVED"
+        );
+    }
 }
 
 /// Opens the data directory, and reads the node's files.

@@ -288,3 +288,16 @@ END
     expect 7 as $deploy explain services/a
     [ "$(as $deploy lease revoke "$lease")" = 1 ]
 }
+
+@test "only a static daemon warns that it can't look up names in LDAP, and only once" {
+    echo 'passwd: files ldap' >nsswitch.conf
+    unshare --mount mount --bind nsswitch.conf /etc/nsswitch.conf || skip 'it needs a bind mount'
+    background unshare --mount sh -c 'mount --bind nsswitch.conf /etc/nsswitch.conf && exec "$@"' \
+        sh "$bin/distdbd" --node node1 --listen 127.0.0.1:0 --data-dir data --bootstrap 2>node1.log
+    eventually as $deploy put k v
+    as $other put k v
+    expected=1
+    if ldd "$bin/distdbd" | grep -q 'libc\.so'; then expected=0; fi
+    kill "$helper" && wait "$helper"
+    [ "$(grep -c "static distdbd can't query ldap" node1.log)" = $expected ]
+}

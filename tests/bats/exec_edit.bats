@@ -27,6 +27,7 @@ prepare() {
 @test "exec --restart ends the old processes first, and outlasts bad keys" {
     ctl put app/A_B 1
     expect 9 ctl exec app/ --restart -- sh -c 'exit 9'
+    [[ $stderr != *--rollout* ]]
     echo '[ "$A_B" != 1 ] || trap "" TERM; echo "$A_B" >>runs; exec tail -f /dev/null' >service
     job exec app/ --restart --kill-after $((200 * slowness))ms -- flock -n held sh service
     eventually has_lines runs 1
@@ -40,6 +41,17 @@ prepare() {
     kill "$helper"
     wait "$helper" || code=$?
     [[ $code == 143 && $(xargs <runs) == '1 3' ]]
+    refute grep -e --rollout said
+}
+
+@test "exec --restart suggests --rollout when a change makes the command fail" {
+    ctl put app/A good
+    job exec app/ --restart -- sh -c '[ "$A" = good ] || exit 9; touch up; exec tail -f /dev/null'
+    eventually test -e up
+    ctl put app/A bad
+    wait "$helper" || code=$?
+    [ "$code" = 9 ]
+    grep -q 'failed after its variables changed.*--rollout' said
 }
 
 @test "a shell and import read an exported .env file alike" {

@@ -68,6 +68,16 @@ EOF
         [[ $code = 5 && $(<listed) = 0 ]]
         has_passed "$began" $((drain * 990))
     done
+    refute grep KillMode said
+}
+
+@test "a service that gets the signal too, as without KillMode=mixed, causes a warning" {
+    job register web a --drain 1h -- sh -c 'echo $PPID $$ >others; exec tail -f never'
+    eventually test -s others
+    xargs kill "$helper" <others
+    end_of "$helper"
+    [ "$code" = 143 ]
+    grep -q 'before --drain was over.*KillMode=mixed' said
 }
 
 @test "while it drains, a second TERM changes nothing, HUP is forwarded, and QUIT ends the wait" {

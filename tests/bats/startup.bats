@@ -79,6 +79,26 @@ files_of() {
     start_node node1
 }
 
+@test "--moved gets a warning once it is no longer needed" {
+    start_single
+    kill_node node1
+    cp -a data-node1 copy
+    data_dir=copy start_node node1 --moved
+    kill_node node1
+    refute grep -e '--moved is not needed' node1.log
+    data_dir=copy start_node node1 --moved
+    eventually grep -q 'WARN --moved is not needed' node1.log
+}
+
+@test "under systemd, a backup that the unit hides gets a hint" {
+    flags=(--node node1 --listen 127.0.0.1:0 --data-dir data --restore "/tmp/$dir/missing")
+    unset NOTIFY_SOCKET
+    refused "${flags[@]}"
+    [[ $stderr != */var/lib/distdb-backup* ]]
+    NOTIFY_SOCKET=$dir/notify refused "${flags[@]}"
+    [[ $stderr == */var/lib/distdb-backup* ]]
+}
+
 @test "D6, P7: a second daemon on the data directory is refused, and the live one stays" {
     start_single
     ctl put name alice

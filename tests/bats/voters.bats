@@ -166,3 +166,14 @@ changes() {
     changes true leader-zone --clear
     changes false leader-zone --clear
 }
+
+@test "a transfer out of the preferred zone warns that it will not last" {
+    start_zones a1 a2 b1
+    expect 0 ctl member transfer a2
+    [ -z "$stderr" ]
+    ctl member leader-zone a
+    expect 0 ctl member transfer a1
+    [ -z "$stderr" ]
+    expect 0 ctl member transfer b1
+    [[ $output == b1 && $stderr == *'preferred zone a'*--clear* ]]
+}

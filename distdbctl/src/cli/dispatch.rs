@@ -81,6 +81,9 @@ pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExi
         Command::Member(MemberCommand::Swap { voter, observer, dry_run }) => {
             placement::swap(&mut client()?, (voter, observer), dry_run, output)
         }
+        Command::Member(MemberCommand::Transfer { member }) => {
+            placement::transfer(&mut client()?, member, output)
+        }
         Command::Member(MemberCommand::RotateKey { member, all }) => {
             credentials::rotate_keys(&mut client()?, member, all, output)
         }

@@ -4,7 +4,7 @@
 
 use std::ffi::CString;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
 use common::access::{Actor, ROLE, User, is_who};
@@ -84,6 +84,9 @@ impl UserNameCache {
 
 fn user(uid: u32, groups: &[u32], node: &NodeName) -> User {
     let name = unistd::User::from_uid(Uid::from_raw(uid)).ok().flatten().map(|it| it.name);
+    if name.is_none() && !is_privileged(uid) {
+        warn_if_static("uid", uid);
+    }
     let name = name.filter(|it| is_name(it)).unwrap_or_else(|| uid.to_string());
     let actor = Actor::new(uid, &name, node);
     let groups = groups.iter().flat_map(|gid| group_names(*gid));
@@ -93,7 +96,30 @@ fn user(uid: u32, groups: &[u32], node: &NodeName) -> User {
 
 fn group_names(gid: u32) -> impl Iterator<Item = String> {
     let name = Group::from_gid(Gid::from_raw(gid)).ok().flatten().map(|it| it.name);
+    if name.is_none() {
+        warn_if_static("gid", gid);
+    }
     name.filter(|it| is_name(it)).into_iter().chain([gid.to_string()]).map(|it| format!("@{it}"))
+}
+
+/// Says once why an id has no name, if the machine has a directory service that a static program
+/// can't query (see `static_nss.c`).
+fn warn_if_static(kind: &str, id: u32) {
+    static CHECKED: Once = Once::new();
+    if !cfg!(target_feature = "crt-static") {
+        return;
+    }
+    CHECKED.call_once(|| {
+        let settings = std::fs::read_to_string("/etc/nsswitch.conf").unwrap_or_default();
+        let is_of_names = |line: &&str| line.starts_with("passwd:") || line.starts_with("group:");
+        let mut sources = settings.lines().filter(is_of_names).flat_map(str::split_whitespace);
+        if let Some(source) = sources.find(|it| ["ldap", "nis", "sss", "winbind"].contains(it)) {
+            tracing::warn!(
+                "{kind} {id} has no name, because a static distdbd can't query {source}; use \
+                 numeric ids in access rules, or the Debian package or make install"
+            );
+        }
+    });
 }
 
 /// A name that looks like a number, a group or a role would get the rights of another.

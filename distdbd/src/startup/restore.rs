@@ -109,9 +109,22 @@ fn wanted(args: &DaemonArgs, path: &Path) -> Result<Option<(Restored, Vec<Doubt>
         );
         return Ok(None);
     }
+    if is_hidden_by_unit(backup) {
+        tracing::warn!(
+            "the unit distdbd@ can't read home or temporary directories; move the backup below \
+             /var/lib/distdb-backup, and give it to the user distdb"
+        );
+    }
     let restored =
         read(backup, args.at).with_context(|| format!("can't restore {}", backup.display()));
     restored.map(Some).map_err(DaemonError::Configuration)
+}
+
+/// Whether `ProtectHome=` or `PrivateTmp=` may be why a file seems to be missing.
+fn is_hidden_by_unit(path: &Path) -> bool {
+    std::env::var_os("NOTIFY_SOCKET").is_some()
+        && ["/home", "/root", "/tmp", "/var/tmp"].iter().any(|it| path.starts_with(it))
+        && !path.exists()
 }
 
 fn read(path: &Path, until: Option<Moment>) -> anyhow::Result<(Restored, Vec<Doubt>)> {

@@ -7,9 +7,9 @@ pub(crate) mod placement;
 
 use std::time::Duration;
 
-use common::ops::admin::{OfMember, Seats, TransferLeader};
+use common::ops::admin::{OfMember, Seats};
 use common::ops::agents::AgentInvite;
-use common::ops::cluster::{MemberChanged, Settings, Transferred};
+use common::ops::cluster::{MemberChanged, Settings};
 use common::ops::forming::{SecretList, Secrets};
 use common::ops::request::Request;
 use common::ops::trust::Invite;
@@ -72,11 +72,7 @@ pub(crate) fn member(member: MemberCommand) -> Result<PreparedRequest, CliError>
             return Err(CliError::usage("swap is not allowed in a batch"));
         }
         MemberCommand::LeaderZone { zone, clear } => placement::leader_zone(zone, clear),
-        MemberCommand::Transfer { member } => {
-            let to_output =
-                |reply: Transferred| CommandOutput::new(TextOutput::plain(&reply.leader), reply);
-            PreparedRequest::new(Request::TransferLeader(TransferLeader { member }), to_output)
-        }
+        MemberCommand::Transfer { member } => placement::prepare_transfer(member, None),
     })
 }
 

@@ -55,6 +55,12 @@ pub(crate) struct ExecArgs {
     command: Vec<OsString>,
 }
 
+/// A command that fails this soon after a restart has probably rejected its new variables.
+const EARLY_FAILURE_MAX: Duration = Duration::from_secs(15);
+
+const BAD_CHANGE: &str = "warning: the command failed after its variables changed; undo the \
+    change with distdbctl revert, and add --rollout NAME to stop a bad one at the first machine";
+
 pub(crate) fn exec(
     globals: &GlobalFlags,
     args: &ExecArgs,
@@ -87,15 +93,21 @@ pub(crate) fn exec(
         let new = command::usable(new).and_then(|new| command.check_start(&new).map(|()| new));
         new.inspect_err(|why| output.note(&format!("{why}; {}", command::KEPT))).ok()
     };
+    let mut has_restarted = false;
     while command.is_running() {
         match take_update(&command).filter(|new| new != command.variables()) {
             Some(new) => {
                 output.note(command::RESTARTING);
                 command.stop();
                 command.restart(take_update(&command).unwrap_or(new))?;
+                has_restarted = true;
             }
             None => command.wait(Some(updates.as_fd()), None),
         }
+    }
+    let has_failed = !command.is_ending() && command.exit() != Some(CliExitCode::DONE);
+    if has_restarted && has_failed && command.started_at().elapsed() < EARLY_FAILURE_MAX {
+        output.note(BAD_CHANGE);
     }
     Ok(command.finish())
 }

@@ -116,7 +116,7 @@ pub(crate) fn register(
             (ServiceHealthCheck { line, pause, timeout, failures, style }, sender.clone());
         thread::spawn(move || check.repeat(&sender));
     }
-    let ending = supervised.map(|supervised| draining.supervise(supervised, signals));
+    let ending = supervised.map(|supervised| draining.supervise(supervised, signals, output));
     let _ = sender.send(ServiceEvent::Ended);
     keeper.join().expect("it does not panic");
     ending?.exit(&key)

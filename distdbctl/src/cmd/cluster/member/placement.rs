@@ -1,16 +1,17 @@
-//! `member prune`, `member swap` and `member leader-zone`.
+//! `member prune`, `member swap`, `member transfer` and `member leader-zone`.
 
 use std::time::Duration;
 
-use common::ops::cluster::MemberChanged;
-use common::ops::placement::{LeaderZone, PreferredZone, Prune, Pruned, Swap};
+use common::ops::admin::TransferLeader;
+use common::ops::cluster::{MemberChanged, Transferred};
+use common::ops::placement::{LeaderZone, PreferredZone, Prune, Pruned, Swap, ZoneStatus};
 use common::ops::request::Request;
-use common::ops::status::{MemberStatus, Members};
+use common::ops::status::{MemberStatus, Members, Status};
 use common::time::millis;
 
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
-use crate::term::client::CliNodeClient;
+use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::interrupt;
@@ -36,6 +37,36 @@ pub(crate) fn leader_zone(zone: Option<String>, clear: bool) -> PreparedRequest 
             reply.zone.as_ref().map_or(TextOutput::NOTHING, TextOutput::plain),
             reply,
         )
+    })
+}
+
+/// Asks for the zones first. Without an answer, the transfer goes ahead and reports its own error.
+pub(crate) fn transfer(
+    client: &mut CliNodeClient,
+    member: Option<String>,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
+    let deadline = Deadline::after(client.timeout() / 4);
+    let status = client.call_until::<Status>(&Request::Status, deadline);
+    let mut zones = status.ok().and_then(|it| it.result).into_iter().flat_map(|it| it.zones);
+    prepare_transfer(member, zones.find(|it| it.preferred)).run(client, output)
+}
+
+pub(super) fn prepare_transfer(
+    member: Option<String>,
+    preferred: Option<ZoneStatus>,
+) -> PreparedRequest {
+    let request = Request::TransferLeader(TransferLeader { member });
+    PreparedRequest::new(request, move |reply: Transferred| {
+        let other_zone = preferred.as_ref().filter(|it| !it.members.contains(&reply.leader));
+        let warning = other_zone.map(|zone| {
+            format!(
+                "the leadership will return to the preferred zone {}; to prevent that, first run \
+                 distdbctl member leader-zone --clear",
+                zone.name
+            )
+        });
+        CommandOutput::new(TextOutput::plain(&reply.leader), reply).with_warning(warning)
     })
 }
 

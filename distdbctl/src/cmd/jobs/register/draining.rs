@@ -10,6 +10,10 @@ use crate::cmd::jobs::register::entry::ServiceEvent;
 use crate::process::signals::{ReceivedSignal, UnixSignalReader};
 use crate::process::waiting;
 use crate::support::locking::supervised_child::{ChildOutcome, SupervisedChild};
+use crate::term::output::CliOutputStreams;
+
+const NOT_DRAINED: &str = "warning: the command ended before --drain was over, probably because \
+    it got the signal too; in a systemd unit, set KillMode=mixed";
 
 pub(super) struct ServiceDrain {
     sender: Sender<ServiceEvent>,
@@ -45,9 +49,13 @@ impl ServiceDrain {
         mut self,
         mut supervised: SupervisedChild,
         signals: &UnixSignalReader,
+        output: &CliOutputStreams,
     ) -> ChildOutcome {
         loop {
             if let Some(ending) = supervised.turn(|| self.next(signals)) {
+                if self.is_draining() {
+                    output.note(NOT_DRAINED);
+                }
                 return ending;
             }
             let (has_left, until) = match self.stage {
@@ -58,6 +66,11 @@ impl ServiceDrain {
             let fds = [supervised.as_fd(), signals.as_fd()].into_iter().chain(has_left);
             waiting::until_readable_by(fds, until);
         }
+    }
+
+    fn is_draining(&self) -> bool {
+        use ServiceDrainStage::{Draining, Leaving};
+        !self.drain.is_zero() && matches!(self.stage, Leaving(..) | Draining(..))
     }
 
     /// The next signal that the service is to get now.
