@@ -20,6 +20,7 @@ use common::node::{Identity, Node, ReplayError};
 use common::sizes::{LOG_KEPT_BYTES, SEGMENT_BYTES_MIN};
 use common::storage::Disk;
 use common::time::micros;
+use nix::sys::statfs::{NFS_SUPER_MAGIC, statfs};
 
 use crate::args::{DaemonArgs, FsyncMode};
 use crate::directories::LOCK;
@@ -87,6 +88,12 @@ pub(crate) fn read(
 ) -> Result<(Storage<DataDir>, Scanned), DaemonError> {
     let sync = args.fsync == FsyncMode::Always;
     let disk = DataDir::open(path.to_owned(), sync, args.moved)?;
+    if statfs(path).is_ok_and(|it| it.filesystem_type() == NFS_SUPER_MAGIC) {
+        tracing::warn!(
+            "{} is on NFS, which is not supported; use a local disk for --data-dir",
+            path.display()
+        );
+    }
     let converted = nocow_conversion::convert(path, sync, args.moved);
     let converted = converted.with_context(|| format!("can't rewrite files in {}", path.display()));
     converted.map_err(DaemonError::at_start)?;

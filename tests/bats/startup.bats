@@ -90,6 +90,17 @@ files_of() {
     eventually grep -q 'WARN --moved is not needed' node1.log
 }
 
+@test "a data directory on NFS gets a warning" {
+    # The type of the file system is the first field of the result.
+    as_nfs=(strace -D -o /dev/null -e trace=statfs -e inject=statfs:poke_exit=@arg2=69690000)
+    [ "$("${as_nfs[@]}" stat -fc %T .)" = nfs ] || skip 'it needs strace'
+    background "${as_nfs[@]}" "$bin/distdbd" --node remote --listen 127.0.0.1:0 --data-dir remote \
+        --bootstrap 2>remote.log
+    eventually grep -q 'WARN .*remote is on NFS' remote.log
+    start_single
+    refute grep NFS node1.log
+}
+
 @test "under systemd, a backup that the unit hides gets a hint" {
     flags=(--node node1 --listen 127.0.0.1:0 --data-dir data --restore "/tmp/$dir/missing")
     unset NOTIFY_SOCKET
