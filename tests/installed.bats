@@ -93,4 +93,8 @@ limits_of() {
         systemctl start distdbd@node1'
     holds node1 k kept
     refute inside 'grep MOVED /etc/distdb/node1.env'
+    # Without the disk, systemd must not make an empty directory in its place.
+    inside 'systemctl stop distdbd@node1 var-lib-distdb.mount; umount /srv/disk'
+    refute inside 'systemctl start distdbd@node1'
+    inside '[ ! -e /srv/disk/distdb ] && [ -z "$(ls /var/lib/distdb)" ]'
 }
