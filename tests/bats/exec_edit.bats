@@ -54,6 +54,16 @@ prepare() {
     grep -q 'failed after its variables changed.*--rollout' said
 }
 
+@test "exec --restart blames no change if its command is stopped, as by ExecStop=" {
+    ctl put app/A first
+    job exec app/ --restart -- sh -c '[ "$A" = first ] || kill $$; touch up; exec tail -f /dev/null'
+    eventually test -e up
+    ctl put app/A second
+    wait "$helper" || code=$?
+    [ "$code" = 143 ]
+    refute grep -e --rollout said
+}
+
 @test "a shell and import read an exported .env file alike" {
     values=('' plain ' a #b' '$HOME `x`' "it's \"\$x\" \`x\`" $'C:\\temp\\' $'a\nö\n' '~')
     for at in "${!values[@]}"; do ctl put "a/V$at" -- "${values[at]}"; done

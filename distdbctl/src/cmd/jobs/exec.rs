@@ -10,6 +10,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::Args as ClapArgs;
+use nix::sys::signal::Signal;
 
 use crate::cmd::jobs::exec::command::RestartableCommand;
 use crate::cmd::jobs::exec::updates::ExecKeyUpdateReceiver;
@@ -105,7 +106,9 @@ pub(crate) fn exec(
             None => command.wait(Some(updates.as_fd()), None),
         }
     }
-    let has_failed = !command.is_ending() && command.exit() != Some(CliExitCode::DONE);
+    let stops = [Signal::SIGINT, Signal::SIGTERM].map(|it| CliExitCode::of_signal(it as i32));
+    let is_failure = |exit| exit != CliExitCode::DONE && !stops.contains(&exit);
+    let has_failed = !command.is_ending() && command.exit().is_some_and(is_failure);
     if has_restarted && has_failed && command.started_at().elapsed() < EARLY_FAILURE_MAX {
         output.note(BAD_CHANGE);
     }

@@ -53,7 +53,8 @@ impl ServiceDrain {
     ) -> ChildOutcome {
         loop {
             if let Some(ending) = supervised.turn(|| self.next(signals)) {
-                if self.is_draining() {
+                // On a terminal, signals are meant to reach the whole job.
+                if self.is_draining() && !output.has_spectator() {
                     output.note(NOT_DRAINED);
                 }
                 return ending;
