@@ -3,6 +3,7 @@
 pub(crate) mod address;
 pub(crate) mod defaults;
 mod history_size;
+pub(crate) mod input_file;
 
 use std::collections::BTreeSet;
 use std::env;

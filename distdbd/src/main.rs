@@ -187,6 +187,7 @@ fn run(args: &DaemonArgs) -> Result<(), DaemonError> {
     let access = SocketPermissions::new(args.socket_mode, args.socket_group.as_deref());
     let access = access.map_err(DaemonError::Configuration)?;
     let descriptors = DescriptorLimits::take().map_err(DaemonError::Configuration)?;
+    startup::warn_of_nfs(&data_dir);
     if args.agent {
         return agent::run(args, &data_dir, (&socket_dir, access), descriptors);
     }

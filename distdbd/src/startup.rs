@@ -81,6 +81,18 @@ pub(crate) fn warn_of_needless_moved(args: &DaemonArgs, path: &Path) {
     }
 }
 
+/// The data directory need not exist yet.
+pub(crate) fn warn_of_nfs(data_dir: &Path) {
+    let path = std::path::absolute(data_dir).unwrap_or_default();
+    let file_system = path.ancestors().find_map(|it| statfs(it).ok());
+    if file_system.is_some_and(|it| it.filesystem_type() == NFS_SUPER_MAGIC) {
+        tracing::warn!(
+            "{} is on NFS, which is not supported; use a local disk for --data-dir",
+            path.display()
+        );
+    }
+}
+
 /// Opens the data directory, and reads the node's files.
 pub(crate) fn read(
     args: &DaemonArgs,
@@ -88,12 +100,6 @@ pub(crate) fn read(
 ) -> Result<(Storage<DataDir>, Scanned), DaemonError> {
     let sync = args.fsync == FsyncMode::Always;
     let disk = DataDir::open(path.to_owned(), sync, args.moved)?;
-    if statfs(path).is_ok_and(|it| it.filesystem_type() == NFS_SUPER_MAGIC) {
-        tracing::warn!(
-            "{} is on NFS, which is not supported; use a local disk for --data-dir",
-            path.display()
-        );
-    }
     let converted = nocow_conversion::convert(path, sync, args.moved);
     let converted = converted.with_context(|| format!("can't rewrite files in {}", path.display()));
     converted.map_err(DaemonError::at_start)?;

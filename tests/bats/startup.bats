@@ -94,20 +94,22 @@ files_of() {
     # The type of the file system is the first field of the result.
     as_nfs=(strace -D -o /dev/null -e trace=statfs -e inject=statfs:poke_exit=@arg2=69690000)
     [ "$("${as_nfs[@]}" stat -fc %T .)" = nfs ] || skip 'it needs strace'
-    background "${as_nfs[@]}" "$bin/distdbd" --node remote --listen 127.0.0.1:0 --data-dir remote \
-        --bootstrap 2>remote.log
-    eventually grep -q 'WARN .*remote is on NFS' remote.log
+    expect 0 "${as_nfs[@]}" "$bin/distdbd" --node node1 --listen 127.0.0.1:0 --data-dir remote \
+        --bootstrap --check-config
+    [[ $stderr == *'remote is on NFS'* ]]
     start_single
     refute grep NFS node1.log
 }
 
-@test "under systemd, a backup that the unit hides gets a hint" {
-    flags=(--node node1 --listen 127.0.0.1:0 --data-dir data --restore "/tmp/$dir/missing")
+@test "under systemd, a file that the unit hides gets a hint" {
     unset NOTIFY_SOCKET
-    refused "${flags[@]}"
-    [[ $stderr != */var/lib/distdb-backup* ]]
-    NOTIFY_SOCKET=$dir/notify refused "${flags[@]}"
-    [[ $stderr == */var/lib/distdb-backup* ]]
+    for flag in --restore --secret-file --join-file; do
+        flags=(--node node1 --listen 127.0.0.1:0 --data-dir data "$flag" "/tmp/$dir/missing")
+        refused "${flags[@]}"
+        [[ $stderr != *'temporary directories'* ]]
+        NOTIFY_SOCKET=$dir/notify refused "${flags[@]}"
+        [[ $stderr == *'temporary directories'* ]]
+    done
 }
 
 @test "D6, P7: a second daemon on the data directory is refused, and the live one stays" {

@@ -1,7 +1,5 @@
 //! The seeds of a node: the addresses, token and secret with which it joins a cluster.
 
-use std::fs::File;
-use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -14,7 +12,7 @@ use common::invitation::token::Token;
 use common::node::files::RECORD;
 use common::text::{self, unquoted};
 
-use crate::args::{DaemonArgs, address};
+use crate::args::{DaemonArgs, address, input_file};
 use crate::disk::agent_dir;
 use crate::join::proof;
 use crate::peers::PeerLinkClusterView;
@@ -92,11 +90,8 @@ pub(crate) fn for_member(args: &DaemonArgs, data_dir: &Path) -> anyhow::Result<J
 fn read_secret(args: &DaemonArgs) -> anyhow::Result<Option<ClusterSecret>> {
     let Some(path) = &args.secret_file else { return Ok(None) };
     let name = shown_path("--secret-file", path)?;
-    let text = File::open(path).and_then(|file| text::read_to_string(file, secret::FILE_BYTES_MAX));
-    let text = text.map_err(|error| match error.kind() == ErrorKind::PermissionDenied {
-        true => anyhow!("{error}; the daemon's user needs access to the file and its directory"),
-        false => anyhow!(error),
-    });
+    let text =
+        input_file::open(path).and_then(|file| text::read_to_string(file, secret::FILE_BYTES_MAX));
     let secret = text.with_context(|| format!("can't read {name}"))?.parse::<ClusterSecret>();
     let secret = secret.with_context(|| name.clone())?;
     warn_if_public(&name, path);
@@ -139,7 +134,7 @@ pub(crate) fn read_seeds(args: &DaemonArgs) -> anyhow::Result<JoinSeeds> {
     let mut text = args.join.join(",");
     if let Some(path) = &args.join_file {
         let name = shown_path("--join-file", path)?;
-        let file = File::open(path).and_then(|file| text::read(file, JOIN_FILE_BYTES_MAX));
+        let file = input_file::open(path).and_then(|file| text::read(file, JOIN_FILE_BYTES_MAX));
         let file = file.with_context(|| format!("can't read {name}"))?;
         let file = String::from_utf8_lossy(&file);
         if join_words(&file).any(|word| word.starts_with(TOKEN_PREFIX)) {

@@ -1,6 +1,6 @@
 //! `--restore`: bootstraps a cluster from a backup.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, BufReader};
 use std::path::Path;
 
@@ -17,7 +17,7 @@ use common::storage::{Owner, Save};
 use common::term::{EntryId, Index, Term};
 use common::time::show_unix_ms;
 
-use crate::args::{DaemonArgs, FsyncMode};
+use crate::args::{DaemonArgs, FsyncMode, input_file};
 use crate::disk::integrity::old_format;
 use crate::disk::keyring::Keyring;
 use crate::disk::{self, snapshot_file};
@@ -109,33 +109,21 @@ fn wanted(args: &DaemonArgs, path: &Path) -> Result<Option<(Restored, Vec<Doubt>
         );
         return Ok(None);
     }
-    if is_hidden_by_unit(backup) {
-        tracing::warn!(
-            "the unit distdbd@ can't read home or temporary directories; move the backup below \
-             /var/lib/distdb-backup, and give it to the user distdb"
-        );
-    }
     let restored =
         read(backup, args.at).with_context(|| format!("can't restore {}", backup.display()));
     restored.map(Some).map_err(DaemonError::Configuration)
 }
 
-/// Whether `ProtectHome=` or `PrivateTmp=` may be why a file seems to be missing.
-fn is_hidden_by_unit(path: &Path) -> bool {
-    std::env::var_os("NOTIFY_SOCKET").is_some()
-        && ["/home", "/root", "/tmp", "/var/tmp"].iter().any(|it| path.starts_with(it))
-        && !path.exists()
-}
-
 fn read(path: &Path, until: Option<Moment>) -> anyhow::Result<(Restored, Vec<Doubt>)> {
+    let file = input_file::open(path)?;
     if !path.is_dir() {
-        return Ok((restore(BufReader::new(File::open(path)?), io::empty(), until)?, Vec::new()));
+        return Ok((restore(BufReader::new(file), io::empty(), until)?, Vec::new()));
     }
     let names = Chain::list(|subdirectory| {
         let entries = fs::read_dir(path.join(subdirectory))?;
         Ok(entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect())
     })?;
-    let open = |file: &str| File::open(path.join(file)).map(BufReader::new);
+    let open = |file: &str| input_file::open(&path.join(file)).map(BufReader::new);
     Ok(restore_moment(&Chain::traces_among(&names), until, open)?)
 }
 
