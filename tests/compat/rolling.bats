@@ -200,6 +200,8 @@ gateways_write() {
             --data "$(jq -n --arg it "$value" '{key: "aw==", value: ($it | @base64), lease: 7}')"
         holds node1 k "$value"
     done
+    # Earlier gateways have no HashKV.
+    [ "$version" -ge 3 ] || return 0
     body="{\"revision\":$(ctl --node node1 put k last -v)}"
     for url; do
         eventually fetch /v3/maintenance/hashkv --fail --data "$body"
@@ -210,6 +212,7 @@ gateways_write() {
 
 @test "the gateways of both versions serve beside the daemons of both, before and after finalizing" {
     [ -e "$released/distdb-etcd" ] || skip 'the release has no gateway'
+    read_released_version
     bin=$released start_cluster 3
     start_gateway node1
     urls=("$url")
