@@ -106,9 +106,13 @@ count_up() {
 
 @test "a batch whose writes a stopping leader can't commit ends with an unknown outcome" {
     start_cluster 3 --election-timeout 20s
-    background count_up node1
-    eventually test -s node1.out
+    ctl --node node1 put k v
     kill -STOP "${pids[node2]}" "${pids[node3]}"
+    before=$(of node1 status last_index)
+    background count_up node1
+    # More entries than the leader writes on its own.
+    has_logged_the_writes() { [ "$(of node1 status last_index)" -gt $((before + 20)) ]; }
+    eventually has_logged_the_writes
     stop_node node1
     code=0
     wait "$helper" || code=$?
