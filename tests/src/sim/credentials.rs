@@ -40,8 +40,8 @@ pub(super) struct Credentials {
     due: BTreeMap<usize, Time>,
     tickets: BTreeMap<usize, Ticket>,
     expired: Option<Ticket>,
-    /// A ticket that a member has used, and its name.
-    used: Option<(Ticket, NodeName)>,
+    /// A ticket that a member has used, and the name that it is bound to.
+    used: Option<(Ticket, Option<NodeName>)>,
     /// The last hello of a node that was removed.
     pub(super) removed: Option<Hello>,
     intruders: BTreeSet<NodeId>,
@@ -108,7 +108,11 @@ impl World {
     }
 
     fn invite(&mut self, at: usize, machine: Option<usize>, ttl_ms: u64) {
-        let name = machine.map(|index| self.machines[index].host.name().clone());
+        // A free name needs no named token. Then only the count of uses keeps an intruder out.
+        let raft = self.machines[at].host.node().and_then(Node::raft);
+        let name = machine
+            .map(|index| self.machines[index].host.name().clone())
+            .filter(|name| raft.is_none_or(|raft| raft.configuration().named(name).is_some()));
         let verifier = Verifier(key_of(self.dice.draw()).0);
         let invite = Invite { name, uses: 1, ttl_ms, verifier, observer: false };
         let id = self.operate_at(at, Request::MemberInvite(invite));
@@ -161,7 +165,8 @@ impl World {
             (0, _) => (nameless, Some(guessed)),
             (1, _) => (stranger, overheard),
             (2, _) => (impostor, None),
-            (3, Some((ticket, name))) => (Hello { name, ..stranger }, Some(ticket)),
+            (3, Some((ticket, Some(name)))) => (Hello { name, ..stranger }, Some(ticket)),
+            (3, Some((ticket, None))) => (nameless, Some(ticket)),
             // Without a log, each member's own clock says what is expired.
             (4, _) if self.lab != Lab::Broadcast && self.trust.expired.is_none() => {
                 return self.invite(at, None, 0);
@@ -179,7 +184,7 @@ impl World {
         if !used.is_empty() {
             let it = self.dice.pick(&used);
             let ticket = Ticket { invitation: it.verifier.id(), index: it.number, is_proven: true };
-            self.trust.used = it.name.clone().map(|name| (ticket, name));
+            self.trust.used = Some((ticket, it.name.clone()));
         }
     }
 }
