@@ -85,8 +85,18 @@ limits_of() {
     holds node1 k kept
     eventually inside 'journalctl -u distdbd@node1 -p warning | grep "DISTDB_DATA_DIR=/srv/disk is ignored"'
     sed -n '/^## Data on another disk/,/^## /p' "$root/distdbctl/manual/storage.md" |
-        sed -n '/^```text/,/^```$/{/^```/!p}' | inside
+        sed -n '/^```text/,/^```$/{/^```/!p}' >recipe
+    # An interactive shell goes on after a failure. The recipe must not.
+    sed -i '1i set +e' recipe
+    inside 'touch /srv/disk/distdb/in-the-way'
+    refute inside "$(<recipe)"
+    refute inside 'systemctl is-active distdbd@node1 || grep distdb /etc/fstab'
+    inside 'rm /srv/disk/distdb/in-the-way; systemctl start distdbd@node1'
+    inside "$(<recipe)"
     holds node1 k kept
+    pid=$(pid_of distdbd@node1)
+    refute inside "$(<recipe)"
+    [ "$(pid_of distdbd@node1)" = "$pid" ]
     # As after a boot, the unit has to mount the directory.
     inside 'systemctl stop distdbd@node1 var-lib-distdb.mount
         [ -z "$(ls /var/lib/distdb)" ]; [ -s /srv/disk/distdb/node1/node ]

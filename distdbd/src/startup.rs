@@ -15,7 +15,7 @@ use anyhow::{Context, anyhow};
 use common::config::{Config, Keeping, Profile};
 use common::identity::ClusterId;
 use common::kv::revision_jump::RESTORE_PAUSE;
-use common::node::files::{Scanned, Storage};
+use common::node::files::{RECORD, Scanned, Storage};
 use common::node::{Identity, Node, ReplayError};
 use common::sizes::{LOG_KEPT_BYTES, SEGMENT_BYTES_MIN};
 use common::storage::Disk;
@@ -68,12 +68,20 @@ pub(crate) fn check_way_in(args: &DaemonArgs, seeds: &JoinSeeds) -> Result<(), D
     )))
 }
 
-/// Warns of a `--moved` that was left in the settings. Call it before the directory is opened,
-/// which marks a copy as the original.
+/// Warns of a `--moved` that finds no data, or was left in the settings. Call it before the
+/// directory is opened, which marks a copy as the original.
 pub(crate) fn warn_of_needless_moved(args: &DaemonArgs, path: &Path) {
+    if !args.moved {
+        return;
+    }
     let is_original = |mut lock: File| copy_detection::needed_mark(path, &mut lock, false).is_ok();
-    if args.moved && !twin_mark::exists(path) && File::open(path.join(LOCK)).is_ok_and(is_original)
-    {
+    if path.join(RECORD).try_exists().is_ok_and(|exists| !exists) {
+        tracing::warn!(
+            "--moved is set, but {} holds no node's data; check that the move has finished, and \
+             that its disk is mounted",
+            path.display()
+        );
+    } else if !twin_mark::exists(path) && File::open(path.join(LOCK)).is_ok_and(is_original) {
         tracing::warn!(
             "--moved is not needed, and would let this node start from an old copy of its data; \
              remove the flag or DISTDB_MOVED"

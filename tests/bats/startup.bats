@@ -85,9 +85,14 @@ files_of() {
     cp -a data-node1 copy
     data_dir=copy start_node node1 --moved
     kill_node node1
-    refute grep -e '--moved is not needed' node1.log
+    refute grep -e '--moved is' node1.log
     data_dir=copy start_node node1 --moved
     eventually grep -q 'WARN --moved is not needed' node1.log
+}
+
+@test "--moved gets a warning if the data is not there" {
+    start_node node1 --bootstrap --moved
+    eventually grep -q "WARN --moved is set, but .*data-node1 holds no node's data" node1.log
 }
 
 @test "a data directory on NFS gets a warning" {
