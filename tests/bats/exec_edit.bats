@@ -55,12 +55,17 @@ prepare() {
 }
 
 @test "exec --restart blames no change if its command is stopped, as by ExecStop=" {
-    ctl put app/A first
-    job exec app/ --restart -- sh -c '[ "$A" = first ] || kill $$; touch up; exec tail -f /dev/null'
-    eventually test -e up
-    ctl put app/A second
-    wait "$helper" || code=$?
-    [ "$code" = 143 ]
+    ulimit -c 0
+    for signal in TERM QUIT; do
+        rm -f up
+        ctl put app/A first
+        job exec app/ --restart -- env --default-signal \
+            sh -c '[ "$A" = first ] || kill -s "$A" $$; touch up; exec tail -f /dev/null'
+        eventually test -e up
+        ctl put app/A $signal
+        wait "$helper" || code=$?
+        [ "$(kill -l "$code")" = $signal ]
+    done
     refute grep -e --rollout said
 }
 

@@ -80,6 +80,17 @@ EOF
     grep -q 'before --drain was over.*KillMode=mixed' said
 }
 
+@test "on a terminal, a signal for the whole job causes no warning, even if stderr is a file" {
+    echo 'echo $PPID $$ >others; exec tail -f never' >service
+    background env SHELL=bash script -qec \
+        "echo \$\$ >pid; exec $bin/distdbctl register web a --drain 1h -- sh service 2>said" /dev/null
+    eventually test -s others
+    cat pid others | xargs kill
+    end_of "$helper"
+    [ "$code" = 143 ]
+    refute grep KillMode said
+}
+
 @test "while it drains, a second TERM changes nothing, HUP is forwarded, and QUIT ends the wait" {
     background env --default-signal "$bin/distdbctl" register web a --drain 1h -- bash -c '
         for s in TERM HUP; do trap "echo $s >>got" $s; done; trap "exit 5" QUIT

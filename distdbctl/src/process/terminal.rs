@@ -11,7 +11,7 @@ use nix::sys::signal::{SigSet, Signal, killpg};
 use nix::unistd::{getpgrp, tcgetpgrp, tcsetpgrp};
 
 /// Whether we have one. A chroot may lack its device.
-pub(super) fn exists() -> bool {
+pub(crate) fn exists() -> bool {
     open().is_ok()
         || [io::stdin().as_fd(), io::stderr().as_fd()].iter().any(|fd| tcgetpgrp(fd).is_ok())
 }

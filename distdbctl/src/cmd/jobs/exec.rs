@@ -106,7 +106,8 @@ pub(crate) fn exec(
             None => command.wait(Some(updates.as_fd()), None),
         }
     }
-    let stops = [Signal::SIGINT, Signal::SIGTERM].map(|it| CliExitCode::of_signal(it as i32));
+    let stops = [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM]
+        .map(|it| CliExitCode::of_signal(it as i32));
     let is_failure = |exit| exit != CliExitCode::DONE && !stops.contains(&exit);
     let has_failed = !command.is_ending() && command.exit().is_some_and(is_failure);
     if has_restarted && has_failed && command.started_at().elapsed() < EARLY_FAILURE_MAX {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::cmd::jobs::register::entry::ServiceEvent;
 use crate::process::signals::{ReceivedSignal, UnixSignalReader};
-use crate::process::waiting;
+use crate::process::{terminal, waiting};
 use crate::support::locking::supervised_child::{ChildOutcome, SupervisedChild};
 use crate::term::output::CliOutputStreams;
 
@@ -54,7 +54,7 @@ impl ServiceDrain {
         loop {
             if let Some(ending) = supervised.turn(|| self.next(signals)) {
                 // On a terminal, signals are meant to reach the whole job.
-                if self.is_draining() && !output.has_spectator() {
+                if self.is_draining() && !terminal::exists() {
                     output.note(NOT_DRAINED);
                 }
                 return ending;
