@@ -51,7 +51,9 @@ impl Chain {
     pub fn list(read: impl Fn(&str) -> io::Result<Vec<String>>) -> io::Result<Vec<String>> {
         let mut names = read("")?;
         for aside in names.clone().iter().filter(|name| Self::called(name, "replaced").is_some()) {
-            names.extend(read(aside)?.iter().map(|file| format!("{aside}/{file}")));
+            let files = read(aside)
+                .map_err(|error| io::Error::new(error.kind(), format!("{aside}: {error}")))?;
+            names.extend(files.iter().map(|file| format!("{aside}/{file}")));
         }
         Ok(names)
     }
@@ -194,5 +196,21 @@ impl Keep {
         };
         let mut spans = self.0.iter().enumerate();
         spans.any(|(at, (age_max, step))| age <= *age_max && (at == 0 || has_step(*step)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_for_an_unreadable_subdirectory_names_it() {
+        let aside = Chain { revision: 7, unix_ms: 0 }.file("replaced");
+        let listed = Chain::list(|subdirectory| match subdirectory {
+            "" => Ok(vec![aside.clone()]),
+            _ => Err(io::ErrorKind::PermissionDenied.into()),
+        });
+        let error = listed.expect_err("it is unreadable");
+        assert_eq!(error.to_string(), format!("{aside}: permission denied"));
     }
 }
