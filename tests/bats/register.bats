@@ -72,9 +72,11 @@ EOF
 }
 
 @test "a service that gets the signal too, as without KillMode=mixed, causes a warning" {
-    job register web a --drain 1h -- sh -c 'echo $PPID $$ >others; exec tail -f never'
+    # A unit has no terminal, but the tests may have one.
+    background setsid --wait sh -c 'echo $$ >pid; exec "$@"' - "$bin/distdbctl" \
+        register web a --drain 1h -- sh -c 'echo $PPID $$ >others; exec tail -f never' 2>said
     eventually test -s others
-    xargs kill "$helper" <others
+    cat pid others | xargs kill
     end_of "$helper"
     [ "$code" = 143 ]
     grep -q 'before --drain was over.*KillMode=mixed' said
